@@ -109,7 +109,7 @@ async fn pull(settings: &Settings, args: PullArgs) -> Outcome {
     let target = Path::new(&reference.repository);
     let pulled = client.pull(&reference, target, Access::Usual);
     let pulled = with_progress_note(settings, "pulling the pack", pulled).await;
-    let smr_registry::Description { name, version } = pulled.map_err(registry_error)?.description;
+    let smr_registry::PackMetadata { name, version } = pulled.map_err(registry_error)?.description;
     let [name, version] = [name, version].map(|text| text.replace(char::is_control, " "));
     settings.printer.line(format_args!("pack pulled successfully:  {name} {version}"))?;
     Ok(DONE)
@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn only_a_pack_with_a_trusted_signature_is_good() {
         let found = |verdict| {
-            let digest = Digest::of(b"");
+            let digest = Digest::compute(b"");
             verification_message(&Verification { reference: "a/b@c".to_owned(), digest, verdict })
         };
         let signed = Verdict::Signed { by: "team.pub".into(), fingerprint: "f".into() };

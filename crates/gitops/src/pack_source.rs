@@ -216,7 +216,7 @@ mod tests {
         let spec = GitopsSpec { repo_url: "oci://localhost:5000/a/b".into(), ..Default::default() };
         let named = |revision: &str| reference(&spec, revision).map(|it| it.to_string());
         assert_eq!(named("1.0.0").unwrap(), "localhost:5000/a/b:1.0.0");
-        let digest = Digest::of(b"");
+        let digest = Digest::compute(b"");
         assert_eq!(named(digest.as_str()).unwrap(), format!("localhost:5000/a/b@{digest}"));
         assert_eq!(named("1+2").unwrap_err().reason.code, "Address");
     }

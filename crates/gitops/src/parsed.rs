@@ -73,7 +73,7 @@ pub(crate) struct ParsePass<'f> {
 
 impl ParsePass<'_> {
     pub(crate) fn read(&mut self, text: &str, file: &str) -> Result<Parsed, Error> {
-        let place = (file.to_owned(), Digest::of(text.as_bytes()));
+        let place = (file.to_owned(), Digest::compute(text.as_bytes()));
         let parsed = match self.before.get(&place) {
             Some(parsed) => parsed.clone(),
             None => Parsed::read(text, file)?,

@@ -3,7 +3,7 @@
 //! Each node configures its own (`[packs]` in `smr.toml`) and publishes it in its status. A pack
 //! must satisfy all of them, so no existing or joining node can weaken the policy of the others.
 
-use smr_registry::{Bundle, Judgement, PublicKey, TrustedKey};
+use smr_registry::{Bundle, SignatureStatus, PublicKey, TrustedKey};
 
 use crate::{Gitops, failure::Failure};
 
@@ -41,17 +41,17 @@ impl SignaturePolicy {
         let pack = &bundle.reference;
         for (node, trusted) in &self.0 {
             let why = match bundle.judge(trusted) {
-                Judgement::Signed(_) => continue,
-                Judgement::Unsigned => format!(
+                SignatureStatus::Signed(_) => continue,
+                SignatureStatus::Unsigned => format!(
                     "`{pack}` is not signed, but node `{node}` requires a signature (`packs.require_signature`); sign \
                      it with `smrctl pack push REPOSITORY --sign KEY`"
                 ),
-                Judgement::OtherKey(keys) => format!(
+                SignatureStatus::OtherKey(keys) => format!(
                     "`{pack}` is signed only with untrusted keys ({}); node `{node}` trusts the keys in \
                      `packs.trusted_keys`",
                     keys.join(", ")
                 ),
-                Judgement::Altered => format!(
+                SignatureStatus::Altered => format!(
                     "`{pack}` was modified after it was signed; do not use it, and notify its publisher"
                 ),
             };

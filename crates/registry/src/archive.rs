@@ -40,7 +40,7 @@ pub(crate) fn pack(dir: &Path) -> Result<Layer, Error> {
     let encoder = GzEncoder::new(Vec::new(), Compression::best());
     let mut archive = Builder::new(Hashing { inner: encoder, hasher: Sha256::new() });
     let mut total = 0;
-    for Found { path, is_directory } in found {
+    for PackEntry { path, is_directory } in found {
         let source = dir.join(&path);
         let failed = |err| Error::Read { path: source.clone(), source: err };
         let mut header = Header::new_gnu();
@@ -73,14 +73,14 @@ pub(crate) fn pack(dir: &Path) -> Result<Layer, Error> {
 }
 
 /// A directory entry with its relative path.
-struct Found {
+struct PackEntry {
     path: PathBuf,
     is_directory: bool,
 }
 
 /// Collects the entries of a pack, each directory before its contents. Like Git, skips directories
 /// without files.
-fn find(root: &Path, below: &Path, found: &mut Vec<Found>) -> Result<(), Error> {
+fn find(root: &Path, below: &Path, found: &mut Vec<PackEntry>) -> Result<(), Error> {
     let dir = root.join(below);
     let failed = |source| Error::Read { path: dir.clone(), source };
     let entries = fs::read_dir(&dir).map_err(failed)?;
@@ -95,11 +95,11 @@ fn find(root: &Path, below: &Path, found: &mut Vec<Found>) -> Result<(), Error> 
         let kind = entry.file_type().map_err(failed)?;
         if kind.is_dir() {
             let before = found.len();
-            found.push(Found { path: path.clone(), is_directory: true });
+            found.push(PackEntry { path: path.clone(), is_directory: true });
             find(root, &path, found)?;
             found.truncate(if found.len() == before + 1 { before } else { found.len() });
         } else if kind.is_file() {
-            found.push(Found { path, is_directory: false });
+            found.push(PackEntry { path, is_directory: false });
         } else {
             return Err(Error::NotAFile { path: entry.path() });
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Error, Judgement, Manifest, Signature, TrustedKey, archive, digest::Digest, judge, layout,
+    Error, SignatureStatus, Manifest, Signature, TrustedKey, archive, digest::Digest, verify_signatures, layout,
 };
 
 /// A pack version as stored in a registry, with its signatures.
@@ -32,12 +32,12 @@ impl fmt::Debug for Bundle {
 impl Bundle {
     /// Returns the manifest digest.
     pub fn digest(&self) -> Digest {
-        Digest::of(&self.manifest)
+        Digest::compute(&self.manifest)
     }
 
     /// Verifies the signatures against the trusted keys.
-    pub fn judge<'a>(&self, trusted: &'a [TrustedKey]) -> Judgement<'a> {
-        judge(&self.digest(), &self.signatures, trusted)
+    pub fn judge<'a>(&self, trusted: &'a [TrustedKey]) -> SignatureStatus<'a> {
+        verify_signatures(&self.digest(), &self.signatures, trusted)
     }
 
     /// Returns the name and version from the manifest.
@@ -54,7 +54,7 @@ impl Bundle {
     /// Fails if the archive does not match the manifest or exceeds the pack limits.
     pub fn files(&self, wanted: &dyn Fn(&str) -> bool) -> Result<Vec<(String, Vec<u8>)>, Error> {
         let layer = layout::layer(&self.manifest()?, &self.reference)?.digest.clone();
-        if Digest::of(&self.files) != layer {
+        if Digest::compute(&self.files) != layer {
             let registry = self.reference.split('/').next().unwrap_or_default().to_owned();
             return Err(Error::Altered { registry, digest: layer });
         }
@@ -87,7 +87,7 @@ mod base64_text {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Description, PrivateKey, key::tests::new_key, sign};
+    use crate::{PackMetadata, PrivateKey, key::tests::new_key, sign};
 
     fn bundle() -> Bundle {
         let dir = tempfile::tempdir().unwrap();
@@ -95,7 +95,7 @@ mod tests {
         std::fs::write(dir.path().join("Pack.yaml"), "name: a\nversion: 1").unwrap();
         std::fs::write(dir.path().join("definitions/a.yaml"), "kind: x").unwrap();
         let files = archive::pack(dir.path()).unwrap().compressed;
-        let description = Description { name: "a".into(), version: "1".into() };
+        let description = PackMetadata { name: "a".into(), version: "1".into() };
         let manifest = layout::manifest(&description, b"{}", &files);
         Bundle { reference: "host/a:1".into(), manifest, files, signatures: Vec::new() }
     }
@@ -105,12 +105,12 @@ mod tests {
         let mut bundle = bundle();
         let key = PrivateKey::from_pem(&new_key().0).unwrap();
         let trusted = [TrustedKey { name: "we".into(), key: key.public() }];
-        assert_eq!(bundle.judge(&trusted), Judgement::Unsigned);
+        assert_eq!(bundle.judge(&trusted), SignatureStatus::Unsigned);
         bundle.signatures.push(sign(&bundle.digest(), &key, None));
         let sent = serde_json::to_vec(&bundle).unwrap();
         let got: Bundle = serde_json::from_slice(&sent).unwrap();
         assert_eq!(got, bundle);
-        assert_eq!(got.judge(&trusted), Judgement::Signed(&trusted[0]));
+        assert_eq!(got.judge(&trusted), SignatureStatus::Signed(&trusted[0]));
         assert_eq!(got.title(), "a 1");
         let files = got.files(&|path| path.ends_with("a.yaml")).unwrap();
         assert_eq!(files, [("definitions/a.yaml".to_owned(), b"kind: x".to_vec())]);

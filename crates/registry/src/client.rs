@@ -61,7 +61,7 @@ impl fmt::Debug for Client {
 }
 
 /// A request that can be resent after a challenge.
-struct Ask {
+struct Request {
     method: Method,
     url: Url,
     accept: Option<&'static str>,
@@ -126,12 +126,12 @@ impl Client {
         base.join(address).map_err(|_| self.protocol("it returned an invalid URL"))
     }
 
-    fn ask(&self, method: Method, url: Url) -> Ask {
-        Ask { method, url, accept: None, body: None, timeout: self.timeout }
+    fn ask(&self, method: Method, url: Url) -> Request {
+        Request { method, url, accept: None, body: None, timeout: self.timeout }
     }
 
     /// Sends a request, and resends it with credentials if the registry challenges it.
-    async fn send(&self, ask: &Ask) -> Result<Response, Error> {
+    async fn send(&self, ask: &Request) -> Result<Response, Error> {
         // Send credentials only to the registry, not to its blob storage.
         let is_ours = ask.url.origin() == self.base.origin();
         let known = if is_ours { self.authorization().clone() } else { None };
@@ -159,7 +159,7 @@ impl Client {
 
     async fn send_once(
         &self,
-        ask: &Ask,
+        ask: &Request,
         authorization: Option<HeaderValue>,
     ) -> Result<Response, Error> {
         let mut request = self.http.request(ask.method.clone(), ask.url.clone());
@@ -268,7 +268,7 @@ impl Client {
     async fn refusal(&self, response: Response) -> Error {
         let status = response.status();
         let body = self.body(response, ANSWER_LIMIT, "the response", |_| ()).await;
-        let (registry, message) = (self.registry.clone(), words(&body.unwrap_or_default()));
+        let (registry, message) = (self.registry.clone(), error_message(&body.unwrap_or_default()));
         match status {
             StatusCode::UNAUTHORIZED => self.unauthorized(),
             StatusCode::FORBIDDEN => Error::Forbidden { registry, message },
@@ -311,7 +311,7 @@ fn secret_header(text: &str) -> Option<HeaderValue> {
 }
 
 /// Returns the first message of an error response, truncated and on one line.
-fn words(body: &[u8]) -> String {
+fn error_message(body: &[u8]) -> String {
     #[derive(Deserialize)]
     struct Refusal {
         errors: Vec<Message>,
@@ -333,11 +333,11 @@ mod tests {
 
     #[test]
     fn a_refusal_is_told_in_the_words_of_the_registry() {
-        let said = words(br#"{"errors":[{"code":"DENIED","message":"not\n yours"},{}]}"#);
+        let said = error_message(br#"{"errors":[{"code":"DENIED","message":"not\n yours"},{}]}"#);
         assert_eq!(said, "not yours");
-        assert_eq!(words(b"<html>"), "");
+        assert_eq!(error_message(b"<html>"), "");
         assert_eq!(
-            words(format!(r#"{{"errors":[{{"message":"{}"}}]}}"#, "a".repeat(999)).as_bytes())
+            error_message(format!(r#"{{"errors":[{{"message":"{}"}}]}}"#, "a".repeat(999)).as_bytes())
                 .len(),
             200
         );

@@ -75,7 +75,7 @@ fn read(path: &Path) -> Result<Option<String>, Error> {
 }
 
 /// Returns whether a key of a credentials file, either a host name or a URL, refers to `registry`.
-fn means(key: &str, registry: &str) -> bool {
+fn matches_registry(key: &str, registry: &str) -> bool {
     let name = key.split_once("://").map_or(key, |(_, rest)| rest);
     let name = name.split('/').next().unwrap_or_default().to_ascii_lowercase();
     name == registry || (registry == "docker.io" && name == "index.docker.io")

@@ -15,7 +15,7 @@ const LIMIT: u64 = 1 << 20;
 
 /// Name and version of a pack.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Description {
+pub struct PackMetadata {
     /// Its name.
     pub name: String,
     /// Its version.
@@ -28,7 +28,7 @@ struct Written {
     version: Option<String>,
 }
 
-impl Description {
+impl PackMetadata {
     /// Reads the `Pack.yaml` or `Pack.yml` of a directory, matching the name case-insensitively.
     ///
     /// # Errors
@@ -44,7 +44,7 @@ impl Description {
 
     fn parse(text: &str, path: &Path) -> Result<Self, Error> {
         let written: Written = serde_saphyr::from_str(text)
-            .map_err(|err| Error::Yaml { path: path.to_owned(), source: Cause::of(&err) })?;
+            .map_err(|err| Error::Yaml { path: path.to_owned(), source: Cause::root_of(&err) })?;
         let field = |value: Option<String>, field| {
             value
                 .filter(|value| !value.trim().is_empty())
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn name_and_version_are_texts_however_they_are_written() {
-        let parse = |text: &str| Description::parse(text, Path::new("Pack.yaml"));
+        let parse = |text: &str| PackMetadata::parse(text, Path::new("Pack.yaml"));
         let version = |text: &str| parse(&format!("name: a\nversion: {text}\n")).unwrap().version;
         assert_eq!(version("0.0.1"), "0.0.1");
         assert_eq!(version("1.10"), "1.10", "no number");

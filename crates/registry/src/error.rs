@@ -75,7 +75,7 @@ pub enum Error {
         user: Option<String>,
     },
     /// The user lacks permission.
-    #[error("the registry `{registry}` denied access{}", said(message))]
+    #[error("the registry `{registry}` denied access{}", message_suffix(message))]
     Forbidden {
         /// The registry.
         registry: String,
@@ -91,7 +91,7 @@ pub enum Error {
     /// The registry rate-limits requests or has a server error.
     #[error(
         "the registry `{registry}` is temporarily unavailable: status {status}{}",
-        said(message)
+        message_suffix(message)
     )]
     Busy {
         /// The registry.
@@ -102,7 +102,7 @@ pub enum Error {
         message: String,
     },
     /// Any other error response.
-    #[error("the registry `{registry}` rejected the request: status {status}{}", said(message))]
+    #[error("the registry `{registry}` rejected the request: status {status}{}", message_suffix(message))]
     Refused {
         /// The registry.
         registry: String,
@@ -333,7 +333,7 @@ impl Error {
 }
 
 /// Formats a registry's message as a suffix that starts with a colon.
-fn said(message: &str) -> String {
+fn message_suffix(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(": {message}") }
 }
 
@@ -348,7 +348,7 @@ impl Cause {
     }
 
     /// Extracts the root cause of an error.
-    pub(crate) fn of(err: &(dyn StdError + 'static)) -> Self {
+    pub(crate) fn root_of(err: &(dyn StdError + 'static)) -> Self {
         let mut last = err;
         while let Some(cause) = last.source() {
             last = cause;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::{
-    Description, Error,
+    PackMetadata, Error,
     digest::Digest,
     manifest::{DOCKER_LAYER, Descriptor, IMAGE_CONFIG, IMAGE_MANIFEST, LAYER, Manifest, to_json},
 };
@@ -17,7 +17,7 @@ const CREATED: &str = "1970-01-01T00:00:00Z";
 const AUTHOR: &str = "ocipack";
 
 /// Builds the config of a pack whose uncompressed archive has this digest.
-pub(crate) fn config(description: &Description, files: &Digest) -> Vec<u8> {
+pub(crate) fn config(description: &PackMetadata, files: &Digest) -> Vec<u8> {
     to_json(&json!({
         "created": CREATED,
         "author": AUTHOR,
@@ -30,20 +30,20 @@ pub(crate) fn config(description: &Description, files: &Digest) -> Vec<u8> {
 }
 
 /// Builds the manifest of a pack.
-pub(crate) fn manifest(description: &Description, config: &[u8], layer: &[u8]) -> Vec<u8> {
+pub(crate) fn manifest(description: &PackMetadata, config: &[u8], layer: &[u8]) -> Vec<u8> {
     to_json(&Manifest {
         schema_version: 2,
         media_type: IMAGE_MANIFEST.to_owned(),
         artifact_type: None,
-        config: Descriptor::of(IMAGE_CONFIG, config),
-        layers: vec![Descriptor::of(LAYER, layer)],
+        config: Descriptor::for_bytes(IMAGE_CONFIG, config),
+        layers: vec![Descriptor::for_bytes(LAYER, layer)],
         subject: None,
         annotations: annotations(description),
     })
 }
 
-fn annotations(description: &Description) -> BTreeMap<String, String> {
-    let Description { name, version } = description;
+fn annotations(description: &PackMetadata) -> BTreeMap<String, String> {
+    let PackMetadata { name, version } = description;
     [
         ("org.opencontainers.image.title", name.clone()),
         ("org.opencontainers.image.version", version.clone()),

@@ -35,7 +35,7 @@ pub use client::{
     Client, Inspection, Pulled, Pushed, RawManifest, Verdict, Verification, versions_of,
 };
 pub use credentials::{Credential, CredentialFiles, forget, store};
-pub use description::Description;
+pub use description::PackMetadata;
 pub use digest::{Digest, NotADigest};
 pub use error::{Cause, Error, HelperFailure};
 pub use key::{KeyError, PrivateKey, PublicKey};
@@ -43,7 +43,7 @@ pub use manifest::{Descriptor, Manifest};
 pub use reference::{
     DEFAULT_REGISTRY, Reference, ReferenceError, Version, is_loopback, registry_name,
 };
-pub use signature::{Judgement, Signature, Signer, TrustedKey, is_signed_by, judge, sign};
+pub use signature::{SignatureStatus, Signature, Signer, TrustedKey, is_signed_by, verify_signatures, sign};
 pub use transport::Options;
 
 /// Maximum size of a manifest in bytes.

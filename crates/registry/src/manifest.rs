@@ -36,10 +36,10 @@ pub struct Descriptor {
 
 impl Descriptor {
     /// Creates the descriptor of `bytes`.
-    pub(crate) fn of(media_type: &str, bytes: &[u8]) -> Self {
+    pub(crate) fn for_bytes(media_type: &str, bytes: &[u8]) -> Self {
         Self {
             media_type: media_type.to_owned(),
-            digest: Digest::of(bytes),
+            digest: Digest::compute(bytes),
             size: bytes.len() as u64,
             artifact_type: None,
             annotations: BTreeMap::new(),

@@ -12,14 +12,14 @@ use crate::{Access, Error, archive};
 
 /// A staging directory near its target. It is removed on drop unless it was moved into place.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct StagingDir {
     temporary: PathBuf,
 }
 
 /// A counter that keeps the names of concurrent staging directories distinct.
 static NUMBER: AtomicU64 = AtomicU64::new(0);
 
-impl Place {
+impl StagingDir {
     /// Creates the staging directory in the nearest existing ancestor of `target`.
     pub(crate) fn beside(target: &Path, access: Access) -> Result<Self, Error> {
         let mut near = target.parent().unwrap_or(target);
@@ -63,7 +63,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for StagingDir {
     fn drop(&mut self) {
         // The directory no longer exists if it was moved into place.
         let _ = fs::remove_dir_all(&self.temporary);
@@ -74,8 +74,8 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    fn filled(target: &Path, text: &str) -> Place {
-        let place = Place::beside(target, Access::Usual).unwrap();
+    fn filled(target: &Path, text: &str) -> StagingDir {
+        let place = StagingDir::beside(target, Access::Usual).unwrap();
         fs::write(place.path().join("a"), text).unwrap();
         place
     }

@@ -50,7 +50,7 @@ pub struct TrustedKey {
 
 /// The result of verifying the signatures of a digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Judgement<'a> {
+pub enum SignatureStatus<'a> {
     /// This trusted key signed the digest.
     Signed(&'a TrustedKey),
     /// There is no signature.
@@ -78,27 +78,27 @@ pub fn is_signed_by(digest: &Digest, signature: &Signature, key: &PublicKey) -> 
 }
 
 /// Verifies the signatures of a digest against the trusted keys.
-pub fn judge<'a>(
+pub fn verify_signatures<'a>(
     digest: &Digest,
     signatures: &[Signature],
     trusted: &'a [TrustedKey],
-) -> Judgement<'a> {
+) -> SignatureStatus<'a> {
     let has_signed =
         |it: &&TrustedKey| signatures.iter().any(|one| is_signed_by(digest, one, &it.key));
     if let Some(key) = trusted.iter().find(has_signed) {
-        return Judgement::Signed(key);
+        return SignatureStatus::Signed(key);
     }
     if signatures.is_empty() {
-        return Judgement::Unsigned;
+        return SignatureStatus::Unsigned;
     }
     let key = |signature: &Signature| {
         PublicKey::from_der(&BASE64_STANDARD.decode(&signature.public_key).ok()?)
     };
     let keys: Vec<PublicKey> = signatures.iter().filter_map(key).collect();
     if keys.iter().any(|key| trusted.iter().any(|it| it.key == *key)) {
-        return Judgement::Altered;
+        return SignatureStatus::Altered;
     }
-    Judgement::OtherKey(keys.iter().map(PublicKey::fingerprint).collect())
+    SignatureStatus::OtherKey(keys.iter().map(PublicKey::fingerprint).collect())
 }
 
 #[cfg(test)]
@@ -115,15 +115,15 @@ mod tests {
     #[test]
     fn a_digest_is_signed_by_whoever_signed_it() {
         let ((own, ours), (_, theirs)) = (key("we"), key("they"));
-        let (digest, other) = (Digest::of(b"a"), Digest::of(b"b"));
+        let (digest, other) = (Digest::compute(b"a"), Digest::compute(b"b"));
         let signature = sign(&digest, &own, Some(Signer { name: "A".into(), email: "a@b".into() }));
         let signatures = [signature.clone()];
         let trusted = [theirs.clone(), ours.clone()];
-        assert_eq!(judge(&digest, &signatures, &trusted), Judgement::Signed(&ours));
-        assert_eq!(judge(&other, &signatures, &trusted), Judgement::Altered);
-        assert_eq!(judge(&digest, &[], &trusted), Judgement::Unsigned);
+        assert_eq!(verify_signatures(&digest, &signatures, &trusted), SignatureStatus::Signed(&ours));
+        assert_eq!(verify_signatures(&other, &signatures, &trusted), SignatureStatus::Altered);
+        assert_eq!(verify_signatures(&digest, &[], &trusted), SignatureStatus::Unsigned);
         let fingerprints = vec![ours.key.fingerprint()];
-        assert_eq!(judge(&digest, &signatures, &[theirs]), Judgement::OtherKey(fingerprints));
+        assert_eq!(verify_signatures(&digest, &signatures, &[theirs]), SignatureStatus::OtherKey(fingerprints));
         let text = serde_json::to_string(&signature).unwrap();
         assert_eq!(serde_json::from_str::<Signature>(&text).unwrap(), signature);
         assert!(text.contains(r#""algorithm":"ECDSA-P256-SHA256""#) && text.contains("publicKey"));
@@ -132,10 +132,10 @@ mod tests {
     #[test]
     fn what_a_signature_says_about_its_key_proves_nothing() {
         let ((own, _), (_, theirs)) = (key("we"), key("they"));
-        let digest = Digest::of(b"a");
+        let digest = Digest::compute(b"a");
         let mut signature = sign(&digest, &own, None);
         signature.public_key = BASE64_STANDARD.encode(theirs.key.to_der());
-        assert_eq!(judge(&digest, &[signature.clone()], &[theirs]), Judgement::Altered);
+        assert_eq!(verify_signatures(&digest, &[signature.clone()], &[theirs]), SignatureStatus::Altered);
         signature.algorithm = "none".to_owned();
         assert!(!is_signed_by(&digest, &signature, &own.public()));
     }

@@ -51,7 +51,7 @@ impl Options {
 
 /// Builds a client that trusts the built-in public CAs and those in `options`.
 pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::Client, Error> {
-    let unusable = |err: reqwest::Error| Error::Authorities { source: Cause::of(&err) };
+    let unusable = |err: reqwest::Error| Error::Authorities { source: Cause::root_of(&err) };
     let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let mut roots = public
         .map(|der| Certificate::from_der(der))
@@ -94,7 +94,7 @@ fn redirects(plain: bool) -> Policy {
 pub(crate) fn failure(registry: &str, after: Duration, err: reqwest::Error) -> Error {
     let registry = registry.to_owned();
     let err = err.without_url();
-    let source = Cause::of(&err);
+    let source = Cause::root_of(&err);
     if err.is_timeout() {
         Error::Timeout { registry, after }
     } else if err.is_redirect() {

@@ -198,7 +198,7 @@ fn walk_tar(
     // Limit the whole stream, so that headers are bounded too.
     let limit = limits.bytes + 2048 * limits.files as u64;
     let mut archive = Archive::new(Limited { inner: archive, left: limit });
-    let mut seen = Seen::new(limits);
+    let mut seen = EntryTracker::new(limits);
     for entry in archive.entries().map_err(damaged)? {
         let mut entry = entry.map_err(too_large_or_damaged)?;
         let shown = String::from_utf8_lossy(&entry.path_bytes()).escape_debug().to_string();
@@ -223,14 +223,14 @@ fn walk_tar(
 }
 
 /// The entries read so far, checked against the limits.
-pub(super) struct Seen<'l> {
+pub(super) struct EntryTracker<'l> {
     limits: &'l Limits,
     entries: usize,
     files: BTreeSet<PathBuf>,
     bytes: u64,
 }
 
-impl<'l> Seen<'l> {
+impl<'l> EntryTracker<'l> {
     pub(super) fn new(limits: &'l Limits) -> Self {
         Self { limits, entries: 0, files: BTreeSet::new(), bytes: 0 }
     }

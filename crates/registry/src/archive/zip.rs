@@ -7,7 +7,7 @@ use std::{
 
 use zip::{ZipArchive, result::ZipError};
 
-use super::unpack::{BadArchive, Limits, Seen};
+use super::unpack::{BadArchive, Limits, EntryTracker};
 use crate::Error;
 
 /// The metadata directory that macOS adds to archives.
@@ -26,7 +26,7 @@ pub(super) fn walk(
     mut each: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(damaged)?;
-    let mut seen = Seen::new(limits);
+    let mut seen = EntryTracker::new(limits);
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index).map_err(damaged)?;
         // Some Windows tools write paths with backslashes.

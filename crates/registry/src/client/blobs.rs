@@ -57,7 +57,7 @@ impl Client {
     /// # Errors
     /// Fails if the registry is unreachable or rejects the request.
     pub async fn push_blob(&self, repository: &str, bytes: Bytes) -> Result<bool, Error> {
-        let digest = Digest::of(&bytes);
+        let digest = Digest::compute(&bytes);
         if self.has_blob(repository, &digest).await? {
             return Ok(false);
         }

@@ -29,7 +29,7 @@ pub struct RawManifest {
 impl RawManifest {
     /// Returns a descriptor that refers to this manifest.
     pub(crate) fn descriptor(&self) -> Descriptor {
-        Descriptor::of(&self.media_type, &self.bytes)
+        Descriptor::for_bytes(&self.media_type, &self.bytes)
     }
 
     /// Parses it as an image manifest.
@@ -57,11 +57,11 @@ impl Client {
         let media_type = media_type.split(';').next().unwrap_or_default().trim().to_owned();
         let expected = match version {
             Version::Digest(digest) => Some(digest.clone()),
-            Version::Tag(_) => said_digest(&response),
+            Version::Tag(_) => digest_header(&response),
         };
         let what = format!("the manifest of `{repository}`");
         let bytes = self.body(response, MANIFEST_LIMIT, &what, |_| ()).await?;
-        let digest = Digest::of(&bytes);
+        let digest = Digest::compute(&bytes);
         match expected {
             Some(expected) if expected != digest => {
                 Err(Error::Altered { registry: self.registry.clone(), digest: expected })
@@ -82,7 +82,7 @@ impl Client {
     ) -> Result<Option<Digest>, Error> {
         let response = self.ask_manifest(Method::HEAD, repository, version).await?;
         match response.status() {
-            StatusCode::OK => said_digest(&response)
+            StatusCode::OK => digest_header(&response)
                 .map(Some)
                 .ok_or_else(|| self.protocol("it returned no manifest digest")),
             StatusCode::NOT_FOUND => Ok(None),
@@ -101,7 +101,7 @@ impl Client {
         media_type: &str,
         bytes: Vec<u8>,
     ) -> Result<bool, Error> {
-        let digest = Digest::of(&bytes);
+        let digest = Digest::compute(&bytes);
         let url = self.url(repository, &format!("manifests/{version}"))?;
         let mut ask = self.ask(Method::PUT, url);
         ask.body = Some((media_type.to_owned(), Bytes::from(bytes)));
@@ -109,7 +109,7 @@ impl Client {
         if response.status() != StatusCode::CREATED {
             return Err(self.refusal(response).await);
         }
-        if said_digest(&response).is_some_and(|said| said != digest) {
+        if digest_header(&response).is_some_and(|said| said != digest) {
             return Err(self.protocol("the stored manifest differs from the uploaded one"));
         }
         Ok(response.headers().contains_key("oci-subject"))
@@ -136,6 +136,6 @@ impl Client {
 }
 
 /// Returns the digest from the `Docker-Content-Digest` header.
-fn said_digest(response: &Response) -> Option<Digest> {
+fn digest_header(response: &Response) -> Option<Digest> {
     response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
 }

@@ -7,12 +7,12 @@ use serde_json::Value;
 
 use super::{Client, RawManifest};
 use crate::{
-    Access, Bundle, Description, Error, PackedFile, Reference, Version,
+    Access, Bundle, PackMetadata, Error, PackedFile, Reference, Version,
     archive::{self, Layer},
     digest::Digest,
     layout,
     manifest::{DOCKER_MANIFEST, Descriptor, IMAGE_MANIFEST},
-    place::Place,
+    place::StagingDir,
     reference::check_tag,
 };
 
@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pushed {
     /// Name and version in `Pack.yaml`.
-    pub description: Description,
+    pub description: PackMetadata,
     /// The reference to the pushed pack, by tag.
     pub reference: Reference,
     /// The manifest digest.
@@ -31,7 +31,7 @@ pub struct Pushed {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pulled {
     /// Name and version in `Pack.yaml`.
-    pub description: Description,
+    pub description: PackMetadata,
     /// The manifest digest.
     pub digest: Digest,
 }
@@ -59,7 +59,7 @@ impl Client {
     pub async fn push(&self, reference: &Reference, dir: &Path) -> Result<Pushed, Error> {
         let dir = dir.to_owned();
         let (description, layer) =
-            aside(move || Ok::<_, Error>((Description::read(&dir)?, archive::pack(&dir)?))).await?;
+            run_blocking(move || Ok::<_, Error>((PackMetadata::read(&dir)?, archive::pack(&dir)?))).await?;
         let tag = match &reference.version {
             Some(Version::Tag(tag)) => tag.clone(),
             Some(Version::Digest(_)) => {
@@ -71,7 +71,7 @@ impl Client {
         let Layer { compressed, uncompressed } = layer;
         let config = layout::config(&description, &uncompressed);
         let manifest = layout::manifest(&description, &config, &compressed);
-        let digest = Digest::of(&manifest);
+        let digest = Digest::compute(&manifest);
         let version = Version::Tag(tag);
         self.push_blob(repository, compressed.into()).await?;
         self.push_blob(repository, config.into()).await?;
@@ -93,10 +93,10 @@ impl Client {
         let (raw, layer) = self.pack(reference).await?;
         let bytes = self.blob(self.repository(reference), &layer).await?;
         let (target, name) = (target.to_owned(), reference.to_string());
-        let description = aside(move || {
-            let place = Place::beside(&target, access)?;
+        let description = run_blocking(move || {
+            let place = StagingDir::beside(&target, access)?;
             archive::unpack_layer(&bytes, place.path(), access)?;
-            let description = Description::read(place.path()).map_err(|err| match err {
+            let description = PackMetadata::read(place.path()).map_err(|err| match err {
                 Error::NoPackFile { .. } => {
                     Error::NotAPack { reference: name, why: "it has no `Pack.yaml`" }
                 }
@@ -132,7 +132,7 @@ impl Client {
     pub async fn inspect(&self, reference: &Reference) -> Result<Inspection, Error> {
         let (raw, layer) = self.pack(reference).await?;
         let bytes = self.blob(self.repository(reference), &layer).await?;
-        let files = aside(move || archive::list(&bytes)).await?;
+        let files = run_blocking(move || archive::list(&bytes)).await?;
         Ok(Inspection {
             reference: reference.to_string(),
             annotations: raw.parse().map(|manifest| manifest.annotations).unwrap_or_default(),
@@ -163,7 +163,7 @@ pub(super) fn version(reference: &Reference) -> Result<&Version, Error> {
 }
 
 /// Runs slow or disk-bound work on the blocking thread pool.
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     match tokio::task::spawn_blocking(work).await {

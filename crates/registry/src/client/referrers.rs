@@ -52,7 +52,7 @@ impl Client {
     /// Uploads a manifest that has a subject, so that [`Self::referrers`] finds it.
     pub(super) async fn attach(&self, repository: &str, manifest: &Manifest) -> Result<(), Error> {
         let bytes = to_json(manifest);
-        let mut entry = Descriptor::of(IMAGE_MANIFEST, &bytes);
+        let mut entry = Descriptor::for_bytes(IMAGE_MANIFEST, &bytes);
         let version = Version::Digest(entry.digest.clone());
         let is_listed = self.put_manifest(repository, &version, IMAGE_MANIFEST, bytes).await?;
         let Some(subject) = manifest.subject.as_ref().filter(|_| !is_listed) else {
@@ -140,12 +140,12 @@ mod tests {
 
     #[test]
     fn a_list_of_referrers_keeps_what_others_wrote() {
-        let one = Descriptor::of(IMAGE_MANIFEST, b"1");
+        let one = Descriptor::for_bytes(IMAGE_MANIFEST, b"1");
         let first = with_entry(None, &one).unwrap();
         assert_eq!(with_entry(Some(&first), &one).unwrap(), first, "never twice");
         let text = String::from_utf8(first).unwrap();
         let theirs = text.replace(r#""size":1"#, r#""size":1,"platform":{"os":"linux"}"#);
-        let both = with_entry(Some(theirs.as_bytes()), &Descriptor::of(IMAGE_MANIFEST, b"2"));
+        let both = with_entry(Some(theirs.as_bytes()), &Descriptor::for_bytes(IMAGE_MANIFEST, b"2"));
         let both: Value = serde_json::from_slice(&both.unwrap()).unwrap();
         assert_eq!(both["manifests"][0]["platform"]["os"], "linux");
         assert_eq!(both["manifests"].as_array().unwrap().len(), 2);

@@ -7,9 +7,9 @@ use serde::Serialize;
 
 use super::{Client, RawManifest, packs::version};
 use crate::{
-    Descriptor, Error, Judgement, PrivateKey, Reference, Signature, Signer, TrustedKey, Version,
+    Descriptor, Error, SignatureStatus, PrivateKey, Reference, Signature, Signer, TrustedKey, Version,
     digest::Digest,
-    is_signed_by, judge,
+    is_signed_by, verify_signatures,
     manifest::{EMPTY, IMAGE_MANIFEST, Manifest, to_json},
     signature::MEDIA_TYPE,
 };
@@ -102,17 +102,17 @@ impl Client {
             Err(err) => return Err(err),
         };
         let signatures = self.signatures(repository, &manifest.digest).await?;
-        let verdict = match judge(&manifest.digest, &signatures, trusted) {
-            Judgement::Signed(key) => {
+        let verdict = match verify_signatures(&manifest.digest, &signatures, trusted) {
+            SignatureStatus::Signed(key) => {
                 if self.is_whole(repository, &manifest).await? {
                     Verdict::Signed { by: key.name.clone(), fingerprint: key.key.fingerprint() }
                 } else {
                     Verdict::Altered
                 }
             }
-            Judgement::Unsigned => Verdict::Unsigned,
-            Judgement::OtherKey(fingerprints) => Verdict::OtherKey { fingerprints },
-            Judgement::Altered => Verdict::Altered,
+            SignatureStatus::Unsigned => Verdict::Unsigned,
+            SignatureStatus::OtherKey(fingerprints) => Verdict::OtherKey { fingerprints },
+            SignatureStatus::Altered => Verdict::Altered,
         };
         Ok(found(manifest.digest, verdict))
     }
@@ -169,8 +169,8 @@ fn envelope(subject: &RawManifest, signature: &[u8], now: Timestamp) -> Manifest
         schema_version: 2,
         media_type: IMAGE_MANIFEST.to_owned(),
         artifact_type: Some(MEDIA_TYPE.to_owned()),
-        config: Descriptor::of(EMPTY, NOTHING),
-        layers: vec![Descriptor::of(MEDIA_TYPE, signature)],
+        config: Descriptor::for_bytes(EMPTY, NOTHING),
+        layers: vec![Descriptor::for_bytes(MEDIA_TYPE, signature)],
         subject: Some(subject.descriptor()),
         annotations: BTreeMap::from([created]),
     }

@@ -6,7 +6,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use secrecy::{SecretString, zeroize::Zeroizing};
 use serde::Deserialize;
 
-use super::{Credential, means};
+use super::{Credential, matches_registry};
 
 /// A source of credentials.
 #[derive(Debug)]
@@ -51,8 +51,8 @@ struct Entry {
 /// malformed.
 pub(super) fn sources(text: &str, registry: &str) -> Option<Vec<Source>> {
     let config: Config = serde_json::from_str(text).ok()?;
-    let entry = config.auths.into_iter().find(|(key, _)| means(key, registry));
-    let helper = config.cred_helpers.into_iter().find(|(key, _)| means(key, registry));
+    let entry = config.auths.into_iter().find(|(key, _)| matches_registry(key, registry));
+    let helper = config.cred_helpers.into_iter().find(|(key, _)| matches_registry(key, registry));
     let name = helper.map_or(config.creds_store, |(_, name)| name);
     // Helpers key a registry by the name typed at login, which remains as an empty `auths` entry.
     let server = match &entry {

@@ -10,7 +10,7 @@ use super::Credential;
 use crate::{Error, HelperFailure};
 
 /// The helper timeout, long enough for a user to unlock a keychain.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The message that all helpers print when they have no credentials.
 const NOTHING: &str = "credentials not found";
@@ -52,9 +52,9 @@ async fn run(program: &str, server: &str) -> Result<Option<Credential>, HelperFa
         }
         child.wait_with_output().await
     };
-    let output = tokio::time::timeout(PATIENCE, talk).await;
+    let output = tokio::time::timeout(HELPER_TIMEOUT, talk).await;
     let output =
-        output.map_err(|_| HelperFailure::Timeout(PATIENCE))?.map_err(HelperFailure::Run)?;
+        output.map_err(|_| HelperFailure::Timeout(HELPER_TIMEOUT))?.map_err(HelperFailure::Run)?;
     let said = Zeroizing::new(output.stdout);
     if !output.status.success() {
         let has_nothing = String::from_utf8_lossy(&said).contains(NOTHING);

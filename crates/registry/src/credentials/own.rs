@@ -11,7 +11,7 @@ use std::{
 
 use secrecy::{ExposeSecret as _, SecretString, zeroize::Zeroizing};
 
-use super::{Credential, means, read};
+use super::{Credential, matches_registry, read};
 use crate::Error;
 
 /// The fields of each registry. All are strings, so a numeric-looking password is preserved.
@@ -21,7 +21,7 @@ type Entries = BTreeMap<String, BTreeMap<String, Option<String>>>;
 /// and are ignored.
 pub(super) fn find(path: &Path, registry: &str) -> Result<Option<Credential>, Error> {
     let mut entries = entries(path)?;
-    let Some(key) = entries.keys().find(|key| means(key, registry)).cloned() else {
+    let Some(key) = entries.keys().find(|key| matches_registry(key, registry)).cloned() else {
         return Ok(None);
     };
     let mut fields = entries.remove(&key).unwrap_or_default();
@@ -36,7 +36,7 @@ pub(super) fn find(path: &Path, registry: &str) -> Result<Option<Credential>, Er
 /// Fails if the file is malformed or cannot be written.
 pub fn store(path: &Path, registry: &str, credential: &Credential) -> Result<(), Error> {
     let mut entries = entries(path)?;
-    let key = entries.keys().find(|key| means(key, registry)).cloned();
+    let key = entries.keys().find(|key| matches_registry(key, registry)).cloned();
     let fields = entries.entry(key.unwrap_or_else(|| registry.to_owned())).or_default();
     fields.entry("registry".to_owned()).or_insert_with(|| Some(registry.to_owned()));
     fields.insert("username".to_owned(), Some(credential.username.clone()));
@@ -52,7 +52,7 @@ pub fn store(path: &Path, registry: &str, credential: &Credential) -> Result<(),
 pub fn forget(path: &Path, registry: &str) -> Result<bool, Error> {
     let mut entries = entries(path)?;
     let before = entries.len();
-    entries.retain(|key, _| !means(key, registry));
+    entries.retain(|key, _| !matches_registry(key, registry));
     if entries.len() == before {
         return Ok(false);
     }

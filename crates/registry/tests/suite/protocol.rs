@@ -63,9 +63,9 @@ async fn redirections_are_followed_only_where_the_registry_is() {
 
 #[tokio::test]
 async fn a_list_of_signatures_is_taken_from_registries_that_have_one() {
-    let subject = Digest::of(b"a");
+    let subject = Digest::compute(b"a");
     let registry = Canned::start(|_, request, _| {
-        let digest = Digest::of(b"a");
+        let digest = Digest::compute(b"a");
         assert_eq!(request, format!("GET /v2/a/b/referrers/{digest}?artifactType=y"));
         let entry = |kind| {
             format!(r#"{{"mediaType":"m","digest":"{digest}","size":1,"artifactType":"{kind}"}}"#)
@@ -114,14 +114,14 @@ async fn a_registry_that_is_gone_is_told_apart_from_one_that_refuses() {
 async fn signatures_on_later_pages_are_found_and_the_pages_have_a_limit() {
     let registry = Canned::start(|_, request, _| {
         let page = request.split_once("page=").map_or(1, |(_, page)| page.parse::<u32>().unwrap());
-        let (digest, kind) = (Digest::of(b"a"), if page == 3 { "signature" } else { "sbom" });
+        let (digest, kind) = (Digest::compute(b"a"), if page == 3 { "signature" } else { "sbom" });
         let entry = format!(r#""mediaType":"m","digest":"{digest}","size":1"#);
         let list = format!(r#"{{"manifests":[{{{entry},"artifactType":"{kind}"}}]}}"#);
         let link = format!("Link: <?page={}>; rel=\"next\"\r\n", page + 1);
         (200, format!("Content-Type: application/vnd.oci.image.index.v1+json\r\n{link}"), list)
     })
     .await;
-    let found = client(&registry.name, None).referrers("a/b", &Digest::of(b"a"), "signature").await;
+    let found = client(&registry.name, None).referrers("a/b", &Digest::compute(b"a"), "signature").await;
     assert_eq!(found.unwrap().len(), 1);
     assert_eq!(registry.asked.lock().unwrap().len(), 100);
 }
