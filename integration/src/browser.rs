@@ -283,7 +283,7 @@ impl Browser {
 
     /// Takes a screenshot and returns its path. Set `SMR_PICTURES` to a directory to keep it after
     /// the test.
-    pub fn picture(&self, name: &str) -> Result<PathBuf> {
+    pub fn screenshot(&self, name: &str) -> Result<PathBuf> {
         let folder =
             std::env::var_os("SMR_PICTURES").map_or_else(|| self.pictures.clone(), Into::into);
         let path = folder.join(format!("{name}.png"));
@@ -295,7 +295,7 @@ impl Browser {
     /// Takes a screenshot named after the test's thread.
     fn picture_of_failure(&self) -> Result<PathBuf> {
         let test = thread::current().name().unwrap_or("main").replace("::", "-");
-        self.picture(&format!("failure-{test}"))
+        self.screenshot(&format!("failure-{test}"))
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn cache_dir() -> PathBuf {
 
 /// Returns the cached artifact for `recipe`. On a miss, removes those of older recipes and builds
 /// it under a lock, while other processes wait.
-pub(crate) fn kept(
+pub(crate) fn cached_build(
     prefix: &str,
     recipe: &str,
     what: &str,

@@ -34,7 +34,7 @@ impl<'rig> Cluster<'rig> {
     /// Like [`form`](Self::form), with a specific binary.
     pub fn form_binary(rig: &'rig Rig, binary: &Path, extra: &str) -> Result<Self> {
         let mut cluster = Self::prepare_binary(rig, binary, extra)?;
-        cluster.found()?;
+        cluster.bootstrap()?;
         for number in 2..=cluster.nodes.len() as u32 {
             cluster.node(number).restart()?;
         }
@@ -45,7 +45,7 @@ impl<'rig> Cluster<'rig> {
     /// Like [`form`](Self::form), but the nodes join concurrently.
     pub fn form_at_once(rig: &'rig Rig, extra: &str) -> Result<Self> {
         let mut cluster = Self::prepare(rig, extra)?;
-        cluster.found()?;
+        cluster.bootstrap()?;
         for node in cluster.nodes.iter_mut().skip(1) {
             node.spawn()?;
         }
@@ -84,7 +84,7 @@ impl<'rig> Cluster<'rig> {
     }
 
     /// Starts the first node and writes a join token to the other hosts.
-    pub fn found(&mut self) -> Result<()> {
+    pub fn bootstrap(&mut self) -> Result<()> {
         self.node(1).restart()?;
         let uses = self.nodes.len().to_string();
         let token = self.nodes[0].ok(&["token", "create", "--uses", &uses, "--quiet"])?;

@@ -12,12 +12,12 @@ use anyhow::{Context, Result};
 const TICKS: u64 = 100;
 
 /// Returns the CPU time of a process, excluding its children, at a resolution of 10 ms.
-pub fn of_process(pid: u32) -> Result<Duration> {
+pub fn process_cpu_time(pid: u32) -> Result<Duration> {
     Ok(ticks(&stat_fields(&format!("/proc/{pid}/stat"))?, 11))
 }
 
 /// Returns the CPU time of all reaped children of this process.
-pub fn of_ended_children() -> Result<Duration> {
+pub fn reaped_children_cpu_time() -> Result<Duration> {
     Ok(ticks(&stat_fields("/proc/self/stat")?, 13))
 }
 
@@ -111,6 +111,6 @@ mod tests {
     fn own_memory_and_time_can_be_read() {
         let now = resident_bytes(std::process::id()).unwrap();
         assert!(now > 100_000 && most_resident_bytes(std::process::id()).unwrap() >= now);
-        assert!(of_process(std::process::id()).unwrap() < Duration::from_hours(1));
+        assert!(process_cpu_time(std::process::id()).unwrap() < Duration::from_hours(1));
     }
 }

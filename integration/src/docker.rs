@@ -58,7 +58,7 @@ impl Docker {
     }
 
     /// Returns whether the engine answers a ping.
-    pub fn answers(&self) -> bool {
+    pub fn is_responsive(&self) -> bool {
         self.connect().request("GET", "/_ping", None).is_ok_and(|answer| answer.status == 200)
     }
 

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    cache::kept,
+    cache::cached_build,
     packages::{Selection, Source, WorkDir, download, expand, make_merged_usr, run, unpack},
 };
 
@@ -105,7 +105,7 @@ impl DockerVersion {
         let prefix = format!("docker-{suite}");
         let recipe = format!("1 {PROGRAMS:?}");
         let what = format!("Docker {number} from packages of Debian {suite}");
-        kept(&prefix, &recipe, &what, progress, |place| extract(suite, place))
+        cached_build(&prefix, &recipe, &what, progress, |place| extract(suite, place))
             .map(|tree| DockerPrograms { version: self, tree: Some(tree) })
     }
 

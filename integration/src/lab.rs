@@ -55,7 +55,7 @@ impl Lab {
     /// # Panics
     /// If the lab fails to start although the prerequisites are met.
     pub fn require() -> Option<Self> {
-        if !Self::possible(&[]) {
+        if !Self::is_supported(&[]) {
             return None;
         }
         Some(Self::start().unwrap_or_else(|error| panic!("cannot start a lab: {error:#}")))
@@ -74,7 +74,7 @@ impl Lab {
     /// Starts a lab with private, empty mounts over these directories, for installation tests. If
     /// `/run` is among them, the engine is also reachable at `/run/docker.sock`. Always uses the
     /// installed Docker, since the mounts may hide the binaries of other versions.
-    pub fn with_own(folders: &[&str]) -> Result<Self> {
+    pub fn with_private_mounts(folders: &[&str]) -> Result<Self> {
         let lab = Self::start_in(None, folders, |_| Ok(()))?;
         if folders.contains(&"/run") {
             let socket = lab.docker.socket().display().to_string();
@@ -216,7 +216,7 @@ impl Lab {
         let mut child = command.spawn().context("cannot run dockerd")?;
         let docker = &self.docker;
         wait("dockerd to answer", DOCKERD_START, || match child.try_wait() {
-            Ok(None) if docker.answers() => Ok(()),
+            Ok(None) if docker.is_responsive() => Ok(()),
             Ok(None) => Err("no answer".to_owned()),
             ended => Err(format!("it ended: {ended:?}")),
         })
@@ -279,7 +279,7 @@ impl Lab {
 
     /// Returns whether this machine has the binaries and privileges for a lab, plus the binaries in
     /// `more`. If not, prints the reason, or panics with `SMR_LAB=required`.
-    pub fn possible(more: &[&str]) -> bool {
+    pub fn is_supported(more: &[&str]) -> bool {
         let mut missing = missing();
         missing.extend(more.iter().filter(|program| !on_path(program)).map(|p| format!("`{p}`")));
         if missing.is_empty() {

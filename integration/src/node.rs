@@ -111,7 +111,7 @@ impl<'lab> Node<'lab> {
 
     /// Gives the node a private copy of `binary` from its next start on, and returns its path. The
     /// client binary is unchanged.
-    pub fn own_program(&self, binary: &Path) -> Result<PathBuf> {
+    pub fn install_private_binary(&self, binary: &Path) -> Result<PathBuf> {
         let place = self.dir().join("bin/smr");
         fs::remove_file(&place)?;
         fs::copy(binary, &place)?;
@@ -205,7 +205,7 @@ impl<'lab> Node<'lab> {
     }
 
     /// Returns whether the node's process is running.
-    pub fn runs(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 

@@ -11,7 +11,7 @@ use crate::cache::cache_dir;
 pub const RELEASE: &str = "170e0246e70600ba1a00ad8081be002ac688ccf4";
 
 /// Returns the cache path of the release binary, which `cargo xtask test` builds.
-pub fn released_place() -> PathBuf {
+pub fn released_binary_path() -> PathBuf {
     cache_dir().join("released").join(RELEASE).join("smr")
 }
 
@@ -21,7 +21,7 @@ pub fn released_binary() -> Result<PathBuf> {
         let what = || format!("SMR_BIN_RELEASED={}", path.display());
         return fs::canonicalize(&path).with_context(what);
     }
-    let place = released_place();
+    let place = released_binary_path();
     fs::canonicalize(&place).with_context(|| {
         format!(
             "the program of the release is not at `{}`: run `cargo xtask released`, which builds it out of the \

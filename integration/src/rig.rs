@@ -111,7 +111,7 @@ impl Rig {
     /// # Panics
     /// If the rig fails to start although the prerequisites are met.
     pub fn require(hosts: u32) -> Option<Self> {
-        if !Lab::possible(PROGRAMS) {
+        if !Lab::is_supported(PROGRAMS) {
             return None;
         }
         Some(Self::start(hosts).unwrap_or_else(|error| panic!("cannot start a rig: {error:#}")))
@@ -212,7 +212,7 @@ impl Rig {
 
     /// Adds a machine without an engine to the switch: a network namespace with this number's
     /// address. Returns the PID of its holder.
-    pub fn stranger(&mut self, number: u32) -> Result<u32> {
+    pub fn add_bare_machine(&mut self, number: u32) -> Result<u32> {
         let holder = self.switch.namespace(&format!("stranger{number}"))?;
         let id = holder.id();
         self.routers.push((number, holder));
@@ -267,14 +267,14 @@ impl Rig {
     }
 
     /// Drops `percent` of the frames that a host sends.
-    pub fn lose(&self, host: u32, percent: u32) -> Result<()> {
+    pub fn drop_packets(&self, host: u32, percent: u32) -> Result<()> {
         let rule = format!(
             "add rule bridge rig loss iifname p{host} numgen random mod 100 < {percent} drop"
         );
         self.switch.nft(&rule)
     }
 
-    /// Undoes [`cut_pair`](Self::cut_pair), [`cut_one_way`](Self::cut_one_way) and [`lose`](Self::lose).
+    /// Undoes [`cut_pair`](Self::cut_pair), [`cut_one_way`](Self::cut_one_way) and [`drop_packets`](Self::drop_packets).
     pub fn heal(&self) -> Result<()> {
         self.switch.nft("flush chain bridge rig pairs")?;
         self.switch.nft("flush chain bridge rig loss")

@@ -40,7 +40,7 @@ pub fn pace(every: Duration) {
 
 /// Returns the allowance for a promised time limit: four times `limit` to tolerate a busy machine,
 /// or exactly `limit` with `SMR_TIMES=strict`.
-pub fn allowed(limit: Duration) -> Duration {
+pub fn time_allowance(limit: Duration) -> Duration {
     if std::env::var("SMR_TIMES").is_ok_and(|word| word == "strict") { limit } else { limit * 4 }
 }
 

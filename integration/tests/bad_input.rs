@@ -20,7 +20,7 @@ use jiff::Timestamp;
 use smr_integration::{Lab, Node, smr_binary};
 use smr_pki::{Authority, Context, ContextStore, Role, Subject};
 
-use crate::{cases::CASES, told::Told};
+use crate::{cases::CASES, told::MessageSnapshot};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -47,7 +47,7 @@ fn every_bad_input_has_its_message_fails_and_changes_nothing() {
     make_contexts(&node, &authority);
 
     let before = state(&node);
-    let mut told = Told::new("messages.txt");
+    let mut told = MessageSnapshot::new("messages.txt");
     for case in CASES {
         let rules = case.arguments.contains(&"RULES");
         let text =

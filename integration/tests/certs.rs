@@ -201,7 +201,7 @@ fn certificates_of_nodes_are_renewed_while_they_run() {
     for number in 1..=3 {
         cluster.node(number).set_clock(minutes(-50)).unwrap();
     }
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     for number in 2..=3 {
         cluster.node(number).restart().unwrap();
     }

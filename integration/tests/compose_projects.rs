@@ -42,7 +42,7 @@ const LIMIT: Duration = Duration::from_mins(2);
 
 /// The observable behavior of a project.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct ObservedBehavior {
     /// The states of the containers of each service.
     services: BTreeMap<String, Vec<String>>,
     /// The responses on fixed host ports.
@@ -51,7 +51,7 @@ struct Seen {
     names: BTreeSet<(String, String)>,
 }
 
-impl Seen {
+impl ObservedBehavior {
     /// Returns whether any container is still starting.
     fn is_moving(&self) -> bool {
         let moves =
@@ -70,8 +70,8 @@ fn look<L: Deref<Target = Lab>>(
     hosts: &[L],
     wanted: &BTreeSet<String>,
     service: &dyn Fn(&Value) -> Option<String>,
-) -> Seen {
-    let mut seen = Seen::default();
+) -> ObservedBehavior {
+    let mut seen = ObservedBehavior::default();
     for lab in hosts {
         for container in lab.docker().containers(&serde_json::json!({})).unwrap() {
             let Ok(all) = lab.docker().inspect(&container.id) else { continue };
@@ -252,7 +252,7 @@ fn compare(
         let labels = &container["Config"]["Labels"];
         Some(labels["smr.name"].as_str()?.to_owned())
     };
-    let mut now = Seen::default();
+    let mut now = ObservedBehavior::default();
     let alike = wait("the project to behave alike", LIMIT, || {
         now = look(rig.hosts(), &names, &of_smr);
         // In smr, an alias applies to all networks of a service, not just one.

@@ -27,7 +27,7 @@ fn apply(node: &Node<'_>, yaml: &str) {
 
 #[test]
 fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };
@@ -48,13 +48,13 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
     browser.wait_text(".calm", "Everything runs").unwrap();
     apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
     browser.wait_text(".need", "exit").unwrap();
-    browser.picture("dashboard-overview").unwrap();
+    browser.screenshot("dashboard-overview").unwrap();
 
     // The log line of the crash is one click away.
     browser.click(".need a", "Logs").unwrap();
     browser.wait_text(".line", "fatal: no database").unwrap();
     browser.wait_text(".line.o2", "exit code 3").unwrap();
-    browser.picture("dashboard-logs").unwrap();
+    browser.screenshot("dashboard-logs").unwrap();
 
     // So is the rollback to the previous version.
     browser.click("header a", "Overview").unwrap();
@@ -67,7 +67,7 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
 
 #[test]
 fn no_text_ever_runs_and_every_page_fits_a_phone() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };
@@ -128,7 +128,7 @@ const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').
 /// one.
 #[test]
 fn a_page_opens_while_network_cards_come_and_go() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };

@@ -31,7 +31,7 @@ fn link(node: &Node<'_>, arguments: &[&str]) -> String {
 
 #[test]
 fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };
@@ -56,7 +56,7 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     browser.click("header a", "Overview").unwrap();
     browser.wait_text(".calm", "Everything runs").unwrap();
     assert_eq!(browser.eval(OFFERS).unwrap(), 0);
-    browser.picture("dashboard-node").unwrap();
+    browser.screenshot("dashboard-node").unwrap();
     let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
 
     // The link cannot be reused, but the browser that it signed in keeps its session.

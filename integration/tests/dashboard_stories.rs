@@ -54,7 +54,7 @@ fn open(node: &Node<'_>, arguments: &[&str]) -> (Dashboard, Browser) {
 #[test]
 #[ignore = "three engines, and waiting until nodes count as lost: more than a minute"]
 fn a_cluster_of_three_is_changed_read_and_cut() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(rig) = Rig::require(3) else { return };
@@ -133,7 +133,7 @@ fn lost_nodes_and_a_lost_quorum_are_told(rig: &Rig, dashboard: &Dashboard, brows
 
 #[test]
 fn open_tabs_go_on_when_the_dashboard_was_started_again() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };
@@ -161,7 +161,7 @@ fn open_tabs_go_on_when_the_dashboard_was_started_again() {
 
 #[test]
 fn a_viewer_sees_no_button_and_is_refused_by_hand() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };
@@ -208,7 +208,7 @@ fn a_viewer_sees_no_button_and_is_refused_by_hand() {
 
 #[test]
 fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };
@@ -260,7 +260,7 @@ fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
 
 #[test]
 fn everything_is_done_by_keyboard_alone() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };
@@ -339,7 +339,7 @@ fn everything_is_done_by_keyboard_alone() {
 #[test]
 #[ignore = "a minute and more: it watches how much memory a page keeps"]
 fn a_page_with_a_hundred_changes_a_second_does_not_grow() {
-    if !Lab::possible(browser::PROGRAMS) {
+    if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
     let Some(lab) = Lab::require() else { return };

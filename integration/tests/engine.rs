@@ -45,6 +45,6 @@ fn come_back_after(failure: impl FnOnce(&Lab) -> anyhow::Result<()>) {
     let back = node.wait_running("many-sleepers-", REPLICAS, LIMIT).unwrap();
     let names: BTreeSet<_> = back.iter().map(|it| &it.name).collect();
     assert_eq!(names.len(), REPLICAS, "each once");
-    assert!(node.runs(), "the node never ended");
+    assert!(node.is_running(), "the node never ended");
     assert_eq!(node.pid(), pid);
 }

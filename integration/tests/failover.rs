@@ -249,7 +249,7 @@ fn a_lossy_link_slows_down_and_breaks_nothing() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = formed(&rig);
     for host in 1..=3 {
-        rig.lose(host, 10).unwrap();
+        rig.drop_packets(host, 10).unwrap();
     }
     cluster[2].apply(SIX).unwrap();
     cluster.wait_running("six replicas", "six-", LIMIT, |found| found.len() == 6).unwrap();

@@ -71,7 +71,7 @@ fn a_clock_that_jumps_disturbs_nothing() {
     for number in 1..=3 {
         cluster.node(number).set_clock(-2 * 3600).unwrap();
     }
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     for number in 2..=3 {
         cluster.node(number).restart().unwrap();
     }
@@ -159,7 +159,7 @@ fn refused(cluster: &mut Cluster<'_>, number: u32) -> String {
 /// Waits until a node has exited on its own.
 fn wait_ended(cluster: &mut Cluster<'_>, number: u32) {
     wait("the node to end", LIMIT, || {
-        if cluster.node(number).runs() { Err("it runs".to_owned()) } else { Ok(()) }
+        if cluster.node(number).is_running() { Err("it runs".to_owned()) } else { Ok(()) }
     })
     .unwrap();
     cluster.node(number).kill().unwrap();
@@ -169,7 +169,7 @@ fn wait_ended(cluster: &mut Cluster<'_>, number: u32) {
 fn a_name_that_is_taken_is_refused_at_join() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     let config = cluster[2].dir().join("smr.toml");
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, text.replace("name = \"n2\"", "name = \"n1\"")).unwrap();
@@ -473,7 +473,7 @@ fn a_node_that_has_moved_is_found_and_one_that_waits_says_for_what() {
 fn who_is_removed_before_its_first_start_is_told() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     // The advertised address is unreachable, so the leader cannot send the state.
     let config = cluster[2].dir().join("smr.toml");
     let text = fs::read_to_string(&config).unwrap();

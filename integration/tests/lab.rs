@@ -14,7 +14,7 @@ fn a_lab_runs_containers_and_survives_a_killed_engine() {
     assert_eq!(lab.docker().exec(&id, &["sh", "-c", "exit 7"]).unwrap().code, 7);
 
     lab.kill_dockerd().unwrap();
-    assert!(!lab.docker().answers());
+    assert!(!lab.docker().is_responsive());
     lab.start_dockerd().unwrap();
     assert_eq!(lab.docker().inspect("one").unwrap()["Id"], id.as_str());
 }

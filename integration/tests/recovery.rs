@@ -197,7 +197,7 @@ fn refuses_to_start(cluster: &mut Cluster<'_>, number: u32) -> String {
     let before = cluster[number].log().len();
     cluster.node(number).spawn().unwrap();
     wait("the node to end", Duration::from_secs(30), || {
-        if cluster.node(number).runs() { Err(cluster[number].log()) } else { Ok(()) }
+        if cluster.node(number).is_running() { Err(cluster[number].log()) } else { Ok(()) }
     })
     .unwrap();
     cluster.node(number).kill().unwrap();
@@ -245,7 +245,7 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     })
     .unwrap();
     cluster.wait_ready_of(&[1, 3], &[1, 3]).unwrap();
-    assert!(cluster.node(1).runs() && cluster.node(3).runs());
+    assert!(cluster.node(1).is_running() && cluster.node(3).is_running());
     // The others still remember it after all of them restart.
     for number in [1, 3] {
         cluster.node(number).kill().unwrap();

@@ -18,8 +18,8 @@ mod promises;
 
 use std::{fs, path::Path};
 
-use answers::{Answers, Lack, Shapes, shapes};
-use opened::{Clock, Opened, file};
+use answers::{Answers, MissingValue, Shapes, shapes};
+use opened::{Clock, ReleasedDataNode, file};
 use serde_json::Value;
 use smr_integration::wait;
 
@@ -59,7 +59,7 @@ const PRESENT: &[&str] = &[
 ];
 
 /// Runs all queries, revealing confidential values.
-fn ask(node: &Opened) -> (Answers, Shapes) {
+fn ask(node: &ReleasedDataNode) -> (Answers, Shapes) {
     let names = node.ok("list --output name");
     let reveal = |name: &str| format!("get {name} --reveal --output json");
     let objects: Vec<String> = names.lines().map(reveal).collect();
@@ -71,7 +71,7 @@ fn ask(node: &Opened) -> (Answers, Shapes) {
 /// Compares a node's responses with those of the released binary on the same data. Live state takes
 /// a moment to appear, because the node first looks for its engine.
 #[track_caller]
-fn compare(node: &Opened) {
+fn compare(node: &ReleasedDataNode) {
     let path = file("answers.json");
     if !path.exists() {
         let (stored, present) = ask(node);
@@ -92,13 +92,13 @@ fn compare(node: &Opened) {
     told.unwrap_or_else(|error| panic!("{error:#}\n{}", node.log()));
 }
 
-fn text(lacks: &[Lack]) -> String {
+fn text(lacks: &[MissingValue]) -> String {
     lacks.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 /// Starts a node on the release's data directory.
-fn opened(clock: Clock) -> Opened {
-    let mut node = Opened::prepare(clock);
+fn opened(clock: Clock) -> ReleasedDataNode {
+    let mut node = ReleasedDataNode::prepare(clock);
     node.unpack("data.tar.gz");
     node.start();
     node
@@ -115,7 +115,7 @@ fn a_released_data_folder_opens_with_everything_in_it() {
 #[test]
 fn the_log_and_the_snapshot_of_a_release_are_enough() {
     let Some(clock) = Clock::at(Clock::RELEASE) else { return };
-    let mut node = Opened::prepare(clock);
+    let mut node = ReleasedDataNode::prepare(clock);
     node.unpack("data.tar.gz");
     node.remove("data/store/state");
     node.start();
@@ -131,7 +131,7 @@ fn a_released_data_folder_opens_after_ten_years() {
 #[test]
 fn a_released_backup_is_restored_with_everything_in_it() {
     let Some(clock) = Clock::at(Clock::RELEASE) else { return };
-    let mut node = Opened::prepare(clock);
+    let mut node = ReleasedDataNode::prepare(clock);
     let (backup, passphrase) = (file("smr.backup"), file("passphrase"));
     let arguments = |what: &str| {
         let paths = (backup.display(), passphrase.display());

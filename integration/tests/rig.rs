@@ -26,7 +26,7 @@ fn cables_are_cut_and_joined_and_hosts_lose_their_power() {
     assert!(reaches(1) && reaches(3));
 
     rig[2].power_off().unwrap();
-    assert!(!rig[2].docker().answers() && !reaches(1), "containers go with the power");
+    assert!(!rig[2].docker().is_responsive() && !reaches(1), "containers go with the power");
     rig[2].start_dockerd().unwrap();
     assert_ne!(rig[2].docker().inspect("web").unwrap()["State"]["Running"], true);
 }

@@ -45,9 +45,9 @@ fn with_six(rig: &Rig) -> Cluster<'_> {
     let patient = "election_timeout = \"1s\"\ndown_after = \"1m\"\n";
     let mut cluster = Cluster::prepare(rig, patient).unwrap();
     for number in 1..=3 {
-        cluster.node(number).own_program(&smr_binary().unwrap()).unwrap();
+        cluster.node(number).install_private_binary(&smr_binary().unwrap()).unwrap();
     }
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     for number in 2..=3 {
         cluster.node(number).restart().unwrap();
     }

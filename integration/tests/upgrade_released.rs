@@ -137,7 +137,7 @@ fn a_single_node_of_the_release_is_upgraded_in_place() {
     let Some(lab) = Lab::require() else { return };
     let extra = "[telemetry]\nlisten = [\"127.0.0.1:9443\"]\n";
     let mut node = Node::prepare(&lab, &released_binary().unwrap(), extra).unwrap();
-    node.own_program(&released_binary().unwrap()).unwrap();
+    node.install_private_binary(&released_binary().unwrap()).unwrap();
     node.restart().unwrap();
     node.apply(OBJECTS).unwrap();
     // The restart token is compared with the one that the container was created with.
@@ -154,7 +154,7 @@ fn a_single_node_of_the_release_is_upgraded_in_place() {
 
     // Upgrade as a package does: stop, replace the binary, start.
     node.stop().unwrap();
-    node.own_program(&smr_binary().unwrap()).unwrap();
+    node.install_private_binary(&smr_binary().unwrap()).unwrap();
     node.restart().unwrap();
     node.apply(OBJECTS).unwrap();
     assert_eq!(told(&node), said);
@@ -172,9 +172,9 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node() {
     let extra = "[telemetry]\nlisten = [\"127.0.0.1:9443\"]\n";
     let mut cluster = Cluster::prepare_binary(&rig, &released, extra).unwrap();
     for number in 1..=3 {
-        cluster.node(number).own_program(&released).unwrap();
+        cluster.node(number).install_private_binary(&released).unwrap();
     }
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     for number in 2..=3 {
         cluster.node(number).restart().unwrap();
     }

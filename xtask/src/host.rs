@@ -32,7 +32,7 @@ pub(crate) fn engine(version: Option<DockerVersion>) -> Result<Docker> {
     let docker = Docker::new(&socket()?);
     let name = version.map_or_else(String::new, |version| version.to_string());
     let started = dev().join("docker/version");
-    if docker.answers() {
+    if docker.is_responsive() {
         let ours = running_pid(&pid_file(), "dockerd").is_some();
         if version.is_some() && !(ours && fs::read_to_string(&started).is_ok_and(|it| it == name)) {
             bail!(
@@ -75,7 +75,7 @@ pub(crate) fn engine(version: Option<DockerVersion>) -> Result<Docker> {
     let _ = fs::remove_file(pid_file());
     let mut child = command.spawn().context("cannot run dockerd")?;
     wait("dockerd to answer", Duration::from_mins(1), || match child.try_wait() {
-        Ok(None) if docker.answers() => Ok(()),
+        Ok(None) if docker.is_responsive() => Ok(()),
         Ok(None) => Err("no answer".to_owned()),
         ended => Err(format!("it ended: {ended:?}")),
     })

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use smr_integration::{RELEASE, released_place};
+use smr_integration::{RELEASE, released_binary_path};
 
 use crate::{
     paths,
@@ -23,7 +23,7 @@ const VERSION: &str = "\nversion = \"0.1.0\"\n";
 
 /// Builds the released binary in `target` unless it is cached.
 pub(crate) fn ensure(target: Option<&Path>) -> Result<()> {
-    let place = released_place();
+    let place = released_binary_path();
     if place.exists() || std::env::var_os("SMR_BIN_RELEASED").is_some() {
         return Ok(());
     }

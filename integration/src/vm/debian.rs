@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 
 use super::Kernel;
-use crate::{DockerVersion, Lab, cache::kept};
+use crate::{DockerVersion, Lab, cache::cached_build};
 
 /// Packages in addition to Debian's essential ones.
 const PACKAGES: &[&str] = &[
@@ -88,7 +88,7 @@ impl Release {
     pub fn tree(self, progress: &dyn Fn(&str)) -> Result<PathBuf> {
         let recipe = format!("1 {:?} {MASKED:?} {SHELL}", self.packages());
         let what = format!("Debian {} with systemd and Docker", self.suite());
-        kept(self.suite(), &recipe, &what, progress, |place| self.build_tree(place))
+        cached_build(self.suite(), &recipe, &what, progress, |place| self.build_tree(place))
     }
 
     /// Returns the cached disk image with this kernel's modules, building it if necessary. Machines
@@ -98,7 +98,7 @@ impl Release {
         let recipe = format!("2 {} {} {DISK_SIZE}", tree.display(), kernel.image.display());
         let prefix = format!("disk-{}", self.suite());
         let what = format!("the disk of a virtual machine with Debian {}", self.suite());
-        kept(&prefix, &recipe, &what, progress, |place| build_disk(&tree, kernel, place))
+        cached_build(&prefix, &recipe, &what, progress, |place| build_disk(&tree, kernel, place))
     }
 
     fn build_tree(self, place: &Path) -> Result<()> {

@@ -4,14 +4,14 @@ use std::fs;
 
 use smr_integration::{Lab, Node};
 
-use crate::{GOOD, state, told::Told};
+use crate::{GOOD, state, told::MessageSnapshot};
 
 #[test]
 fn a_damaged_data_directory_is_refused_and_nothing_is_made_up() {
     let Some(lab) = Lab::require() else { return };
     let mut node = Node::start(&lab, "[node]\nname = \"pinned\"\n").unwrap();
     node.apply(GOOD).unwrap();
-    let mut told = Told::new("directory.txt");
+    let mut told = MessageSnapshot::new("directory.txt");
     let start = |node: &Node| {
         let mut command = lab.command("timeout");
         command.arg("30").arg(node.dir().join("bin/smr"));

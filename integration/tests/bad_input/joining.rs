@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_integration::{Lab, Node};
 use smr_pki::{Authority, Context, ContextStore, JoinToken, Role, Subject};
 
-use crate::{HOUR, node_with_authority, state, told::Told};
+use crate::{HOUR, node_with_authority, state, told::MessageSnapshot};
 
 /// The cluster's API address.
 const API: &str = "https://10.77.0.1:1443";
@@ -188,7 +188,7 @@ fn who_may_not_join_is_told_why_and_the_cluster_stays_as_it_is() {
         ("context: of a viewer", Attempt { context: Some(&viewer), api: API, ..ATTEMPT }),
     ];
     let joiner = Joiner::new(&lab, &node);
-    let mut told = Told::new("joining.txt");
+    let mut told = MessageSnapshot::new("joining.txt");
     for (name, attempt) in cases {
         told.take(&node, name, "smr start", "", &joiner.join(attempt));
     }

@@ -8,14 +8,14 @@ use std::{
 use smr_integration::{Cluster, Node, Rig, wait};
 
 use crate::{
-    GOOD, Told,
+    GOOD, MessageSnapshot,
     joining::{ATTEMPT, Attempt, Joiner},
 };
 
 /// The timeout for a no-quorum error on a busy machine.
 const SOON: Duration = Duration::from_secs(20);
 
-fn try_all(told: &mut Told, node: &Node<'_>, cases: &[(&str, &[&str])]) {
+fn try_all(told: &mut MessageSnapshot, node: &Node<'_>, cases: &[(&str, &[&str])]) {
     for (name, arguments) in cases {
         let output = node.program("smrctl").args(*arguments).output().unwrap();
         told.take(node, name, &format!("smrctl {}", arguments.join(" ")), "", &output);
@@ -56,7 +56,7 @@ fn wait_lead(cluster: &Cluster<'_>) {
 fn members_that_are_needed_down_copied_or_removed() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     let token = cluster[1].ok(&["token", "create", "--quiet", "--uses", "2"]).unwrap();
     for number in [2, 3] {
         fs::write(rig[number].dir().join("token"), &token).unwrap();
@@ -65,7 +65,7 @@ fn members_that_are_needed_down_copied_or_removed() {
     cluster.wait_ready().unwrap();
     cluster.wait_voters(3).unwrap();
     cluster[1].apply(GOOD).unwrap();
-    let mut told = Told::new("members.txt");
+    let mut told = MessageSnapshot::new("members.txt");
 
     // ---- all members are up
     let before = objects(&cluster[1]);

@@ -10,12 +10,12 @@ use std::{
 use smr_integration::Client;
 
 /// Collected messages, to be compared with or written to a snapshot file.
-pub(crate) struct Told {
+pub(crate) struct MessageSnapshot {
     path: PathBuf,
     text: String,
 }
 
-impl Told {
+impl MessageSnapshot {
     /// Creates a collector for the snapshot file with this name.
     pub(crate) fn new(file: &str) -> Self {
         let path = Path::new("tests/bad_input").join(file);

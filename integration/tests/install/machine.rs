@@ -22,10 +22,10 @@ pub(crate) struct Machine {
 impl Machine {
     /// Creates a clean machine. If no lab is possible, prints the reason and returns `None`.
     pub(crate) fn require() -> Option<Self> {
-        if !Lab::possible(&["tar", "etcdctl"]) {
+        if !Lab::is_supported(&["tar", "etcdctl"]) {
             return None;
         }
-        let lab = Lab::with_own(&FOLDERS).unwrap();
+        let lab = Lab::with_private_mounts(&FOLDERS).unwrap();
         let machine = Self { lab, user: None };
         let shims = machine.lab.dir().join("shims");
         fs::create_dir(&shims).unwrap();

@@ -21,7 +21,7 @@ const SUBNET: &str = "10.10.77.0-24";
 #[test]
 fn a_flannel_peer_with_another_wireguard_exchanges_pings_with_containers() {
     let Some(mut rig) = Rig::require(3) else { return };
-    let stranger = rig.stranger(50).unwrap();
+    let stranger = rig.add_bare_machine(50).unwrap();
     let cluster = form(&rig);
     let etcdctl = |line: &[&str], input: &str| {
         let mut command = rig[1].command("etcdctl");

@@ -148,7 +148,7 @@ fn a_container_on_several_networks_has_all_of_them_whoever_starts_it() {
 #[test]
 fn a_name_alone_finds_the_replicas_of_the_same_group() {
     let Some(rig) = Rig::require(2) else { return };
-    if !Lab::possible(&["dnsmasq"]) {
+    if !Lab::is_supported(&["dnsmasq"]) {
         return;
     }
     // The node's upstream returns NXDOMAIN for `corp.example`; another resolver knows the domain.

@@ -23,7 +23,7 @@ fn hosts_without_ipv4_between_them_are_a_cluster() {
         let text = text.replace("10.77.0.", "fd77::").replace("0.0.0.0", "[::]");
         fs::write(&config, text).unwrap();
     }
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     cluster.node(2).restart().unwrap();
     cluster.wait_ready().unwrap();
     wait_mesh(&cluster, 2);

@@ -17,7 +17,7 @@ use std::{
 };
 
 use serde_json::Value;
-use smr_integration::{Cluster, Rig, allowed, wait};
+use smr_integration::{Cluster, Rig, time_allowance, wait};
 
 use crate::support::{LIMIT, Pinger, form, inside, pid, probe, status};
 
@@ -143,7 +143,7 @@ fn keys_change_below_an_open_stream() {
     }
     let (pause, silence) = (lines.pause(), pinger.longest(begun));
     eprintln!("all three keys changed: longest pause {pause:?}, of echoes {silence:?}");
-    assert!(pause.max(silence) <= allowed(UNNOTICED), "{pause:?} {silence:?}");
+    assert!(pause.max(silence) <= time_allowance(UNNOTICED), "{pause:?} {silence:?}");
     let events = cluster[3].ok(&["events", "--past"]).unwrap();
     assert!(events.matches("key_rotated").count() >= 3, "{events}");
     let text = cluster[1].ok(&["net", "status"]).unwrap();

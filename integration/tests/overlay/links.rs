@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use smr_integration::{Cluster, Rig, allowed, wait};
+use smr_integration::{Cluster, Rig, time_allowance, wait};
 
 use serde_json::Value;
 
@@ -14,13 +14,13 @@ const PROMISED: Duration = Duration::from_secs(3);
 
 fn check(what: &str, took: Duration) {
     eprintln!("{what}: back after {:.2} s", took.as_secs_f64());
-    assert!(took <= allowed(PROMISED), "{what}: {took:?}");
+    assert!(took <= time_allowance(PROMISED), "{what}: {took:?}");
 }
 
 /// Prints a recovery time, and enforces the target only with `SMR_TIMES=strict`.
 fn note(what: &str, took: Duration) {
     eprintln!("{what}: back after {:.2} s", took.as_secs_f64());
-    assert!(allowed(PROMISED) > PROMISED || took <= PROMISED, "{what}: {took:?}");
+    assert!(time_allowance(PROMISED) > PROMISED || took <= PROMISED, "{what}: {took:?}");
 }
 
 /// Waits until the node reports that the other one is silent.

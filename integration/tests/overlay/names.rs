@@ -29,7 +29,7 @@ fn sleeper(group: &str, name: &str, networks: &str, more: &str) -> String {
 #[test]
 fn a_name_without_search_domains_depends_on_the_group_that_asks() {
     let Some(rig) = Rig::require(1) else { return };
-    if !Lab::possible(&["dnsmasq"]) {
+    if !Lab::is_supported(&["dnsmasq"]) {
         return;
     }
     let _upstream = Dnsmasq::start(&rig, 5353, &format!("--address=/#/{UPSTREAM}"));

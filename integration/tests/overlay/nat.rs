@@ -19,7 +19,7 @@ fn containers_behind_nat_are_reached() {
     let text = fs::read_to_string(&config).unwrap();
     let text = text.replace("[cluster]\n", "[cluster]\naddress = \"10.77.0.3:9212\"\n");
     fs::write(&config, text).unwrap();
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     cluster.node(2).restart().unwrap();
     cluster.node(3).restart().unwrap();
     cluster.wait_ready().unwrap();

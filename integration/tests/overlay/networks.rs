@@ -83,7 +83,7 @@ fn wait_gone(rig: &Rig, cluster: &Cluster<'_>, name: &str, hosts: &[u32]) {
 }
 
 /// A container with its host, network and address.
-struct Inhabitant {
+struct NetworkMember {
     host: u32,
     name: String,
     network: &'static str,
@@ -95,26 +95,26 @@ fn inhabitants(
     rig: &Rig,
     cluster: &Cluster<'_>,
     objects: &[(&str, usize, &'static str)],
-) -> Vec<Inhabitant> {
+) -> Vec<NetworkMember> {
     let mut all = Vec::new();
     for &(object, count, network) in objects {
         for (name, host) in wait_each(cluster, object, count) {
             let networks = rig[host].docker().inspect(&name).unwrap();
             let own = &networks["NetworkSettings"]["Networks"][network]["IPAddress"];
             let address = own.as_str().unwrap().to_owned();
-            all.push(Inhabitant { host, name, network, address });
+            all.push(NetworkMember { host, name, network, address });
         }
     }
     all
 }
 
 /// Asserts that each pair of containers can connect only if they share a network.
-fn check_reach(rig: &Rig, all: &[Inhabitant]) {
+fn check_reach(rig: &Rig, all: &[NetworkMember]) {
     thread::scope(|scope| {
         for from in all {
             scope.spawn(move || {
                 for to in all.iter().filter(|to| to.name != from.name) {
-                    let isolated = |one: &Inhabitant| matches!(one.network, "back" | "front");
+                    let isolated = |one: &NetworkMember| matches!(one.network, "back" | "front");
                     let what = format!("{} ({}) to {}", from.name, from.network, to.name);
                     if from.network == to.network {
                         let get = format!("timeout 3 wget -qO- http://{}/", to.address);
@@ -151,7 +151,7 @@ fn gateway(rig: &Rig, host: u32, network: &str) -> String {
     format!("{first}.1")
 }
 
-fn check_names(rig: &Rig, all: &[Inhabitant]) {
+fn check_names(rig: &Rig, all: &[NetworkMember]) {
     for from in all.iter().filter(|it| matches!(it.network, "back" | "front")) {
         let network = from.network;
         let server = gateway(rig, from.host, network);
@@ -176,7 +176,7 @@ fn check_names(rig: &Rig, all: &[Inhabitant]) {
 }
 
 /// Asserts that a container on two networks reaches both on all hosts, and is reachable on both.
-fn check_member_of_two(rig: &Rig, all: &[Inhabitant]) {
+fn check_member_of_two(rig: &Rig, all: &[NetworkMember]) {
     let get = |name: &str| format!("timeout 3 wget -qO- http://{name}/");
     for to in all.iter().filter(|to| matches!(to.network, "back" | "cluster")) {
         let found = eventually(rig, 2, "shop-both-1", &get(&to.address));

@@ -60,7 +60,7 @@ fn asking(
 /// The period in which a container held its address: from its start until it was signaled or
 /// exited.
 #[derive(Debug)]
-struct Life {
+struct AddressLifetime {
     container: String,
     id: String,
     address: Ipv4Addr,
@@ -70,7 +70,7 @@ struct Life {
 }
 
 /// Records the container lifetimes of one engine until `stop` is set and no more events arrive.
-fn following(docker: &Docker, host: u32, stop: &Arc<AtomicBool>) -> JoinHandle<Vec<Life>> {
+fn following(docker: &Docker, host: u32, stop: &Arc<AtomicBool>) -> JoinHandle<Vec<AddressLifetime>> {
     let mut events = Events::subscribe(docker, &["start", "kill", "die"]).unwrap();
     let (docker_of_first, docker, ended) = (docker.clone(), docker.clone(), Arc::clone(stop));
     let address = move |id: &str| -> Option<Ipv4Addr> {
@@ -81,7 +81,7 @@ fn following(docker: &Docker, host: u32, stop: &Arc<AtomicBool>) -> JoinHandle<V
     let mut lives = Vec::new();
     let life = move |id: &str, name: &str, from| {
         let (container, id_text) = (name.to_owned(), id.to_owned());
-        Some(Life { container, id: id_text, address: address(id)?, from, end: None })
+        Some(AddressLifetime { container, id: id_text, address: address(id)?, from, end: None })
     };
     let first = docker_of_first.inspect(&container).unwrap();
     lives.extend(life(first["Id"].as_str().unwrap(), &container, 0));
@@ -102,7 +102,7 @@ fn following(docker: &Docker, host: u32, stop: &Arc<AtomicBool>) -> JoinHandle<V
                 lives.extend(begun);
                 continue;
             }
-            let of = |life: &&mut Life| life.id == event.id;
+            let of = |life: &&mut AddressLifetime| life.id == event.id;
             // Keep only the first end event of a container.
             if let Some(life) = lives.iter_mut().rev().find(of).filter(|life| life.end.is_none()) {
                 life.end = Some((event.nanos, event.action.clone()));
@@ -150,16 +150,16 @@ fn no_answer_is_stale_or_empty_while_a_group_is_changed() {
     let one_each = |found: &[(String, u32)]| found.len() == 3;
     cluster.wait_running("one web server on each host", "shop-web-", LIMIT, one_each).unwrap();
     stop.store(true, Ordering::Relaxed);
-    let lives: Vec<Life> = followers.into_iter().flat_map(|it| it.join().unwrap()).collect();
+    let lives: Vec<AddressLifetime> = followers.into_iter().flat_map(|it| it.join().unwrap()).collect();
     let asked: Vec<Asked> = askers.into_iter().flat_map(|it| it.join().unwrap()).collect();
     judge(&lives, &asked, rollouts);
 }
 
-fn judge(lives: &[Life], asked: &[Asked], rollouts: usize) {
+fn judge(lives: &[AddressLifetime], asked: &[Asked], rollouts: usize) {
     let ended = lives.iter().filter(|life| life.end.is_some()).count();
     eprintln!("{} questions, {} containers, {ended} ended", asked.len(), lives.len());
     assert!(ended >= 3 * rollouts, "every replica was changed {rollouts} times: {lives:?}");
-    let mut by_address: BTreeMap<Ipv4Addr, Vec<&Life>> = BTreeMap::new();
+    let mut by_address: BTreeMap<Ipv4Addr, Vec<&AddressLifetime>> = BTreeMap::new();
     for life in lives {
         by_address.entry(life.address).or_default().push(life);
     }

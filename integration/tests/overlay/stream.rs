@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use smr_integration::{Rig, allowed, wait};
+use smr_integration::{Rig, time_allowance, wait};
 
 use crate::support::{LIMIT, address, form, inside, pid};
 
@@ -80,5 +80,5 @@ fn an_open_stream_survives_restarts_of_either_node() {
     stop.store(true, Ordering::Relaxed);
     source.join().unwrap();
     sink.join().unwrap();
-    assert!(worst <= allowed(PROMISED), "the stream paused for {worst:?}");
+    assert!(worst <= time_allowance(PROMISED), "the stream paused for {worst:?}");
 }

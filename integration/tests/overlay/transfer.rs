@@ -233,7 +233,7 @@ fn a_big_transfer_arrives_whole_and_only_wireguard_is_on_the_link() {
     udp(megabytes.min(100) * 1_000_000, "");
 
     for host in 1..=3 {
-        rig.lose(host, 10).unwrap();
+        rig.drop_packets(host, 10).unwrap();
     }
     let rate = by_tcp(&rig, 1, name, "small", lossy * 1_000_000, &small);
     eprintln!("TCP, {lossy} MB from {name}, 10 % lost: {rate:.1} MB/s");

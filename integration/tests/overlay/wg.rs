@@ -43,7 +43,7 @@ fn stock_wg_lists_the_peers_of_a_node() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     (1..=3).for_each(|host| own_sockets(&cluster, host));
-    cluster.found().unwrap();
+    cluster.bootstrap().unwrap();
     cluster.node(2).restart().unwrap();
     cluster.node(3).restart().unwrap();
     cluster.wait_ready().unwrap();

@@ -12,14 +12,14 @@ pub(crate) type Answers = BTreeMap<String, Value>;
 
 /// A value that an earlier response had and the current one lacks.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Lack {
+pub(crate) struct MissingValue {
     question: String,
     place: String,
     was: String,
     is: String,
 }
 
-impl fmt::Display for Lack {
+impl fmt::Display for MissingValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { question, place, was, is } = self;
         write!(f, "smrctl {question}: `{place}` was {was}, is {is}")
@@ -28,7 +28,7 @@ impl fmt::Display for Lack {
 
 /// Returns the earlier values that changed or disappeared. Additional fields and list items are
 /// allowed.
-pub(crate) fn different(before: &Answers, now: &Answers) -> Vec<Lack> {
+pub(crate) fn different(before: &Answers, now: &Answers) -> Vec<MissingValue> {
     let mut lacks = Vec::new();
     for (question, was) in before {
         let mut found = Vec::new();
@@ -36,7 +36,7 @@ pub(crate) fn different(before: &Answers, now: &Answers) -> Vec<Lack> {
         contained(was, is, String::new(), &mut found);
         // Ignore the current keyspace revision.
         found.retain(|(place, ..)| place != ".revision");
-        lacks.extend(found.into_iter().map(|(place, was, is)| Lack {
+        lacks.extend(found.into_iter().map(|(place, was, is)| MissingValue {
             question: question.clone(),
             place,
             was: was.to_string(),
@@ -84,11 +84,11 @@ pub(crate) fn shapes(answers: &Answers) -> Shapes {
 }
 
 /// Returns the earlier paths that disappeared or changed type.
-pub(crate) fn absent(before: &Shapes, now: &Shapes) -> Vec<Lack> {
+pub(crate) fn absent(before: &Shapes, now: &Shapes) -> Vec<MissingValue> {
     let mut lacks = Vec::new();
     for (question, was) in before {
         let is = now.get(question).cloned().unwrap_or_default();
-        lacks.extend(was.difference(&is).map(|place| Lack {
+        lacks.extend(was.difference(&is).map(|place| MissingValue {
             question: question.clone(),
             place: place.clone(),
             was: "told".to_owned(),

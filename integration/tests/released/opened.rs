@@ -63,13 +63,13 @@ impl Clock {
 }
 
 /// A directory with the binary's symlinks, a configuration and data.
-pub(crate) struct Opened {
+pub(crate) struct ReleasedDataNode {
     dir: TempDir,
     clock: Clock,
     child: Option<Child>,
 }
 
-impl Opened {
+impl ReleasedDataNode {
     pub(crate) fn prepare(clock: Clock) -> Self {
         let dir = TempDir::new().unwrap();
         let at = |name: &str| dir.path().join(name);
@@ -200,7 +200,7 @@ impl Opened {
     }
 }
 
-impl Drop for Opened {
+impl Drop for ReleasedDataNode {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = process::stop(child.id(), LIMIT);

@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     facts::{Facts, NEEDED, commands, routes, settings},
-    opened::{Opened, file, root},
+    opened::{ReleasedDataNode, file, root},
 };
 
 /// Compares the pages in `docs`, which other tests keep current, with those of the release.
@@ -23,7 +23,7 @@ pub(crate) fn references(docs: &Path) {
 }
 
 /// Compares the metrics of a node without an engine with those of the release.
-pub(crate) fn metrics(node: &Opened) {
+pub(crate) fn metrics(node: &ReleasedDataNode) {
     let log = node.log();
     let line = log.lines().find(|line| line.contains("serving metrics and health checks")).unwrap();
     let address = line.split("address=").nth(1).unwrap().split_whitespace().next().unwrap();

@@ -28,8 +28,8 @@ fn the_example_is_released_as_its_readme_says() {
 fn a_project_works_by_names_while_a_member_is_older() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
-    cluster[2].own_program(&released_binary().unwrap()).unwrap();
-    cluster.found().unwrap();
+    cluster[2].install_private_binary(&released_binary().unwrap()).unwrap();
+    cluster.bootstrap().unwrap();
     cluster.node(2).restart().unwrap();
     cluster.wait_ready().unwrap();
     let project = "name: shop\nservices:\n  app:\n    image: busybox:latest\n    \

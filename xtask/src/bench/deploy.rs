@@ -85,7 +85,7 @@ fn smr_round(lab: &Lab, node: &Node) -> Result<Round> {
 
 /// Returns the CPU time of the node and of exited clients.
 fn own_cpu(node: &Node) -> Result<Duration> {
-    Ok(cpu::of_process(node.pid())? + cpu::of_ended_children()?)
+    Ok(cpu::process_cpu_time(node.pid())? + cpu::reaped_children_cpu_time()?)
 }
 
 /// Returns a definition of containers that sleep and stop immediately.

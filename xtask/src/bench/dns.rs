@@ -237,7 +237,7 @@ impl Server {
     }
 
     fn load(&self, questions: &Path) -> Result<Sample> {
-        let before = cpu::of_process(self.process.id())?;
+        let before = cpu::process_cpu_time(self.process.id())?;
         let port = self.port.to_string();
         let printed = output(
             Command::new("dnsperf")
@@ -245,7 +245,7 @@ impl Server {
                 .arg("-d")
                 .arg(questions),
         )?;
-        let used = cpu::of_process(self.process.id())?.saturating_sub(before);
+        let used = cpu::process_cpu_time(self.process.id())?.saturating_sub(before);
         let figure = |label: &str| -> Result<f64> {
             let (_, rest) = printed.split_once(label).with_context(|| printed.clone())?;
             let word = rest.split_whitespace().next().unwrap_or_default();

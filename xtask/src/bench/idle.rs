@@ -43,10 +43,10 @@ pub(super) fn idle(lab: &Lab) -> Result<()> {
     let after = node.wait_running("bench-idle-", REPLICAS, LIMIT)?;
     anyhow::ensure!(before == after, "a restart of the node changed containers");
 
-    let used = cpu::of_process(node.pid())?;
+    let used = cpu::process_cpu_time(node.pid())?;
     // An idle engine sends no events, so waiting for one serves as the timer.
     let silent = events.next(Instant::now() + WATCH, |_| true).is_err();
-    let used = cpu::of_process(node.pid())?.saturating_sub(used);
+    let used = cpu::process_cpu_time(node.pid())?.saturating_sub(used);
     let memory = cpu::resident_bytes(node.pid())? as f64 / f64::from(1 << 20);
     let binary = super::binary()?;
     let size = fs::metadata(&binary).context("the binary")?.len() as f64 / 1e6;

@@ -153,7 +153,7 @@ fn engines_alone(rig: &Rig, count: usize) -> Result<Duration> {
 fn own_cpu(cluster: &Cluster) -> Result<Duration> {
     let mut used = Duration::ZERO;
     for node in cluster.nodes() {
-        used += cpu::of_process(node.pid())?;
+        used += cpu::process_cpu_time(node.pid())?;
     }
     Ok(used)
 }
