@@ -48,4 +48,4 @@ pub use released::{RELEASE, released_binary, released_binary_path};
 pub use rig::Rig;
 pub use sops::{SOPS_KEY, sops_encrypt};
 pub use vm::Vm;
-pub use wait::{time_allowance, pace, wait};
+pub use wait::{pace, time_allowance, wait};

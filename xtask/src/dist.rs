@@ -14,7 +14,7 @@ use crate::{
     compression::{Compression, gzip},
     deb, dependencies, image, licences, options,
     paths::{root, source_time, target, version},
-    program::{COMPLETED, NAMES, Binary},
+    program::{Binary, COMPLETED, NAMES},
     release_build,
     run::{say, timed},
     tree::Tree,

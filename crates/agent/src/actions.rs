@@ -8,7 +8,7 @@ use std::{
 use smr_control::Control;
 use smr_engine::{Container, ContainerEngine, Ownership, Progress, PullProgress};
 use smr_model::{EngineSpec, ReplicaKey};
-use smr_reconcile::{Action, ObservedContainer, Outcome, ActionError, ActionErrorKind, Role};
+use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, Outcome, Role};
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     time::Instant,
@@ -19,7 +19,7 @@ use crate::{
     network::NodeNetwork,
     past_logs::PastLogs,
     probes,
-    seen::{problem, observed_container},
+    seen::{observed_container, problem},
     volume_seeds::VolumeSeeds,
     volumes,
 };

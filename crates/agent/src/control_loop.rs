@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use smr_control::{Change, Control, Reflector, keyspace};
 use smr_engine::{Container, ContainerEngine, EngineEvent, Error as EngineError};
 use smr_model::ReplicaKey;
-use smr_reconcile::{ActionKind, Outcome, ActionErrorKind};
+use smr_reconcile::{ActionErrorKind, ActionKind, Outcome};
 use smr_replicas::{Command, Controller, Infrastructure, Report, watch_range};
 use smr_store::{RangeQuery, WatchBatch};
 use tokio::{
@@ -287,7 +287,9 @@ impl ControlLoop {
                     self.controller.container_started(&container);
                 }
             }
-            Message::Pulling { key, progress } => self.controller.report_pull_progress(&key, progress),
+            Message::Pulling { key, progress } => {
+                self.controller.report_pull_progress(&key, progress)
+            }
             Message::Warned { key, warnings } => {
                 self.controller.set_warnings(Timestamp::now(), &key, warnings);
             }

@@ -18,7 +18,8 @@ impl ImageDigestCache {
         engine: &dyn ContainerEngine,
         containers: &[Container],
     ) {
-        let is_new = |it: &Container| !it.image_id.is_empty() && self.digests(&it.image_id).is_none();
+        let is_new =
+            |it: &Container| !it.image_id.is_empty() && self.digests(&it.image_id).is_none();
         if !containers.iter().any(is_new) {
             return;
         }

@@ -17,7 +17,7 @@ use smr_engine::{
     Container, ContainerEngine, ExecControl, ExecRequest, ExecSession, Role, TerminalSize,
 };
 use smr_model::{ReplicaKey, spec::PullPolicy};
-use smr_reconcile::{Action, ObservedContainer, OneOff, Outcome, ActionError, ActionErrorKind};
+use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, OneOff, Outcome};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 

@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 
 use smr_engine::{Container, ContainerEngine, ErrorClass, Health};
 use smr_model::spec::HttpMethod;
-use smr_reconcile::{Outcome, Probe, ProbeCheck, ActionError, ActionErrorKind, Rendered};
+use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Rendered};
 use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
@@ -109,7 +109,11 @@ async fn failed(
         timeout => format!(" within {timeout:?}"),
     };
     let message = format!("{what} check `{}` did not succeed{within}: {why}", probe.name);
-    Outcome::Failed(ActionError { kind: ActionErrorKind::CheckFailed, code: code.to_owned(), message })
+    Outcome::Failed(ActionError {
+        kind: ActionErrorKind::CheckFailed,
+        code: code.to_owned(),
+        message,
+    })
 }
 
 async fn attempt(
@@ -149,10 +153,15 @@ async fn run_command(
         }
         Ok(outcome) if outcome.exit_code == 0 => Ok(()),
         // Omit the output, which may echo secret arguments.
-        Ok(outcome) => Err(ProbeError::Retry(format!("command exited with code {}", outcome.exit_code))),
+        Ok(outcome) => {
+            Err(ProbeError::Retry(format!("command exited with code {}", outcome.exit_code)))
+        }
         Err(error) => Err(match error.class() {
             ErrorClass::Unavailable | ErrorClass::NotFound | ErrorClass::Conflict => {
-                ProbeError::ContainerGone(ActionError { kind: ActionErrorKind::NotFound, ..problem(&error) })
+                ProbeError::ContainerGone(ActionError {
+                    kind: ActionErrorKind::NotFound,
+                    ..problem(&error)
+                })
             }
             _ => ProbeError::Retry(error_chain(&error)),
         }),
@@ -164,19 +173,23 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError
     let container = running(engine, id).await?;
     match container.health {
         Health::Healthy => Ok(()),
-        Health::Starting => {
-            Err(ProbeError::Retry("the engine has not reported the container as healthy yet".to_owned()))
-        }
+        Health::Starting => Err(ProbeError::Retry(
+            "the engine has not reported the container as healthy yet".to_owned(),
+        )),
         Health::Unhealthy => Err(ProbeError::Unhealthy(container.health_output)),
-        Health::None => {
-            Err(ProbeError::Permanent("neither the definition nor the image has a `healthcheck`".to_owned()))
-        }
+        Health::None => Err(ProbeError::Permanent(
+            "neither the definition nor the image has a `healthcheck`".to_owned(),
+        )),
     }
 }
 
 async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, ProbeError> {
     let gone = |message: String| {
-        ProbeError::ContainerGone(ActionError { kind: ActionErrorKind::NotFound, code: "NotFound".to_owned(), message })
+        ProbeError::ContainerGone(ActionError {
+            kind: ActionErrorKind::NotFound,
+            code: "NotFound".to_owned(),
+            message,
+        })
     };
     match engine.inspect(id).await {
         Ok(Some(container)) if container.is_running() => Ok(container),
@@ -203,8 +216,9 @@ async fn url_of_container(
     id: &str,
     url: &str,
 ) -> Result<reqwest::Url, ProbeError> {
-    let mut url: reqwest::Url =
-        url.parse().map_err(|_| ProbeError::Retry("the check's `url` is not a valid URL".to_owned()))?;
+    let mut url: reqwest::Url = url
+        .parse()
+        .map_err(|_| ProbeError::Retry("the check's `url` is not a valid URL".to_owned()))?;
     let host = url.host_str().unwrap_or_default();
     if matches!(host, "localhost" | "127.0.0.1" | "[::1]") || host.ends_with(".private") {
         let address = address(engine, id).await?;

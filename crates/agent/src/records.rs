@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smr_control::{Control, Error, DecryptedObject, keyspace};
+use smr_control::{Control, DecryptedObject, Error, keyspace};
 use smr_model::{Definition, EngineSpec, ObjectKey, Reason};
 use smr_replicas::{ObjectView, PREFIXES};
 use smr_store::{KeyValue, RangeQuery};

@@ -2,7 +2,7 @@
 
 use smr_engine::{Conflict, Container, Error, ErrorClass};
 use smr_listener::PortHolder;
-use smr_reconcile::{HOST_PORT_TAKEN, ObservedContainer, ActionError, ActionErrorKind};
+use smr_reconcile::{ActionError, ActionErrorKind, HOST_PORT_TAKEN, ObservedContainer};
 
 /// Docker's helper process that binds published ports.
 const PROXY: &str = "docker-proxy";
@@ -48,7 +48,8 @@ pub(crate) fn problem(error: &Error) -> ActionError {
 
 /// Describes the process that holds a host port. `port` may be prefixed with an address.
 fn holder(port: &str) -> Option<String> {
-    let PortHolder { name, process } = PortHolder::find_any(port.rsplit(':').next()?.parse().ok()?)?;
+    let PortHolder { name, process } =
+        PortHolder::find_any(port.rsplit(':').next()?.parse().ok()?)?;
     Some(match name.as_str() {
         PROXY => "another container".to_owned(),
         name => format!("`{name}` (process {process})"),

@@ -6,7 +6,9 @@
 use smr_control::{ClaimError, Control};
 use smr_engine::{ContainerEngine, Error, ErrorClass};
 use smr_model::{EngineSpec, Mount, MountKind, ReplicaKey, VolumeClaim, VolumeOrigin};
-use smr_reconcile::{DATA_ELSEWHERE, NOT_CLAIMED, Outcome, ActionError, ActionErrorKind, image_volume};
+use smr_reconcile::{
+    ActionError, ActionErrorKind, DATA_ELSEWHERE, NOT_CLAIMED, Outcome, image_volume,
+};
 
 use crate::seen::{error_chain, problem};
 
@@ -94,7 +96,10 @@ pub(crate) async fn claim(
         ClaimError::Reassigned => refused(NOT_CLAIMED, error.to_string()),
         ClaimError::Other(error) => refused(
             NOT_CLAIMED,
-            format!("failed to record that the replica's data is on this node: {}", error_chain(&error)),
+            format!(
+                "failed to record that the replica's data is on this node: {}",
+                error_chain(&error)
+            ),
         ),
     })
 }
@@ -106,8 +111,11 @@ pub(crate) async fn discard(
     key: &ReplicaKey,
     volumes: &[String],
 ) -> Result<Outcome, ActionError> {
-    let refused =
-        |message| ActionError { kind: ActionErrorKind::Refused, code: NOT_CLAIMED.to_owned(), message };
+    let refused = |message| ActionError {
+        kind: ActionErrorKind::Refused,
+        code: NOT_CLAIMED.to_owned(),
+        message,
+    };
     // Release the claims first, so that a recreated replica does not wait for volumes that are
     // being removed.
     let of_image = |volume: &smr_model::LocatedVolume| volume.kind == VolumeOrigin::Image;

@@ -153,7 +153,13 @@ impl AlertState {
     }
 
     /// Records the outcome of a message.
-    pub(crate) fn sent(&mut self, receiver: &str, news: &Notifications, became: Delivery, now: Timestamp) {
+    pub(crate) fn sent(
+        &mut self,
+        receiver: &str,
+        news: &Notifications,
+        became: Delivery,
+        now: Timestamp,
+    ) {
         let begun = news.begun.iter().map(|alert| (alert, ToldState::Begin));
         for (alert, told) in begun.chain(news.ended.iter().map(|alert| (alert, ToldState::End))) {
             let state = match became {
@@ -200,7 +206,13 @@ impl AlertState {
         self.changed.insert(object.to_owned());
     }
 
-    fn set_told(&mut self, receiver: &str, object: &str, state: Option<ToldState>, time: Timestamp) {
+    fn set_told(
+        &mut self,
+        receiver: &str,
+        object: &str,
+        state: Option<ToldState>,
+        time: Timestamp,
+    ) {
         let Some(alert) = self.alerts.get_mut(object) else { return };
         match state {
             Some(state) => alert.told.insert(receiver.to_owned(), Told { state, time }),

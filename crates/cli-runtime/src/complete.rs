@@ -124,7 +124,8 @@ where
         Ok(name) if !name.is_empty() => store.get(&name).ok()?,
         _ => store.current().ok()?,
     };
-    let options = Options { connect: COMPLETION_TIMEOUT, response: COMPLETION_TIMEOUT, ..Options::default() };
+    let options =
+        Options { connect: COMPLETION_TIMEOUT, response: COMPLETION_TIMEOUT, ..Options::default() };
     let client = Client::new(&context, options).ok()?;
     block_on(async { Ok(question(client).await?) }).ok()
 }

@@ -8,7 +8,7 @@ use std::{error::Error as StdError, fmt::Write as _, io, path::PathBuf};
 use smr_wire::{ApiError, Code, ErrorDetail};
 
 pub use self::words::count;
-use self::words::{after_colon, config_message, upgrade_progress, listed, definition_errors};
+use self::words::{after_colon, config_message, definition_errors, listed, upgrade_progress};
 
 /// Exit codes. Scripts depend on these.
 pub mod exit {

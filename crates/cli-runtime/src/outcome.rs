@@ -28,7 +28,11 @@ pub fn block_on<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, 
 const PROGRESS_NOTE_DELAY: Duration = Duration::from_secs(1);
 
 /// Awaits `future`, and prints `what` as a progress note if it takes longer than a second.
-pub async fn with_progress_note<T>(settings: &Settings, what: &str, future: impl Future<Output = T>) -> T {
+pub async fn with_progress_note<T>(
+    settings: &Settings,
+    what: &str,
+    future: impl Future<Output = T>,
+) -> T {
     let mut future = std::pin::pin!(future);
     match tokio::time::timeout(PROGRESS_NOTE_DELAY, &mut future).await {
         Ok(done) => done,

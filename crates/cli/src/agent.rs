@@ -13,7 +13,9 @@ use smr_cli_runtime::{
 use smr_ctl::{context, events, nodes};
 use smr_pki::ContextStore;
 
-use super::{DONE, Outcome, block_on, local::LocalNode, manager::container, node, relaunch, upgrade};
+use super::{
+    DONE, Outcome, block_on, local::LocalNode, manager::container, node, relaunch, upgrade,
+};
 use crate::running;
 
 /// The message that the original simplecontainer printed after accepting a command.

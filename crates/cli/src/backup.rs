@@ -18,7 +18,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_config::Config;
-use smr_pki::{KdfCosts, ExposeSecret as _, KeyLock, SecretString};
+use smr_pki::{ExposeSecret as _, KdfCosts, KeyLock, SecretString};
 use smr_wire::BackupInfo;
 
 use super::{DONE, Outcome, block_on, node};

@@ -40,8 +40,8 @@ use smr_cli_runtime::{
 pub use self::{
     generate::pages,
     hooks::{
-        BackupKeys, Failure, Hooks, RestoreOptions, StoredNodeState, SurveyedMember, UninstallOptions,
-        UninstalledVolumes,
+        BackupKeys, Failure, Hooks, RestoreOptions, StoredNodeState, SurveyedMember,
+        UninstallOptions, UninstalledVolumes,
     },
 };
 

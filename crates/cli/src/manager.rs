@@ -182,7 +182,8 @@ fn stop(settings: &Settings, args: &ManagerStopArgs) -> Outcome {
     let config = node::load_with_data(settings, config, args.stop.data_dir.as_deref())?;
     let mark = mark(settings, &config.data.dir);
     if !args.now && is_running(&config)? {
-        let drained = block_on(LocalNode::from_config(config).drain(settings, true, args.drain_timeout.0));
+        let drained =
+            block_on(LocalNode::from_config(config).drain(settings, true, args.drain_timeout.0));
         if drained.map_err(|err| Error::NotDrained { source: Box::new(err) })? {
             fs::write(&mark, "").map_err(|source| Error::Write { path: mark, source })?;
         }
@@ -210,7 +211,12 @@ fn upgrade_to(settings: &Settings, args: &ManagerUpgradeArgs) -> Outcome {
     let container = block_on(async { Ok(container::running(&config).await) })?;
     match (&args.version, container) {
         (Some(file), _) if Path::new(file).is_file() => {
-            upgrade::upgrade(settings, &LocalNode::from_config(config), Path::new(file), args.timeout.0)?;
+            upgrade::upgrade(
+                settings,
+                &LocalNode::from_config(config),
+                Path::new(file),
+                args.timeout.0,
+            )?;
         }
         (Some(image), Some(_)) => {
             block_on(container::upgrade(settings, &config, image, args.timeout.0))?;

@@ -169,7 +169,9 @@ pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
         }
         running => running?.ok_or(Error::NotRunning { dir })?,
     };
-    if let Some(container) = block_on(async { Ok(container::container_of_node(&config, node.pid).await) })? {
+    if let Some(container) =
+        block_on(async { Ok(container::container_of_node(&config, node.pid).await) })?
+    {
         return stop_container(settings, &container, args);
     }
     settings.printer.note(format_args!("stopping process {}", node.pid));

@@ -107,7 +107,8 @@ impl BudgetMeter {
     }
 
     fn excess(&self) -> LimitExceeded {
-        let message = format!("the expanded project exceeds {} here", size(self.given.produced_bytes));
+        let message =
+            format!("the expanded project exceeds {} here", size(self.given.produced_bytes));
         let hint = "variables, anchors, `extends`, port ranges and files multiply its size; split the project";
         LimitExceeded::new(message, hint)
     }

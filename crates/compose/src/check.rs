@@ -147,8 +147,10 @@ impl ServiceChecker<'_> {
                 self.error(&at.place, "depends_on", &message, &hint);
             } else {
                 let message = format!("service `{other}` is not defined");
-                let hint =
-                    did_you_mean(other, self.project.services.names().filter(|it| *it != self.name));
+                let hint = did_you_mean(
+                    other,
+                    self.project.services.names().filter(|it| *it != self.name),
+                );
                 self.error(&at.place, "depends_on", &message, &hint);
             }
         }
@@ -186,7 +188,8 @@ impl ServiceChecker<'_> {
             let message = format!("conflicts with `deploy.resources.{other}`");
             self.error(at, field, &message, "remove one of the two");
         };
-        let memory = |it: Option<&Located<crate::deploy::Resource>>| it?.memory.as_ref().map(|it| it.0);
+        let memory =
+            |it: Option<&Located<crate::deploy::Resource>>| it?.memory.as_ref().map(|it| it.0);
         if let (Some(own), Some(limit)) = (&service.mem_limit, memory(limits))
             && own.0 != limit
         {

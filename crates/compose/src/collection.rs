@@ -9,7 +9,7 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     place::Located,
-    reader::{MergeTags, Read, Reader, is_service, describe_node},
+    reader::{MergeTags, Read, Reader, describe_node, is_service},
 };
 
 /// A list item. A later item replaces an earlier one with the same key and takes its position.
@@ -302,7 +302,8 @@ impl Read for Pairs {
                         Some((key, value)) => (key, Some(value.to_owned())),
                         None => (text, None),
                     };
-                    pairs.put(key.to_owned(), Located { place: reader.place(item.position), value });
+                    pairs
+                        .put(key.to_owned(), Located { place: reader.place(item.position), value });
                 }
             }
             Content::Map(entries) => {
@@ -337,7 +338,10 @@ impl Read for Pairs {
                             continue;
                         }
                     };
-                    pairs.put(entry.key.clone(), Located { place: reader.place(entry.position), value });
+                    pairs.put(
+                        entry.key.clone(),
+                        Located { place: reader.place(entry.position), value },
+                    );
                 }
             }
             Content::Scalar { .. } => {

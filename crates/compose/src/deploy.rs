@@ -137,7 +137,10 @@ impl Read for Devices {
             }
             Content::Scalar { text, .. } if text == "all" => {
                 let count = Some(Located { place: place.clone(), value: DeviceCount(-1) });
-                Some(Self(vec![Located { place, value: DeviceRequest { count, ..Default::default() } }]))
+                Some(Self(vec![Located {
+                    place,
+                    value: DeviceRequest { count, ..Default::default() },
+                }]))
             }
             _ => {
                 reader.error(node, "expected a list of devices", "write `all`, or a list");

@@ -123,7 +123,13 @@ impl Writer {
         std::mem::take(&mut self.lines)
     }
 
-    fn map(&mut self, map: &Map, indent: usize, around: Option<&SourceLocation>, first: Option<String>) {
+    fn map(
+        &mut self,
+        map: &Map,
+        indent: usize,
+        around: Option<&SourceLocation>,
+        first: Option<String>,
+    ) {
         let mut first = first;
         for (key, value, place) in &map.0 {
             let place = place.as_ref().or(around);
@@ -148,7 +154,13 @@ impl Writer {
     }
 
     /// Writes a value after its key, or on the following lines.
-    fn value(&mut self, start: String, value: &Yaml, indent: usize, place: Option<&SourceLocation>) {
+    fn value(
+        &mut self,
+        start: String,
+        value: &Yaml,
+        indent: usize,
+        place: Option<&SourceLocation>,
+    ) {
         let at = |it: &Yaml| on_one_line(it, place).filter(|it| start.len() + it.len() < WIDTH);
         match value {
             Yaml::Text(text) if is_block(text) => {

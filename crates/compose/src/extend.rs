@@ -9,7 +9,7 @@ use std::{
 use smr_model::{field_path, tree::nearest};
 
 use crate::{
-    budget::{MAX_DEPTH, LimitExceeded},
+    budget::{LimitExceeded, MAX_DEPTH},
     collection::Table,
     load::{Loader, directory},
     place::Located,
@@ -76,7 +76,8 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
             if depth > MAX_DEPTH {
                 let at = field_path(&field_path("services", &id.1), "extends");
                 let message = format!("the `extends` chain is longer than {MAX_DEPTH} services");
-                let excess = LimitExceeded::new(message, "move the shared settings into one service");
+                let excess =
+                    LimitExceeded::new(message, "move the shared settings into one service");
                 self.loader.report.report_limit(&own.place, &at, &excess);
             }
             if self.loader.report.is_done() || !self.loader.report.charge(&own.place, size) {
@@ -117,7 +118,8 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
             }
             chain.push(id.clone());
             // Going one past the limit is enough to detect that it is exceeded.
-            next = extends.filter(|_| chain.len() <= MAX_DEPTH + 1).and_then(|it| self.base(&id, &it));
+            next =
+                extends.filter(|_| chain.len() <= MAX_DEPTH + 1).and_then(|it| self.base(&id, &it));
         }
         (chain, None)
     }

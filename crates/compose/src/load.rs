@@ -13,14 +13,14 @@ use smr_model::{
 };
 
 use crate::{
-    budget::{Budget, MAX_DEPTH, LimitExceeded, LOOKUP_COST, BudgetMeter, MAX_SERVICES},
+    budget::{Budget, BudgetMeter, LOOKUP_COST, LimitExceeded, MAX_DEPTH, MAX_SERVICES},
     collection::LONGEST,
     dotenv,
     extend::ExtendsResolver,
     files::{Entry, Files, resolve},
     model::{Include, Model, Project},
     normal,
-    place::{Located, SourceLocation, SourceFile},
+    place::{Located, SourceFile, SourceLocation},
     reader::{Read, Reader},
     report::Report,
     variables::{InterpolationError, Lookup, Variables, interpolate_tree},

@@ -141,7 +141,7 @@ macro_rules! named_fields {
                 self.weight_of_fields()
             }
 
-            fn of_nothing() -> Option<Self> {
+            fn from_null() -> Option<Self> {
                 Some(Self::default())
             }
         })*

@@ -186,7 +186,9 @@ fn implied_dependencies(service: &mut Located<Service>) {
         let place = it.place.clone();
         let at = |value: &str| Located { place: place.clone(), value: value.to_owned() };
         it.value.condition.get_or_insert_with(|| at("service_started"));
-        it.value.required.get_or_insert_with(|| Located { place: place.clone(), value: Flag(true) });
+        it.value
+            .required
+            .get_or_insert_with(|| Located { place: place.clone(), value: Flag(true) });
     }
 }
 
@@ -203,7 +205,9 @@ fn defaults(service: &mut Located<Service>) {
     } else {
         let networks = service.networks.get_or_insert_with(|| place_table(&place));
         if networks.entries.is_empty() {
-            networks.value.add("default", Located { place: place.clone(), value: Default::default() });
+            networks
+                .value
+                .add("default", Located { place: place.clone(), value: Default::default() });
         }
     }
     for port in service.ports.iter_mut().flat_map(|it| &mut it.value.0) {
@@ -254,9 +258,10 @@ fn build_defaults(place: &crate::place::SourceLocation, build: &mut Build) {
         Located { place: place.clone(), value }
     });
     if build.dockerfile_inline.is_none() {
-        build
-            .dockerfile
-            .get_or_insert_with(|| Located { place: place.clone(), value: "Dockerfile".to_owned() });
+        build.dockerfile.get_or_insert_with(|| Located {
+            place: place.clone(),
+            value: "Dockerfile".to_owned(),
+        });
     }
 }
 
@@ -273,7 +278,7 @@ macro_rules! named {
                 self.external.as_ref().filter(|it| it.is).map(|it| it.value.name.clone())
             }
 
-            fn name(&mut self) -> &mut Option<At<String>> {
+            fn name(&mut self) -> &mut Option<Located<String>> {
                 &mut self.name
             }
         })*

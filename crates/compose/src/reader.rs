@@ -13,7 +13,7 @@ use smr_model::{
 
 use crate::{
     files,
-    place::{Located, SourceLocation, SourceFile},
+    place::{Located, SourceFile, SourceLocation},
     report::Report,
 };
 
@@ -199,7 +199,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses the value of a field and records its tag in `marks`.
-    pub(crate) fn field<T: Read>(&mut self, entry: &Entry, marks: &mut MergeTags) -> Option<Located<T>> {
+    pub(crate) fn field<T: Read>(
+        &mut self,
+        entry: &Entry,
+        marks: &mut MergeTags,
+    ) -> Option<Located<T>> {
         match entry.value.tag() {
             Some("!reset") => {
                 marks.reset.insert(entry.key.clone());
@@ -287,10 +291,10 @@ macro_rules! fields {
         pub struct $type {
             $(
                 #[doc = concat!("`", $crate::reader::fields!(@name $field $($name)?), "`.")]
-                pub $field: Option<$crate::place::At<$of>>,
+                pub $field: Option<$crate::place::Located<$of>>,
             )*
             /// The fields tagged `!reset` or `!override`.
-            pub marks: $crate::reader::Marks,
+            pub marks: $crate::reader::MergeTags,
         }
 
         #[allow(unreachable_pub, reason = "some types are of one module only")]

@@ -8,7 +8,7 @@ use smr_model::{
 };
 
 use crate::{
-    budget::{Budget, LimitExceeded, BudgetMeter},
+    budget::{Budget, BudgetMeter, LimitExceeded},
     place::SourceLocation,
 };
 

@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use smr_model::tree::{Content, Node};
 
 use crate::{
-    collection::{Item, Labels, List, RawValue, Pairs, Table},
+    collection::{Item, Labels, List, Pairs, RawValue, Table},
     command::Command,
     deploy::{Deploy, Devices},
     mount::Mount,
@@ -555,9 +555,10 @@ impl Read for Hosts {
                         }
                         let place = reader.place(entry.position);
                         let Some(address) = reader.text(address) else { continue };
-                        hosts
-                            .0
-                            .push(Located { place, value: (entry.key.clone(), bare_address(address)) });
+                        hosts.0.push(Located {
+                            place,
+                            value: (entry.key.clone(), bare_address(address)),
+                        });
                     }
                 }
             }
@@ -572,7 +573,8 @@ impl Read for Hosts {
                         continue;
                     };
                     for address in address.split(',') {
-                        if !reader.make_bytes(item, size_of::<Located<(String, String)>>() + name.len())
+                        if !reader
+                            .make_bytes(item, size_of::<Located<(String, String)>>() + name.len())
                         {
                             return None;
                         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use smr_model::tree::{Content, Node};
 
-use crate::budget::{MAX_DEPTH, LimitExceeded, BudgetMeter};
+use crate::budget::{BudgetMeter, LimitExceeded, MAX_DEPTH};
 
 /// Layers of variables. Earlier layers take precedence.
 #[derive(Clone, Default)]
@@ -102,7 +102,8 @@ pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Inte
             filled.push('$');
             rest = after;
         } else if rest.starts_with('{') {
-            let end = closing(rest).ok_or_else(|| InterpolationError::Syntax(format!("${rest}")))?;
+            let end =
+                closing(rest).ok_or_else(|| InterpolationError::Syntax(format!("${rest}")))?;
             let value = braced(&rest[1..end], lookup)?;
             lookup.make(value.len())?;
             filled.push_str(&value);
@@ -203,7 +204,11 @@ pub(crate) fn interpolate_tree(
             }
         }
         Content::Scalar { .. } => {}
-        Content::List(items) => items.iter_mut().for_each(|item| interpolate_tree(item, lookup, failed)),
+        Content::List(items) => {
+            for item in items {
+                interpolate_tree(item, lookup, failed);
+            }
+        }
         Content::Map(entries) => {
             for entry in entries {
                 interpolate_tree(&mut entry.value, lookup, failed);
@@ -263,8 +268,10 @@ mod tests {
     fn variables_in_variables_have_an_end() {
         let get = |name: &str| (name == "LONG").then(|| "x".repeat(100));
         let filled = |text: &str| {
-            let mut meter = BudgetMeter::new(Budget { produced_bytes: 5 << 20, ..Budget::default() });
-            expand(text, &mut Lookup::new(&get, &mut meter)).map_err(|fault| fault.message_and_hint().0)
+            let mut meter =
+                BudgetMeter::new(Budget { produced_bytes: 5 << 20, ..Budget::default() });
+            expand(text, &mut Lookup::new(&get, &mut meter))
+                .map_err(|fault| fault.message_and_hint().0)
         };
         let nested = |levels: usize| format!("{}a{}", "${A:-".repeat(levels), "}".repeat(levels));
         assert_eq!(filled(&nested(MAX_DEPTH)).unwrap(), "a");

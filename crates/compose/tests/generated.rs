@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Budget, Entry, Files, MemoryFiles, Options, ConvertOptions, convert, load};
+use smr_compose::{Budget, ConvertOptions, Entry, Files, MemoryFiles, Options, convert, load};
 
 #[path = "support/generator.rs"]
 mod generator;

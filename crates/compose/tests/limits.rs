@@ -8,7 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Budget, MAX_DEPTH, Entry, Files, MemoryFiles, Options, MAX_SERVICES, ConvertOptions, convert, load};
+use smr_compose::{
+    Budget, ConvertOptions, Entry, Files, MAX_DEPTH, MAX_SERVICES, MemoryFiles, Options, convert,
+    load,
+};
 
 /// Returns the errors of a project and its number of definitions. Runs on a thread with half the
 /// stack size of a node's threads.
@@ -198,7 +201,8 @@ fn a_large_project_is_read() {
         .map(|it| format!("NAME_{it}=some text of this length\n"))
         .collect::<Vec<String>>()
         .concat();
-    let volumes = (0..MAX_SERVICES).map(|it| format!("  d{it}:\n")).collect::<Vec<String>>().concat();
+    let volumes =
+        (0..MAX_SERVICES).map(|it| format!("  d{it}:\n")).collect::<Vec<String>>().concat();
     let text = services(service, MAX_SERVICES).replace("depends_on: [s0], env_file", "env_file");
     let project = [
         ("compose.yaml", format!("{text}volumes:\n{volumes}")),

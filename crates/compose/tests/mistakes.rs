@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
-use smr_compose::{MemoryFiles, Options, ConvertOptions, convert, load};
+use smr_compose::{ConvertOptions, MemoryFiles, Options, convert, load};
 
 const FILE: &str = "tests/mistakes.txt";
 

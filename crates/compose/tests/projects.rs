@@ -9,7 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Entry, Files, MemoryFiles, Options, PrivatePermissions, ConvertOptions, convert, load, project_files};
+use smr_compose::{
+    ConvertOptions, Entry, Files, MemoryFiles, Options, PrivatePermissions, convert, load,
+    project_files,
+};
 use smr_model::{SourceName, parse};
 
 const PROJECTS: &str = "../../integration/compose";

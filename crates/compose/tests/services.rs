@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
-use smr_compose::{MemoryFiles, Options, ConvertOptions, convert, load};
+use smr_compose::{ConvertOptions, MemoryFiles, Options, convert, load};
 use smr_model::{SourceName, Spec, parse};
 
 /// Returns the `spec` of each `containers` object by name. All definitions must be valid.

@@ -164,9 +164,11 @@ impl Tables {
 impl Alerts {
     pub(crate) fn from_settings(s: &Settings) -> Self {
         let receivers = match s.get("alerts.receivers") {
-            Some(Setting { value: Value::Tables(tables), .. }) => {
-                tables.0.iter().filter_map(|(name, table)| Receiver::from_table(name, table)).collect()
-            }
+            Some(Setting { value: Value::Tables(tables), .. }) => tables
+                .0
+                .iter()
+                .filter_map(|(name, table)| Receiver::from_table(name, table))
+                .collect(),
             _ => Vec::new(),
         };
         Self {
@@ -222,7 +224,8 @@ pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
     let mut faults = Vec::new();
     for (name, table) in tables {
         let (at, name) = (name.span(), name.get_ref().to_string());
-        let mut receiver = ReceiverValidator { name: &name, at, texts: BTreeMap::new(), faults: Vec::new() };
+        let mut receiver =
+            ReceiverValidator { name: &name, at, texts: BTreeMap::new(), faults: Vec::new() };
         match table.get_ref() {
             _ if !is_label(&name) => receiver.fault("", "is not a valid name; use lower-case letters, digits and -"),
             DeValue::Table(table) => receiver.table(table),

@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn the_line_is_written_as_it_has_to_be() {
-        let told = |line: &str| common_syntax_error(line).map(|(at, message)| format!("{at}: {message}"));
+        let told =
+            |line: &str| common_syntax_error(line).map(|(at, message)| format!("{at}: {message}"));
         let write = |text: &str| Some(format!("strings must be quoted; write {text}"));
         let said = |line: &str| common_syntax_error(line).map(|(_, message)| message);
         assert_eq!(said("name = node-1"), write("name = \"node-1\""));

@@ -135,7 +135,8 @@ impl Control {
         }
         let definitions = vec![definition];
         let (digests, silent) = self.digests(&definitions, None, ResolvePolicy::New).await?;
-        let done = self.propose(definitions, None, dry_run, HomePolicy::Kept, actor, digests).await?;
+        let done =
+            self.propose(definitions, None, dry_run, HomePolicy::Kept, actor, digests).await?;
         Ok(done.response(warnings, silent))
     }
 }

@@ -178,7 +178,8 @@ impl Control {
             self.linearizable().await?;
             let (set, seen) = self.authority_set()?;
             let credentials = set.issue(&subject, lifetime, now)?;
-            let record = CertificateRecord::from_identity(credentials.identity(), set.active().hash(), now);
+            let record =
+                CertificateRecord::from_identity(credentials.identity(), set.active().hash(), now);
             let txn = Txn::new().when(unchanged(keyspace::AUTHORITIES, seen)).then(record.put());
             let event = self.cluster_event("certificate_issued", "user", name, "issued", actor);
             if self.change(txn, event).await?.is_some() {
@@ -252,7 +253,8 @@ impl Control {
             };
             let subject = subject(&addresses, &member)?;
             let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
-            let record = CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
+            let record =
+                CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
             let mut txn = Txn::new()
                 .when(unchanged(path.as_str(), seen))
                 .when(unchanged(keyspace::AUTHORITIES, authorities_seen))

@@ -11,7 +11,7 @@ use smr_pki::{DataKey, Role};
 use smr_state::{KeyValue, RangeOutcome, RangeQuery, Revision};
 use smr_store::Store;
 
-use crate::{Disclosure, Error, DecryptedObject, Registries, events::Ring, keyspace};
+use crate::{DecryptedObject, Disclosure, Error, Registries, events::Ring, keyspace};
 
 /// A snapshot of all objects at one revision, for agents.
 #[derive(Debug, Clone, PartialEq)]
@@ -133,8 +133,11 @@ impl Control {
     /// one damaged record does not block the others.
     pub async fn objects(&self) -> Result<ObjectSnapshot, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::OBJECTS))?;
-        let mut loaded =
-            ObjectSnapshot { revision: found.revision, objects: Vec::new(), unreadable: Vec::new() };
+        let mut loaded = ObjectSnapshot {
+            revision: found.revision,
+            objects: Vec::new(),
+            unreadable: Vec::new(),
+        };
         let mut read = self.inner.read.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *read);
         for kv in found.kvs {

@@ -141,7 +141,8 @@ impl Control {
 
     /// Returns all nodes with their dashboard URLs.
     fn served(&self) -> Result<Vec<Served>, Error> {
-        let grounds = self.records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS).unwrap_or_default();
+        let grounds =
+            self.records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS).unwrap_or_default();
         let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
         let nodes: Vec<NodeStatus> = nodes.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let served = |node: NodeStatus| {

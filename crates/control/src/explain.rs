@@ -12,7 +12,9 @@ use smr_model::{
     Assignment, Definition, Kind, Member, NodeHealth, NodeRole, NodeSettings, NodeStatus,
     ObjectKey, ReplicaKey, ReplicaState, ReplicaVolumes, Rollout, Spec, spec::ContainersSpec,
 };
-use smr_placement::{NODE_PREFIXES, UnlocatedReplica, Nodes, VolumeDirectory, VolumeNode, VolumePlacement};
+use smr_placement::{
+    NODE_PREFIXES, Nodes, UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement,
+};
 use smr_reconcile::{binding_volumes, has_named_volumes};
 use smr_scheduler::{Cluster, Decision, Node, Replica, Request, Workload};
 use smr_state::{RangeQuery, Revision};
@@ -22,8 +24,8 @@ use smr_wire::{
 };
 
 use crate::{
-    Actor, Assignments, Control, Error, DecryptedObject, control::now, documents::Documents, keyspace,
-    origin::ApplyOptions, propose::HomePolicy, replicas::natural,
+    Actor, Assignments, Control, DecryptedObject, Error, control::now, documents::Documents,
+    keyspace, origin::ApplyOptions, propose::HomePolicy, replicas::natural,
 };
 
 /// Finished replicas as (replica, node, generation).
@@ -137,7 +139,13 @@ impl Control {
                 let replica = ReplicaKey::new(&key.group, &key.name, index);
                 let VolumePlacement { data_on, hold, makes, .. } =
                     find(&replica, &object.definition, None);
-                replicas.push(Replica { index, data_on, blocked_reason: hold, creates_volumes: makes, ..Replica::default() });
+                replicas.push(Replica {
+                    index,
+                    data_on,
+                    blocked_reason: hold,
+                    creates_volumes: makes,
+                    ..Replica::default()
+                });
             }
             let home = if object.home == 0 { first } else { object.home };
             workloads.extend(workload(&object.definition, home, replicas));
@@ -351,11 +359,23 @@ impl Control {
         };
         for index in (1..=count).filter(|index| !known.contains(index)) {
             let replica = ReplicaKey::new(&key.group, &key.name, index);
-            let newcomer =
-                UnlocatedReplica { key: &replica, definition, home, search: None, node: None, bound: None };
+            let newcomer = UnlocatedReplica {
+                key: &replica,
+                definition,
+                home,
+                search: None,
+                node: None,
+                bound: None,
+            };
             let VolumePlacement { data_on, hold, makes, .. } =
                 view.volumes.place(newcomer, &view.members, view.revision, view.cluster.now);
-            replicas.push(Replica { index, data_on, blocked_reason: hold, creates_volumes: makes, ..Replica::default() });
+            replicas.push(Replica {
+                index,
+                data_on,
+                blocked_reason: hold,
+                creates_volumes: makes,
+                ..Replica::default()
+            });
         }
         view.cluster.workloads.extend(workload(definition, home, replicas));
     }

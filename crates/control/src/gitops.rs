@@ -12,7 +12,7 @@ use smr_wire::{
 };
 
 use crate::{
-    Actor, Control, Disclosure, Error, DecryptedObject, control::now, documents::Documents,
+    Actor, Control, DecryptedObject, Disclosure, Error, control::now, documents::Documents,
     gitops_record, keyspace,
 };
 

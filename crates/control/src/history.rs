@@ -6,7 +6,7 @@ use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::HistoryEntry;
 
 use crate::{
-    Control, Error, DecryptedObject, decode_assignment, diff, images, keyspace, mark::Versions,
+    Control, DecryptedObject, Error, decode_assignment, diff, images, keyspace, mark::Versions,
     record::StoredRecord,
 };
 

@@ -140,7 +140,8 @@ impl Control {
                 Some(auth) => Some(auth),
                 None => self.registry_auth(&image).await,
             };
-            let answer = tokio::time::timeout(REGISTRY_TIMEOUT, registries.digest(image.clone(), auth));
+            let answer =
+                tokio::time::timeout(REGISTRY_TIMEOUT, registries.digest(image.clone(), auth));
             let silent = || Err(format!("timed out after {} s", REGISTRY_TIMEOUT.as_secs()));
             (key, image, answer.await.unwrap_or_else(|_| silent()))
         };

@@ -90,14 +90,14 @@ pub use images::Registries;
 pub use mark::GenerationInputs;
 pub use members::{MemberFacts, Registration, RegistrationRefused, RemovedMember};
 pub use network::{
-    HostReservations, PendingPeers, RangeChangePlan, LeaseError, Listening, NetworkState, OverlayNetwork, OwnAnnouncement,
-    network_objects,
+    HostReservations, LeaseError, Listening, NetworkState, OverlayNetwork, OwnAnnouncement,
+    PendingPeers, RangeChangePlan, network_objects,
 };
 pub use nodes::RemovedNode;
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written, decode_assignment};
 pub use pushed_images::PushedImage;
-pub use record::{Disclosure, DecryptedObject};
+pub use record::{DecryptedObject, Disclosure};
 pub use reflector::{Change, Reflector, read};
 pub use replicas::ReplicaView;
 pub use report::Report;

@@ -20,7 +20,7 @@ use smr_reconcile::{NodeFacts, Objects, Rendered, render};
 use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::FieldChange;
 
-use crate::{Control, Error, GENERATIONS, DecryptedObject, keyspace, mark::Versions};
+use crate::{Control, DecryptedObject, Error, GENERATIONS, keyspace, mark::Versions};
 
 /// A change to an object that `containers` may look up.
 pub(crate) struct LookupChange {
@@ -248,7 +248,8 @@ impl Control {
             let last = stored.or_else(|| self.last_version(&key).ok().flatten());
             let Some(last) = last else { continue };
             let from = last.generation;
-            changed.insert(key, LookupChange { from, to: from, before: last.definition, after: None });
+            changed
+                .insert(key, LookupChange { from, to: from, before: last.definition, after: None });
         }
         let mut concerned = self.affected_by(&changed).await?;
         concerned.retain(|key, _| !deleted.contains(key));

@@ -97,7 +97,11 @@ impl GenerationInputs {
 
     /// Returns this mark updated in place with the versions that earlier generations keep and with
     /// resolved digests, or `None` if nothing changes.
-    pub(crate) fn updated_in_place(&self, concern: Option<&LookupImpact>, found: Option<&Digests>) -> Option<Self> {
+    pub(crate) fn updated_in_place(
+        &self,
+        concern: Option<&LookupImpact>,
+        found: Option<&Digests>,
+    ) -> Option<Self> {
         let mut mark = self.clone();
         for (key, version) in concern.iter().flat_map(|concern| &concern.until) {
             mark.until.entry(key.clone()).or_insert(*version);
@@ -115,7 +119,12 @@ impl GenerationInputs {
 
     /// Returns the mark of a generation that rolls back to the one marked `former`. `versions` are
     /// that generation's lookups that differ from the stored objects.
-    pub(crate) fn rolled_back_to(&self, generation: u64, former: &Self, versions: Versions) -> Self {
+    pub(crate) fn rolled_back_to(
+        &self,
+        generation: u64,
+        former: &Self,
+        versions: Versions,
+    ) -> Self {
         let same =
             self.restart == former.restart && self.pins == versions && self.images == former.images;
         let turn = if same { self.turn } else { generation };
@@ -163,14 +172,23 @@ mod tests {
     #[test]
     fn what_only_former_replicas_look_up_is_no_turn() {
         let one = definition(1, 1);
-        let mark = GenerationInputs::default().next(2, (&one, &one), Some(&concern(&[("s", 4)], false)), None);
+        let mark = GenerationInputs::default().next(
+            2,
+            (&one, &one),
+            Some(&concern(&[("s", 4)], false)),
+            None,
+        );
         assert_eq!((mark.turn, mark.until.len()), (0, 1));
     }
 
     #[test]
     fn going_back_keeps_what_was_looked_up_until_something_but_the_count_changes() {
         let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
-        let now = GenerationInputs { turn: 2, until: versions(&[("s", 1)]), ..GenerationInputs::default() };
+        let now = GenerationInputs {
+            turn: 2,
+            until: versions(&[("s", 1)]),
+            ..GenerationInputs::default()
+        };
         let back = now.rolled_back_to(3, &GenerationInputs::default(), versions(&[("s", 1)]));
         assert_eq!((back.turn, &back.pins), (3, &versions(&[("s", 1)])));
         assert_eq!(back.next(4, (&one, &more), None, None).pins, back.pins);

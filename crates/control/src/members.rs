@@ -272,7 +272,11 @@ impl Control {
         self.registration_error(self.node_id(), facts)
     }
 
-    fn registration_error(&self, id: u64, facts: &MemberFacts) -> Result<Option<RegistrationRefused>, Error> {
+    fn registration_error(
+        &self,
+        id: u64,
+        facts: &MemberFacts,
+    ) -> Result<Option<RegistrationRefused>, Error> {
         if let Some(RemovedMember { name, by, .. }) = self.removed(id)? {
             return Ok(Some(RegistrationRefused::Removed { id, name, by }));
         }
@@ -314,7 +318,8 @@ impl Control {
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let token = self.token_of(caller, now)?;
-            let PendingMember { member, compares } = self.pending_member(request, &key_id, token.as_ref(), now)?;
+            let PendingMember { member, compares } =
+                self.pending_member(request, &key_id, token.as_ref(), now)?;
             let (set, authorities_seen) = self.authority_set()?;
             let subject = subject(request, &member)?;
             let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
@@ -328,7 +333,8 @@ impl Control {
                     txn = txn.then(Op::put(path, encode(&token)));
                 }
             }
-            let record = CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
+            let record =
+                CertificateRecord::from_identity(&issued.identity, set.active().hash(), now);
             txn = txn
                 .when(unchanged(keyspace::AUTHORITIES, authorities_seen))
                 .then(Op::put(keyspace::member(member.id), encode(&member)))

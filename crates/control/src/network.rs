@@ -24,7 +24,7 @@ use crate::{
 
 pub use ground::{HostReservations, Listening};
 pub use isolated::{OverlayNetwork, network_objects};
-pub use keys::{PendingPeers, OwnAnnouncement};
+pub use keys::{OwnAnnouncement, PendingPeers};
 pub use range::RangeChangePlan;
 pub(crate) use survey::ConflictCheck;
 

@@ -11,7 +11,7 @@ use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, RangeQuery, Revision};
 use smr_wire::{ApplyAction, ApplyResult, DeleteResponse, FieldChange, Warning};
 
 use crate::{
-    Actor, Control, Error, DecryptedObject,
+    Actor, Control, DecryptedObject, Error,
     control::now,
     diff,
     images::{self, Digests},
@@ -448,7 +448,9 @@ impl Control {
             || (!moved.is_empty() && !self.runs_already(stored, &moved)?);
         if is_equal && !renews {
             result.action = ApplyAction::Unchanged;
-            let Some(mark) = stored.mark.updated_in_place(concern, found) else { return Ok((result, None)) };
+            let Some(mark) = stored.mark.updated_in_place(concern, found) else {
+                return Ok((result, None));
+            };
             // Update only the mark, without a new generation: either only replicas on previous
             // generations use the changed lookup, or all replicas already run the resolved image.
             let object = DecryptedObject { mark, ..stored.clone() };
@@ -519,7 +521,12 @@ impl Control {
     }
 
     /// Creates the record of a new object.
-    fn new_object(&self, definition: &Definition, generation: u64, actor: &Actor) -> DecryptedObject {
+    fn new_object(
+        &self,
+        definition: &Definition,
+        generation: u64,
+        actor: &Actor,
+    ) -> DecryptedObject {
         let now = now();
         let seed = format!("{} {}", keyspace::object(&definition.key()), now.as_nanosecond());
         let mut uid = self.inner.data_key.fingerprint("uid", seed.as_bytes());

@@ -83,7 +83,7 @@ pub(crate) struct StoredRecord {
     pub(crate) home: u64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) by: String,
-    #[serde(default, skip_serializing_if = "Mark::is_empty")]
+    #[serde(default, skip_serializing_if = "GenerationInputs::is_empty")]
     pub(crate) mark: GenerationInputs,
     /// The revision of [`GenerationBegin`], if the record has been rewritten since.
     #[serde(default, skip_serializing_if = "is_zero")]

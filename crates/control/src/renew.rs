@@ -5,7 +5,7 @@ use smr_state::{KeyValue, RangeQuery, Revision};
 use smr_wire::{ApplyAction, RestartResponse, RolloutResponse};
 
 use crate::{
-    Actor, Control, Error, DecryptedObject,
+    Actor, Control, DecryptedObject, Error,
     control::now,
     images::ResolvePolicy,
     keyspace,
@@ -62,10 +62,12 @@ impl Control {
         let stored = self.stored(&key).await?;
         let owner = stored.definition.meta.owner.clone();
         let definitions = vec![stored.definition];
-        let (digests, warnings) = self.digests(&definitions, owner.as_ref(), ResolvePolicy::Anyway).await?;
+        let (digests, warnings) =
+            self.digests(&definitions, owner.as_ref(), ResolvePolicy::Anyway).await?;
         let replicas = self.replicas_of(&key, &definitions[0].spec)?;
-        let done =
-            self.propose(definitions, owner.as_ref(), false, HomePolicy::Kept, actor, digests).await?;
+        let done = self
+            .propose(definitions, owner.as_ref(), false, HomePolicy::Kept, actor, digests)
+            .await?;
         let changed = done.results.first().filter(|it| it.action != ApplyAction::Unchanged);
         let generation = changed.map(|result| result.generation);
         let replicas = match generation {
@@ -95,7 +97,8 @@ impl Control {
                 return Err(Error::NoGeneration { key: key.clone(), generation, kept });
             };
             let generation = stored.generation + 1;
-            let mark = stored.mark.rolled_back_to(generation, &former.mark, self.versions_kept(former)?);
+            let mark =
+                stored.mark.rolled_back_to(generation, &former.mark, self.versions_kept(former)?);
             let is_same = former.definition == stored.definition && mark.turn != generation;
             if is_same || former.generation == stored.generation {
                 let generation = former.generation;

@@ -25,7 +25,8 @@ impl Control {
     /// Lists replica statuses in natural order.
     pub async fn replicas(&self, query: &ReplicaQuery) -> Result<ReplicaList, Error> {
         self.barrier().await?;
-        let (revision, views) = self.replica_views(query.group.as_deref(), query.name.as_deref())?;
+        let (revision, views) =
+            self.replica_views(query.group.as_deref(), query.name.as_deref())?;
         let items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
         let objects: BTreeSet<_> =
             items.iter().map(|it| (it.key.group.clone(), it.key.name.clone())).collect();

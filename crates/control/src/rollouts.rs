@@ -8,7 +8,7 @@ use smr_state::{CmpOp, Compare, KeyValue, Op, RangeQuery, Revision, Txn};
 use smr_wire::{RolloutAction, RolloutReplica, RolloutResponse, RolloutView};
 
 use crate::{
-    Actor, Control, Error, DecryptedObject, control::now, history, keyspace, replicas::ReplicaView,
+    Actor, Control, DecryptedObject, Error, control::now, history, keyspace, replicas::ReplicaView,
 };
 
 /// All rollouts with their modification revisions, by group and name.

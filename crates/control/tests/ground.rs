@@ -81,9 +81,12 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16")).await.unwrap();
 
     // A conflict that a node reports later does not block updates to an existing network.
-    it.put_host_reservations(&HostReservations { routers: vec!["10.62.0.1".parse().unwrap()], ..HostReservations::default() })
-        .await
-        .unwrap();
+    it.put_host_reservations(&HostReservations {
+        routers: vec!["10.62.0.1".parse().unwrap()],
+        ..HostReservations::default()
+    })
+    .await
+    .unwrap();
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16, internal: true")).await.unwrap();
 }
 

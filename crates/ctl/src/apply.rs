@@ -74,7 +74,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         inventory::wait_until_created(settings, &client, applied, args.waiting.timeout.0).await?;
         let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
         let written = all().filter(|r| r.action != ApplyAction::Unchanged).map(|r| &r.key);
-        let wanted = ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
+        let wanted =
+            ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
         let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
         ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
         if given.body.is_project {

@@ -23,7 +23,8 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
     };
     match &args.wait {
         Some(kind) => {
-            let node = of_nodes::NodeCondition::from_event_type(kind).filter(|_| resource.is_none());
+            let node =
+                of_nodes::NodeCondition::from_event_type(kind).filter(|_| resource.is_none());
             let wait = async {
                 match node {
                     Some(what) => of_nodes::wait(settings, what, kind, args.node.as_deref()).await,
@@ -45,7 +46,8 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
 
 /// Returns whether this event type signals that a node has started.
 pub fn is_start(kind: Option<&str>) -> bool {
-    kind.and_then(of_nodes::NodeCondition::from_event_type) == Some(of_nodes::NodeCondition::Started)
+    kind.and_then(of_nodes::NodeCondition::from_event_type)
+        == Some(of_nodes::NodeCondition::Started)
 }
 
 /// The type of deletion events.

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::Serialize;
 use smr_cli_runtime::{
-    args::{ObjectFormat, GetArgs, InspectArgs},
+    args::{GetArgs, InspectArgs, ObjectFormat},
     error::Error,
     output::gitops_state,
     settings::Settings,
@@ -94,7 +94,12 @@ pub(crate) async fn fetch(client: &Client, key: &ObjectKey, reveal: bool) -> Res
     })
 }
 
-fn print(settings: &Settings, data: ObjectFormat, key: &impl Display, value: &impl Serialize) -> Outcome {
+fn print(
+    settings: &Settings,
+    data: ObjectFormat,
+    key: &impl Display,
+    value: &impl Serialize,
+) -> Outcome {
     match data {
         ObjectFormat::Json => settings.printer.json(value)?,
         ObjectFormat::Yaml => settings.printer.yaml(value)?,

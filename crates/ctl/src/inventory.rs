@@ -64,7 +64,12 @@ pub(super) fn on_nodes(object: &ObjectKey, revision: u64, nodes: &[NodeView]) ->
         let name = node.status.name.clone();
         if is_down(node) {
             let message = "the node is down".to_owned();
-            return Some(OnNode { node: name, state: "unavailable", message, paint: CellColour::Bad });
+            return Some(OnNode {
+                node: name,
+                state: "unavailable",
+                message,
+                paint: CellColour::Bad,
+            });
         }
         let (state, message) = inventory.state_of(object, revision);
         let paint = match state {
@@ -219,7 +224,8 @@ pub(super) async fn wait_until_removed(
     revision: u64,
     timeout: Duration,
 ) -> Result<(), Error> {
-    let removed: Vec<&ObjectKey> = removed.iter().filter(|key| is_engine_resource(key.kind)).collect();
+    let removed: Vec<&ObjectKey> =
+        removed.iter().filter(|key| is_engine_resource(key.kind)).collect();
     let started = Instant::now();
     let mut missing = Vec::new();
     while !removed.is_empty() {

@@ -83,7 +83,9 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
             Some(command) => Either::Right(gitops::run(settings, command)),
         }),
         ClientCommand::Sync(args) => block_on(gitops::ask(settings, &args, GitopsAction::Sync)),
-        ClientCommand::Refresh(args) => block_on(gitops::ask(settings, &args, GitopsAction::Refresh)),
+        ClientCommand::Refresh(args) => {
+            block_on(gitops::ask(settings, &args, GitopsAction::Refresh))
+        }
         ClientCommand::Commit(args) => block_on(gitops::commit(settings, args)),
         ClientCommand::Ps(args) if inventory::shows(&args) => {
             block_on(inventory::list(settings, args.kind))
@@ -93,7 +95,9 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         }
         ClientCommand::Containers(args) => match args.command {
             None => block_on(ps::replicas(settings, &args.view)),
-            Some(ContainersCommand::Images(output)) => block_on(ps::images(settings, output.output)),
+            Some(ContainersCommand::Images(output)) => {
+                block_on(ps::images(settings, output.output))
+            }
             Some(ContainersCommand::Restart(args)) => block_on(lifecycle::restart(settings, &args)),
         },
         ClientCommand::List(args) => {

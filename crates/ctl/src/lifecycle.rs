@@ -165,8 +165,8 @@ async fn until_ready(
     waiting::each(settings, client, replicas, "ready", check, args.timeout.0).await?;
     let Some(first) = replicas.first() else { return Ok(DONE) };
     let object = first.object();
-    let ready =
-        ReadinessWait::new([(object.clone(), 0)]).monitoring([&object], args.monitor.map(|it| it.0));
+    let ready = ReadinessWait::new([(object.clone(), 0)])
+        .monitoring([&object], args.monitor.map(|it| it.0));
     let left = args.timeout.0.saturating_sub(started.elapsed());
     let waited = waiting::ready(settings, client, ready.only(replicas), &[], left).await;
     waited.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;

@@ -25,7 +25,8 @@ pub(crate) async fn run(
     };
     let client = settings.client()?;
     let objects = client.objects(&query).await;
-    let objects = objects.map_err(|err| err.with_flag_names(&[("selector", "--selector", None)]))?;
+    let objects =
+        objects.map_err(|err| err.with_flag_names(&[("selector", "--selector", None)]))?;
     let mut list = objects.items;
     list.sort_by(|a, b| {
         (a.key.kind, &a.key.prefix)

@@ -5,7 +5,7 @@ mod merged;
 use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{LogsArgs, ContainerPart, TraceArgs},
+    args::{ContainerPart, LogsArgs, TraceArgs},
     settings::Settings,
 };
 use smr_client::{Client, LogSource};
@@ -37,7 +37,9 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
     };
     let log = match with_replicas(settings, &args.replica.replica, &open).await? {
         ResolvedReplicas::One(log) => log,
-        ResolvedReplicas::Object(replicas) => return merged::print(settings, &replicas, &query).await,
+        ResolvedReplicas::Object(replicas) => {
+            return merged::print(settings, &replicas, &query).await;
+        }
     };
     // Batch the chunks that are already available into one write.
     let mut log = log.ready_chunks(AT_ONCE);

@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 pub use drain::{Evacuation, drain};
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{ObjectFormat, NodeDrainArgs, NodeInspectArgs, NodeLabelArgs, NodeRmArgs, NodesCommand, Output},
+    args::{
+        NodeDrainArgs, NodeInspectArgs, NodeLabelArgs, NodeRmArgs, NodesCommand, ObjectFormat,
+        Output,
+    },
     error::Error,
     output::node_table,
     settings::Settings,

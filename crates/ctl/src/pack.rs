@@ -24,7 +24,7 @@ use smr_registry::{
     versions_of,
 };
 
-pub(super) use self::error::{registry_error, refused, reference_error};
+pub(super) use self::error::{reference_error, refused, registry_error};
 use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `pack` subcommand.
@@ -62,8 +62,11 @@ async fn login(settings: &Settings, args: LoginArgs) -> Outcome {
         },
     };
     let options = options(&registry, args.ca.as_deref(), args.plain_http)?;
-    let client = Client::new(&registry, Some(credential.clone()), &options).map_err(registry_error)?;
-    with_progress_note(settings, "contacting the registry", client.ping()).await.map_err(registry_error)?;
+    let client =
+        Client::new(&registry, Some(credential.clone()), &options).map_err(registry_error)?;
+    with_progress_note(settings, "contacting the registry", client.ping())
+        .await
+        .map_err(registry_error)?;
     store(&credentials_path(&settings.home), &registry, &credential).map_err(registry_error)?;
     settings.printer.line("login successfully")?;
     Ok(DONE)
@@ -87,7 +90,8 @@ async fn push(settings: &Settings, args: PushArgs) -> Outcome {
     // registry.
     let key = args.sign.as_deref().map(private_key).transpose()?;
     let dir = local::source(&reference.repository)?;
-    let pushed = with_progress_note(settings, "pushing the pack", client.push(&reference, &dir)).await;
+    let pushed =
+        with_progress_note(settings, "pushing the pack", client.push(&reference, &dir)).await;
     let pushed = pushed.map_err(registry_error)?;
     if let Some(key) = key {
         let signer = (args.author.is_some() || args.email.is_some()).then(|| Signer {
@@ -118,7 +122,8 @@ async fn pull(settings: &Settings, args: PullArgs) -> Outcome {
 async fn verify(settings: &Settings, args: VerifyArgs) -> Outcome {
     let trusted = args.keys.iter().map(|path| trusted_key(path)).collect::<Result<Vec<_>, _>>()?;
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
-    let checked = with_progress_note(settings, "verifying the pack", client.verify(&reference, &trusted));
+    let checked =
+        with_progress_note(settings, "verifying the pack", client.verify(&reference, &trusted));
     let found = checked.await.map_err(registry_error)?;
     let printer = settings.printer;
     match args.output.output {

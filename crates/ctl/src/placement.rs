@@ -13,7 +13,7 @@ use smr_wire::{
     ApplyQuery, NodeVerdict, PlacementExplanation, PlacementPlan, PlanAction, PlannedReplica,
 };
 
-use super::{DONE, Outcome, with_progress_note, replica_name};
+use super::{DONE, Outcome, replica_name, with_progress_note};
 use crate::source::{self, ReadOptions};
 
 /// Explains the placement of one replica or of all replicas of an object.

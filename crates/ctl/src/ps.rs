@@ -9,7 +9,8 @@ use smr_cli_runtime::{
     args::{Output, ReplicaViewArgs},
     error::Error,
     output::{
-        image_table, legacy_replica_table, reason_lines, replica_table, unavailable_node_notes, sort_replicas,
+        image_table, legacy_replica_table, reason_lines, replica_table, sort_replicas,
+        unavailable_node_notes,
     },
     settings::{Persona, Settings, stderr_is_terminal},
 };

@@ -15,7 +15,7 @@ use smr_wire::{ApplyQuery, ObjectQuery};
 
 use super::{
     DONE, Outcome,
-    pack::{self, registry_error, password, refused, reference_error},
+    pack::{self, password, reference_error, refused, registry_error},
     with_progress_note,
 };
 
@@ -48,7 +48,8 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
     let credential = credential(settings, &registry, &args).await?;
     if !args.no_check {
         let options = pack::options(&registry, args.ca.as_deref(), args.plain_http)?;
-        let client = Client::new(&registry, Some(credential.clone()), &options).map_err(registry_error)?;
+        let client =
+            Client::new(&registry, Some(credential.clone()), &options).map_err(registry_error)?;
         let asked = with_progress_note(settings, "contacting the registry", client.ping()).await;
         asked.map_err(registry_error).inspect_err(|_| {
             settings

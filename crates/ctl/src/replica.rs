@@ -46,7 +46,9 @@ pub(crate) async fn with_replicas<T>(
     let keys: Vec<ReplicaKey> = replicas.into_iter().map(|replica| replica.key).collect();
     match matching_replicas(&keys, &group, &name).as_slice() {
         [] => Err(err.into()),
-        [only] => Ok(ResolvedReplicas::One(ask(&client, &only.group, &only.generated_name()).await?)),
+        [only] => {
+            Ok(ResolvedReplicas::One(ask(&client, &only.group, &only.generated_name()).await?))
+        }
         several @ [first, ..] => {
             let replicas: Vec<ReplicaKey> = several.iter().copied().cloned().collect();
             match replicas.iter().all(|key| key.object() == first.object()) {
@@ -71,7 +73,11 @@ fn ambiguous(
 
 /// Returns the replicas in `group` that match `NAME` or `NAME-INDEX`, or else those in any group
 /// with that generated name.
-fn matching_replicas<'a>(replicas: &'a [ReplicaKey], group: &str, name: &str) -> Vec<&'a ReplicaKey> {
+fn matching_replicas<'a>(
+    replicas: &'a [ReplicaKey],
+    group: &str,
+    name: &str,
+) -> Vec<&'a ReplicaKey> {
     let typed = |key: &&ReplicaKey| {
         key.group == group && (key.name == name || format!("{}-{}", key.name, key.index) == name)
     };

@@ -14,7 +14,7 @@ use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaState, RolloutState};
 use smr_wire::{RolloutAction, RolloutView};
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, object_key, with_progress_note, waiting};
+use super::{DONE, Outcome, object_key, waiting, with_progress_note};
 
 /// Poll interval for rollouts, which watches do not report.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -110,7 +110,9 @@ async fn wait(
 fn is_at_rest(view: &RolloutView) -> bool {
     match &view.rollout {
         // The leader has not started the rollout yet, or there is nothing to roll out.
-        Some(rollout) if rollout.to != view.generation && rollout.state.is_terminal() => has_all(view),
+        Some(rollout) if rollout.to != view.generation && rollout.state.is_terminal() => {
+            has_all(view)
+        }
         // Right after `undo`, the record still describes the previous rollout. The new one clears
         // its failures.
         Some(rollout) if rollout.to != view.generation && !rollout.failed.is_empty() => false,

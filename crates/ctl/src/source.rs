@@ -67,7 +67,10 @@ pub(crate) async fn read(names: &[&str], reading: &ReadOptions) -> Result<Source
                  the directory that contains `Pack.yaml`"
             ));
         }
-        return Ok(Source::Pieces(LoadedSources { pieces: vec![piece], ..LoadedSources::default() }));
+        return Ok(Source::Pieces(LoadedSources {
+            pieces: vec![piece],
+            ..LoadedSources::default()
+        }));
     }
     Ok(Source::NotAPath)
 }
@@ -128,7 +131,10 @@ pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
 /// Reads a standalone text that has no directory.
 fn text(piece: SourceText, reading: &ReadOptions) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
-        return Ok(Source::Pieces(LoadedSources { pieces: vec![piece], ..LoadedSources::default() }));
+        return Ok(Source::Pieces(LoadedSources {
+            pieces: vec![piece],
+            ..LoadedSources::default()
+        }));
     }
     Ok(pieces(project_text(piece, reading)?))
 }

@@ -33,7 +33,8 @@ async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
         endpoints: args.endpoints.iter().map(|url| endpoint(url)).collect(),
     };
     let client = settings.client()?;
-    let created = with_progress_note(settings, "creating the token", client.create_token(&wanted)).await;
+    let created =
+        with_progress_note(settings, "creating the token", client.create_token(&wanted)).await;
     let flags = [
         ("ttlSeconds", "--ttl", Some(format!("{}s", wanted.ttl_seconds))),
         ("uses", "--uses", None),

@@ -16,7 +16,8 @@ pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let client = settings.client()?;
     let query = UsageQuery::default();
     let mut used =
-        with_progress_note(settings, "collecting usage from the nodes", client.usage(&query)).await?;
+        with_progress_note(settings, "collecting usage from the nodes", client.usage(&query))
+            .await?;
     let by = |samples: &[UsageSample]| Reverse(order(samples, args.sort));
     used.nodes.sort_by_key(|node| by(&node.samples));
     used.replicas.sort_by_key(|replica| by(&replica.samples));

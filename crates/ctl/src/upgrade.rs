@@ -292,8 +292,10 @@ async fn upgrade(
         confirm: Some((timeout.as_secs() + GRACE).clamp(10, 3600)),
     };
     let sending = client.put_program(node, &query, stream::iter(pieces).boxed());
-    let sent = with_progress_note(settings, "waiting for the node to install the binary", sending).await;
-    let version = sent.map_err(|err| UpgradeFailure { state: left_as(&err), ..err.into() })?.version;
+    let sent =
+        with_progress_note(settings, "waiting for the node to install the binary", sending).await;
+    let version =
+        sent.map_err(|err| UpgradeFailure { state: left_as(&err), ..err.into() })?.version;
     settings.printer.note(format_args!("{place}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
         Ok(kept) => Ok((version, kept)),

@@ -22,7 +22,7 @@ use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
 use super::{nodes::Evacuation, rollout};
-use crate::wait::{RemovalWait, Progress, ReadinessWait, line};
+use crate::wait::{Progress, ReadinessWait, RemovalWait, line};
 
 /// Rewrites a timeout error to report the user's total timeout instead of the remainder that
 /// expired.
@@ -68,9 +68,9 @@ pub(super) async fn ready(
         let mut monitored_until = None;
         loop {
             let seen = match monitored_until {
-                Some(at) => {
-                    tokio::time::timeout_at(at, watch.next()).await.unwrap_or(Ok(WatchUpdate::Nothing))
-                }
+                Some(at) => tokio::time::timeout_at(at, watch.next())
+                    .await
+                    .unwrap_or(Ok(WatchUpdate::Nothing)),
                 None => watch.next().await,
             };
             match seen? {

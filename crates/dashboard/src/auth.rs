@@ -133,6 +133,9 @@ mod tests {
         for wrong in [None, Some(""), Some(token), Some("Bearer "), Some("Basic eA==")] {
             assert!(gate.check(wrong).is_err(), "{wrong:?}");
         }
-        assert!(LoopbackAuth::new().check(Some(&format!("Bearer {token}"))).is_err(), "of another process");
+        assert!(
+            LoopbackAuth::new().check(Some(&format!("Bearer {token}"))).is_err(),
+            "of another process"
+        );
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::MissedTickBehavior;
 use crate::{
     attempts::Attempts,
     auth::LoopbackAuth,
-    cluster::{Contexts, ClusterSession},
+    cluster::{ClusterSession, Contexts},
     guard::Site,
     names::Names,
 };
@@ -134,7 +134,11 @@ impl AccessMode {
     }
 
     /// Opens a cluster with the guest's permissions.
-    pub(crate) fn open(&self, guest: &Principal, context: &str) -> Result<ClusterSession, ApiError> {
+    pub(crate) fn open(
+        &self,
+        guest: &Principal,
+        context: &str,
+    ) -> Result<ClusterSession, ApiError> {
         match (self, guest) {
             (Self::Own { contexts, .. }, _) => contexts.open(context),
             (Self::Node { node, .. }, Principal::User(pass)) => {

@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 
 use crate::{
     door::ServingNode,
-    server::{Dashboard, ConnectionInfo},
+    server::{ConnectionInfo, Dashboard},
 };
 
 /// Connection limits. Anyone can connect, and a browser needs one connection for its stream and a

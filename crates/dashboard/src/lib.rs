@@ -33,7 +33,9 @@ mod socket;
 mod table;
 mod upstream;
 
-pub use cluster::{Answer, Cluster, Contexts, LogChunk, ClusterSession, Request, RunOutput, Stream};
+pub use cluster::{
+    Answer, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
+};
 pub use door::ServingNode;
 pub use front::DashboardListener;
 pub use names::Names;

@@ -40,7 +40,8 @@ impl Cluster for ApiCluster {
     }
 
     async fn events(&self, query: EventQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError> {
-        let items = self.0.with_stale_reads(stale).follow_events(&query).await.map_err(to_api_error)?;
+        let items =
+            self.0.with_stale_reads(stale).follow_events(&query).await.map_err(to_api_error)?;
         Ok(items.map(|item| item.map_err(to_api_error)).boxed())
     }
 
@@ -66,7 +67,8 @@ impl Cluster for ApiCluster {
     ) -> Result<Stream<RunOutput>, ApiError> {
         let command = serde_json::to_string(&command).expect("texts are JSON");
         let query = ExecQuery { command, ..ExecQuery::default() };
-        let (input, output) = self.0.exec(group, replica, &query).await.map_err(to_api_error)?.split();
+        let (input, output) =
+            self.0.exec(group, replica, &query).await.map_err(to_api_error)?.split();
         let output = output.map(|said| match said {
             Ok(ExecOutput::Bytes(source, data)) => {
                 Ok(RunOutput::Chunk(LogChunk { stderr: source == LogSource::Stderr, data }))

@@ -35,7 +35,7 @@ use crate::{
     assets,
     attempts::Attempts,
     auth::LoopbackAuth,
-    cluster::{Contexts, ClusterSession, Request, RunOutput},
+    cluster::{ClusterSession, Contexts, Request, RunOutput},
     door::{AccessMode, Principal, ServingNode},
     forward, guard, idempotency, owner,
     relay::Relay,
@@ -169,7 +169,11 @@ impl Dashboard {
         self.opened(guest, context).map(|(_, relay)| relay)
     }
 
-    fn opened(&self, guest: &Principal, context: &str) -> Result<(ClusterSession, Arc<Relay>), ApiError> {
+    fn opened(
+        &self,
+        guest: &Principal,
+        context: &str,
+    ) -> Result<(ClusterSession, Arc<Relay>), ApiError> {
         let view = guest.view(context);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = open.get(&view) {

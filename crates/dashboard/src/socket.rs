@@ -65,7 +65,10 @@ struct AuthenticatedPage {
     relay: Arc<Relay>,
 }
 
-async fn handshake(socket: &mut WebSocket, dashboard: &Dashboard) -> Result<Option<AuthenticatedPage>, ApiError> {
+async fn handshake(
+    socket: &mut WebSocket,
+    dashboard: &Dashboard,
+) -> Result<Option<AuthenticatedPage>, ApiError> {
     let Ok(Some(Ok(Message::Text(text)))) = tokio::time::timeout(HELLO, socket.recv()).await else {
         return Ok(None);
     };

@@ -20,7 +20,9 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use jiff::Timestamp;
 use reqwest::{Certificate, Client, Method, Response};
 use serde_json::{Value, json};
-use smr_dashboard::{Contexts as _, Dashboard, DashboardListener, Names, ClusterSession, Options, ServingNode};
+use smr_dashboard::{
+    ClusterSession, Contexts as _, Dashboard, DashboardListener, Names, Options, ServingNode,
+};
 use smr_pki::{Authority, ExposeSecret as _, Pass, Role, Subject, WebCertificate};
 use smr_wire::{ApiError, Code};
 use tokio::net::TcpListener;
@@ -258,7 +260,7 @@ async fn a_page_is_told_everything_once_and_then_what_changes() {
 
 #[tokio::test]
 async fn a_page_is_told_the_same_by_nodes_of_an_earlier_release() {
-    told(Played::of(true, 3, 16)).await;
+    told(Played::with_version(true, 3, 16)).await;
 }
 
 async fn told(cluster: Played) {

@@ -120,7 +120,11 @@ pub(crate) fn refuse_a_running_node(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn backup_info(store: &smr_store::BackupInfo, complete: &file::CheckedBackup, authentic: bool) -> BackupInfo {
+fn backup_info(
+    store: &smr_store::BackupInfo,
+    complete: &file::CheckedBackup,
+    authentic: bool,
+) -> BackupInfo {
     let note = complete.note.as_ref();
     BackupInfo {
         revision: store.revision,

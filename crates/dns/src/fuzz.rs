@@ -14,7 +14,7 @@ use crate::{
     access::Access,
     forward::Forwarder,
     reply::Reply,
-    server::answering::{QueryHandler, FastOutcome, Transport, ServerState},
+    server::answering::{FastOutcome, QueryHandler, ServerState, Transport},
     slow_path::{self, SlowPathOutcome},
     stats::Counters,
     wire::{self, Query, Scan},

@@ -33,6 +33,6 @@ pub use options::{CacheOptions, ForwardOptions, Options, TcpOptions};
 pub use server::Server;
 pub use stats::Stats;
 pub use zone::{
-    ClientContainer, DOMAIN, ZonePart, Port, Protocol, Replica, SHORT, Zone, ZoneBuilder, headless_name,
-    replica_name, search_domains,
+    ClientContainer, DOMAIN, Port, Protocol, Replica, SHORT, Zone, ZoneBuilder, ZonePart,
+    headless_name, replica_name, search_domains,
 };

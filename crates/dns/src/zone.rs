@@ -9,7 +9,7 @@ mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use builder::{ZonePart, Port, Protocol, Replica, ZoneBuilder};
+pub use builder::{Port, Protocol, Replica, ZoneBuilder, ZonePart};
 use records::Records;
 pub(crate) use records::record;
 pub(crate) use records::{Node, RrSet};

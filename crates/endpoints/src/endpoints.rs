@@ -274,7 +274,9 @@ impl Endpoints {
                 .filter_map(move |(network, address)| {
                     Some(Endpoint { replica, node, network, address: address.parse().ok()? })
                 })
-                .filter(|it| it.node == self.me || it.network == CLUSTER || self.is_in_overlay(it.address))
+                .filter(|it| {
+                    it.node == self.me || it.network == CLUSTER || self.is_in_overlay(it.address)
+                })
         })
     }
 

@@ -17,7 +17,7 @@ mod local;
 mod record;
 mod services;
 
-pub use endpoints::{EndpointChanges, Endpoint, Endpoints};
+pub use endpoints::{Endpoint, EndpointChanges, Endpoints};
 pub use local::LocalEndpoints;
 pub use services::{AddressRange, ServiceChanges, Services};
 

@@ -259,7 +259,12 @@ impl Services {
 
     /// Returns the transaction that stores an object's addresses, or `None` if they are unchanged.
     /// Addresses that it loses stay reserved for it.
-    fn store_txn(&self, service: &Service, record: ServiceAddresses, now: Timestamp) -> Option<Txn> {
+    fn store_txn(
+        &self,
+        service: &Service,
+        record: ServiceAddresses,
+        now: Timestamp,
+    ) -> Option<Txn> {
         let (before, seen) = match self.present.get(service) {
             Some((before, _)) if *before == record => return None,
             Some((before, seen)) => (before.addresses.clone(), *seen),

@@ -181,7 +181,11 @@ pub(crate) fn is_visible(stored: &str) -> bool {
 
 /// Converts an event to its visible form.
 pub(crate) fn show_event(event: Event) -> Option<Event> {
-    Some(Event { kind: event.kind, kv: to_visible(event.kv)?, prev: event.prev.and_then(to_visible) })
+    Some(Event {
+        kind: event.kind,
+        kv: to_visible(event.kv)?,
+        prev: event.prev.and_then(to_visible),
+    })
 }
 
 /// Extracts the definition from an object's record, as its author wrote it. Returns an empty value

@@ -50,7 +50,8 @@ impl Kv for KvService {
             Err(error)
                 if request.lease != 0 && error.message() == status::key_not_found().message() =>
             {
-                let lease = self.0.store().lease(request.lease as u64).map_err(status::from_store_error)?;
+                let lease =
+                    self.0.store().lease(request.lease as u64).map_err(status::from_store_error)?;
                 return Err(if lease.is_some() { error } else { status::lease_not_found() });
             }
             Err(error) => return Err(error),

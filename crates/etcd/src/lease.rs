@@ -122,7 +122,8 @@ impl Lease for LeaseService {
         let id = request.into_inner().id;
         self.0.barrier().await?;
         self.keys(id)?;
-        let revision = self.0.store().revoke_lease(id as u64).await.map_err(status::from_store_error)?;
+        let revision =
+            self.0.store().revoke_lease(id as u64).await.map_err(status::from_store_error)?;
         Ok(Response::new(LeaseRevokeResponse { header: self.0.header(revision) }))
     }
 

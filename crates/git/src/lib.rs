@@ -24,7 +24,7 @@ mod source;
 mod transport;
 mod tree;
 
-pub use address::{RepoUrl, AddressError};
+pub use address::{AddressError, RepoUrl};
 pub use error::Error;
 pub use push::{Author, Change};
 pub use repository::{Commit, Fetched, Repository};

@@ -24,7 +24,11 @@ pub(crate) enum FetchTarget {
 }
 
 /// Resolves `revision` as a branch, then a tag, then a commit ID. Empty means the default branch.
-pub(crate) fn resolve(heads: &[AdvertisedRef], revision: &str, address: &str) -> Result<FetchTarget, Error> {
+pub(crate) fn resolve(
+    heads: &[AdvertisedRef],
+    revision: &str,
+    address: &str,
+) -> Result<FetchTarget, Error> {
     if heads.is_empty() {
         return Err(Error::Empty { address: address.to_owned() });
     }
@@ -35,7 +39,8 @@ pub(crate) fn resolve(heads: &[AdvertisedRef], revision: &str, address: &str) ->
         let branch = target.strip_prefix("refs/heads/").map(str::to_owned);
         // Older servers do not advertise the target of `HEAD`: pick a branch with the same commit.
         let same = || {
-            let alike = |it: &&AdvertisedRef| it.id == head.id && it.name.starts_with("refs/heads/");
+            let alike =
+                |it: &&AdvertisedRef| it.id == head.id && it.name.starts_with("refs/heads/");
             heads.iter().find(alike).map(|it| it.name["refs/heads/".len()..].to_owned())
         };
         let branch = branch.or_else(|| (head.name == "HEAD").then(same).flatten());
@@ -76,7 +81,11 @@ mod tests {
     use super::*;
 
     fn head(name: &str, id: &str, target: Option<&str>) -> AdvertisedRef {
-        AdvertisedRef { name: name.to_owned(), id: id.repeat(40), target: target.map(str::to_owned) }
+        AdvertisedRef {
+            name: name.to_owned(),
+            id: id.repeat(40),
+            target: target.map(str::to_owned),
+        }
     }
 
     #[test]

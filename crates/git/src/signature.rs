@@ -38,7 +38,11 @@ impl Repository {
     ///
     /// # Errors
     /// Fails if verification fails or a trusted key is invalid.
-    pub fn verify_signature(&self, commit: &str, trusted: &[String]) -> Result<String, SignatureError> {
+    pub fn verify_signature(
+        &self,
+        commit: &str,
+        trusted: &[String],
+    ) -> Result<String, SignatureError> {
         let short = || commit.get(..7).unwrap_or(commit).to_owned();
         let read = |line: &String| {
             PublicKey::from_openssh(line.trim()).map_err(|_| SignatureError::Key(line.clone()))

@@ -150,7 +150,10 @@ impl Reader<'_> {
     /// Reads the file that a symlink points to, which must be inside the repository.
     fn follow(&mut self, path: String, prefix: &str, link: Oid) -> Result<(), Error> {
         if self.objects.size(link)? > TARGET {
-            return Err(Error::SymlinkEscapes { path, target: format!("more than {TARGET} bytes") });
+            return Err(Error::SymlinkEscapes {
+                path,
+                target: format!("more than {TARGET} bytes"),
+            });
         }
         let target = String::from_utf8_lossy(&self.objects.file(link)?).into_owned();
         let from = format!("{}/{prefix}", self.base);

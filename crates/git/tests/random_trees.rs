@@ -92,7 +92,9 @@ fn reading_ends_within_its_limits_whatever_a_repository_is_like() {
                     assert!(found.files.iter().all(|file| !leads_out(&file.path)), "seed {seed}");
                 }
                 Err(
-                    Error::TooManyFiles { .. } | Error::SymlinkEscapes { .. } | Error::NoDirectory { .. },
+                    Error::TooManyFiles { .. }
+                    | Error::SymlinkEscapes { .. }
+                    | Error::NoDirectory { .. },
                 ) => refused += 1,
                 Err(error) => panic!("seed {seed}: {error:?}"),
             }

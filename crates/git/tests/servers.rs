@@ -6,7 +6,7 @@
 use std::{path::Path, process::Command, time::Duration};
 
 use smr_git::{
-    RepoUrl, Author, Change, Credentials, Error, Limits, Repository, SignatureError, Source,
+    Author, Change, Credentials, Error, Limits, RepoUrl, Repository, SignatureError, Source,
 };
 use smr_integration::{GitRepository, GitServer, LOGIN};
 
@@ -189,7 +189,10 @@ fn links_do_not_lead_out() {
         repository.commit("Out", &[("shared.yaml", "1")]).unwrap();
         let commit = copy.fetch(&source, "").unwrap().commit.id;
         let error = copy.read(&commit, "", &|_| true).unwrap_err();
-        assert!(matches!(&error, Error::SymlinkEscapes { path, .. } if path == "b.yaml"), "{error}");
+        assert!(
+            matches!(&error, Error::SymlinkEscapes { path, .. } if path == "b.yaml"),
+            "{error}"
+        );
         link("shared.yaml", "b.yaml");
         let commit = repository.commit("In", &[]).unwrap();
         copy.fetch(&source, "").unwrap();
@@ -254,7 +257,10 @@ fn signatures_are_checked() {
         assert!(copy.verify_signature(&signed, &trusted).unwrap().starts_with("SHA256:"));
         assert!(matches!(copy.verify_signature(&plain, &trusted), Err(SignatureError::Missing(_))));
         let others = [public("stranger")];
-        assert!(matches!(copy.verify_signature(&signed, &others), Err(SignatureError::UntrustedKey { .. })));
+        assert!(matches!(
+            copy.verify_signature(&signed, &others),
+            Err(SignatureError::UntrustedKey { .. })
+        ));
         let wrong = ["nothing".to_owned()];
         assert!(matches!(copy.verify_signature(&signed, &wrong), Err(SignatureError::Key(_))));
     });

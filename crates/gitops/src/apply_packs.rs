@@ -11,7 +11,7 @@ use smr_wire::{ApiError, ApplyQuery, ApplyResponse, Code, PackApply};
 
 use crate::{
     Gitops,
-    definitions::{Inputs, SourcedDefinition, read_all, duplicate_errors},
+    definitions::{Inputs, SourcedDefinition, duplicate_errors, read_all},
     failure::Failure,
     pack_source::tree,
 };
@@ -53,7 +53,8 @@ impl Gitops {
                 let tree = Tree { directory: bundle.reference.clone(), ..tree(&bundle, "")? };
                 read_all(&tree, scratch, inputs)
             };
-            let read = self.read_definitions(inputs, work).await.map_err(Failure::into_api_error)?;
+            let read =
+                self.read_definitions(inputs, work).await.map_err(Failure::into_api_error)?;
             wanted.extend(read.wanted);
             warnings.extend(read.warnings);
         }

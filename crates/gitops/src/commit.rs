@@ -55,7 +55,8 @@ impl Gitops {
         }
         let known = control.gitops_status(group, name)?.unwrap_or_default().host_key;
         let limits = self.options.limits;
-        let source = source(control, &spec, limits, &known).await.map_err(Failure::into_api_error)?;
+        let source =
+            source(control, &spec, limits, &known).await.map_err(Failure::into_api_error)?;
         let inputs = self.inputs(&spec).await.map_err(Failure::into_api_error)?;
         let (address, revision) = (source.address.clone(), spec.revision.clone());
         let scratch = self.scratch();
@@ -119,7 +120,10 @@ impl Gitops {
     }
 }
 
-fn find<'w>(wanted: &'w [SourcedDefinition], key: &ObjectKey) -> Result<(String, &'w Definition), Failure> {
+fn find<'w>(
+    wanted: &'w [SourcedDefinition],
+    key: &ObjectKey,
+) -> Result<(String, &'w Definition), Failure> {
     let found = wanted.iter().find(|it| it.definition.key() == *key);
     found.map(|it| (it.file.clone(), &*it.definition)).ok_or_else(|| no_definition(key))
 }

@@ -162,7 +162,10 @@ mod tests {
         let volume = ObjectKey::new(Kind::Volume, "g", "data");
         let stored = BTreeMap::from([
             (key("same"), mine.clone()),
-            (key("other"), ObjectMetadata { owner: Some(owner("other")), ..ObjectMetadata::default() }),
+            (
+                key("other"),
+                ObjectMetadata { owner: Some(owner("other")), ..ObjectMetadata::default() },
+            ),
             (key("changed"), mine.clone()),
             (key("taken"), ObjectMetadata::default()),
             (key("gone"), mine.clone()),

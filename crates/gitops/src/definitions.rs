@@ -108,7 +108,11 @@ pub(crate) struct Inputs {
 }
 
 /// Reads a directory of a commit, which must contain at least one definition.
-pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
+pub(crate) fn read(
+    tree: &Tree,
+    scratch: &Path,
+    inputs: &Inputs,
+) -> Result<LoadedDefinitions, Failure> {
     let read = read_all(tree, scratch, inputs)?;
     if read.wanted.is_empty() {
         let place = match tree.directory.as_str() {
@@ -126,7 +130,11 @@ pub(crate) fn read(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<Loade
 
 /// Reads a directory the way `apply` reads a local one. Unless all files are plain definitions,
 /// they are temporarily written to `scratch`.
-pub(crate) fn read_all(tree: &Tree, scratch: &Path, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
+pub(crate) fn read_all(
+    tree: &Tree,
+    scratch: &Path,
+    inputs: &Inputs,
+) -> Result<LoadedDefinitions, Failure> {
     let failed = |error: std::io::Error| {
         let message = format!("cannot write to `{}`: {error}", scratch.display());
         match error.kind() {

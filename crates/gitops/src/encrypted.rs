@@ -110,7 +110,10 @@ mod tests {
         let decryptor = Decryptor::new("");
         let all = BTreeSet::from(["a.yaml", "b.yaml"]);
         decryptor.opened.borrow_mut().add("a.yaml", &[]);
-        assert!(decryptor.may_contain_secrets("a.yaml", &all) && !decryptor.may_contain_secrets("b.yaml", &all));
+        assert!(
+            decryptor.may_contain_secrets("a.yaml", &all)
+                && !decryptor.may_contain_secrets("b.yaml", &all)
+        );
         decryptor.opened.borrow_mut().add("variables.yaml", &[]);
         assert!(decryptor.may_contain_secrets("b.yaml", &all));
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use smr_control::Control;
-use smr_git::{RepoUrl, Limits, Repository};
+use smr_git::{Limits, RepoUrl, Repository};
 use smr_model::{ObjectKey, Spec, spec::GitopsSpec};
 use tokio::sync::Mutex as Turn;
 use tokio_util::sync::CancellationToken;

@@ -152,7 +152,8 @@ impl Manifests {
         }
         before.extend(wanted.iter().map(|it| (it.definition.key(), it.clone())));
         let same = InSyncDefinitions::default();
-        let place = PlanContext { control: &self.control, owner: None, actor: &self.actor, same: &same };
+        let place =
+            PlanContext { control: &self.control, owner: None, actor: &self.actor, same: &same };
         let objects = place.plan(&wanted, inventory).await?;
         check_owners(&objects)?;
         let differ = objects.into_iter().filter(|it| it.state != GitopsObjectState::Synced);

@@ -20,7 +20,7 @@ use crate::{
     plan::{PlanContext, check_owners},
     reread,
     schedule::{is_due, next_poll, next_retry},
-    settled::{ComparisonInputs, ObjectsFingerprint, InSyncDefinitions},
+    settled::{ComparisonInputs, InSyncDefinitions, ObjectsFingerprint},
 };
 
 /// Number of syncs kept in the history.
@@ -274,15 +274,24 @@ impl Round<'_> {
         let actor = actor(&self.me);
         self.compared = Some(ObjectsFingerprint::read(self.control())?);
         let same = self.gitops.settled.same(&self.key);
-        let place =
-            PlanContext { control: self.control(), owner: Some(&self.me), actor: &actor, same: &same };
+        let place = PlanContext {
+            control: self.control(),
+            owner: Some(&self.me),
+            actor: &actor,
+            same: &same,
+        };
         let inventory = Inventory::read(place.control).await?;
         let mut objects = place.plan(wanted, &inventory).await?;
         // Record this before `reread::suppress_translation_drift` hides differences: a requested sync must apply them.
         let same = InSyncDefinitions::from_comparison(&self.me, wanted, &objects, &inventory);
         self.gitops.settled.set_same(&self.key, same);
         if !is_asked && !is_new && self.is_applied_as_defined() {
-            reread::suppress_translation_drift(&mut objects, &self.before.objects, &inventory, &actor.name);
+            reread::suppress_translation_drift(
+                &mut objects,
+                &self.before.objects,
+                &inventory,
+                &actor.name,
+            );
         }
         let owned = check_owners(&objects);
         if !is_asked {

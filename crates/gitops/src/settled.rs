@@ -10,7 +10,9 @@ use smr_model::{Definition, ObjectKey, Owner};
 use smr_state::{RangeQuery, Revision};
 use smr_wire::{GitopsObject, GitopsObjectState};
 
-use crate::{definitions::SourcedDefinition, failure::Failure, inventory::Inventory, parsed::ParsedFiles};
+use crate::{
+    definitions::SourcedDefinition, failure::Failure, inventory::Inventory, parsed::ParsedFiles,
+};
 
 /// A fingerprint of the cluster's objects: their count and the latest modification revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -158,8 +160,14 @@ mod tests {
         let others = [
             ComparisonInputs { commit: "b".to_owned(), ..compared.clone() },
             ComparisonInputs { generation: 2, ..compared.clone() },
-            ComparisonInputs { objects: ObjectsFingerprint { objects: 1, ..objects }, ..compared.clone() },
-            ComparisonInputs { objects: ObjectsFingerprint { revision: 8, ..objects }, ..compared.clone() },
+            ComparisonInputs {
+                objects: ObjectsFingerprint { objects: 1, ..objects },
+                ..compared.clone()
+            },
+            ComparisonInputs {
+                objects: ObjectsFingerprint { revision: 8, ..objects },
+                ..compared.clone()
+            },
         ];
         assert!(others.iter().all(|other| !settled.is_unchanged(&key, other)));
         settled.set(&key, None);
@@ -194,7 +202,8 @@ mod tests {
         };
         let key = wanted("b").definition.key();
         let inventory = |revision, name: &str| {
-            let stored = ObjectMetadata { owner: Some(owner(name)), revision, ..ObjectMetadata::default() };
+            let stored =
+                ObjectMetadata { owner: Some(owner(name)), revision, ..ObjectMetadata::default() };
             Inventory(BTreeMap::from([(key.clone(), stored)]))
         };
         let object = |state| GitopsObject {
@@ -205,7 +214,12 @@ mod tests {
             changes: Vec::new(),
         };
         let same = |state, name: &str| {
-            InSyncDefinitions::from_comparison(&owner("me"), &[wanted("b")], &[object(state)], &inventory(7, name))
+            InSyncDefinitions::from_comparison(
+                &owner("me"),
+                &[wanted("b")],
+                &[object(state)],
+                &inventory(7, name),
+            )
         };
         let known = same(GitopsObjectState::Synced, "me");
         assert!(known.has(&wanted("b")) && known.is_current(&wanted("b"), &inventory(7, "me")));

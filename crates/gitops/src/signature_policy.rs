@@ -3,7 +3,7 @@
 //! Each node configures its own (`[packs]` in `smr.toml`) and publishes it in its status. A pack
 //! must satisfy all of them, so no existing or joining node can weaken the policy of the others.
 
-use smr_registry::{Bundle, SignatureStatus, PublicKey, TrustedKey};
+use smr_registry::{Bundle, PublicKey, SignatureStatus, TrustedKey};
 
 use crate::{Gitops, failure::Failure};
 

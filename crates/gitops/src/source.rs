@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use smr_control::Control;
-use smr_git::{RepoUrl, Credentials, Limits, Source};
+use smr_git::{Credentials, Limits, RepoUrl, Source};
 use smr_model::{
     Kind, ObjectKey, Spec,
     spec::{CredentialRef, GitopsSpec},

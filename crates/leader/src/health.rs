@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_membership::{CheckResult, FailureDetector, ProbeResult, Check, Request, Step};
+use smr_membership::{Check, CheckResult, FailureDetector, ProbeResult, Request, Step};
 use smr_model::{DownCause, Health, NodeHealth};
 use smr_placement::Nodes;
 use smr_store::Error;
@@ -114,8 +114,9 @@ impl HealthLoop {
                 Step::Ready { node } => self.write(nodes, node, None).await?,
                 Step::TransferLeadership { to } => {
                     let term = self.term.clone();
-                    self.under_way
-                        .spawn(async move { Outcome::HandedOver(transfer_leadership(&term, to).await) });
+                    self.under_way.spawn(async move {
+                        Outcome::HandedOver(transfer_leadership(&term, to).await)
+                    });
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use smr_membership::{Change, voters};
-use smr_placement::{RaftMembers, Nodes};
+use smr_placement::{Nodes, RaftMembers};
 use smr_store::{Error, Member, MemberStatus};
 use tokio::time::MissedTickBehavior;
 

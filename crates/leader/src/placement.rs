@@ -150,7 +150,11 @@ impl PlacementLoop {
                     let error = error as &dyn std::error::Error;
                     tracing::warn!(%key, generation, error, "failed to read a previous definition");
                 });
-            self.controller.set_previous_generation(&key, generation, found.ok().flatten().map(applied));
+            self.controller.set_previous_generation(
+                &key,
+                generation,
+                found.ok().flatten().map(applied),
+            );
         }
     }
 

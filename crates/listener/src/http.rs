@@ -14,7 +14,7 @@ use hyper_util::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::{Connection, ShutdownSignals, FirstByteTimeout};
+use crate::{Connection, FirstByteTimeout, ShutdownSignals};
 
 /// The maximum number of headers in a request.
 const HEADERS: usize = 100;

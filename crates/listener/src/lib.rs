@@ -25,7 +25,7 @@ mod socket;
 
 pub use abortable::Abortable;
 pub use accept::accept;
-pub use connection::{Connection, ShutdownSignals, UnauthenticatedPermits, Stream};
+pub use connection::{Connection, ShutdownSignals, Stream, UnauthenticatedPermits};
 pub use error::Error;
 pub use first_byte_timeout::FirstByteTimeout;
 pub use handshake_limit::limit_key;

@@ -13,7 +13,7 @@ use smr_model::{DownCause, Health};
 use crate::{
     Action, Observations, ProbeResult, Settings, decide,
     handoff::{self, Handoff},
-    responsive_nodes, leader_candidates,
+    leader_candidates, responsive_nodes,
 };
 
 /// A member's stored state.

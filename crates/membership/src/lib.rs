@@ -43,9 +43,10 @@ mod health;
 mod settings;
 mod voters;
 
-pub use failure_detector::{CheckResult, FailureDetector, Check, Request, MemberState, Step};
+pub use failure_detector::{Check, CheckResult, FailureDetector, MemberState, Request, Step};
 pub use health::{
-    Action, IndirectPing, Observation, Observations, ProbeResult, decide, responsive_nodes, leader_candidates,
+    Action, IndirectPing, Observation, Observations, ProbeResult, decide, leader_candidates,
+    responsive_nodes,
 };
 pub use settings::Settings;
 pub use voters::{Change, MembershipState, voters};

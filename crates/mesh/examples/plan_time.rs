@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use smr_mesh::{
-    Lease, Leases, LinkReport, NetworkConfig, PublicKey, Reports, PlanInput, choose_subnet, plan,
+    Lease, Leases, LinkReport, NetworkConfig, PlanInput, PublicKey, Reports, choose_subnet, plan,
 };
 
 const NODES: u64 = 200;

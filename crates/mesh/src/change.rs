@@ -136,7 +136,11 @@ pub fn check_change(
             wanted.backend.kind
         ));
     }
-    if reasons.is_empty() { Ok(moves) } else { Err(ChangeRejected { network: current.network, reasons }) }
+    if reasons.is_empty() {
+        Ok(moves)
+    } else {
+        Err(ChangeRejected { network: current.network, reasons })
+    }
 }
 
 /// Returns whether a subnet is inside the wanted ranges.
@@ -232,9 +236,21 @@ mod tests {
         leases.insert(SubnetKey::parse("10.10.77.0-24").unwrap(), stranger);
         leases.insert(SubnetKey::parse("10.10.9.0-24").unwrap(), lease(1).for_network("back"));
         let fixed = [
-            FixedRange { name: "pool".into(), range: "10.10.64.0/20".parse().unwrap(), is_inside: true },
-            FixedRange { name: "lan".into(), range: "10.20.5.0/24".parse().unwrap(), is_inside: false },
-            FixedRange { name: "far".into(), range: "10.30.5.0/24".parse().unwrap(), is_inside: false },
+            FixedRange {
+                name: "pool".into(),
+                range: "10.10.64.0/20".parse().unwrap(),
+                is_inside: true,
+            },
+            FixedRange {
+                name: "lan".into(),
+                range: "10.20.5.0/24".parse().unwrap(),
+                is_inside: false,
+            },
+            FixedRange {
+                name: "far".into(),
+                range: "10.30.5.0/24".parse().unwrap(),
+                is_inside: false,
+            },
         ];
         let users = RangeUsers { fixed: &fixed, ..users(&leases) };
         assert_eq!(

@@ -44,7 +44,11 @@ pub struct RangeConflict {
 ///
 /// `routes` are the host's routes: an address covered by a more specific route stays reachable. If
 /// `routes` is empty, every address in the range counts.
-pub fn occupied(range: IpNet, landmarks: &[EssentialAddress], routes: &[IpNet]) -> Option<RangeConflict> {
+pub fn occupied(
+    range: IpNet,
+    landmarks: &[EssentialAddress],
+    routes: &[IpNet],
+) -> Option<RangeConflict> {
     let keeps_its_way = |address: IpAddr| {
         let leads = |route: &&IpNet| {
             route.prefix_len() > range.prefix_len()

@@ -33,11 +33,11 @@ pub mod rotation;
 mod services;
 mod subnet;
 
-pub use change::{FixedRange, ChangeEffects, ChangeRejected, RangeUsers, check_change};
+pub use change::{ChangeEffects, ChangeRejected, FixedRange, RangeUsers, check_change};
 pub use config::{Backend, DEFAULT_PORT, NetworkConfig};
 pub use conflict::{Conflict, HostRoute, Origin, Severity, conflicts};
 pub use error::ParseError;
-pub use ground::{EssentialAddress, RangeConflict, AddressOwner, occupied, overlaps};
+pub use ground::{AddressOwner, EssentialAddress, RangeConflict, occupied, overlaps};
 pub use isolated::{
     NoSubnet, PoolError, Pools, check_pool, choose_isolated, is_isolated_bridge, isolated_bridge,
     reserved,
@@ -45,10 +45,11 @@ pub use isolated::{
 pub use key::{PresharedKey, PublicKey};
 pub use lease::{BackendData, Lease};
 pub use mtu::{MINIMUM_MTU, mtu};
-pub use plan::{Peer, Plan, Problem, PlanInput, VxlanPeer, gateways, plan, trace, vxlan_peers};
+pub use plan::{Peer, Plan, PlanInput, Problem, VxlanPeer, gateways, plan, trace, vxlan_peers};
 pub use report::{Leases, LinkReport, Observation, Reports};
 pub use services::{
-    Addresses, FormerAddresses, Service, ServicePlan, ServiceView, allocate_addresses, service_block,
+    Addresses, FormerAddresses, Service, ServicePlan, ServiceView, allocate_addresses,
+    service_block,
 };
 pub use subnet::{Exhausted, SubnetKey, choose_subnet, subnets_of};
 

@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Lease, ParseError, SubnetKey, PlanInput};
+use crate::{Lease, ParseError, PlanInput, SubnetKey};
 
 /// All leases of the network.
 pub type Leases = BTreeMap<SubnetKey, Lease>;
@@ -105,7 +105,8 @@ mod tests {
             endpoints: [(4, "9.9.9.9:9".parse().unwrap())].into(),
         };
         let (reports, down) = ([(1, before)].into(), [5].into());
-        let view = PlanInput { me: 1, config: &config, leases: &leases, reports: &reports, down: &down };
+        let view =
+            PlanInput { me: 1, config: &config, leases: &leases, reports: &reports, down: &down };
         let report = LinkReport::observe(&view, &seen);
         assert_eq!(
             report.to_json(),

@@ -139,7 +139,11 @@ pub fn step(keys: &OwnKeys, lease: &AnnouncedKeys, due: bool, audience: &PeerPro
     };
     let after = |least: Duration, announced| {
         let heard = audience.behind == 0 && audience.waited >= least;
-        if heard || audience.waited >= STEP_TIMEOUT { Step::Announce(announced) } else { Step::Wait }
+        if heard || audience.waited >= STEP_TIMEOUT {
+            Step::Announce(announced)
+        } else {
+            Step::Wait
+        }
     };
     let both = AnnouncedKeys { in_use: first, next: Some(second), previous: None };
     let changed = AnnouncedKeys { in_use: second, next: None, previous: Some(first) };
@@ -203,7 +207,11 @@ mod tests {
         assert_eq!(step(&keys, &lease, false, &HEARD), Step::Wait);
         assert_eq!(step(&keys, &lease, true, &HEARD), Step::GenerateKey);
         keys.second = Some(key(2));
-        assert_eq!(keys.device_keys(&lease), (key(1), Some(key(2))), "accepted before anybody knows");
+        assert_eq!(
+            keys.device_keys(&lease),
+            (key(1), Some(key(2))),
+            "accepted before anybody knows"
+        );
         let mut said = Vec::new();
         while let Step::Announce(next) = step(&keys, &lease, false, &HEARD) {
             said.push((next.in_use, next.next, next.previous));

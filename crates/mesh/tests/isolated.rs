@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use smr_mesh::{
-    Lease, Leases, NetworkConfig, NoSubnet, Pools, PublicKey, Reports, SubnetKey, PlanInput, check_pool,
-    choose_isolated, choose_subnet, plan, reserved, subnets_of,
+    Lease, Leases, NetworkConfig, NoSubnet, PlanInput, Pools, PublicKey, Reports, SubnetKey,
+    check_pool, choose_isolated, choose_subnet, plan, reserved, subnets_of,
 };
 
 /// Networks 1 and 2 have pools of 4 and 2 subnets, others have none.

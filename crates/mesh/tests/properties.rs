@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use smr_mesh::{
-    Lease, Leases, LinkReport, NetworkConfig, Plan, Problem, PublicKey, Reports, SubnetKey, PlanInput,
-    choose_subnet, plan,
+    Lease, Leases, LinkReport, NetworkConfig, Plan, PlanInput, Problem, PublicKey, Reports,
+    SubnetKey, choose_subnet, plan,
 };
 
 fn key(node: u64) -> PublicKey {

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 use proptest::prelude::*;
 use smr_mesh::{
     PublicKey,
-    rotation::{AnnouncedKeys, PeerProgress, LINGER, OwnKeys, Step, step},
+    rotation::{AnnouncedKeys, LINGER, OwnKeys, PeerProgress, Step, step},
 };
 
 fn key(number: u8) -> PublicKey {

@@ -11,7 +11,7 @@ use std::{
 use proptest::prelude::*;
 use smr_mesh::{
     Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
-    ServiceView, SubnetKey, choose_subnet, allocate_addresses, service_block,
+    ServiceView, SubnetKey, allocate_addresses, choose_subnet, service_block,
 };
 
 /// The stored state, including the addresses of removed services.

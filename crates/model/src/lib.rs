@@ -69,8 +69,8 @@ pub use ports::{PortError, port_mappings, ports};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
 pub use run::{
-    ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, LogConfig, Mount, MountKind,
-    NetworkAttachment, HostOriginal, PortBinding, Protocol, RegistryAuth, Ulimit,
+    ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
+    Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, Ulimit,
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
@@ -80,7 +80,7 @@ pub use status::{
     STOPPED_REPLICAS,
 };
 pub use stopped::StoppedReplicas;
-pub use text::{FileName, DecodeError, decode_text, is_wrapping};
+pub use text::{DecodeError, FileName, decode_text, is_wrapping};
 pub use ulimit::{UlimitError, ulimits};
 pub use validate::validate;
 pub use variables::{mask_changed_variable, mask_variables, restore_variables, variable_fields};

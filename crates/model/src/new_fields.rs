@@ -48,7 +48,10 @@ fn of_containers(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
     found.extend(options.map(|name| format!("{root}.{name}")));
     let all = serde_json::to_value(spec).unwrap_or_default();
     found.extend(
-        NEW_TOP_LEVEL_FIELDS.iter().filter(|name| all.get(name).is_some()).map(|name| format!("{root}.{name}")),
+        NEW_TOP_LEVEL_FIELDS
+            .iter()
+            .filter(|name| all.get(name).is_some())
+            .map(|name| format!("{root}.{name}")),
     );
     for (list, fields) in NEW_LIST_FIELDS {
         let items = all.get(list).and_then(Value::as_array).into_iter().flatten().enumerate();

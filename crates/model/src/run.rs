@@ -358,7 +358,8 @@ mod tests {
 
     #[test]
     fn originals_are_mounted_in_place_of_their_copies() {
-        let original = |path: &str| HostOriginal { path: path.to_owned(), ..HostOriginal::default() };
+        let original =
+            |path: &str| HostOriginal { path: path.to_owned(), ..HostOriginal::default() };
         let file = |path: &str| ContainerFile { path: path.to_owned(), ..ContainerFile::default() };
         let spec = EngineSpec {
             files: ["/certs/own.key", "/certs/other.key", "/etc/app.conf", "/etc/stays"]

@@ -142,7 +142,10 @@ pub(crate) fn foreign(title: &str, written: &str) -> Option<Foreign> {
 
 /// Returns the field that `written` probably refers to in an object of type `title`.
 pub(crate) fn suggested_field(title: &str, written: &str) -> Option<&'static str> {
-    SUGGESTIONS.iter().find(|(t, w, _)| *t == title && same_word(w, written)).map(|(_, _, meant)| *meant)
+    SUGGESTIONS
+        .iter()
+        .find(|(t, w, _)| *t == title && same_word(w, written))
+        .map(|(_, _, meant)| *meant)
 }
 
 /// Returns whether omitting this field from an object of type `title` would lose data or weaken

@@ -197,7 +197,10 @@ mod tests {
     #[test]
     fn what_is_no_text_says_what_it_is() {
         let why = |bytes: &[u8]| decode_text(bytes.to_vec()).unwrap_err();
-        assert_eq!(why(b"a: 1\r\nb: Caf\xe9\r\n"), DecodeError::OtherEncoding { line: 2, column: 7 });
+        assert_eq!(
+            why(b"a: 1\r\nb: Caf\xe9\r\n"),
+            DecodeError::OtherEncoding { line: 2, column: 7 }
+        );
         assert_eq!(why(b"PK\x03\x04\x14\0\0\0\x08\0\xff"), DecodeError::Archive);
         let mut tar = vec![0; 512];
         tar[..4].copy_from_slice(b"shop");

@@ -19,7 +19,8 @@ pub(crate) fn askers(own: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContaine
     for (key, containers) in &own.containers {
         for addresses in containers {
             // smr does not create such names; treat the container as unmanaged.
-            let Ok(asker) = ClientContainer::new(&key.group, in_order(addresses.keys().map(String::as_str)))
+            let Ok(asker) =
+                ClientContainer::new(&key.group, in_order(addresses.keys().map(String::as_str)))
             else {
                 continue;
             };

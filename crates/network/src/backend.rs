@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use async_trait::async_trait;
 use smr_config::Backend as Word;
-use smr_mesh::{Lease, NetworkConfig, Plan, SubnetKey, PlanInput, rotation::AnnouncedKeys};
+use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, SubnetKey, rotation::AnnouncedKeys};
 use smr_overlay::{
     device::PrivateKey,
     host::{Ensured, HostNet, HostPlan, Warning},
@@ -147,7 +147,8 @@ mod tests {
     use super::*;
 
     fn fitted(backend: Word, lease: Lease) -> (Plan, HostPlan, Vec<NetworkPeer>) {
-        let network = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, for_kind(backend).kind());
+        let network =
+            NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, for_kind(backend).kind());
         let subnet = SubnetKey::parse("10.10.2.0-24").unwrap();
         let leases: Leases = [(subnet, lease)].into();
         let (reports, down) = (Reports::new(), BTreeSet::new());
@@ -160,7 +161,8 @@ mod tests {
             confine: true,
             ..HostPlan::default()
         };
-        let known = for_kind(backend).adapt_plan([10, 77, 0, 1].into(), &view, &mut plan, &mut host);
+        let known =
+            for_kind(backend).adapt_plan([10, 77, 0, 1].into(), &view, &mut plan, &mut host);
         (plan, host, known)
     }
 

@@ -12,13 +12,13 @@ use std::{
 use ipnet::IpNet;
 use smr_config::Config;
 use smr_control::{Control, HostReservations, Listening};
-use smr_mesh::{HostRoute, EssentialAddress, AddressOwner, occupied};
+use smr_mesh::{AddressOwner, EssentialAddress, HostRoute, occupied};
 use smr_model::Protocol;
 use smr_overlay::host::{HostError, HostNet};
 
 use crate::{
-    NetworkContext, backend, dns_listener::DnsAddresses, names::host_resolver, overlay::error_chain,
-    status::NetworkShared,
+    NetworkContext, backend, dns_listener::DnsAddresses, names::host_resolver,
+    overlay::error_chain, status::NetworkShared,
 };
 
 /// The polling interval: the host's addresses and name servers can change without notification.
@@ -64,7 +64,8 @@ impl HostFacts {
             what: AddressOwner::Interface(name.clone()),
         });
         let router = |address| EssentialAddress { address, what: AddressOwner::Router };
-        let resolver = |address: &IpAddr| EssentialAddress { address: *address, what: AddressOwner::Resolver };
+        let resolver =
+            |address: &IpAddr| EssentialAddress { address: *address, what: AddressOwner::Resolver };
         own.chain(self.routers().into_iter().map(router))
             .chain(self.resolvers.iter().map(resolver))
             .collect()
@@ -120,8 +121,7 @@ pub(crate) async fn run(part: NetworkContext) {
     };
     loop {
         let resolver = of_bridge(&addresses.borrow_and_update());
-        let host =
-            async { HostFacts::look(&HostNet::new(&part.config.overlay.interface)?).await };
+        let host = async { HostFacts::look(&HostNet::new(&part.config.overlay.interface)?).await };
         let surroundings = host.await.unwrap_or_else(|error| {
             tracing::debug!(error = %error_chain(&error), "cannot read the host's network configuration");
             HostFacts::default()
@@ -158,8 +158,7 @@ pub(crate) struct HostAccess {
 impl smr_agent::Host for HostAccess {
     async fn range_conflict(&self, range: IpNet, besides: Option<&str>) -> Option<String> {
         let mut landmarks = self.control.node_addresses().unwrap_or_default();
-        let look =
-            async { HostFacts::look(&HostNet::new(&self.config.overlay.interface)?).await };
+        let look = async { HostFacts::look(&HostNet::new(&self.config.overlay.interface)?).await };
         let mut routes = Vec::new();
         match look.await {
             Ok(surroundings) => {

@@ -84,7 +84,10 @@ impl Keys {
 
     /// Returns the key that the device must send with and the other key it must accept, according
     /// to the lease.
-    pub(crate) fn device_keys(&self, lease: Option<&AnnouncedKeys>) -> (PrivateKey, Option<PrivateKey>) {
+    pub(crate) fn device_keys(
+        &self,
+        lease: Option<&AnnouncedKeys>,
+    ) -> (PrivateKey, Option<PrivateKey>) {
         let own = self.own();
         let kept = lease.copied().unwrap_or_else(|| own.announcement_to_keep(None));
         let (current, other) = own.device_keys(&kept);

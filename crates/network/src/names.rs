@@ -19,7 +19,7 @@ use crate::{
     AppliedRevisions, NetworkContext,
     askers::askers,
     dns_listener::DnsListener,
-    zone_diff::{Diff, ZoneSettings, ZoneDiff},
+    zone_diff::{Diff, ZoneDiff, ZoneSettings},
 };
 
 /// The host's resolver configuration.

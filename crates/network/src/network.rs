@@ -13,9 +13,9 @@ use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    AppliedRevisions, OtherNodes, NetworkShared, container_routes, dns_listener, endpoint_drain::DrainBarrier,
-    etcd_api, ground, ingress, names, networks, overlay, own_network::REMEDY,
-    runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
+    AppliedRevisions, NetworkShared, OtherNodes, container_routes, dns_listener,
+    endpoint_drain::DrainBarrier, etcd_api, ground, ingress, names, networks, overlay,
+    own_network::REMEDY, runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
 };
 
 /// The network components of a node.

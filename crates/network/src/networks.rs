@@ -97,7 +97,8 @@ impl IsolatedNetworks {
         };
         let asked = self.asked.borrow_and_update().clone();
         let there = self.there.borrow_and_update().clone();
-        let LeaseDiff { mut here, lease, release } = diff_leases(me, &state, &networks, &asked, &there);
+        let LeaseDiff { mut here, lease, release } =
+            diff_leases(me, &state, &networks, &asked, &there);
         let mut again = false;
         // Publish the existing subnets before any call that may block.
         self.missing.retain(|name, _| lease.contains_key(name));
@@ -306,7 +307,10 @@ pub(crate) fn subnets(
 const NAMED: usize = 5;
 
 /// Returns the virtual addresses of services, and messages for the services that have none.
-pub(crate) fn services(shared: &NetworkShared, control: &Control) -> (Vec<NetworkService>, Vec<String>) {
+pub(crate) fn services(
+    shared: &NetworkShared,
+    control: &Control,
+) -> (Vec<NetworkService>, Vec<String>) {
     let led = shared.routed_addresses().borrow().clone();
     let (mut found, mut without) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
     for ((group, name), record) in control.service_addresses().unwrap_or_default() {

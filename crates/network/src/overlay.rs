@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
 use smr_control::{Control, NetworkState, Reflector, keyspace};
-use smr_mesh::{LinkReport, Plan, PublicKey, PlanInput, plan, rotation::secondary_keys};
+use smr_mesh::{LinkReport, Plan, PlanInput, PublicKey, plan, rotation::secondary_keys};
 use smr_model::Health;
 use smr_overlay::{
     device::{Event, PeerConfig, PeerStatus},
@@ -344,8 +344,13 @@ impl Mesh {
             let own = reports.entry(me).or_default();
             own.unreachable.extend(&self.report.unreachable);
         }
-        let view =
-            PlanInput { me, config: &config, leases: &state.leases, reports: &reports, down: &down };
+        let view = PlanInput {
+            me,
+            config: &config,
+            leases: &state.leases,
+            reports: &reports,
+            down: &down,
+        };
         let mut plan = plan(&view);
         let stand_ins = secondary_keys(&state.leases, me);
         self.apply(&plan, &stand_ins, &down);
@@ -409,7 +414,9 @@ impl Mesh {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 match kernel.apply(plan) {
                     Ok(()) => self.part.shared.set_problems("device", Vec::new()),
-                    Err(error) => self.part.shared.set_problems("device", vec![error_chain(&error)]),
+                    Err(error) => {
+                        self.part.shared.set_problems("device", vec![error_chain(&error)])
+                    }
                 }
             }
             TunnelDevice::Routes => {}
@@ -483,7 +490,9 @@ impl Mesh {
             }
             // Events were missed: read the state from the device.
             None => {
-                let Some(TunnelDevice::Device(device)) = self.carrier.as_deref() else { return false };
+                let Some(TunnelDevice::Device(device)) = self.carrier.as_deref() else {
+                    return false;
+                };
                 self.silent = device
                     .status()
                     .peers

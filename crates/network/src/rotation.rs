@@ -7,10 +7,10 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_control::{PendingPeers, OwnAnnouncement, Reflector, keyspace};
+use smr_control::{OwnAnnouncement, PendingPeers, Reflector, keyspace};
 use smr_mesh::{
     PublicKey,
-    rotation::{PeerProgress, LINGER, Step, lifetime, step},
+    rotation::{LINGER, PeerProgress, Step, lifetime, step},
 };
 use smr_store::KeyRange;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use crate::{
     NetworkContext,
     keys::Keys,
     overlay::NETWORK,
-    status::{TunnelDevice, KeyFacts},
+    status::{KeyFacts, TunnelDevice},
 };
 
 /// The retry delay after a failure.
@@ -111,8 +111,11 @@ impl Rotation {
             Some(_) => control.pending_peers(own.revision)?,
             None => PendingPeers::default(),
         };
-        let audience =
-            PeerProgress { behind: hearers.behind.len(), foreign: hearers.foreign, waited: now - at };
+        let audience = PeerProgress {
+            behind: hearers.behind.len(),
+            foreign: hearers.foreign,
+            waited: now - at,
+        };
         let due = self.due();
         let is_due = control.is_asked_for_key() || due.is_some_and(|due| due <= Timestamp::now());
         self.tell_device(&own)?;

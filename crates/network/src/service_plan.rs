@@ -170,10 +170,7 @@ mod tests {
 
     fn around() -> HostInterfaces {
         let bridge = |name: &str| (name.to_owned(), ServiceBridge::default());
-        HostInterfaces {
-            bridges: [("cluster".to_owned(), bridge("br-smr0"))].into(),
-            device: None,
-        }
+        HostInterfaces { bridges: [("cluster".to_owned(), bridge("br-smr0"))].into(), device: None }
     }
 
     proptest! {

@@ -22,7 +22,7 @@ use crate::{
     AppliedRevisions, NetworkContext,
     overlay::error_chain,
     purge::BRIDGE_NAME,
-    service_plan::{ServicePlanner, HostInterfaces},
+    service_plan::{HostInterfaces, ServicePlanner},
 };
 
 /// The retry delay after a failure.
@@ -98,8 +98,7 @@ impl Services {
                 let interface = self.part.config.overlay.interface.clone();
                 if let IpAddr::V4(address) = it.addr() { Some((interface, address)) } else { None }
             });
-            let around =
-                HostInterfaces { bridges: bridges(&self.part.config, &networks), device };
+            let around = HostInterfaces { bridges: bridges(&self.part.config, &networks), device };
             let plan = planner.plan(&around);
             // Keep the previous process's rules until the engine's networks and the overlay are
             // known.

@@ -6,8 +6,8 @@ use std::{
     sync::Arc,
 };
 
-use smr_dns::{NameError, ZonePart, Port, Protocol, Replica, Zone, ZoneBuilder};
-use smr_endpoints::{EndpointChanges, Endpoint, Endpoints, LocalEndpoints};
+use smr_dns::{NameError, Port, Protocol, Replica, Zone, ZoneBuilder, ZonePart};
+use smr_endpoints::{Endpoint, EndpointChanges, Endpoints, LocalEndpoints};
 use smr_model::PortMapping;
 
 /// The key of the zone part that holds node names. Keys of objects contain a slash.

@@ -172,7 +172,11 @@ pub(crate) fn connect_peers(
         introduction: JoinSet::new(),
     };
     let introduction = StartupRegistration {
-        request: RegisterRequest { run: current_run(identity), peer: address, api: api_url(config) },
+        request: RegisterRequest {
+            run: current_run(identity),
+            peer: address,
+            api: api_url(config),
+        },
         store: control.store().clone(),
         late: late.clone(),
         peers,

@@ -15,7 +15,9 @@ use jiff::Timestamp;
 use smr_client::Client;
 use smr_config::{Config, Dashboard};
 use smr_control::{Control, keyspace};
-use smr_dashboard::{DashboardListener, Names, ClusterSession, ApiCluster, ServingNode, to_api_error};
+use smr_dashboard::{
+    ApiCluster, ClusterSession, DashboardListener, Names, ServingNode, to_api_error,
+};
 use smr_pki::{Pass, PassKey, RevocationList};
 use smr_server::InProcessApi;
 use smr_wire::{ApiError, Code};

@@ -269,7 +269,10 @@ impl Service for NodeService {
             engine_ready: self.engine.get().is_some_and(|it| *it.borrow() == EngineStatus::Ready),
             // Skip the space check on a stalled disk, where it could block forever.
             disk_full: stalled.is_none()
-                && matches!(self.store.check_disk_space().await, Err(smr_store::Error::DiskFull { .. })),
+                && matches!(
+                    self.store.check_disk_space().await,
+                    Err(smr_store::Error::DiskFull { .. })
+                ),
             disk_stalled: stalled.map_or(0, |time| time.as_millis() as u64),
             version: smr_wire::program_version().to_owned(),
         }
@@ -286,11 +289,7 @@ impl Service for NodeService {
         }
     }
 
-    async fn images(
-        &self,
-        _: u64,
-        question: ImageQuery,
-    ) -> Result<Vec<ImageOffer>, ServiceError> {
+    async fn images(&self, _: u64, question: ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
         match self.images.get() {
             Some(images) => images.offers(&question).await,
             None => Ok(Vec::new()),

@@ -49,7 +49,11 @@ impl std::error::Error for StopReason {}
 ///
 /// For any other exit reason nothing is touched: a node that was revoked, is a copy, or was left
 /// out of a disaster recovery cannot know that its containers are no longer needed.
-pub(crate) async fn clean_up_if_removed(config: &Config, owner: Owner, ended: &anyhow::Result<()>) -> bool {
+pub(crate) async fn clean_up_if_removed(
+    config: &Config,
+    owner: Owner,
+    ended: &anyhow::Result<()>,
+) -> bool {
     let why = ended.as_ref().err().and_then(|error| error.downcast_ref::<StopReason>());
     if !why.is_some_and(|doom| doom.is_removed) {
         return false;
@@ -93,8 +97,10 @@ mod tests {
 
     #[test]
     fn only_who_was_removed_on_purpose_drops_what_it_has() {
-        let removed =
-            |refusal| StopReason::from_claim(RemovalClaim { by: 1, refusal, text: "why".to_owned() }).is_removed;
+        let removed = |refusal| {
+            StopReason::from_claim(RemovalClaim { by: 1, refusal, text: "why".to_owned() })
+                .is_removed
+        };
         assert!(removed(Refusal::Removed));
         for other in [Refusal::Outlived, Refusal::Revoked, Refusal::Copy] {
             assert!(!removed(other), "{other:?}");
@@ -103,7 +109,8 @@ mod tests {
         assert!(!StopReason::from(copy).is_removed);
         let by = || "kim".to_owned();
         assert!(
-            StopReason::from(RegistrationRefused::Removed { id: 1, name: by(), by: by() }).is_removed
+            StopReason::from(RegistrationRefused::Removed { id: 1, name: by(), by: by() })
+                .is_removed
         );
     }
 }

@@ -129,7 +129,10 @@ impl RemovalClaims {
 /// Returns a claim that needs no further verification: one made by a majority of the voters, or a
 /// claim that this data directory is a copy. A copy must stop before it acts, and the claimant has
 /// seen the original.
-fn conclusive_claim<'a>(said: &'a BTreeMap<u64, RemovalClaim>, voters: &[u64]) -> Option<&'a RemovalClaim> {
+fn conclusive_claim<'a>(
+    said: &'a BTreeMap<u64, RemovalClaim>,
+    voters: &[u64],
+) -> Option<&'a RemovalClaim> {
     let copy = said.values().find(|removal| removal.refusal == Refusal::Copy);
     let voices = said.keys().filter(|by| voters.contains(by)).count();
     copy.or_else(|| said.values().next().filter(|_| voices > voters.len() / 2))

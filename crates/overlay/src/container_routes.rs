@@ -99,8 +99,8 @@ fn enter(route: &ContainerRoute) -> Result<(), ContainerRouteError> {
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
         tokio::runtime::Builder::new_current_thread().enable_all().build()
     };
-    let runtime =
-        runtime().map_err(|source| ContainerRouteError::Enter { process: route.process, source })?;
+    let runtime = runtime()
+        .map_err(|source| ContainerRouteError::Enter { process: route.process, source })?;
     runtime.block_on(with_netlink(async |kernel| add(&kernel, route).await))
 }
 

@@ -208,7 +208,11 @@ impl Device {
     }
 
     fn via(&self) -> SocketSink<'_> {
-        SocketSink { udp: &self.parts.sockets[0], stop: &self.parts.stop, drops: &self.parts.plane.drops }
+        SocketSink {
+            udp: &self.parts.sockets[0],
+            stop: &self.parts.stop,
+            drops: &self.parts.plane.drops,
+        }
     }
 }
 

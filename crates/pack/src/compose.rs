@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Budget, Files, MemoryFiles, Options, ConvertOptions, convert, load};
+use smr_compose::{Budget, ConvertOptions, Files, MemoryFiles, Options, convert, load};
 
 use crate::{
     Error, LoadedSources, SourceText, directory::Decrypt, disk::Disk, file, folder::ConfinedDir,
@@ -112,7 +112,11 @@ pub(crate) fn read_project_in(
 ///
 /// # Errors
 /// As [`read_project`].
-pub fn read_project_text(piece: SourceText, set: &[String], compose: &ComposeOptions) -> Result<LoadedSources, Error> {
+pub fn read_project_text(
+    piece: SourceText,
+    set: &[String],
+    compose: &ComposeOptions,
+) -> Result<LoadedSources, Error> {
     let path = PathBuf::from(&piece.file);
     let memory = MemoryFiles([(path.clone(), piece.text.into_bytes())].into());
     project(&[path], set, compose, "", &memory)
@@ -146,7 +150,10 @@ fn project(
     files: &dyn Files,
 ) -> Result<LoadedSources, Error> {
     let (project, mut report) = load(paths, &options(set, compose, directory)?, files);
-    let target = ConvertOptions { local: compose.local && !compose.is_untrusted, comments: compose.comments };
+    let target = ConvertOptions {
+        local: compose.local && !compose.is_untrusted,
+        comments: compose.comments,
+    };
     let definitions = if report.has_errors() {
         Vec::new()
     } else {

@@ -118,7 +118,8 @@ fn first_inside(dir: &Path) -> Option<PathBuf> {
             let is_link = path.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
             if path.is_dir() && !is_link && !name(&path).starts_with('.') {
                 open.push(path);
-            } else if FileName::classify(&name(&path)) == FileName::Definitions && has_definitions(&path)
+            } else if FileName::classify(&name(&path)) == FileName::Definitions
+                && has_definitions(&path)
             {
                 return Some(path);
             }

@@ -137,7 +137,13 @@ impl Used {
     }
 
     /// Warns if an assignment probably does not do what the user intended.
-    fn warn_if_suspicious(&self, key: &[&str], value: &str, written: &Variables, warnings: &mut Vec<String>) {
+    fn warn_if_suspicious(
+        &self,
+        key: &[&str],
+        value: &str,
+        written: &Variables,
+        warnings: &mut Vec<String>,
+    ) {
         let name = key.join(".");
         if !self.has(key) {
             let known = self.0.iter().map(|path| path.join("."));

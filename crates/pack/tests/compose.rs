@@ -68,7 +68,9 @@ fn a_project_of_others_gets_no_files_of_this_machine() {
         write(&shop, &[("compose.yaml", &config(file))]);
         let refused = read(&shop, &closed).unwrap_err().to_string();
         assert!(refused.contains("outside the project directory"), "{file}: {refused}");
-        assert!(text(&read(&shop, &ComposeOptions::default()).unwrap()).contains("of this machine"));
+        assert!(
+            text(&read(&shop, &ComposeOptions::default()).unwrap()).contains("of this machine")
+        );
     }
     write(&shop, &[("compose.yaml", &config("site.conf"))]);
     assert!(text(&read(&shop, &closed).unwrap()).contains("a: own"));
@@ -97,7 +99,9 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
         let refused = read(&shop, &closed).unwrap_err().to_string();
         let place = format!("{}:2:1: `COMPOSE_FILE` lists", shop.join(".env").display());
         assert!(refused.starts_with(&place), "{named}: {refused}");
-        assert!(text(&read(&shop, &ComposeOptions::default()).unwrap()).contains("of this machine"));
+        assert!(
+            text(&read(&shop, &ComposeOptions::default()).unwrap()).contains("of this machine")
+        );
     }
     // Neither must naming only another project's file.
     write(&shop, &[(".env", "COMPOSE_FILE=../other/compose.yaml\n")]);
@@ -197,7 +201,8 @@ fn encrypted_files_are_read() {
         _ => Ok(piece),
     };
     let now = jiff::Timestamp::UNIX_EPOCH;
-    let compose = ComposeOptions { project_name: Some("a".to_owned()), ..ComposeOptions::default() };
+    let compose =
+        ComposeOptions { project_name: Some("a".to_owned()), ..ComposeOptions::default() };
     let found = read_encrypted_dir(dir.path(), &[], now, &compose, &decrypt).unwrap();
     assert!(text(&found).contains("key: open"));
     let failing = |piece: SourceText| match piece.text.as_str() {

@@ -143,7 +143,8 @@ fn what_is_invalid_as_a_definition_has_its_line_of_the_compose_file() {
         "name: shop\nservices:\n  web:\n    image: web\n    dns: nowhere\n",
     )]);
     let found =
-        read_project(&[dir.path().join("compose.yaml")], &[], &ComposeOptions::default(), &Ok).unwrap();
+        read_project(&[dir.path().join("compose.yaml")], &[], &ComposeOptions::default(), &Ok)
+            .unwrap();
     let parsed = found.pieces.last().unwrap().parse();
     assert_eq!(parsed.errors().map(|it| it.line).collect::<Vec<_>>(), [5]);
 }

@@ -38,7 +38,10 @@ pub(crate) struct Target {
 
 impl Target {
     /// Connects, offering one ALPN protocol.
-    pub(crate) async fn dial(&self, protocol: &[u8]) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
+    pub(crate) async fn dial(
+        &self,
+        protocol: &[u8],
+    ) -> Result<(Stream, Arc<ConnectionInfo>), PeerError> {
         match tokio::time::timeout(self.timeout, self.connect(protocol)).await {
             Ok(connected) => connected,
             Err(_) => Err(self.unreachable(io::Error::new(

@@ -234,7 +234,11 @@ impl Peers {
 
     /// Waits until the DNS answers of node `target` reflect at least `revision`, and returns the
     /// revision they reflect.
-    pub async fn wait_for_dns_revision(&self, target: u64, revision: u64) -> Result<u64, PeerError> {
+    pub async fn wait_for_dns_revision(
+        &self,
+        target: u64,
+        revision: u64,
+    ) -> Result<u64, PeerError> {
         let path = format!("{}{revision}", protocol::ZONE);
         let bytes = self.ask(target, &path, Vec::new(), self.inner.deadlines.probe).await?;
         decode(target, &bytes, "a revision")
@@ -372,7 +376,11 @@ impl Inner {
                 "node `{target}` rejected this node's certificate as revoked: this node was removed from the cluster; \
                  to rejoin as a new node, empty its data directory first"
             );
-            self.record_removal_claim(RemovalClaim { by: *target, refusal: Refusal::Revoked, text });
+            self.record_removal_claim(RemovalClaim {
+                by: *target,
+                refusal: Refusal::Revoked,
+                text,
+            });
         }
     }
 

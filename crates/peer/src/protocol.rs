@@ -24,7 +24,8 @@ pub(crate) const USER: http::HeaderName = http::HeaderName::from_static("smr-use
 pub(crate) const ROLE: http::HeaderName = http::HeaderName::from_static("smr-role");
 
 /// The protocol's request headers, which are stripped from proxied requests.
-pub(crate) const PEER_HEADERS: [http::HeaderName; 7] = [VERSION, CLUSTER, SENDER, TARGET, RUN, USER, ROLE];
+pub(crate) const PEER_HEADERS: [http::HeaderName; 7] =
+    [VERSION, CLUSTER, SENDER, TARGET, RUN, USER, ROLE];
 
 /// Path prefix of the store RPCs.
 pub(crate) const RAFT: &str = "/peer/v1/raft/";

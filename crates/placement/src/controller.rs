@@ -18,7 +18,7 @@ use crate::{
     AppliedObject, GroupName, NODE_PREFIXES, Nodes, VolumeDirectory,
     blocked::PortConflicts,
     nodes::{Touched, parse},
-    object::{CurrentGeneration, PreviousGeneration, Object, ObservedStatus, DesiredState},
+    object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
 };
 
 /// Decodes an object's record; returns `None` if it is unreadable.
@@ -209,7 +209,12 @@ impl Controller {
     }
 
     /// Stores a previous definition; `None` if it is no longer kept or is unreadable.
-    pub fn set_previous_generation(&mut self, key: &ObjectKey, generation: u64, found: Option<AppliedObject>) {
+    pub fn set_previous_generation(
+        &mut self,
+        key: &ObjectKey,
+        generation: u64,
+        found: Option<AppliedObject>,
+    ) {
         let Some(object) = self.objects.get_mut(&(key.group.clone(), key.name.clone())) else {
             return;
         };
@@ -417,7 +422,8 @@ impl Controller {
         let new = kv.and_then(parse::<ReplicaStatus>);
         let blocks =
             new.as_ref().is_some_and(|status| self.blocked.observe(&name, node, status, now));
-        let new = new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
+        let new =
+            new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
         let had = before.as_ref().is_some_and(|seen| seen.has_container);
         let has = new.as_ref().is_some_and(|seen| seen.has_container);
         let changed = before != new;

@@ -17,9 +17,9 @@ use smr_reconcile::{
 use smr_scheduler::{Replica, Request};
 
 use crate::{
-    AssignmentBatch, Controller, GroupName, UnlocatedReplica, Nodes, VolumePlacement,
+    AssignmentBatch, Controller, GroupName, Nodes, UnlocatedReplica, VolumePlacement,
     controller::Scope,
-    object::{PreviousGeneration, Object, DesiredState},
+    object::{DesiredState, Object, PreviousGeneration},
 };
 
 /// The generations to assign to an object's replicas, and the default for new replicas.
@@ -266,7 +266,13 @@ impl Controller {
             };
             let VolumePlacement { data_on, hold, makes, .. } = found.take(index, volumes);
             if data_on.is_some() || hold.is_some() || !makes.is_empty() {
-                replicas.push(Replica { index, data_on, blocked_reason: hold, creates_volumes: makes, ..Replica::default() });
+                replicas.push(Replica {
+                    index,
+                    data_on,
+                    blocked_reason: hold,
+                    creates_volumes: makes,
+                    ..Replica::default()
+                });
             }
         }
         found.unused.retain(|_, volumes| !volumes.is_empty());

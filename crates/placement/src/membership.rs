@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_membership::{MembershipState, MemberState};
+use smr_membership::{MemberState, MembershipState};
 use smr_model::{Member, NodeHealth, keyspace};
 use smr_state::{CmpOp, Compare, Op, Txn};
 

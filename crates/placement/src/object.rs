@@ -9,7 +9,8 @@ use smr_model::{
     spec::{ContainersSpec, Probe, UpdatePolicy},
 };
 use smr_reconcile::{
-    RolloutReplicaStatus, binding_volumes, data_on, has_named_volumes, is_same_but_for_count, shares_volumes,
+    RolloutReplicaStatus, binding_volumes, data_on, has_named_volumes, is_same_but_for_count,
+    shares_volumes,
 };
 use smr_scheduler::{Request, Workload};
 use smr_state::Revision;
@@ -340,9 +341,15 @@ mod tests {
         let now = Timestamp::UNIX_EPOCH;
         let mut status = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);
         status.state = ReplicaState::Dead;
-        assert_eq!(ObservedStatus::new(&status, None, now, false).rollout.state, ReplicaState::Dead);
+        assert_eq!(
+            ObservedStatus::new(&status, None, now, false).rollout.state,
+            ReplicaState::Dead
+        );
         status.interrupted = true;
-        assert_eq!(ObservedStatus::new(&status, None, now, false).rollout.state, ReplicaState::Restarting);
+        assert_eq!(
+            ObservedStatus::new(&status, None, now, false).rollout.state,
+            ReplicaState::Restarting
+        );
     }
 
     #[test]

@@ -257,7 +257,9 @@ impl VolumeDirectory {
         for volume in &named {
             let source = volume.source.as_str();
             let found = match self.recorded_on(it.key, source, is_apart(volume), nodes) {
-                VolumeLocation::Nowhere if is_apart(volume) && !volume.is_external => VolumeLocation::Anywhere,
+                VolumeLocation::Nowhere if is_apart(volume) && !volume.is_external => {
+                    VolumeLocation::Anywhere
+                }
                 // Treat it like a bind mount: it is on the node where the definition was applied.
                 VolumeLocation::Nowhere if volume.is_directory => {
                     let is_member = nodes.iter().any(|node| node.id == it.home);

@@ -108,7 +108,8 @@ pub fn dependencies(
             matching.iter().filter(move |peer| self::standing(peer, condition) == standing)
         };
         if of(DependencyProgress::Failed).next().is_some() {
-            let message = format!("`{shown}` has failed: {}", named(of(DependencyProgress::Failed)));
+            let message =
+                format!("`{shown}` has failed: {}", named(of(DependencyProgress::Failed)));
             return DependencyState::Failed { message };
         }
         if of(DependencyProgress::Waits).next().is_some() {

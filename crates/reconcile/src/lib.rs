@@ -48,9 +48,9 @@ pub use handover::{
 };
 pub use one_off::OneOff;
 pub use plan::{
-    Action, ActionKind, DATA_ELSEWHERE, HOST_PORT_TAKEN, PlannerState, NOT_CLAIMED, Outcome, PREVIOUS,
-    ContainerSlot, Plan, ActionError, ActionErrorKind, Replica, Role, RenderedTarget, DesiredReplica, needs_relist, is_previous,
-    plan, record_outcome,
+    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
+    DesiredReplica, HOST_PORT_TAKEN, NOT_CLAIMED, Outcome, PREVIOUS, Plan, PlannerState,
+    RenderedTarget, Replica, Role, is_previous, needs_relist, plan, record_outcome,
 };
 pub use render::{NodeFacts, Objects, Probe, ProbeCheck, Rendered, render};
 pub use rollout::{
@@ -61,5 +61,6 @@ pub use seen::ObservedContainer;
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{
-    VolumeLocations, VolumeSettings, binding_volumes, data_on, image_volume, pinning_volume, shares_volumes,
+    VolumeLocations, VolumeSettings, binding_volumes, data_on, image_volume, pinning_volume,
+    shares_volumes,
 };

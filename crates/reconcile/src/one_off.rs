@@ -8,7 +8,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use smr_model::{EngineSpec, HealthCommand, Reason, VolumeClaim};
 
-use crate::{VolumeLocations, ObservedContainer, Replica, Role, RenderedTarget};
+use crate::{ObservedContainer, RenderedTarget, Replica, Role, VolumeLocations};
 
 /// The inputs for creating a one-off container.
 pub struct OneOff {

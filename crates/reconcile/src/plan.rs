@@ -15,14 +15,15 @@ use std::sync::Arc;
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{EngineState, Reason, ReplicaState, ReplicaStatus, spec::UpdateOrder};
 
-pub use action::{Action, ActionKind, Outcome, ActionError, ActionErrorKind, Role};
+pub use action::{Action, ActionError, ActionErrorKind, ActionKind, Outcome, Role};
 pub use observe::{ContainerSlot, needs_relist};
 pub use replace::{PREVIOUS, is_previous};
 pub use settle::record_outcome;
 use steps::Planner;
 
 use crate::{
-    dependencies::DependencyState, render::Rendered, seen::ObservedContainer, volumes::VolumeLocations,
+    dependencies::DependencyState, render::Rendered, seen::ObservedContainer,
+    volumes::VolumeLocations,
 };
 
 /// The desired state of a replica.
@@ -404,7 +405,12 @@ impl Planner<'_> {
     }
 
     /// Plans readiness and liveness probes for a running main container.
-    fn runs(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
+    fn runs(
+        &mut self,
+        wanted: &DesiredReplica,
+        target: &Arc<RenderedTarget>,
+        main: &ObservedContainer,
+    ) {
         self.replica.status.image_state = smr_model::ImageState::Pulled;
         self.replica.memory.replacing.clear();
         if let Some((state, reason)) = self.replica.memory.kill.clone() {

@@ -8,9 +8,9 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use smr_model::{
-    ContainerFile, Definition, Device, EngineSpec, HealthCommand, Kind, LogConfig, Mount,
-    MountKind, NetworkAttachment, ObjectKey, HostOriginal, PortMapping, Reason, RegistryAuth,
-    ReplicaKey, Spec,
+    ContainerFile, Definition, Device, EngineSpec, HealthCommand, HostOriginal, Kind, LogConfig,
+    Mount, MountKind, NetworkAttachment, ObjectKey, PortMapping, Reason, RegistryAuth, ReplicaKey,
+    Spec,
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
 

@@ -50,10 +50,15 @@ pub struct RolloutInput<'a> {
 impl RolloutInput<'_> {
     /// Returns a replica's status if it refers to this generation or an equivalent one. Returns
     /// `None` while the node has not yet processed the assignment.
-    fn status<'r>(&self, replica: &'r RolloutReplica, generation: u64) -> Option<&'r RolloutReplicaStatus> {
+    fn status<'r>(
+        &self,
+        replica: &'r RolloutReplica,
+        generation: u64,
+    ) -> Option<&'r RolloutReplicaStatus> {
         replica.status.as_ref().filter(|seen| {
             seen.generation == generation
-                || (generation == self.generation && self.equivalent_generations.contains(&seen.generation))
+                || (generation == self.generation
+                    && self.equivalent_generations.contains(&seen.generation))
         })
     }
 }
@@ -111,7 +116,9 @@ pub fn rollout(now: Timestamp, it: &RolloutInput<'_>) -> RolloutStep {
     let mut step = RolloutStep::default();
     let Some(record) = record::current(now, it) else {
         for (index, replica) in it.replicas {
-            if replica.generation != it.generation && it.equivalent_generations.contains(&replica.generation) {
+            if replica.generation != it.generation
+                && it.equivalent_generations.contains(&replica.generation)
+            {
                 step.assign.insert(*index, it.generation);
             }
         }
@@ -212,7 +219,9 @@ impl RolloutPass<'_> {
             return;
         }
         for (index, replica) in self.it.replicas {
-            if replica.generation != self.record.to && self.it.equivalent_generations.contains(&replica.generation) {
+            if replica.generation != self.record.to
+                && self.it.equivalent_generations.contains(&replica.generation)
+            {
                 self.step.assign.insert(*index, self.record.to);
             }
         }
@@ -255,7 +264,8 @@ impl RolloutPass<'_> {
             format!("{} of {} replicas failed", self.record.failed.len(), self.it.replicas.len())
         });
         let from = self.record.from;
-        let can_go_back = self.it.retained_generations.contains(&from) && !self.it.equivalent_generations.contains(&from);
+        let can_go_back = self.it.retained_generations.contains(&from)
+            && !self.it.equivalent_generations.contains(&from);
         match action {
             FailureAction::Continue => {}
             FailureAction::Rollback if can_go_back => {

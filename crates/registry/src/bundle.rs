@@ -5,7 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Error, SignatureStatus, Manifest, Signature, TrustedKey, archive, digest::Digest, verify_signatures, layout,
+    Error, Manifest, Signature, SignatureStatus, TrustedKey, archive, digest::Digest, layout,
+    verify_signatures,
 };
 
 /// A pack version as stored in a registry, with its signatures.

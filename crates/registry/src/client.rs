@@ -337,8 +337,10 @@ mod tests {
         assert_eq!(said, "not yours");
         assert_eq!(error_message(b"<html>"), "");
         assert_eq!(
-            error_message(format!(r#"{{"errors":[{{"message":"{}"}}]}}"#, "a".repeat(999)).as_bytes())
-                .len(),
+            error_message(
+                format!(r#"{{"errors":[{{"message":"{}"}}]}}"#, "a".repeat(999)).as_bytes()
+            )
+            .len(),
             200
         );
     }

@@ -102,7 +102,10 @@ pub enum Error {
         message: String,
     },
     /// Any other error response.
-    #[error("the registry `{registry}` rejected the request: status {status}{}", message_suffix(message))]
+    #[error(
+        "the registry `{registry}` rejected the request: status {status}{}",
+        message_suffix(message)
+    )]
     Refused {
         /// The registry.
         registry: String,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::{
-    PackMetadata, Error,
+    Error, PackMetadata,
     digest::Digest,
     manifest::{DOCKER_LAYER, Descriptor, IMAGE_CONFIG, IMAGE_MANIFEST, LAYER, Manifest, to_json},
 };

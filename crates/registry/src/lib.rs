@@ -43,7 +43,9 @@ pub use manifest::{Descriptor, Manifest};
 pub use reference::{
     DEFAULT_REGISTRY, Reference, ReferenceError, Version, is_loopback, registry_name,
 };
-pub use signature::{SignatureStatus, Signature, Signer, TrustedKey, is_signed_by, verify_signatures, sign};
+pub use signature::{
+    Signature, SignatureStatus, Signer, TrustedKey, is_signed_by, sign, verify_signatures,
+};
 pub use transport::Options;
 
 /// Maximum size of a manifest in bytes.

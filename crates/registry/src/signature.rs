@@ -119,11 +119,17 @@ mod tests {
         let signature = sign(&digest, &own, Some(Signer { name: "A".into(), email: "a@b".into() }));
         let signatures = [signature.clone()];
         let trusted = [theirs.clone(), ours.clone()];
-        assert_eq!(verify_signatures(&digest, &signatures, &trusted), SignatureStatus::Signed(&ours));
+        assert_eq!(
+            verify_signatures(&digest, &signatures, &trusted),
+            SignatureStatus::Signed(&ours)
+        );
         assert_eq!(verify_signatures(&other, &signatures, &trusted), SignatureStatus::Altered);
         assert_eq!(verify_signatures(&digest, &[], &trusted), SignatureStatus::Unsigned);
         let fingerprints = vec![ours.key.fingerprint()];
-        assert_eq!(verify_signatures(&digest, &signatures, &[theirs]), SignatureStatus::OtherKey(fingerprints));
+        assert_eq!(
+            verify_signatures(&digest, &signatures, &[theirs]),
+            SignatureStatus::OtherKey(fingerprints)
+        );
         let text = serde_json::to_string(&signature).unwrap();
         assert_eq!(serde_json::from_str::<Signature>(&text).unwrap(), signature);
         assert!(text.contains(r#""algorithm":"ECDSA-P256-SHA256""#) && text.contains("publicKey"));
@@ -135,7 +141,10 @@ mod tests {
         let digest = Digest::compute(b"a");
         let mut signature = sign(&digest, &own, None);
         signature.public_key = BASE64_STANDARD.encode(theirs.key.to_der());
-        assert_eq!(verify_signatures(&digest, &[signature.clone()], &[theirs]), SignatureStatus::Altered);
+        assert_eq!(
+            verify_signatures(&digest, &[signature.clone()], &[theirs]),
+            SignatureStatus::Altered
+        );
         signature.algorithm = "none".to_owned();
         assert!(!is_signed_by(&digest, &signature, &own.public()));
     }

@@ -11,7 +11,7 @@ use smr_model::{
     keyspace,
 };
 use smr_reconcile::{
-    ActionKind, Outcome, Plan, ActionErrorKind, RemoteStatus, needs_relist, plan, record_outcome,
+    ActionErrorKind, ActionKind, Outcome, Plan, RemoteStatus, needs_relist, plan, record_outcome,
 };
 use smr_state::{EventKind, KeyValue};
 
@@ -271,7 +271,13 @@ impl<R: Records> Controller<R> {
     }
 
     /// Records the outcome of a replica's action.
-    pub fn action_finished(&mut self, now: Timestamp, key: &ReplicaKey, kind: ActionKind, outcome: Outcome) {
+    pub fn action_finished(
+        &mut self,
+        now: Timestamp,
+        key: &ReplicaKey,
+        kind: ActionKind,
+        outcome: Outcome,
+    ) {
         self.touched += 1;
         self.cancelled.remove(key);
         let Some(slot) = self.world.slots.get_mut(key) else { return };

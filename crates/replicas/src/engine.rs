@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Reason, ReplicaKey};
-use smr_reconcile::{ActionKind, ObservedContainer, OneOff, ContainerSlot};
+use smr_reconcile::{ActionKind, ContainerSlot, ObservedContainer, OneOff};
 
 use crate::{
     Command, Controller, Records,
@@ -86,7 +86,12 @@ impl<R: Records> Controller<R> {
     /// Applies a full container list that was requested when the change counter was `touched`.
     /// Replicas that changed since then keep their newer state. Returns whether the engine was
     /// unavailable before.
-    pub fn apply_container_list(&mut self, now: Timestamp, touched: u64, containers: &[ListedContainer]) -> bool {
+    pub fn apply_container_list(
+        &mut self,
+        now: Timestamp,
+        touched: u64,
+        containers: &[ListedContainer],
+    ) -> bool {
         self.rejoin(containers);
         let mut is_partial = false;
         let mut present = BTreeSet::new();
@@ -118,8 +123,9 @@ impl<R: Records> Controller<R> {
         for (key, slot) in &mut self.world.slots {
             let is_gone = |part| !present.contains(&(key, part));
             if slot.touched > touched || slot.replica.is_changing() {
-                is_partial |=
-                    ContainerSlot::ALL.into_iter().any(|it| slot.replica.part(it).is_some() && is_gone(it));
+                is_partial |= ContainerSlot::ALL
+                    .into_iter()
+                    .any(|it| slot.replica.part(it).is_some() && is_gone(it));
                 continue;
             }
             for part in ContainerSlot::ALL {
@@ -205,8 +211,9 @@ impl<R: Records> Controller<R> {
     /// network events carry nothing else and containers get renamed.
     fn find(&self, event: &ContainerEvent) -> Option<(ReplicaKey, ContainerSlot)> {
         let part_of = |slot: &ReplicaEntry| {
-            let is_it =
-                |part: &ContainerSlot| slot.replica.part(*part).is_some_and(|it| it.id == event.container);
+            let is_it = |part: &ContainerSlot| {
+                slot.replica.part(*part).is_some_and(|it| it.id == event.container)
+            };
             ContainerSlot::ALL.into_iter().find(is_it)
         };
         if let Some(replica) = &event.replica {

@@ -26,7 +26,11 @@ impl<R: Records> Objects for GenerationObjects<'_, R> {
 
 impl<'a, R: Records> GenerationObjects<'a, R> {
     /// Builds the view for `object`'s generation, or returns the reason it cannot be determined.
-    pub(crate) fn for_object(world: &'a NodeState<R>, records: &R, object: &R::Object) -> Result<Self, Reason> {
+    pub(crate) fn for_object(
+        world: &'a NodeState<R>,
+        records: &R,
+        object: &R::Object,
+    ) -> Result<Self, Reason> {
         Ok(Self { world, own: records.lookups_at(object)? })
     }
 

@@ -123,7 +123,8 @@ mod tests {
     /// Returns a replica whose container was created unpinned and whose image has these digests.
     fn slot(images: Option<&[&str]>) -> ReplicaEntry {
         let now = Timestamp::UNIX_EPOCH;
-        let mut slot = ReplicaEntry::new(ReplicaStatus::new(ReplicaKey::new("g", "n", 1), "n1", 1, now));
+        let mut slot =
+            ReplicaEntry::new(ReplicaStatus::new(ReplicaKey::new("g", "n", 1), "n1", 1, now));
         let mut rendered = rendered();
         let digests = BTreeMap::from([("r.io/app:1".to_owned(), "sha256:new".to_owned())]);
         assert!(pin(&mut rendered, &digests));

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use smr_model::{EngineState, ObjectKey, Spec};
 use smr_reconcile::{ContainerSlot, RenderedTarget};
 
-use crate::{Command, Controller, ListedContainer, Records, controller::LIST_AGAIN, world::NodeState};
+use crate::{
+    Command, Controller, ListedContainer, Records, controller::LIST_AGAIN, world::NodeState,
+};
 
 impl<R: Records> Controller<R> {
     /// Queues a reconnect for each listed container that is missing from a network.

@@ -7,7 +7,7 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{EngineState, ObjectKey, Reason, ReplicaStatus};
-use smr_reconcile::{Action, Replica, RenderedTarget};
+use smr_reconcile::{Action, RenderedTarget, Replica};
 
 use crate::ListedContainer;
 

@@ -4,11 +4,13 @@ use std::{borrow::Cow, sync::Arc};
 
 use smr_model::{EngineSpec, Kind, ObjectKey, Reason, ReplicaKey, Spec, spec::Dependency};
 use smr_reconcile::{
-    DependencyState, Desired, VolumeLocations, NodeFacts, Rendered, ReplicaView, RenderedTarget, DesiredReplica,
-    dependencies, render,
+    DependencyState, Desired, DesiredReplica, NodeFacts, Rendered, RenderedTarget, ReplicaView,
+    VolumeLocations, dependencies, render,
 };
 
-use crate::{ObjectView, Records, generation::GenerationObjects, image, slot::Rendering, world::NodeState};
+use crate::{
+    ObjectView, Records, generation::GenerationObjects, image, slot::Rendering, world::NodeState,
+};
 
 impl<R: Records> NodeState<R> {
     /// Updates the desired state and volume locations in a replica's slot, if it has one.
@@ -93,12 +95,12 @@ impl<R: Records> NodeState<R> {
             volumes: &self.cluster.volumes(key),
             runs_here: self.slots.get(key).is_some_and(|slot| slot.replica.runs()),
         };
-        let (generation, order, transfer) = match Desired::compute(&view, |node| self.cluster.name(node))
-        {
-            Desired::Absent => return None,
-            Desired::Unchanged(reason) => return self.held(key, reason),
-            Desired::Present { generation, order, transfer } => (generation, order, transfer),
-        };
+        let (generation, order, transfer) =
+            match Desired::compute(&view, |node| self.cluster.name(node)) {
+                Desired::Absent => return None,
+                Desired::Unchanged(reason) => return self.held(key, reason),
+                Desired::Present { generation, order, transfer } => (generation, order, transfer),
+            };
         let depends = assigned.map(|spec| spec.dependencies.clone()).unwrap_or_default();
         let target = self.target(records, key, &uid, generation)?;
         if let Ok(target) = &target {

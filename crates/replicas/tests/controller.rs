@@ -10,7 +10,9 @@ use smr_model::{
     Assignment, Definition, EngineSpec, EngineState, ObjectKey, Reason, ReplicaKey, SourceName,
     keyspace, parse,
 };
-use smr_reconcile::{ActionKind, ObservedContainer, Outcome, ContainerSlot, ActionError, ActionErrorKind, Role};
+use smr_reconcile::{
+    ActionError, ActionErrorKind, ActionKind, ContainerSlot, ObservedContainer, Outcome, Role,
+};
 use smr_replicas::{Command, Controller, ListedContainer, ObjectView, Records};
 use smr_state::{Event, EventKind, KeyValue};
 
@@ -102,7 +104,10 @@ impl Node {
     /// Returns a node whose engine has responded and that has caught up with the cluster.
     fn ready(text: &str) -> Self {
         let mut node = Self::starting(text);
-        assert!(node.controller.apply_container_list(node.now, 0, &[]), "the engine was not usable before");
+        assert!(
+            node.controller.apply_container_list(node.now, 0, &[]),
+            "the engine was not usable before"
+        );
         node.controller.begin();
         node
     }

@@ -9,7 +9,7 @@ use smr_model::{
     spec::{ContainersSpec, Placement, Reschedule, SpreadKind, Strategy, VolumeType},
 };
 
-use crate::matcher::{NodeTest, AffinityMatcher};
+use crate::matcher::{AffinityMatcher, NodeTest};
 
 /// A host port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use smr_model::{Availability, Health, ReplicaKey};
 
 use self::{
-    jobs::{ReplicaEntry, Jobs},
+    jobs::{Jobs, ReplicaEntry},
     nodes::Nodes,
     view::Cache,
 };

@@ -30,7 +30,7 @@ use tracing::Instrument as _;
 
 use crate::{
     ServerConfig,
-    caller::{Caller, StreamEnd, Peer, unauthenticated},
+    caller::{Caller, Peer, StreamEnd, unauthenticated},
     openapi, remainder,
     respond::Failure,
     route::{Access, Route},

@@ -98,7 +98,10 @@ where
 }
 
 /// Streams one JSON document per line, until the stream ends or the caller loses access.
-pub(crate) fn lines(items: impl Stream<Item = StreamItem> + Send + 'static, end: StreamEnd) -> Response {
+pub(crate) fn lines(
+    items: impl Stream<Item = StreamItem> + Send + 'static,
+    end: StreamEnd,
+) -> Response {
     let lines = until(items, end, StreamItem::Error).map(|item| {
         let mut line = serde_json::to_vec(&item).expect("wire types are plain data");
         line.push(b'\n');

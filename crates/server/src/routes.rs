@@ -37,7 +37,7 @@ use smr_wire::{
 };
 
 use crate::route::{
-    Access::{self, Admin, Change, AdminOrNode, Read, Run},
+    Access::{self, Admin, AdminOrNode, Change, Read, Run},
     Route,
 };
 
@@ -202,10 +202,12 @@ fn cluster() -> Vec<Route> {
             .summary("Join the cluster, as an administrator or with a join token")
             .json_body::<JoinRequest>()
             .json::<JoinResponse>(),
-        Route::new(AdminOrNode, M::POST, routes::CLUSTER_TRANSFER, "transfer", || post(cluster::transfer))
-            .summary("Transfer leadership to another voter")
-            .json_body::<TransferRequest>()
-            .json::<ClusterStatus>(),
+        Route::new(AdminOrNode, M::POST, routes::CLUSTER_TRANSFER, "transfer", || {
+            post(cluster::transfer)
+        })
+        .summary("Transfer leadership to another voter")
+        .json_body::<TransferRequest>()
+        .json::<ClusterStatus>(),
         Route::new(Read, M::GET, routes::CLUSTER_SETTINGS, "get_settings", || {
             get(cluster::settings)
         })
@@ -243,9 +245,11 @@ fn cluster() -> Vec<Route> {
             .body("application/octet-stream")
             .json::<ProgramInfo>()
             .no_timeout(),
-        Route::new(AdminOrNode, M::POST, routes::NODE_PROGRAM_TRIAL, "end_trial", || post(programs::end))
-            .summary("Confirm or roll back a node's upgrade: `confirm` or `undo`")
-            .json::<ProgramInfo>(),
+        Route::new(AdminOrNode, M::POST, routes::NODE_PROGRAM_TRIAL, "end_trial", || {
+            post(programs::end)
+        })
+        .summary("Confirm or roll back a node's upgrade: `confirm` or `undo`")
+        .json::<ProgramInfo>(),
     ]
 }
 

@@ -7,7 +7,7 @@ use smr_control::{Control, Runtime};
 use smr_listener::{Error, Listener};
 use tokio_util::sync::CancellationToken;
 
-use crate::{ServerConfig, InProcessApi, api, connection};
+use crate::{InProcessApi, ServerConfig, api, connection};
 
 /// The running control API server. Dropping it does not stop it; call [`Server::shutdown`].
 pub struct Server {

@@ -20,7 +20,7 @@ use futures_util::StreamExt as _;
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use message::{PayloadBuffer, addresses, normalize_url};
-use proof::{Verifier, Rejection, TOLERANCE};
+use proof::{Rejection, TOLERANCE, Verifier};
 use serde_json::Value;
 use smr_control::{Actor, Control};
 use smr_listener::{Connection, Error, Http, Limits, Listener, limit_key};

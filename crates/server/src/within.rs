@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use smr_listener::{ShutdownSignals, Http};
+use smr_listener::{Http, ShutdownSignals};
 use smr_pki::Identity;
 use tokio::io::DuplexStream;
 

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use smr_endpoints::{CLUSTER, Endpoint, Endpoints, LocalEndpoints};
 use smr_model::{ListedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim};
-use smr_reconcile::{Action, ActionKind, Outcome, ContainerSlot, ActionError, ActionErrorKind, Role};
+use smr_reconcile::{
+    Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, Outcome, Role,
+};
 use smr_replicas::{Command, Controller, ListedContainer, PREFIXES};
 use smr_state::{Cache as _, Event, KeyValue, MemoryView, RangeQuery};
 
@@ -17,7 +19,7 @@ use crate::{
     Ms,
     bug::Bug,
     context::{Context, WorldEffect},
-    engine::{Engine, Job, EngineOp},
+    engine::{Engine, EngineOp, Job},
     mirror::Mirror,
 };
 

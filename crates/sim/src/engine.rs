@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use jiff::Timestamp;
 use smr_model::{EngineState, Mount, MountKind, ReplicaKey};
-use smr_reconcile::{Action, ObservedContainer, Outcome, ActionError, ActionErrorKind, Role};
+use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, Outcome, Role};
 use smr_replicas::{ContainerChange, ContainerEvent};
 
 use crate::{Ms, random::Random};
@@ -343,7 +343,11 @@ fn fresh(id: &str, hash: &str) -> ObservedContainer {
 }
 
 fn failed(kind: ActionErrorKind, code: &str) -> Outcome {
-    Outcome::Failed(ActionError { kind, code: code.to_owned(), message: format!("{code}, simulated") })
+    Outcome::Failed(ActionError {
+        kind,
+        code: code.to_owned(),
+        message: format!("{code}, simulated"),
+    })
 }
 
 fn not_found() -> Outcome {

@@ -78,7 +78,9 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
     let counts = |it: &&Operation| {
         it.returned.is_some()
             || match it.did {
-                OperationKind::Wrote(value) | OperationKind::Swapped(_, value) => seen.contains(&value),
+                OperationKind::Wrote(value) | OperationKind::Swapped(_, value) => {
+                    seen.contains(&value)
+                }
                 OperationKind::Saw(_) => false,
             }
     };

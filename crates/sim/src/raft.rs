@@ -18,7 +18,7 @@ use crate::{
     bug::Bug,
     check::Check,
     context::Context,
-    disk::{Config, Disk, RecoveredState, Record},
+    disk::{Config, Disk, Record, RecoveredState},
     log::{Entry, Message, Origin, Payload},
     replica::Snapshot,
 };

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use smr_state::{Command, Compare, Op, OpResponse, Response, Txn, TxnOutcome};
 
 use crate::{
-    linear::{OperationKind, History, Operation},
-    log::{LeaderResponse, LeaderRequest},
+    linear::{History, Operation, OperationKind},
+    log::{LeaderRequest, LeaderResponse},
     node::Purpose,
     world::World,
 };
@@ -124,7 +124,9 @@ impl World {
             (UserOperation::Swap(value), Some(outcome)) if outcome.succeeded => {
                 (OperationKind::Swapped(compared, *value), returned)
             }
-            (UserOperation::Swap(_), Some(outcome)) => (OperationKind::Saw(value_read(outcome)), returned),
+            (UserOperation::Swap(_), Some(outcome)) => {
+                (OperationKind::Saw(value_read(outcome)), returned)
+            }
         };
         let operation = Operation { did, called: waiting.called, returned };
         self.users.history.add(&waiting.key, operation);
@@ -139,7 +141,8 @@ impl World {
         let command = match &waiting.operation {
             UserOperation::Get => {
                 let returned = Some(self.moment());
-                let operation = Operation { did: OperationKind::Saw(seen), called: waiting.called, returned };
+                let operation =
+                    Operation { did: OperationKind::Saw(seen), called: waiting.called, returned };
                 return self.users.history.add(&waiting.key, operation);
             }
             UserOperation::Put(value) => Some(Txn::new().then(Op::put(path, value.to_string()))),

@@ -11,7 +11,7 @@ use crate::{
     connections::PendingStop,
     context::{Context, WorldEffect},
     disk::{Config, Disk, Record},
-    engine::{Job, EngineOp},
+    engine::{EngineOp, Job},
     invariants::InvariantChecker,
     keyspace,
     log::{Entry, Message, Payload},
@@ -184,7 +184,9 @@ impl World {
                     EngineOp::Stop(_) | EngineOp::Remove(_) => self.begin_stop(node, key, job),
                     _ => self.begin(node, key, job),
                 },
-                WorldEffect::User { node, request, answer } => self.user_answered(node, request, answer),
+                WorldEffect::User { node, request, answer } => {
+                    self.user_answered(node, request, answer)
+                }
             }
         }
     }

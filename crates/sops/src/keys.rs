@@ -46,7 +46,11 @@ impl Keys {
 
     /// Decrypts a text addressed to `recipient`. Returns `None` if there is no matching key, and
     /// `Some(None)` if the text is damaged.
-    pub(crate) fn decrypt(&self, recipient: &str, text: &str) -> Option<Option<Zeroizing<Vec<u8>>>> {
+    pub(crate) fn decrypt(
+        &self,
+        recipient: &str,
+        text: &str,
+    ) -> Option<Option<Zeroizing<Vec<u8>>>> {
         let key = self.0.iter().find(|key| key.recipient == recipient)?;
         Some(age::decrypt(&key.identity, text.as_bytes()).ok().map(Zeroizing::new))
     }

@@ -9,7 +9,7 @@ use crate::{
     change::Change,
     error::Error,
     header::Header,
-    seal::{DataKey, Fault, Decrypted, is_sealed},
+    seal::{DataKey, Decrypted, Fault, is_sealed},
     tree::{Content, Node},
     value::Value,
 };
@@ -143,7 +143,11 @@ impl<'a> Walk<'a> {
                 _ => text.is_empty(),
             };
             let (path, line) = (self.shown(), node.line);
-            return if is_empty { Ok(NodeKind::Value) } else { Err(Error::UnencryptedValue { path, line }) };
+            return if is_empty {
+                Ok(NodeKind::Value)
+            } else {
+                Err(Error::UnencryptedValue { path, line })
+            };
         }
         let place: String = self.keys().flat_map(|key| [key, ":"]).collect();
         match self.key.decrypt(text, &place).map_err(|fault| self.fault(node, fault))? {

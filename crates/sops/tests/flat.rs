@@ -31,7 +31,10 @@ fn variables_come_back_as_they_were() {
     let altered = format!("{body}ADDED_unencrypted=1\n{header}");
     assert!(matches!(decrypt_file(".env", &altered, &ours()), Err(Error::Altered)));
     let plain = format!("{body}ADDED=1\n{header}");
-    assert!(matches!(decrypt_file(".env", &plain, &ours()), Err(Error::UnencryptedValue { line: 7, .. })));
+    assert!(matches!(
+        decrypt_file(".env", &plain, &ours()),
+        Err(Error::UnencryptedValue { line: 7, .. })
+    ));
     let behind = format!("{body}{header}ADDED=1\n");
     assert!(matches!(decrypt_file(".env", &behind, &ours()), Err(Error::Altered)));
 }

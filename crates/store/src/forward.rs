@@ -20,7 +20,7 @@ use crate::{
     Error, Member, NodeId, NotSent, RpcKind,
     batch::{Batch, Raft},
     cluster::{Cluster, Route, voters},
-    proposer::{ProposalOutcome, Proposal, Scope, DiskSpace, refuse},
+    proposer::{DiskSpace, Proposal, ProposalOutcome, Scope, refuse},
     transport::{decode, encode},
 };
 
@@ -210,7 +210,9 @@ impl Forwarder {
             _ = self.cluster.disk_given_up(&self.space.wal) => return Err(unknown()),
         };
         match result {
-            Ok(Ok(written)) => Ok(ProposalOutcome { index: written.log_id.index, results: written.data.0 }),
+            Ok(Ok(written)) => {
+                Ok(ProposalOutcome { index: written.log_id.index, results: written.data.0 })
+            }
             Ok(Err(ClientWriteError::ForwardToLeader(ForwardToLeader { .. }))) => {
                 if appended.load(Ordering::Acquire) {
                     // The entry was appended and then truncated here; another member may still have
@@ -230,7 +232,11 @@ impl Forwarder {
     }
 
     /// Forwards commands to the leader and waits until they are applied locally.
-    async fn send(&self, leader: &Member, commands: &[Command]) -> Result<ProposalOutcome, Failure> {
+    async fn send(
+        &self,
+        leader: &Member,
+        commands: &[Command],
+    ) -> Result<ProposalOutcome, Failure> {
         let body = encode(&ProposeRequest { commands: encode_commands(commands) });
         let answer = tokio::select! {
             answer = self.cluster.call(leader, RpcKind::Propose, body) => answer,

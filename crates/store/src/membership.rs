@@ -87,7 +87,8 @@ impl Store {
                 return Ok(());
             }
             let progress = (status.matched, status.snapshot.map(|snapshot| snapshot.sent));
-            let alive = status.last_contact.is_some_and(|age| age <= inner.cluster.leader_timeout());
+            let alive =
+                status.last_contact.is_some_and(|age| age <= inner.cluster.leader_timeout());
             if best != Some(progress) {
                 best = Some(progress);
                 silent_since = Instant::now();

@@ -62,7 +62,9 @@ impl Proposal {
     }
 
     /// Creates a proposal for an internal task that runs only on the leader.
-    pub(crate) fn here(command: Command) -> (Self, oneshot::Receiver<Result<ProposalOutcome, Error>>) {
+    pub(crate) fn here(
+        command: Command,
+    ) -> (Self, oneshot::Receiver<Result<ProposalOutcome, Error>>) {
         Self::new(vec![command], Scope::Here)
     }
 }

@@ -32,7 +32,7 @@ use crate::{
     leases,
     log_storage::LogStorage,
     open::{Disk, open_disk},
-    proposer::{self, Proposal, Scope, DiskSpace},
+    proposer::{self, DiskSpace, Proposal, Scope},
     read_index::{self, ReadIndexRequest},
     snapshots::SharedSnapshots,
     state_machine::StateMachine,

@@ -118,7 +118,8 @@ impl Store {
         let mut tried = BTreeSet::new();
         while self.leader_term().is_ok() {
             let candidates = self.members_status().into_iter().filter(|member| {
-                let fresh = member.last_contact.is_some_and(|age| age < inner.cluster.leader_timeout());
+                let fresh =
+                    member.last_contact.is_some_and(|age| age < inner.cluster.leader_timeout());
                 let other = member.id != inner.cluster.node_id;
                 other && fresh && member.voter && !tried.contains(&member.id)
             });

@@ -300,8 +300,9 @@ pub(crate) fn result(function: &str, given: &[Value], result: Value) -> Value {
         Value::String(text) => text.contains('\n') && !has_marks(text),
         _ => false,
     };
-    let is_text =
-        TRANSFORMING_FUNCTIONS.contains(&function) && given.iter().any(is_marked) && !given.iter().any(lays_out);
+    let is_text = TRANSFORMING_FUNCTIONS.contains(&function)
+        && given.iter().any(is_marked)
+        && !given.iter().any(lays_out);
     if is_text { mark_all(result) } else { result }
 }
 

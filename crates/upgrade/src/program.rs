@@ -19,7 +19,7 @@ use tokio::{
 
 use crate::{
     place,
-    trial::{self, TrialMarker, Trial},
+    trial::{self, Trial, TrialMarker},
 };
 
 /// Maximum size of a binary.
@@ -103,7 +103,8 @@ impl Program {
 
     /// `exec`s the binary now installed at this one's path. Returns only on failure.
     pub fn reexec(&self) -> anyhow::Error {
-        let mark = TrialMarker::load(&self.data).ok().flatten().filter(|mark| mark.undone.is_none());
+        let mark =
+            TrialMarker::load(&self.data).ok().flatten().filter(|mark| mark.undone.is_none());
         let mark = mark.map(|_| TrialMarker::path(&self.data));
         let error = trial::exec(&self.place, mark.as_deref());
         anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))

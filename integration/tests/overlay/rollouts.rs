@@ -70,7 +70,11 @@ struct AddressLifetime {
 }
 
 /// Records the container lifetimes of one engine until `stop` is set and no more events arrive.
-fn following(docker: &Docker, host: u32, stop: &Arc<AtomicBool>) -> JoinHandle<Vec<AddressLifetime>> {
+fn following(
+    docker: &Docker,
+    host: u32,
+    stop: &Arc<AtomicBool>,
+) -> JoinHandle<Vec<AddressLifetime>> {
     let mut events = Events::subscribe(docker, &["start", "kill", "die"]).unwrap();
     let (docker_of_first, docker, ended) = (docker.clone(), docker.clone(), Arc::clone(stop));
     let address = move |id: &str| -> Option<Ipv4Addr> {
@@ -150,7 +154,8 @@ fn no_answer_is_stale_or_empty_while_a_group_is_changed() {
     let one_each = |found: &[(String, u32)]| found.len() == 3;
     cluster.wait_running("one web server on each host", "shop-web-", LIMIT, one_each).unwrap();
     stop.store(true, Ordering::Relaxed);
-    let lives: Vec<AddressLifetime> = followers.into_iter().flat_map(|it| it.join().unwrap()).collect();
+    let lives: Vec<AddressLifetime> =
+        followers.into_iter().flat_map(|it| it.join().unwrap()).collect();
     let asked: Vec<Asked> = askers.into_iter().flat_map(|it| it.join().unwrap()).collect();
     judge(&lives, &asked, rollouts);
 }

@@ -55,8 +55,9 @@ pub(super) fn idle_cluster(rig: &Rig) -> Result<()> {
     let calm = events.next(Instant::now() + CALM, |_| true).is_err();
     say_load();
     let pids: Vec<u32> = cluster.nodes().iter().map(|node| node.pid()).collect();
-    let used =
-        |pids: &[u32]| pids.iter().map(|pid| cpu::process_cpu_time(*pid)).collect::<Result<Vec<_>>>();
+    let used = |pids: &[u32]| {
+        pids.iter().map(|pid| cpu::process_cpu_time(*pid)).collect::<Result<Vec<_>>>()
+    };
     let (before, start) = (used(&pids)?, Instant::now());
     let silent = events.next(Instant::now() + WATCH, |_| true).is_err();
     let (after, watched) = (used(&pids)?, start.elapsed());

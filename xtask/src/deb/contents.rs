@@ -8,7 +8,7 @@ use super::{control, unit};
 use crate::{
     dependencies, licences,
     paths::root,
-    program::{COMPLETED, NAMES, Binary},
+    program::{Binary, COMPLETED, NAMES},
     run::output,
     tree::Tree,
 };

@@ -3,7 +3,7 @@
 use crate::{
     licences,
     paths::root,
-    program::{NAMES, Binary},
+    program::{Binary, NAMES},
     tree::Tree,
 };
 

@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use smr_engine::PullProgress;
 use smr_model::{EngineSpec, Reason, ReplicaKey};
-use smr_reconcile::{Action, Outcome, ActionError, ActionErrorKind};
+use smr_reconcile::{Action, ActionError, ActionErrorKind, Outcome};
 use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,8 @@ impl ControlLoop {
         let (definitions, unreadable) =
             (self.controller.definitions(), self.controller.unreadable());
         let used = self.controller.needed_volumes();
-        let mut desired = Desired::from_definitions(definitions, unreadable, used, &self.parts.network.borrow());
+        let mut desired =
+            Desired::from_definitions(definitions, unreadable, used, &self.parts.network.borrow());
         desired.revision = self.controller.infrastructure_revision();
         self.controller.networks_lost(&desired.lost);
         self.parts.desired.send_if_modified(|present| {
@@ -169,8 +170,10 @@ impl ControlLoop {
                 match engine.join(&id, &spec, &network).await {
                     Ok(()) => tracing::info!(replica = %key, network,
                         "{key} was disconnected from network `{network}` and has been reconnected"),
-                    Err(error) => tracing::warn!(replica = %key, network, error = %error_chain(&error),
-                        "failed to reconnect {key} to network `{network}`"),
+                    Err(error) => {
+                        tracing::warn!(replica = %key, network, error = %error_chain(&error),
+                        "failed to reconnect {key} to network `{network}`")
+                    }
                 }
             }
         });

@@ -23,11 +23,7 @@ pub async fn image_offers(
     Ok(offers)
 }
 
-fn matching(
-    question: &ImageQuery,
-    images: &[Image],
-    containers: &[Container],
-) -> Vec<ImageOffer> {
+fn matching(question: &ImageQuery, images: &[Image], containers: &[Container]) -> Vec<ImageOffer> {
     let asked = &question.image;
     let runs = |image: &Image| {
         let of_object = containers.iter().filter(|container| {
@@ -86,8 +82,7 @@ mod tests {
     }
 
     fn found(asked: &str, images: &[Image], containers: &[Container]) -> Vec<(String, u32)> {
-        let question =
-            ImageQuery { image: asked.into(), group: "shop".into(), name: "web".into() };
+        let question = ImageQuery { image: asked.into(), group: "shop".into(), name: "web".into() };
         let offers = matching(&question, images, containers);
         offers.into_iter().map(|it| (it.id.replace("sha256:", ""), it.replicas)).collect()
     }

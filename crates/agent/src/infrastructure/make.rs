@@ -274,7 +274,8 @@ impl Provisioner<'_> {
             },
             // Here `NotFound` means that the driver is missing.
             Err(error) if error.class() == ErrorClass::NotFound => {
-                let why = std::error::Error::source(&error).map_or_else(|| error_chain(&error), error_chain);
+                let why = std::error::Error::source(&error)
+                    .map_or_else(|| error_chain(&error), error_chain);
                 let driver = if request.driver.is_empty() { "local" } else { &request.driver };
                 let message = format!("volume driver `{driver}` not found on the engine: {why}");
                 Outcome::new(MadeState::Failed, message)

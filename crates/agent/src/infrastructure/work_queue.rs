@@ -179,7 +179,8 @@ impl WorkQueue {
             requests.insert(key.clone(), Request::Volume(request.clone(), is_used));
         }
         let later = wanted.waiting.iter().filter(|(key, _)| **key == crate::cluster_network());
-        requests.extend(later.map(|(key, why)| (key.clone(), Request::PendingCluster(why.clone()))));
+        requests
+            .extend(later.map(|(key, why)| (key.clone(), Request::PendingCluster(why.clone()))));
         let state = |key: &ObjectKey| {
             if wanted.unused.contains(key) { MadeState::Unused } else { MadeState::Waiting }
         };
@@ -440,7 +441,11 @@ mod tests {
         queue.listed(5, there(), now);
         assert_eq!(names(&queue.due(now)), [""; 0]);
         queue.set_desired(&desired(7, &[]), now);
-        assert_eq!(queue.inventory().leftover_reason(&volume("data").0, 7), Some(""), "nobody has looked");
+        assert_eq!(
+            queue.inventory().leftover_reason(&volume("data").0, 7),
+            Some(""),
+            "nobody has looked"
+        );
         assert_eq!(names(&queue.due(now)), ["list 7"]);
         queue.listed(7, there(), now);
         assert_eq!(names(&queue.due(now)), ["remove shop-data"]);

@@ -35,7 +35,12 @@ impl NodeNetwork {
 
     /// Adds an isolated network to `desired`, either as a request or as waiting with a reason. An
     /// existing network is kept while it waits.
-    pub(crate) fn add_desired_overlay(&self, key: &ObjectKey, request: NetworkRequest, desired: &mut Desired) {
+    pub(crate) fn add_desired_overlay(
+        &self,
+        key: &ObjectKey,
+        request: NetworkRequest,
+        desired: &mut Desired,
+    ) {
         let why = match self.overlays.get(&key.name) {
             _ if self.cluster == ClusterNetwork::Off => {
                 "the overlay network is disabled on this node (`overlay.enabled` is false)"

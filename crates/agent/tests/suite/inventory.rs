@@ -64,9 +64,12 @@ async fn a_changed_volume_differs_and_a_removed_one_is_told_until_it_has_gone() 
     node.remove(Kind::Containers, "shop", "web").await;
     node.until("no replica is left", |all| all.is_empty()).await;
     node.apply(&VOLUME.replace("local", "local, driver_opts: {size: 1g}")).await;
-    let told = until(&node, "differs", |told| told.state_of(&data, 0).0 == MadeState::Differs).await;
+    let told =
+        until(&node, "differs", |told| told.state_of(&data, 0).0 == MadeState::Differs).await;
     assert!(
-        told.state_of(&data, 0).1.contains("option `size` differs; an existing volume cannot be changed"),
+        told.state_of(&data, 0)
+            .1
+            .contains("option `size` differs; an existing volume cannot be changed"),
         "{told:?}"
     );
     node.engine.fail(Operation::RemoveVolume, 2, ErrorClass::Conflict);

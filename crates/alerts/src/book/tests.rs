@@ -80,7 +80,8 @@ fn what_is_short_is_never_told_and_what_waits_has_more_time() {
     it.look(20, &["a"]);
     it.look(29, &[]);
     assert!(it.book.unstored().is_empty());
-    let waits = Evaluation { conditions: [("w".to_owned(), wrong(true))].into(), ..Evaluation::default() };
+    let waits =
+        Evaluation { conditions: [("w".to_owned(), wrong(true))].into(), ..Evaluation::default() };
     let mut follow = |second| it.book.evaluate(&waits, &[], &TIMING, at(second));
     follow(40);
     assert_eq!(follow(99), Some(at(100)));

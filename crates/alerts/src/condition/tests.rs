@@ -84,8 +84,11 @@ fn replicas_in_trouble_and_those_that_wait_are_found() {
 #[test]
 fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
     let replicas = vec![status(1, 2, ReplicaState::Backoff), status(2, 2, ReplicaState::Pending)];
-    let mut view =
-        ClusterView { replicas, nodes: vec![node(1, |_| ()), node(2, down)], ..ClusterView::default() };
+    let mut view = ClusterView {
+        replicas,
+        nodes: vec![node(1, |_| ()), node(2, down)],
+        ..ClusterView::default()
+    };
     let found = view.survey(&BTreeSet::new(), now()).conditions;
     assert_eq!(found.len(), 1);
     assert_eq!(
@@ -182,7 +185,12 @@ fn messages(cluster: impl Fn(i64) -> ClusterView) -> Vec<String> {
     let timing = Timing { after, waiting, quiet };
     let (mut book, mut sent) = (AlertState::default(), Vec::new());
     for second in 0..1200 {
-        book.evaluate(&cluster(second).survey(&book.active(), at(second)), &[], &timing, at(second));
+        book.evaluate(
+            &cluster(second).survey(&book.active(), at(second)),
+            &[],
+            &timing,
+            at(second),
+        );
         let news = book.pending_for("ops");
         book.sent("ops", &news, Delivery::Accepted, at(second));
         sent.extend(news.begun.iter().map(|it| format!("{second} begun {}", it.object)));
@@ -199,7 +207,11 @@ fn changing(state: RolloutState, generations: &[u64]) -> ClusterView {
     };
     let failed = if state == RolloutState::Updating { Vec::new() } else { vec![1] };
     let rollouts = [(("shop".to_owned(), "web".to_owned()), (rollout(state, failed), 1))].into();
-    ClusterView { replicas: (1..).zip(generations).map(crashing).collect(), rollouts, ..ClusterView::default() }
+    ClusterView {
+        replicas: (1..).zip(generations).map(crashing).collect(),
+        rollouts,
+        ..ClusterView::default()
+    }
 }
 
 #[test]

@@ -97,7 +97,8 @@ pub fn token_table(tokens: &[TokenInfo], now: Timestamp) -> Table {
     let mut table =
         Table::new(["ID", "STATE", "ROLE", "USED", "ENDS IN", "CREATED BY", "DESCRIPTION"]);
     for token in tokens {
-        let paint = if token.state == TokenState::Valid { CellColour::Good } else { CellColour::Plain };
+        let paint =
+            if token.state == TokenState::Valid { CellColour::Good } else { CellColour::Plain };
         table.row([
             (token.id.clone(), CellColour::Plain),
             (token.state.as_str().to_owned(), paint),
@@ -221,7 +222,8 @@ fn health(view: &NodeView, wide: bool, now: Timestamp) -> Cell {
 }
 
 fn availability(availability: Availability) -> Cell {
-    let paint = if availability == Availability::Active { CellColour::Plain } else { CellColour::Busy };
+    let paint =
+        if availability == Availability::Active { CellColour::Plain } else { CellColour::Busy };
     (availability.as_str().to_owned(), paint)
 }
 

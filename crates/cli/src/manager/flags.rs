@@ -230,9 +230,13 @@ mod tests {
         let words = shell_words::split(line).unwrap();
         let parsed = Smrmgr::try_parse_from(words).map_err(|err| err.to_string())?;
         match parsed.command {
-            ManagerCommand::Start(args) => overrides_with_source_address(&args, &Config::defaults(&host), &host, way)
-                .map(|keys| keys.into_iter().map(|o| format!("{}={}", o.key, o.value)).collect())
-                .map_err(|err| err.to_string()),
+            ManagerCommand::Start(args) => {
+                overrides_with_source_address(&args, &Config::defaults(&host), &host, way)
+                    .map(|keys| {
+                        keys.into_iter().map(|o| format!("{}={}", o.key, o.value)).collect()
+                    })
+                    .map_err(|err| err.to_string())
+            }
             _ => unreachable!(),
         }
     }

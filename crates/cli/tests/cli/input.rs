@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use crate::run::{Sandbox, Ran};
+use crate::run::{Ran, Sandbox};
 
 /// Returns a `configuration` object with one value.
 fn object(name: &str, value: &str) -> String {

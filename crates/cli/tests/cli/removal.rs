@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     fake::{Fake, Request, error, ok},
-    run::{Sandbox, Ran},
+    run::{Ran, Sandbox},
 };
 
 const TIME: &str = "2026-01-31T10:00:00Z";

@@ -94,7 +94,8 @@ impl Converter<'_> {
             }
             // Dependencies derived from `links` set `restart` implicitly: do not warn about those.
             let at = |place: &SourceLocation| (place.line, place.column);
-            let is_written = |it: &&Located<bool>| it.value && at(&it.place) != at(&dependency.place);
+            let is_written =
+                |it: &&Located<bool>| it.value && at(&it.place) != at(&dependency.place);
             if let Some(restart) = dependency.restart.as_ref().filter(is_written) {
                 let message = format!("changes to `{other}` do not restart `{name}`");
                 let hint = "make the service reconnect, or restart it with `smrctl restart`";

@@ -73,7 +73,13 @@ impl Contents {
     }
 
     /// Adds a `secret` object that holds a file, and the `resource` object that mounts it.
-    fn secret(&mut self, (group, name): (&str, &str), key: &str, bytes: Vec<u8>, place: &SourceLocation) {
+    fn secret(
+        &mut self,
+        (group, name): (&str, &str),
+        key: &str,
+        bytes: Vec<u8>,
+        place: &SourceLocation,
+    ) {
         // Secrets hold only text: binary data is stored as base64 and decoded for the file.
         let (text, is_text) = text_or_base64(bytes);
         let mut spec = Map::default();
@@ -84,7 +90,14 @@ impl Contents {
     }
 
     /// Adds the `resource` object that exposes the value of a `secret` object as a file.
-    fn placed_secret(&mut self, name: &str, key: &str, secret: &str, is_text: bool, place: &SourceLocation) {
+    fn placed_secret(
+        &mut self,
+        name: &str,
+        key: &str,
+        secret: &str,
+        is_text: bool,
+        place: &SourceLocation,
+    ) {
         let text = format!("(( lookup \"{secret}\" ))");
         let mut spec = Map::default();
         let field = if is_text { "data" } else { "binaryData" };
@@ -203,7 +216,12 @@ fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<DirectoryFile
 
 impl Converter<'_> {
     /// Embeds a file and returns the name of its `resource` object and its key.
-    pub(super) fn file(&mut self, path: &Path, written: &str, place: &SourceLocation) -> (String, String) {
+    pub(super) fn file(
+        &mut self,
+        path: &Path,
+        written: &str,
+        place: &SourceLocation,
+    ) -> (String, String) {
         let key =
             path.file_name().map(|it| it.to_string_lossy().replace(':', "-")).unwrap_or_default();
         let (name, is_new) = self.contents.name(&format!("file {}", path.display()), written);
@@ -233,7 +251,12 @@ impl Converter<'_> {
 
     /// Embeds the world-readable files of a directory and returns the name of the `resource`
     /// object.
-    pub(super) fn directory(&mut self, path: &Path, written: &str, place: &SourceLocation) -> String {
+    pub(super) fn directory(
+        &mut self,
+        path: &Path,
+        written: &str,
+        place: &SourceLocation,
+    ) -> String {
         let (name, is_new) = self.contents.name(&format!("directory {}", path.display()), written);
         if is_new {
             let found = self.directories.below(path, self.files);

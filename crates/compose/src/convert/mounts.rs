@@ -8,7 +8,7 @@ use std::{
 use super::{
     Converter, Object, checks, content,
     content::Directories,
-    fit_object_name, escape_template, loose_name, object_name,
+    escape_template, fit_object_name, loose_name, object_name,
     objects::is_on_one_node,
     placement::{is_absolute, is_of_every_machine},
 };
@@ -268,7 +268,10 @@ impl Converter<'_> {
                         let resource = self.directory(&path.path, &path.written, &mount.place);
                         map = map.with("type", "files").with("name", resource);
                         if self.target.local {
-                            map = map.with("hostPath", escape_template(&path.path.display().to_string()));
+                            map = map.with(
+                                "hostPath",
+                                escape_template(&path.path.display().to_string()),
+                            );
                         }
                         map = runnable(map.with("mountPoint", target), executable);
                         if !self.target.local && self.directories.is_written_within(&path.path) {
@@ -419,12 +422,19 @@ impl Converter<'_> {
     }
 
     /// Returns the name of the volume for a directory, adding the object on first use.
-    fn volume_of(&mut self, name: &str, path: &Path, written: &str, place: &SourceLocation) -> String {
+    fn volume_of(
+        &mut self,
+        name: &str,
+        path: &Path,
+        written: &str,
+        place: &SourceLocation,
+    ) -> String {
         let path = path.display().to_string();
         if let Some(volume) = self.shared.get(&path) {
             return volume.clone();
         }
-        let volume = fit_object_name(loose_name(&format!("{}-{}", object_name(name), loose_name(written))));
+        let volume =
+            fit_object_name(loose_name(&format!("{}-{}", object_name(name), loose_name(written))));
         let object = Object {
             kind: "volume",
             name: volume.clone(),

@@ -209,7 +209,7 @@ fn follows(first: &Located<Port>, port: &Located<Port>, by: i64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::{MemoryFiles, Options, ConvertOptions, convert, load};
+    use crate::{ConvertOptions, MemoryFiles, Options, convert, load};
 
     #[test]
     fn an_endpoint_mode_is_that_of_the_object() {

@@ -1,6 +1,6 @@
 //! Networks and volumes.
 
-use super::{Converter, Object, fit_object_name, escape_template, loose_name};
+use super::{Converter, Object, escape_template, fit_object_name, loose_name};
 use crate::{
     collection::Labels,
     document::{Map, Yaml},

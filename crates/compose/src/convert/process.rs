@@ -227,8 +227,9 @@ impl Converter<'_> {
         if let Some(devices) = &service.devices {
             let mut items = Vec::new();
             for device in &devices.0 {
-                let field =
-                    |it: &Option<Located<String>>| it.as_ref().map_or("", |it| it.as_str()).to_owned();
+                let field = |it: &Option<Located<String>>| {
+                    it.as_ref().map_or("", |it| it.as_str()).to_owned()
+                };
                 let (source, target) = (field(&device.source), field(&device.target));
                 if !source.starts_with('/') {
                     let message = format!("invalid device path `{source}`");

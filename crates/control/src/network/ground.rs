@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use smr_mesh::{EssentialAddress, AddressOwner};
+use smr_mesh::{AddressOwner, EssentialAddress};
 use smr_model::Protocol;
 use smr_state::{Op, RangeQuery, Txn};
 
@@ -111,7 +111,10 @@ impl Control {
         let mut found = Vec::new();
         let names: BTreeMap<u64, String> =
             self.members()?.into_iter().map(|member| (member.id, member.name)).collect();
-        let node = |name: &String, address| EssentialAddress { address, what: AddressOwner::Node(name.clone()) };
+        let node = |name: &String, address| EssentialAddress {
+            address,
+            what: AddressOwner::Node(name.clone()),
+        };
         for member in self.members()? {
             let host = member.peer.rsplit_once(':').map_or("", |(host, _)| host);
             let address = host.trim_matches(['[', ']']).parse().ok();
@@ -127,7 +130,10 @@ impl Control {
     /// Returns all addresses that must stay reachable: node addresses, gateways and name servers.
     pub(super) fn landmarks(&self) -> Result<Vec<EssentialAddress>, Error> {
         let mut found = self.node_addresses()?;
-        let node = |name: &String, address| EssentialAddress { address, what: AddressOwner::Node(name.clone()) };
+        let node = |name: &String, address| EssentialAddress {
+            address,
+            what: AddressOwner::Node(name.clone()),
+        };
         for (name, ground) in self.grounds()? {
             let Some(ground) = ground else { continue };
             found.extend(ground.addresses.into_iter().map(|address| node(&name, address)));

@@ -57,7 +57,8 @@ impl Control {
         let mut own: Option<OwnAnnouncement> = None;
         for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
             let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
-            let Some(keys) = AnnouncedKeys::from_lease(&lease).filter(|_| lease.node() == Some(self.node_id()))
+            let Some(keys) =
+                AnnouncedKeys::from_lease(&lease).filter(|_| lease.node() == Some(self.node_id()))
             else {
                 continue;
             };

@@ -1,7 +1,9 @@
 //! Checking and changing the address range of the cluster network.
 
 use ipnet::Ipv4Net;
-use smr_mesh::{CONFIG_KEY, FixedRange, NetworkConfig, ChangeRejected, SUBNETS_PREFIX, RangeUsers, check_change};
+use smr_mesh::{
+    CONFIG_KEY, ChangeRejected, FixedRange, NetworkConfig, RangeUsers, SUBNETS_PREFIX, check_change,
+};
 use smr_model::{Kind, Spec};
 use smr_state::{Op, Revision, Txn};
 
@@ -66,7 +68,15 @@ impl Control {
         let services = if found.services { self.service_addresses()?.len() } else { 0 };
         let members = self.members()?.into_iter();
         let moves = members.filter(|it| found.nodes.contains(&it.id)).map(|it| it.name).collect();
-        Ok(RangeChangePlan { current, wanted, moves, services, reasons, seen, revision: state.revision })
+        Ok(RangeChangePlan {
+            current,
+            wanted,
+            moves,
+            services,
+            reasons,
+            seen,
+            revision: state.revision,
+        })
     }
 
     /// Commits a checked range change. The nodes reconfigure themselves when they see it.
@@ -74,7 +84,11 @@ impl Control {
     /// # Errors
     /// [`ClusterError::NetworkStays`]; [`Error::Contended`] if the configuration, leases, networks
     /// or members changed since the check.
-    pub async fn change_network(&self, judged: &RangeChangePlan, actor: &Actor) -> Result<Revision, Error> {
+    pub async fn change_network(
+        &self,
+        judged: &RangeChangePlan,
+        actor: &Actor,
+    ) -> Result<Revision, Error> {
         let RangeChangePlan { current, wanted, reasons, seen, revision, .. } = judged;
         if !reasons.is_empty() {
             let refused = ChangeRejected { network: current.network, reasons: reasons.clone() };

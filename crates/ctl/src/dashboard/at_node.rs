@@ -17,7 +17,8 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
     };
     let client = settings.client()?;
     let made =
-        with_progress_note(settings, "creating the link", client.create_dashboard_link(&wanted)).await;
+        with_progress_note(settings, "creating the link", client.create_dashboard_link(&wanted))
+            .await;
     let flags = [
         ("at", "--at", None),
         ("role", "--role", None),

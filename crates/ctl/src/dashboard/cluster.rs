@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use smr_cli_runtime::settings::Settings;
 use smr_client::{Client, Options};
-use smr_dashboard::{Contexts, ClusterSession, ApiCluster, to_api_error};
+use smr_dashboard::{ApiCluster, ClusterSession, Contexts, to_api_error};
 use smr_pki::ContextStore;
 use smr_wire::{ApiError, Code};
 

@@ -89,13 +89,19 @@ async fn once(
     loop {
         let event = events.next().await?;
         let is_of_it = name.as_ref().is_none_or(|name| *name == event.object.name);
-        if is_of_it && (event.kind == kind || NodeCondition::from_event_type(&event.kind) == Some(what)) {
+        if is_of_it
+            && (event.kind == kind || NodeCondition::from_event_type(&event.kind) == Some(what))
+        {
             return Ok(());
         }
     }
 }
 
-async fn holds(settings: &Settings, what: NodeCondition, node: Option<&str>) -> Result<bool, Error> {
+async fn holds(
+    settings: &Settings,
+    what: NodeCondition,
+    node: Option<&str>,
+) -> Result<bool, Error> {
     let client = settings.client()?;
     match (what, node) {
         (NodeCondition::Started, None) => Ok(client.health().await?.ok),

@@ -11,7 +11,7 @@ use smr_client::Client;
 use smr_model::{Assignment, Availability, ReplicaState, ReplicaStatus};
 use smr_wire::{Code, NodePatch, NodeView, ReplicaQuery, WatchEvent, WatchKind};
 
-use crate::{with_progress_note, wait::line, waiting};
+use crate::{wait::line, waiting, with_progress_note};
 
 /// Drains a node and, if `wait` is set, waits until it is empty. With `stop`, replicas that cannot
 /// run elsewhere are also stopped, in preparation for a power-off.

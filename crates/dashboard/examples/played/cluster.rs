@@ -8,7 +8,9 @@ use async_trait::async_trait;
 use futures_util::{StreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
-use smr_dashboard::{Answer, Cluster, Contexts, LogChunk, ClusterSession, Request, RunOutput, Stream};
+use smr_dashboard::{
+    Answer, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
+};
 use smr_model::{
     EngineState, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
 };

@@ -172,7 +172,12 @@ fn ends_with_the_store(path: &Path) -> anyhow::Result<bool> {
 }
 
 /// Copies and hashes exactly `length` bytes.
-fn copy_and_hash(from: &mut impl Read, length: u64, hash: &mut Hash, to: &mut impl Write) -> io::Result<()> {
+fn copy_and_hash(
+    from: &mut impl Read,
+    length: u64,
+    hash: &mut Hash,
+    to: &mut impl Write,
+) -> io::Result<()> {
     let mut piece = vec![0; PIECE];
     let mut left = length;
     while left > 0 {

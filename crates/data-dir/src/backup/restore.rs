@@ -13,7 +13,7 @@ use smr_config::Config;
 use smr_pki::{DataKey, SecretString, ensure_private_dir};
 use smr_wire::BackupInfo;
 
-use super::{data_key_path, file, authenticate, refuse_a_running_node, backup_info};
+use super::{authenticate, backup_info, data_key_path, file, refuse_a_running_node};
 use crate::{
     FIRST_NODE,
     record::{self, NodeRecord},

@@ -206,7 +206,11 @@ impl QueryHandler {
 
     /// Acquires a permit to wait; the permits bound memory use. If none is left, writes an error
     /// response (normally SERVFAIL), so that the client tries another server at once.
-    pub(crate) fn acquire_wait_permit(&self, packet: &[u8], out: &mut Vec<u8>) -> Option<WaitPermit> {
+    pub(crate) fn acquire_wait_permit(
+        &self,
+        packet: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Option<WaitPermit> {
         if let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() {
             return Some(WaitPermit(permit));
         }

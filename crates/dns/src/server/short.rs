@@ -15,7 +15,7 @@ use std::{
 use hickory_proto::{op::Message, rr::RData};
 use tokio::time::timeout;
 
-use super::answering::{QueryHandler, Transport, ServerState};
+use super::answering::{QueryHandler, ServerState, Transport};
 use crate::{
     answer::answer_short,
     name::LONGEST,

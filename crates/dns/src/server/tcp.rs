@@ -19,7 +19,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::answering::{QueryHandler, FastOutcome, Transport};
+use super::answering::{FastOutcome, QueryHandler, Transport};
 
 /// The number of connections per client address.
 type Clients = Arc<Mutex<HashMap<IpAddr, usize>>>;

@@ -21,7 +21,7 @@ use socket2::SockRef;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
-use super::answering::{QueryHandler, FastOutcome, WaitPermit, Transport, source_of};
+use super::answering::{FastOutcome, QueryHandler, Transport, WaitPermit, source_of};
 use crate::stats::Counters;
 
 /// Datagrams per system call.
@@ -209,7 +209,13 @@ impl Inner {
     }
 
     /// Spawns a task for a query that has to wait.
-    fn later(&self, socket: &Arc<UdpSocket>, packet: Vec<u8>, source: SocketAddr, place: WaitPermit) {
+    fn later(
+        &self,
+        socket: &Arc<UdpSocket>,
+        packet: Vec<u8>,
+        source: SocketAddr,
+        place: WaitPermit,
+    ) {
         let (answering, socket) = (Arc::clone(&self.answering), Arc::clone(socket));
         let task = async move {
             let answer = answering.slow(&packet, (source, Transport::Udp), &place).await;

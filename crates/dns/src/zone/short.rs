@@ -132,7 +132,12 @@ impl Zone {
     /// Returns the object with this name if exactly one other group has one on the container's
     /// networks. Dotted names are excluded: an alias such as `api.example.com` must not divert the
     /// traffic of other groups.
-    fn of_other_group(&self, name: &[u8], asker: &ClientContainer, lookup: Lookup) -> Option<&Node> {
+    fn of_other_group(
+        &self,
+        name: &[u8],
+        asker: &ClientContainer,
+        lookup: Lookup,
+    ) -> Option<&Node> {
         if split_last(name).is_some() {
             return None;
         }
@@ -144,7 +149,13 @@ impl Zone {
 
     /// Looks up an object on the first of the container's networks where it has addresses, or else
     /// the first where it exists.
-    fn object(&self, name: &[u8], group: &[u8], asker: &ClientContainer, lookup: Lookup) -> Option<&Node> {
+    fn object(
+        &self,
+        name: &[u8],
+        group: &[u8],
+        asker: &ClientContainer,
+        lookup: Lookup,
+    ) -> Option<&Node> {
         if !self.groups.has(name, group) {
             return None;
         }

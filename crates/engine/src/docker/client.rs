@@ -200,7 +200,10 @@ impl Connection {
     }
 }
 
-async fn negotiate(endpoint: &Endpoint, watchman: &Arc<SocketActivationGuard>) -> Result<Api, ApiError> {
+async fn negotiate(
+    endpoint: &Endpoint,
+    watchman: &Arc<SocketActivationGuard>,
+) -> Result<Api, ApiError> {
     let prefix = Arc::new(OnceLock::new());
     let docker = match endpoint {
         Endpoint::Unix(path) => {

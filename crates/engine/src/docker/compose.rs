@@ -15,7 +15,11 @@ pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 impl DockerEngine {
     /// Fails if a running Compose container writes to a mount that `spec` uses for the first time.
     /// Previously used mounts are not checked.
-    pub(super) async fn check_compose(&self, task: &OperationContext, spec: &EngineSpec) -> Result<(), Error> {
+    pub(super) async fn check_compose(
+        &self,
+        task: &OperationContext,
+        spec: &EngineSpec,
+    ) -> Result<(), Error> {
         if !spec.mounts.iter().any(is_new) {
             return Ok(());
         }
@@ -41,7 +45,11 @@ impl DockerEngine {
         }
     }
 
-    async fn of_compose(&self, task: &OperationContext, all: bool) -> Result<Vec<ContainerSummary>, Error> {
+    async fn of_compose(
+        &self,
+        task: &OperationContext,
+        all: bool,
+    ) -> Result<Vec<ContainerSummary>, Error> {
         let filters = HashMap::from([("label", vec![COMPOSE_PROJECT.to_owned()])]);
         let options = ListContainersOptionsBuilder::new().all(all).filters(&filters).build();
         let found = self.connection.call(task, self.connection.limits.read, |api| {

@@ -254,7 +254,11 @@ impl DockerEngine {
 
     /// Verifies that the user-defined networks exist, which the engine would check only at start.
     /// Makes no call if there are none.
-    async fn check_networks(&self, task: &OperationContext, spec: &EngineSpec) -> Result<(), Error> {
+    async fn check_networks(
+        &self,
+        task: &OperationContext,
+        spec: &EngineSpec,
+    ) -> Result<(), Error> {
         let wanted = user_networks(spec);
         if let Some(bad) = wanted.iter().find(|name| !is_name(name)) {
             return Err(task.refused(format!("invalid network name `{bad}`")));
@@ -319,7 +323,12 @@ impl DockerEngine {
     }
 
     /// Returns whether a directory or mount in a container is empty.
-    pub(super) async fn is_empty(&self, task: &OperationContext, id: &str, path: &str) -> Result<bool, Error> {
+    pub(super) async fn is_empty(
+        &self,
+        task: &OperationContext,
+        id: &str,
+        path: &str,
+    ) -> Result<bool, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         self.connection
             .call(task, self.connection.limits.change, |api| {
@@ -420,7 +429,8 @@ impl DockerEngine {
     }
 
     pub(super) async fn rename_container(&self, id: &str, name: &str) -> Result<(), Error> {
-        let task = OperationContext { name: name.to_owned(), ..OperationContext::container("rename", id) };
+        let task =
+            OperationContext { name: name.to_owned(), ..OperationContext::container("rename", id) };
         if !is_name(name) {
             return Err(task.refused(format!("invalid container name `{name}`")));
         }

@@ -80,7 +80,9 @@ fn way(spec: &EngineSpec, path: &str) -> FileDelivery {
     match above {
         Some((_, MountKind::Tmpfs, _)) => FileDelivery::Mounted { read_only: false },
         Some((.., read_only)) if read_only || spec.read_only => FileDelivery::Mounted { read_only },
-        None if spec.read_only || OWN.contains(&path) => FileDelivery::Mounted { read_only: spec.read_only },
+        None if spec.read_only || OWN.contains(&path) => {
+            FileDelivery::Mounted { read_only: spec.read_only }
+        }
         _ => FileDelivery::Copied,
     }
 }
@@ -353,7 +355,8 @@ impl DockerEngine {
 
     /// Removes the file volume of a removed container.
     pub(super) async fn remove_file_volume_of(&self, container: &str) {
-        let volume = self.with_file_volumes(|file_volumes| file_volumes.by_container.remove(container));
+        let volume =
+            self.with_file_volumes(|file_volumes| file_volumes.by_container.remove(container));
         if let Some(volume) = volume {
             self.clear_file_volume(&volume).await;
         }

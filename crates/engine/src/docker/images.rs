@@ -97,7 +97,9 @@ impl DockerEngine {
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         if !is_image_reference(reference) {
-            return Err(OperationContext::image("pull", reference).refused("invalid image reference"));
+            return Err(
+                OperationContext::image("pull", reference).refused("invalid image reference")
+            );
         }
         let parsed = ImageReference::parse(reference);
         let credentials = auth.map(|auth| credentials(&parsed, auth));

@@ -117,7 +117,11 @@ mod tests {
         let labelled = |mount| Mount { selinux: "Z".to_owned(), read_only: true, ..mount };
         let known = spec(labelled(mount(MountKind::Bind, "/srv/a", true)));
         assert_eq!(binds(&known).unwrap(), ["/srv/a:/data:ro,Z"]);
-        assert_eq!(required_directories(&known).unwrap().len(), 1, "the engine does not look for it");
+        assert_eq!(
+            required_directories(&known).unwrap().len(),
+            1,
+            "the engine does not look for it"
+        );
         let volume = spec(labelled(mount(MountKind::Volume, "a", false)));
         assert_eq!(binds(&volume).unwrap(), ["a:/data:ro,Z"]);
         assert_eq!((required_directories(&volume), required_directories(&first)), (None, None));

@@ -20,12 +20,17 @@ impl DockerEngine {
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let containers = self
             .connection
-            .call(&OperationContext::engine("list containers"), self.connection.limits.read, |api| {
-                let options = options.clone();
-                async move { api.docker.list_containers(Some(options)).await }
-            })
+            .call(
+                &OperationContext::engine("list containers"),
+                self.connection.limits.read,
+                |api| {
+                    let options = options.clone();
+                    async move { api.docker.list_containers(Some(options)).await }
+                },
+            )
             .await?;
-        let networks = self.networks_where(&OperationContext::engine("list networks"), filters).await?;
+        let networks =
+            self.networks_where(&OperationContext::engine("list networks"), filters).await?;
         let of_containers = containers.into_iter().filter_map(|it| it.labels?.get(NODE).cloned());
         let of_networks = networks.into_iter().filter_map(|it| it.labels.get(NODE).cloned());
         Ok(of_containers.chain(of_networks).filter(|node| *node != self.owner.node).collect())

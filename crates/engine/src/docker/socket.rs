@@ -122,7 +122,10 @@ mod tests {
         assert!(watchman.check(&socket).is_ok(), "the engine has it from systemd");
         fs::remove_dir_all(proc.join("200")).unwrap();
         assert!(watchman.check(&socket).is_err());
-        assert!(SocketActivationGuard::new(proc.clone()).check(&socket).is_ok(), "nobody stopped it");
+        assert!(
+            SocketActivationGuard::new(proc.clone()).check(&socket).is_ok(),
+            "nobody stopped it"
+        );
         open("300");
         assert!(watchman.check(&socket).is_ok(), "it was started again");
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use git2::{Oid, Repository, Signature};
-use smr_git::{RepoUrl, Credentials, Limits, Source};
+use smr_git::{Credentials, Limits, RepoUrl, Source};
 
 pub(crate) const COMMIT: &str = "1234567890123456789012345678901234567890";
 

@@ -106,13 +106,13 @@ impl Fixture {
     /// Returns the values of all configurations by name.
     pub(crate) async fn values(&self) -> Vec<(String, String)> {
         let objects = self.control.objects().await.unwrap().objects;
-        let value = |object: &std::sync::Arc<smr_control::DecryptedObject>| match &object.definition.spec
-        {
-            smr_model::Spec::Configuration(spec) => {
-                Some((object.key().name, spec.data["k"].clone()))
-            }
-            _ => None,
-        };
+        let value =
+            |object: &std::sync::Arc<smr_control::DecryptedObject>| match &object.definition.spec {
+                smr_model::Spec::Configuration(spec) => {
+                    Some((object.key().name, spec.data["k"].clone()))
+                }
+                _ => None,
+            };
         objects.iter().filter_map(value).collect()
     }
 

@@ -150,5 +150,10 @@ fn repository(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     }
     let message = format!("is read as `{user}@{host}:{path}`");
     *url = format!("{user}@{host}:{path}");
-    walk.report_at(Severity::Warning, &format!("{root}.repoURL"), message, "put `:` after the host");
+    walk.report_at(
+        Severity::Warning,
+        &format!("{root}.repoURL"),
+        message,
+        "put `:` after the host",
+    );
 }

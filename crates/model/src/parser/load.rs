@@ -274,7 +274,10 @@ impl Key {
         match node.content {
             Content::Scalar { .. } if matches!(node.oddity, Some(Oddity::Tag { .. })) => {
                 let hint = "quote strings that begin with `!`".to_owned();
-                Err(SyntaxError { hint, ..mistake(node.position, "a mapping key cannot have a tag") })
+                Err(SyntaxError {
+                    hint,
+                    ..mistake(node.position, "a mapping key cannot have a tag")
+                })
             }
             Content::Scalar { text, plain } => Ok(Self { text, position: node.position, plain }),
             _ => Err(mistake(node.position, NO_KEY)),

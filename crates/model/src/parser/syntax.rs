@@ -191,7 +191,10 @@ pub(super) fn missing_colon(line: &str) -> Option<(usize, String)> {
             format!("`{c}` is not `:`; write `:` and a space")
         }
         (':', Some(c)) if invisible_char_name(c).is_some() => {
-            format!("a {} follows `:`; write an ordinary space", invisible_char_name(c).unwrap_or_default())
+            format!(
+                "a {} follows `:`; write an ordinary space",
+                invisible_char_name(c).unwrap_or_default()
+            )
         }
         // `:/` is part of a URL.
         (':', Some(c)) if !c.is_whitespace() && c != '/' => {

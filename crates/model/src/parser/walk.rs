@@ -167,8 +167,8 @@ impl<'a> Walk<'a> {
 
     fn unknown(&mut self, entry: &Entry, at: &str, object: &ObjectShape) {
         let names = || object.fields.iter().map(|f| f.name.as_str());
-        let meant =
-            spelling::suggested_field(&object.title, &entry.key).or_else(|| nearest(&entry.key, names()));
+        let meant = spelling::suggested_field(&object.title, &entry.key)
+            .or_else(|| nearest(&entry.key, names()));
         let hint = match meant {
             Some(name) => format!("did you mean `{name}`?"),
             None if object.title == "DataSpec" => {
@@ -190,7 +190,13 @@ impl<'a> Walk<'a> {
     }
 
     /// Reports an issue for a field that was already parsed.
-    pub(super) fn report_at(&mut self, severity: Severity, path: &str, message: String, hint: &str) {
+    pub(super) fn report_at(
+        &mut self,
+        severity: Severity,
+        path: &str,
+        message: String,
+        hint: &str,
+    ) {
         let at = nearest_position(path, |path| self.positions.get(path).copied());
         self.report.add(severity, at.unwrap_or_default(), path, message, hint.to_owned());
     }
@@ -327,7 +333,9 @@ impl<'a> Walk<'a> {
             Content::Map(_) => "a mapping".to_owned(),
             Content::Scalar { .. } if node.is_null() => "nothing".to_owned(),
             Content::Scalar { .. } if self.confidential => "another value (not shown)".to_owned(),
-            Content::Scalar { text, plain } if *plain => format!("`{}`", truncate_for_message(text)),
+            Content::Scalar { text, plain } if *plain => {
+                format!("`{}`", truncate_for_message(text))
+            }
             Content::Scalar { text, .. } => format!("the string `{}`", truncate_for_message(text)),
         }
     }

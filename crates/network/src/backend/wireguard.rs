@@ -102,7 +102,11 @@ async fn device(
     }
 }
 
-async fn kernel(part: &NetworkContext, host: Option<&HostNet>, key: &PrivateKey) -> Option<Arc<TunnelDevice>> {
+async fn kernel(
+    part: &NetworkContext,
+    host: Option<&HostNet>,
+    key: &PrivateKey,
+) -> Option<Arc<TunnelDevice>> {
     let made = async {
         let host = host.ok_or_else(|| anyhow::anyhow!("cannot configure the host network"))?;
         let mut kernel = host.kernel_device(&part.config.overlay.interface).await?;

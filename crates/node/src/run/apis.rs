@@ -42,7 +42,8 @@ impl Apis {
         let tls = identity.tls.server_config()?;
         let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
         let bound = server.addresses().to_vec();
-        let pages = DashboardServer::start(config, certificate, identity, control, server.within())?;
+        let pages =
+            DashboardServer::start(config, certificate, identity, control, server.within())?;
         let render = telemetry::renderer(control.clone(), network.shared());
         let mut telemetry = Vec::new();
         for address in reachable(&config.telemetry.listen) {

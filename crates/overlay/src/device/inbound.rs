@@ -94,7 +94,8 @@ impl Inbound {
                     let mut state = peer.state.lock();
                     while !rest.is_empty() {
                         let datagram = &rest[..next(rest)];
-                        if !matches!(MessageKind::from_datagram(datagram), MessageKind::Data(other) if other == index) {
+                        if !matches!(MessageKind::from_datagram(datagram), MessageKind::Data(other) if other == index)
+                        {
                             break;
                         }
                         rest = &rest[datagram.len()..];
@@ -131,7 +132,9 @@ impl Inbound {
             let reply = &mut self.reply[..];
             match identity.limiter.verify_packet(Some(from_ip), datagram, reply) {
                 Ok(packet) => {
-                    let Some(whose) = HandshakeTarget::from_packet(table, identity, &packet) else { continue };
+                    let Some(whose) = HandshakeTarget::from_packet(table, identity, &packet) else {
+                        continue;
+                    };
                     self.process_handshake(plane, whose, from, datagram, now, out);
                     return;
                 }
@@ -211,7 +214,11 @@ struct HandshakeTarget<'a> {
 }
 
 impl<'a> HandshakeTarget<'a> {
-    fn from_packet(table: &'a Table, identity: &Arc<Identity>, packet: &Packet<'_>) -> Option<Self> {
+    fn from_packet(
+        table: &'a Table,
+        identity: &Arc<Identity>,
+        packet: &Packet<'_>,
+    ) -> Option<Self> {
         let (index, kind) = match packet {
             Packet::HandshakeInit(init) => {
                 let half = parse_handshake_anon(&identity.secret, &identity.point, init).ok()?;
@@ -219,7 +226,9 @@ impl<'a> HandshakeTarget<'a> {
                 let index = peer.state.lock().index_under(identity)?;
                 return Some(Self { peer, index, kind: HandshakeKind::Initiation });
             }
-            Packet::HandshakeResponse(response) => (response.receiver_idx >> 8, HandshakeKind::Response),
+            Packet::HandshakeResponse(response) => {
+                (response.receiver_idx >> 8, HandshakeKind::Response)
+            }
             Packet::PacketCookieReply(cookie) => (cookie.receiver_idx >> 8, HandshakeKind::Cookie),
             Packet::PacketData(_) => return None,
         };
@@ -331,7 +340,13 @@ impl<'a> DataBatch<'a> {
         self.plane.drops.count(reason);
     }
 
-    fn finish(self, state: &mut State, from: SocketAddr, now: Instant, out: &mut impl DatagramSink) {
+    fn finish(
+        self,
+        state: &mut State,
+        from: SocketAddr,
+        now: Instant,
+        out: &mut impl DatagramSink,
+    ) {
         if self.packets == 0 {
             return;
         }

@@ -178,7 +178,8 @@ impl Liveness {
     /// Marks the peer as silent after too many unanswered attempts. Returns true on that
     /// transition.
     pub(super) fn fell_silent(&mut self) -> bool {
-        let since = self.first_attempt_at.is_some_and(|first| self.received.is_none_or(|at| at < first));
+        let since =
+            self.first_attempt_at.is_some_and(|first| self.received.is_none_or(|at| at < first));
         let tries = if self.alive == Some(true) { SILENT_FAST_TRIES } else { SILENT_TRIES };
         if since && self.attempts > tries && self.alive != Some(false) {
             self.alive = Some(false);

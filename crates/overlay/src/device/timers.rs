@@ -44,7 +44,12 @@ pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl DatagramSink) 
     true
 }
 
-fn look_after(plane: &DataPlane, peer: &Arc<Peer>, now: Instant, out: &mut impl DatagramSink) -> bool {
+fn look_after(
+    plane: &DataPlane,
+    peer: &Arc<Peer>,
+    now: Instant,
+    out: &mut impl DatagramSink,
+) -> bool {
     let mut message = [0; MESSAGE];
     let mut guard = peer.state.lock();
     let state = &mut *guard;

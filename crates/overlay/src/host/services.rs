@@ -22,7 +22,7 @@ use ipnet::Ipv4Net;
 use rtnetlink::sys::TokioSocket;
 use tokio::time::Instant;
 
-use self::table::{TableLayout, Table};
+use self::table::{Table, TableLayout};
 use super::{
     HostError,
     conntrack::{Connections, Handshakes},

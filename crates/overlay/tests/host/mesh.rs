@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use smr_mesh::{Lease, Leases, LinkReport, NetworkConfig, Reports, SubnetKey, PlanInput};
+use smr_mesh::{Lease, Leases, LinkReport, NetworkConfig, PlanInput, Reports, SubnetKey};
 use smr_overlay::{
     device::{Device, DeviceOptions, PeerConfig, PrivateKey},
     host::{Bridge, HostNet, HostPlan},

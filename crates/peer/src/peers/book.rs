@@ -62,7 +62,8 @@ impl AddressBook {
         let mut old = std::mem::take(&mut *peers);
         for (id, address) in members {
             let known = old.remove(&id);
-            let is_news = known.as_ref().is_none_or(|it| it.recorded_address.as_ref() != Some(&address));
+            let is_news =
+                known.as_ref().is_none_or(|it| it.recorded_address.as_ref() != Some(&address));
             let given = known.as_ref().and_then(|it| it.store_address.clone());
             let peer = match known {
                 Some(known) if !is_news => known,
@@ -121,7 +122,15 @@ impl AddressBook {
         };
         let (timeout, tls, revoked) = (self.timeout, self.tls.clone(), self.revoked.clone());
         let target = Target { id, address, timeout, tls, traffic, revoked };
-        Arc::new(Peer { target, recorded_address: booked, store_address: given, counters, raft, snapshot, api })
+        Arc::new(Peer {
+            target,
+            recorded_address: booked,
+            store_address: given,
+            counters,
+            raft,
+            snapshot,
+            api,
+        })
     }
 }
 

@@ -70,11 +70,7 @@ impl Service for Fake {
         Pong { epoch: from, applied, engine_ready: true, version, ..Pong::default() }
     }
 
-    async fn images(
-        &self,
-        _: u64,
-        question: ImageQuery,
-    ) -> Result<Vec<ImageOffer>, ServiceError> {
+    async fn images(&self, _: u64, question: ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
         Ok(vec![ImageOffer { id: question.image, ..ImageOffer::default() }])
     }
 

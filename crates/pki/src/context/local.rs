@@ -76,7 +76,9 @@ pub fn ensure_local_admin(
     }
     let is_replaced = match store.current_name()? {
         None => true,
-        Some(name) if is_first => is_from_previous_cluster(store.get(&name).ok().as_ref(), authority, admin, now),
+        Some(name) if is_first => {
+            is_from_previous_cluster(store.get(&name).ok().as_ref(), authority, admin, now)
+        }
         Some(_) => false,
     };
     if is_replaced {
@@ -96,7 +98,8 @@ fn is_from_previous_cluster(
         |url: &str| url.replace("//127.0.0.1:", "//localhost:").replace("//[::1]:", "//localhost:");
     let Some(context) = context else { return false };
     let is_here = normal_url(admin.api).is_ok_and(|url| local(context.api_url()) == local(&url));
-    is_here && !context.credentials().is_ok_and(|credentials| credentials.is_issued_by(authority, now))
+    is_here
+        && !context.credentials().is_ok_and(|credentials| credentials.is_issued_by(authority, now))
 }
 
 fn is_usable(

@@ -164,7 +164,10 @@ fn replicas_that_are_apart_take_over_the_volume_of_their_index() {
     let on = |index| ask(&directory, &apart, index, None, &nodes(3), 0).data_on;
     assert_eq!([on(1), on(2), on(3)], [Some(2), Some(3), None]);
     // A replica that shares such a volume is placed by its other rules alone.
-    assert_eq!(ask(&directory, &definition(DATA), 1, None, &nodes(3), 0), VolumePlacement::default());
+    assert_eq!(
+        ask(&directory, &definition(DATA), 1, None, &nodes(3), 0),
+        VolumePlacement::default()
+    );
     let global = DATA.replace("spread}", "global}");
     assert_eq!(
         ask(&directory, &definition(&global), 1, None, &nodes(3), 0),

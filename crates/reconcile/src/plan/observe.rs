@@ -3,7 +3,8 @@
 use smr_model::{Reason, ReplicaStatus, spec::UpdateOrder};
 
 use super::{
-    ActionKind, PlannerState, Outcome, ActionErrorKind, Replica, Role, DesiredReplica, replace::is_previous,
+    ActionErrorKind, ActionKind, DesiredReplica, Outcome, PlannerState, Replica, Role,
+    replace::is_previous,
 };
 use crate::{dependencies::DependencyState, seen::ObservedContainer, volumes::VolumeLocations};
 

@@ -11,7 +11,7 @@ use smr_model::{
     spec::{RestartPolicy, UpdateOrder},
 };
 
-use super::{Action, Replica, RenderedTarget, DesiredReplica, span, steps::Planner};
+use super::{Action, DesiredReplica, RenderedTarget, Replica, span, steps::Planner};
 use crate::{backoff::crash_delay, seen::ObservedContainer};
 
 /// Name suffix of a previous container.
@@ -108,7 +108,11 @@ impl Planner<'_> {
 
     /// Restores, restarts or removes the previous container if that is due. Returns whether
     /// planning ends here.
-    pub(super) fn settles_previous(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) -> bool {
+    pub(super) fn settles_previous(
+        &mut self,
+        wanted: &DesiredReplica,
+        target: &Arc<RenderedTarget>,
+    ) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
         let has_main = self.replica.main.is_some();
         let is_target = |seen: &ObservedContainer| seen.spec_hash == target.main_hash;

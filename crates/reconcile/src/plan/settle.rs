@@ -5,7 +5,7 @@ use smr_model::{EngineState, ImageState, Reason, ReplicaState};
 
 use super::{
     ActionKind, HOST_PORT_TAKEN, MISSING, Replica,
-    action::{Outcome, ActionError, ActionErrorKind, Role},
+    action::{ActionError, ActionErrorKind, Outcome, Role},
     span,
 };
 use crate::{backoff::retry_delay, seen::ObservedContainer};
@@ -167,7 +167,10 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
         }
         (problem_kind, _) => {
             match (problem_kind, kind) {
-                (ActionErrorKind::NotFound, ActionKind::Start(Role::Main) | ActionKind::RenameOld) => {
+                (
+                    ActionErrorKind::NotFound,
+                    ActionKind::Start(Role::Main) | ActionKind::RenameOld,
+                ) => {
                     replica.main = None;
                 }
                 (ActionErrorKind::NotFound, ActionKind::RestoreName) => replica.previous = None,
@@ -186,7 +189,8 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
             if problem_kind == ActionErrorKind::NotFound && matches!(kind, ActionKind::Create(_)) {
                 MISSING.clone_into(&mut reason.code);
             }
-            if problem_kind == ActionErrorKind::PullFailed || problem_kind == ActionErrorKind::ImageMissing
+            if problem_kind == ActionErrorKind::PullFailed
+                || problem_kind == ActionErrorKind::ImageMissing
             {
                 replica.status.image_state = ImageState::Failed;
             }

@@ -8,7 +8,9 @@ use smr_model::{
     spec::{PullPolicy, RestartPolicy},
 };
 
-use super::{Action, Plan, Replica, RenderedTarget, DesiredReplica, action::Role, replace::PREVIOUS, span};
+use super::{
+    Action, DesiredReplica, Plan, RenderedTarget, Replica, action::Role, replace::PREVIOUS, span,
+};
 use crate::{
     backoff::{crash_delay, recovery_period, retry_delay},
     dependencies::DependencyState,
@@ -260,7 +262,11 @@ impl<'a> Planner<'a> {
     }
 
     /// Claims the volumes of a running container that an older smr version started without a claim.
-    pub(super) fn claims_late(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) -> bool {
+    pub(super) fn claims_late(
+        &mut self,
+        target: &Arc<RenderedTarget>,
+        main: &ObservedContainer,
+    ) -> bool {
         if let Some(at) = self.replica.memory.claim_at.filter(|at| *at > self.now) {
             self.wake_at(at);
             return false;

@@ -10,7 +10,9 @@ use super::RolloutInput;
 /// Returns the record for the current generation, or `None` if there is nothing to roll out.
 pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> {
     let stored = it.record.filter(|record| record.uid == it.uid);
-    let behind = |generation: u64| generation != it.generation && !it.equivalent_generations.contains(&generation);
+    let behind = |generation: u64| {
+        generation != it.generation && !it.equivalent_generations.contains(&generation)
+    };
     let oldest_known = it.replicas.values().map(|it| it.generation).filter(|it| behind(*it)).max();
     let mut record = match stored {
         Some(stored) if stored.to == it.generation => stored.clone(),

@@ -98,7 +98,8 @@ impl Story {
 
     pub(super) fn set(&mut self, index: u32, generation: u64, state: ReplicaState) {
         let ready = state == ReplicaState::Running;
-        let status = RolloutReplicaStatus { generation, state, since: self.now, ready, reason: None };
+        let status =
+            RolloutReplicaStatus { generation, state, since: self.now, ready, reason: None };
         self.replicas.get_mut(&index).unwrap().status = Some(status);
     }
 

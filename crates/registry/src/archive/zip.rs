@@ -7,7 +7,7 @@ use std::{
 
 use zip::{ZipArchive, result::ZipError};
 
-use super::unpack::{BadArchive, Limits, EntryTracker};
+use super::unpack::{BadArchive, EntryTracker, Limits};
 use crate::Error;
 
 /// The metadata directory that macOS adds to archives.

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Client, RawManifest};
 use crate::{
-    Access, Bundle, PackMetadata, Error, PackedFile, Reference, Version,
+    Access, Bundle, Error, PackMetadata, PackedFile, Reference, Version,
     archive::{self, Layer},
     digest::Digest,
     layout,
@@ -59,7 +59,8 @@ impl Client {
     pub async fn push(&self, reference: &Reference, dir: &Path) -> Result<Pushed, Error> {
         let dir = dir.to_owned();
         let (description, layer) =
-            run_blocking(move || Ok::<_, Error>((PackMetadata::read(&dir)?, archive::pack(&dir)?))).await?;
+            run_blocking(move || Ok::<_, Error>((PackMetadata::read(&dir)?, archive::pack(&dir)?)))
+                .await?;
         let tag = match &reference.version {
             Some(Version::Tag(tag)) => tag.clone(),
             Some(Version::Digest(_)) => {

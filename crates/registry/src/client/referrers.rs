@@ -145,7 +145,8 @@ mod tests {
         assert_eq!(with_entry(Some(&first), &one).unwrap(), first, "never twice");
         let text = String::from_utf8(first).unwrap();
         let theirs = text.replace(r#""size":1"#, r#""size":1,"platform":{"os":"linux"}"#);
-        let both = with_entry(Some(theirs.as_bytes()), &Descriptor::for_bytes(IMAGE_MANIFEST, b"2"));
+        let both =
+            with_entry(Some(theirs.as_bytes()), &Descriptor::for_bytes(IMAGE_MANIFEST, b"2"));
         let both: Value = serde_json::from_slice(&both.unwrap()).unwrap();
         assert_eq!(both["manifests"][0]["platform"]["os"], "linux");
         assert_eq!(both["manifests"].as_array().unwrap().len(), 2);

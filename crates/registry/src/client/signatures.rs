@@ -7,11 +7,13 @@ use serde::Serialize;
 
 use super::{Client, RawManifest, packs::version};
 use crate::{
-    Descriptor, Error, SignatureStatus, PrivateKey, Reference, Signature, Signer, TrustedKey, Version,
+    Descriptor, Error, PrivateKey, Reference, Signature, SignatureStatus, Signer, TrustedKey,
+    Version,
     digest::Digest,
-    is_signed_by, verify_signatures,
+    is_signed_by,
     manifest::{EMPTY, IMAGE_MANIFEST, Manifest, to_json},
     signature::MEDIA_TYPE,
+    verify_signatures,
 };
 
 /// Maximum number of signatures examined per manifest.

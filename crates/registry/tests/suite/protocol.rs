@@ -121,7 +121,8 @@ async fn signatures_on_later_pages_are_found_and_the_pages_have_a_limit() {
         (200, format!("Content-Type: application/vnd.oci.image.index.v1+json\r\n{link}"), list)
     })
     .await;
-    let found = client(&registry.name, None).referrers("a/b", &Digest::compute(b"a"), "signature").await;
+    let found =
+        client(&registry.name, None).referrers("a/b", &Digest::compute(b"a"), "signature").await;
     assert_eq!(found.unwrap().len(), 1);
     assert_eq!(registry.asked.lock().unwrap().len(), 100);
 }

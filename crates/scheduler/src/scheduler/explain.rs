@@ -5,7 +5,7 @@ use smr_model::ReplicaKey;
 use super::{
     Scheduler,
     settle::words,
-    view::{Score, NodeEvaluator},
+    view::{NodeEvaluator, Score},
 };
 use crate::explanation::{Explanation, NodeVerdict};
 

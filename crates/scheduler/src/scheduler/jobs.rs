@@ -6,7 +6,7 @@ use smr_model::{Reason, ReplicaKey};
 
 use crate::{
     decision::Decision,
-    matcher::{Lookup, AffinityMatcher},
+    matcher::{AffinityMatcher, Lookup},
     rules::Request,
     workload::{Replica, Workload},
 };
@@ -52,7 +52,17 @@ impl WorkloadEntry {
 
 impl ReplicaEntry {
     pub(super) fn new(replica: Replica) -> (Self, Option<u64>) {
-        let Replica { index, node, changed, misplaced, old_request: held, data_on, blocked_reason: hold, creates_volumes: makes, done } = replica;
+        let Replica {
+            index,
+            node,
+            changed,
+            misplaced,
+            old_request: held,
+            data_on,
+            blocked_reason: hold,
+            creates_volumes: makes,
+            done,
+        } = replica;
         let item = Self {
             index,
             node: None,

@@ -12,7 +12,7 @@ use super::{
     Scheduler,
     jobs::{ReplicaEntry, WorkloadEntry},
     nodes::{Nodes, ReplicaRef},
-    view::{Ranking, NodeEvaluator},
+    view::{NodeEvaluator, Ranking},
 };
 use crate::{
     NODE_UNAVAILABLE, UNSCHEDULABLE,
@@ -336,7 +336,11 @@ impl Scheduler {
                         refused = Some((data_on, text.clone()));
                     }
                     if !may_stay {
-                        self.record_decision(seat, Decision::Pending(Reason::new(UNSCHEDULABLE, text)), pass);
+                        self.record_decision(
+                            seat,
+                            Decision::Pending(Reason::new(UNSCHEDULABLE, text)),
+                            pass,
+                        );
                     }
                 }
             }
@@ -377,7 +381,13 @@ impl Scheduler {
     }
 
     /// Returns the decision for a replica that stays on a node because no other one fits.
-    fn misplaced(&self, view: &NodeEvaluator, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) -> Decision {
+    fn misplaced(
+        &self,
+        view: &NodeEvaluator,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
+        node: u32,
+    ) -> Decision {
         let availability = self.nodes.info(node).map(|info| info.availability);
         if availability == Some(Availability::Drain) {
             let others = match self.nodes.members().count() {
@@ -395,7 +405,12 @@ impl Scheduler {
     }
 
     /// Returns a message that explains why no node fits.
-    pub(super) fn refused(&self, view: &NodeEvaluator, job: &WorkloadEntry, item: &ReplicaEntry) -> String {
+    pub(super) fn refused(
+        &self,
+        view: &NodeEvaluator,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
+    ) -> String {
         let mut refusals: Vec<Refusal> = self
             .nodes
             .members()
@@ -465,7 +480,11 @@ fn name(nodes: &Nodes, node: u32) -> String {
     }
 }
 
-pub(super) fn words<'a>(nodes: &Nodes, job: &'a WorkloadEntry, item: Option<&'a ReplicaEntry>) -> RefusalFormatter<'a> {
+pub(super) fn words<'a>(
+    nodes: &Nodes,
+    job: &'a WorkloadEntry,
+    item: Option<&'a ReplicaEntry>,
+) -> RefusalFormatter<'a> {
     let request = item.map_or(&job.workload.rules.request, |item| job.request(item));
     RefusalFormatter {
         rules: &job.workload.rules,
@@ -479,7 +498,12 @@ pub(super) fn words<'a>(nodes: &Nodes, job: &'a WorkloadEntry, item: Option<&'a 
 }
 
 /// Classifies a replica and returns when its grace period ends, if one is running.
-fn verdict(nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, now: Timestamp) -> (Verdict, Option<Timestamp>) {
+fn verdict(
+    nodes: &Nodes,
+    job: &WorkloadEntry,
+    item: &ReplicaEntry,
+    now: Timestamp,
+) -> (Verdict, Option<Timestamp>) {
     let Some(node) = item.node else { return (Verdict::Place, None) };
     let rules = &job.workload.rules;
     let id = nodes.id(node);

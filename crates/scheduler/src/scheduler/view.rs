@@ -10,7 +10,7 @@ use std::{
 use smr_model::{Availability, Health, constraint::Attribute, spec::Strategy};
 
 use super::{
-    jobs::{ReplicaEntry, WorkloadEntry, Jobs},
+    jobs::{Jobs, ReplicaEntry, WorkloadEntry},
     nodes::{Load, Nodes},
     order::MOST_RESERVED,
 };
@@ -145,7 +145,13 @@ struct Term {
 }
 
 impl NodeEvaluator {
-    pub(super) fn new(nodes: &Nodes, jobs: &Jobs, at: u32, job: &WorkloadEntry, cache: &mut Cache) -> Self {
+    pub(super) fn new(
+        nodes: &Nodes,
+        jobs: &Jobs,
+        at: u32,
+        job: &WorkloadEntry,
+        cache: &mut Cache,
+    ) -> Self {
         let rules = &job.workload.rules;
         let count = nodes.loads.len();
         let statics = cache.statics(nodes, rules);
@@ -261,7 +267,13 @@ impl NodeEvaluator {
 
     /// Returns whether a replica could keep running on this node, ignoring its placement rules. It
     /// cannot if the node is down or removed, lacks its data, or has its host port taken.
-    pub(super) fn can_run(&self, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) -> bool {
+    pub(super) fn can_run(
+        &self,
+        nodes: &Nodes,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
+        node: u32,
+    ) -> bool {
         let test = self.test(nodes, job, item, node, true, |refusal| match refusal {
             Refusal::Removed | Refusal::Down | Refusal::Data(_) | Refusal::Port(..) => {
                 ControlFlow::Break(refusal)
@@ -371,7 +383,13 @@ impl NodeEvaluator {
 
     /// Scores a node that fits.
     #[inline]
-    pub(super) fn score(&self, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) -> Score {
+    pub(super) fn score(
+        &self,
+        nodes: &Nodes,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
+        node: u32,
+    ) -> Score {
         let at = node as usize;
         let load = &nodes.loads[at];
         let mut broken = self.statics[at].broken;
@@ -393,7 +411,12 @@ impl NodeEvaluator {
     }
 
     /// Returns the best node that fits.
-    pub(super) fn best(&self, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry) -> Option<u32> {
+    pub(super) fn best(
+        &self,
+        nodes: &Nodes,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
+    ) -> Option<u32> {
         let fits = |node: &u32| self.refusal(nodes, job, item, *node, false).is_none();
         if let Some(only) = item.data_on {
             return nodes.find(only).filter(fits);
@@ -476,7 +499,12 @@ pub(super) struct Ranking(BinaryHeap<Reverse<(Score, u32)>>);
 impl Ranking {
     /// Builds a ranking for replicas like `item`. Returns `None` if placing one changes the scores
     /// of other nodes, or if there is nothing to rank.
-    pub(super) fn new(view: &NodeEvaluator, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry) -> Option<Self> {
+    pub(super) fn new(
+        view: &NodeEvaluator,
+        nodes: &Nodes,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
+    ) -> Option<Self> {
         let mode = &job.workload.rules.mode;
         let local = view.branches.is_empty()
             && view.home.is_none()
@@ -513,7 +541,14 @@ impl Ranking {
     }
 
     /// Pushes a node with its current score.
-    pub(super) fn update(&mut self, view: &NodeEvaluator, nodes: &Nodes, job: &WorkloadEntry, item: &ReplicaEntry, node: u32) {
+    pub(super) fn update(
+        &mut self,
+        view: &NodeEvaluator,
+        nodes: &Nodes,
+        job: &WorkloadEntry,
+        item: &ReplicaEntry,
+        node: u32,
+    ) {
         self.0.push(Reverse((view.score(nodes, job, item, node), node)));
     }
 }

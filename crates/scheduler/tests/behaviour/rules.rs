@@ -562,7 +562,8 @@ fn a_replica_whose_data_are_searched_waits_and_says_so() {
     let hold = Some(smr_model::Reason::new("VolumeSearch", "looks for `v`"));
     let spec = placed(1, |_| {});
     let with = |node| {
-        let replica = Replica { index: 1, node, blocked_reason: hold.clone(), ..Replica::default() };
+        let replica =
+            Replica { index: 1, node, blocked_reason: hold.clone(), ..Replica::default() };
         vec![object("db", &spec).with_replicas(vec![replica])]
     };
     assert_eq!(shown(&cluster(vec![node(1), node(2)], with(None))), "db-1 (looks for `v`)");

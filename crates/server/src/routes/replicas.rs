@@ -96,7 +96,9 @@ pub(super) async fn logs(
     let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
     let chunks = api.runtime.replicas.logs(&replica, &query, caller.role().is_node()).await?;
     let mut response = respond::frames(chunks, api.end(caller));
-    response.headers_mut().insert(routes::LOG_FILTERS_HEADER, HeaderValue::from_static("until,find"));
+    response
+        .headers_mut()
+        .insert(routes::LOG_FILTERS_HEADER, HeaderValue::from_static("until,find"));
     Ok(response)
 }
 

@@ -46,7 +46,11 @@ pub(super) fn addresses(message: &Value) -> Vec<String> {
     // Bitbucket Cloud has a link to its page, Bitbucket Data Center a list of clone addresses.
     let links = &message["repository"]["links"];
     let links = links["clone"].as_array().into_iter().flatten().chain([&links["html"]]);
-    found.chain(links.map(|link| &link["href"])).filter_map(Value::as_str).map(normalize_url).collect()
+    found
+        .chain(links.map(|link| &link["href"]))
+        .filter_map(Value::as_str)
+        .map(normalize_url)
+        .collect()
 }
 
 /// Normalizes a repository URL to lowercase `host/path`, independent of the protocol.

@@ -106,7 +106,9 @@ mod tests {
     #[test]
     fn only_who_knows_the_secret_is_heard() {
         let is_signed = |headers: &HeaderMap, body: &[u8], secret: &str| {
-            let Ok(mut proof) = Verifier::new(headers, secret, Timestamp::now()) else { return false };
+            let Ok(mut proof) = Verifier::new(headers, secret, Timestamp::now()) else {
+                return false;
+            };
             body.chunks(1).for_each(|part| proof.update(part));
             proof.holds()
         };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
-use smr_membership::{CheckResult, Change, ProbeResult, Check, Request, Settings, Step, voters};
+use smr_membership::{Change, Check, CheckResult, ProbeResult, Request, Settings, Step, voters};
 use smr_model::{Health, NodeHealth, ReplicaState};
 use smr_placement::{RaftMembers, Removal, garbage};
 use smr_state::{Command, MemoryView};

@@ -15,7 +15,7 @@ use crate::{
     context::{Context, WorldEffect},
     keyspace,
     leader::WriteKind,
-    log::{LeaderResponse, LeaderRequest, Entry, Message, Origin, Payload},
+    log::{Entry, LeaderRequest, LeaderResponse, Message, Origin, Payload},
 };
 
 /// The request timeout.
@@ -69,11 +69,17 @@ impl Requests {
 
 impl Node {
     /// Sends a request to the leader. Returns the request number.
-    pub(crate) fn ask(&mut self, purpose: Purpose, ask: LeaderRequest, cx: &mut Context<'_>) -> u64 {
+    pub(crate) fn ask(
+        &mut self,
+        purpose: Purpose,
+        ask: LeaderRequest,
+        cx: &mut Context<'_>,
+    ) -> u64 {
         let request = self.requests.next;
         self.requests.next += 1;
         self.requests.open.insert(request, (purpose, cx.now + PATIENCE));
-        let fenced = matches!(ask, LeaderRequest::Propose(_, Some(_))) && cx.bug != Some(Bug::NoFence);
+        let fenced =
+            matches!(ask, LeaderRequest::Propose(_, Some(_))) && cx.bug != Some(Bug::NoFence);
         if self.raft.is_leader() || fenced {
             self.serve(self.id, request, ask, cx);
         } else if let Some(leader) = self.raft.leader {
@@ -85,15 +91,31 @@ impl Node {
     }
 
     /// Answers a request as the leader.
-    pub(super) fn serve(&mut self, from: u64, request: u64, ask: LeaderRequest, cx: &mut Context<'_>) {
+    pub(super) fn serve(
+        &mut self,
+        from: u64,
+        request: u64,
+        ask: LeaderRequest,
+        cx: &mut Context<'_>,
+    ) {
         if !self.raft.is_leader() {
-            return self.answer(from, request, LeaderResponse::Refused("this node does not lead"), cx);
+            return self.answer(
+                from,
+                request,
+                LeaderResponse::Refused("this node does not lead"),
+                cx,
+            );
         }
         match ask {
             LeaderRequest::Propose(command, term) => {
                 let fenced = cx.bug != Some(Bug::NoFence);
                 if fenced && term.is_some_and(|term| term != self.raft.term || from != self.id) {
-                    return self.answer(from, request, LeaderResponse::Refused("the term is over"), cx);
+                    return self.answer(
+                        from,
+                        request,
+                        LeaderResponse::Refused("the term is over"),
+                        cx,
+                    );
                 }
                 let origin = Some(Origin { node: from, request, term });
                 // Register the request first, because the entry may commit immediately.
@@ -156,7 +178,9 @@ impl Node {
     ) {
         if let Some((term, from, request)) = self.requests.proposed.remove(&entry.index) {
             let answer = match result {
-                Some(result) if term == entry.term => LeaderResponse::Done { index: entry.index, result },
+                Some(result) if term == entry.term => {
+                    LeaderResponse::Done { index: entry.index, result }
+                }
                 // A different entry was committed at this index.
                 _ => LeaderResponse::Unknown,
             };

@@ -259,7 +259,9 @@ impl Change {
                 let txn = Txn::new().when(unchanged(path.clone(), *seen));
                 Some(txn.then(Op::put(path, json(&rollout))))
             }
-            Self::RestartAll(name) => apply(node, now, name, stored(name)?.spec()?, StoreReason::Restart),
+            Self::RestartAll(name) => {
+                apply(node, now, name, stored(name)?.spec()?, StoreReason::Restart)
+            }
             Self::Restart(name, index) => {
                 let key = ReplicaKey::new(GROUP, *name, *index);
                 stored(name)?;

@@ -338,7 +338,12 @@ mod tests {
         [&b"h"[..], &revision.to_be_bytes(), &[0; 4]].concat().try_into().unwrap()
     }
 
-    fn append(past: &mut HistoryIndex, writer: &mut Writer, revisions: std::ops::Range<u64>, bytes: usize) {
+    fn append(
+        past: &mut HistoryIndex,
+        writer: &mut Writer,
+        revisions: std::ops::Range<u64>,
+        bytes: usize,
+    ) {
         let entries: Vec<_> = revisions.map(|it| (key(it), vec![it as u8; bytes])).collect();
         let entries = entries.iter().map(|(key, value)| (key.as_slice(), value.as_slice()));
         let appended = writer.append(entries).unwrap();

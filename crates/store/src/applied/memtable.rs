@@ -313,7 +313,11 @@ mod tests {
         let leaving = recent.begin(false, u64::MAX).unwrap().unwrap();
         assert_eq!(leaving.rest.unwrap().0.len(), FLUSH_CHANGES);
         assert_eq!(recent.others.bytes, 0);
-        assert_eq!(recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(), Spill::Later, "one at a time");
+        assert_eq!(
+            recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(),
+            Spill::Later,
+            "one at a time"
+        );
         assert_eq!(recent.take(others(0..1, MANY_BYTES * BLOCKING_FACTOR)).unwrap(), Spill::Now);
         recent.end(&Ok(()));
         assert_eq!(recent.take(Changes::new()).unwrap(), Spill::Now);

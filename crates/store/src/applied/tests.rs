@@ -264,7 +264,8 @@ fn make_unfinished(dir: &Path) {
 fn make_old(dir: &Path) {
     let db = open_sled(dir, 1024 * 1024).unwrap();
     assert!(!db.is_empty() && db.get(OLD_MARKER).unwrap().is_none(), "it takes this for damage");
-    let StoredMarker { marker, .. } = postcard::from_bytes(&db.remove(MARKER).unwrap().unwrap()).unwrap();
+    let StoredMarker { marker, .. } =
+        postcard::from_bytes(&db.remove(MARKER).unwrap().unwrap()).unwrap();
     db.insert(OLD_MARKER, postcard::to_stdvec(&marker).unwrap()).unwrap();
     db.flush().unwrap();
 }

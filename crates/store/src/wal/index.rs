@@ -133,7 +133,11 @@ impl Index {
     }
 
     /// Returns the leading entries of a range that fit in `most` bytes, but at least one.
-    pub(crate) fn range_within(&self, range: impl RangeBounds<u64>, most: usize) -> Vec<EntryLookup> {
+    pub(crate) fn range_within(
+        &self,
+        range: impl RangeBounds<u64>,
+        most: usize,
+    ) -> Vec<EntryLookup> {
         let mut bytes = 0_usize;
         let fits = |(_, slot): &(&u64, &Slot)| {
             let is_first = bytes == 0;

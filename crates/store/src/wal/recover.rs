@@ -12,7 +12,7 @@ use super::{
         FRAME_HEADER_BYTES, FRAME_MAGIC, HEADER_BYTES, Header, HeaderFault, Record, WAL_VERSION,
         frame_checksum, frame_head, read_header, records,
     },
-    index::{Index, EntryLocation},
+    index::{EntryLocation, Index},
     segment::{Segment, list_segments},
 };
 use crate::{OpenError, dir::sync_dir};

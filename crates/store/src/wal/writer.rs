@@ -166,7 +166,10 @@ impl Writer {
             let base = offset + frame.len() as u64;
             for &(id, at, length, checksum) in &request.entries {
                 let sequence = self.segment.header.sequence;
-                placed.push((id, EntryLocation { sequence, offset: base + at as u64, length, checksum }));
+                placed.push((
+                    id,
+                    EntryLocation { sequence, offset: base + at as u64, length, checksum },
+                ));
             }
             frame.extend_from_slice(&request.records);
         }

@@ -39,7 +39,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(list_value(items.filter(|item| seen.insert(format!("{item:?}"))).cloned().collect()))
     }),
     exactly("compact", 1, |_, a| {
-        Ok(list_value(list(a, 0)?.iter().filter(|item| !super::logic::blank(item)).cloned().collect()))
+        Ok(list_value(
+            list(a, 0)?.iter().filter(|item| !super::logic::blank(item)).cloned().collect(),
+        ))
     }),
     at_least("dict", 0, new_dict),
     exactly("get", 2, |_, a| Ok(dict(a)?.get(text(a, 1)?).cloned().unwrap_or(Value::Nil))),

@@ -243,7 +243,8 @@ impl<'a> Placer<'a> {
         if parts.iter().all(|(mark, _)| mark.is_none()) {
             return self.copy(closed - self.at);
         }
-        let fits = |(mark, text): &ScalarPart<'_>| mark.is_none() || !text.contains(char::is_control);
+        let fits =
+            |(mark, text): &ScalarPart<'_>| mark.is_none() || !text.contains(char::is_control);
         if quote == '"' {
             self.write_quoted(&parts, str::to_owned);
         } else if parts.iter().all(fits) {

@@ -123,7 +123,11 @@ fn api(peer: &str, port: u16) -> String {
 }
 
 /// Returns the context that the node created for this machine, or else the user's.
-fn context(settings: &Settings, config: &Config, survey: &StoredNodeState) -> Result<Context, String> {
+fn context(
+    settings: &Settings,
+    config: &Config,
+    survey: &StoredNodeState,
+) -> Result<Context, String> {
     if settings.context.is_none() {
         let contexts = ContextStore::open(&config.contexts.dir);
         if let Ok(context) = contexts.get(&survey.name) {
@@ -136,7 +140,8 @@ fn context(settings: &Settings, config: &Config, survey: &StoredNodeState) -> Re
 async fn ask(context: &Context, url: &str) -> Result<(u64, Answer), String> {
     let context = context.clone().with_api(url).map_err(|error| error.to_string())?;
     let options = Options { connect: CONNECT, response: ANSWER, ..Options::default() };
-    let client = Client::new(&context, options).map_err(|error| root_cause(&error))?.with_stale_reads(true);
+    let client =
+        Client::new(&context, options).map_err(|error| root_cause(&error))?.with_stale_reads(true);
     let status = client.cluster().await.map_err(|error| root_cause(&error))?;
     let health = client.health().await.map_err(|error| root_cause(&error))?;
     let name = status.members.iter().find(|it| it.member.id == status.node);

@@ -38,7 +38,8 @@ fn runs(id: u64, cluster: &str, applied: u64) -> MemberQuery {
 
 #[test]
 fn a_cluster_that_could_go_on_is_left_to_itself() {
-    let refusal = |voters: &[u64], asked: &[MemberQuery]| verdict(&survey(voters, 90), asked).refusal;
+    let refusal =
+        |voters: &[u64], asked: &[MemberQuery]| verdict(&survey(voters, 90), asked).refusal;
     assert!(refusal(&[1, 2, 3], &[silent(2), silent(3)]).is_none());
     let majority = refusal(&[1, 2, 3], &[runs(2, "c", 80), runs(3, "c", 80)]).unwrap();
     assert!(

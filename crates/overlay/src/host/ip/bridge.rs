@@ -8,7 +8,7 @@ use std::{
 use ipnet::IpNet;
 use rtnetlink::{LinkBridge, LinkUnspec};
 
-use super::{RouteNetlink, Link, refused};
+use super::{Link, RouteNetlink, refused};
 use crate::host::{Bridge, Ensured, HostError};
 
 /// The last seen state of each bridge, by name.

@@ -2,7 +2,7 @@
 
 use rtnetlink::{LinkBridge, LinkBridgePort};
 
-use super::{RouteNetlink, Link, refused};
+use super::{Link, RouteNetlink, refused};
 use crate::host::HostError;
 
 impl RouteNetlink {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{RouteNetlink, Link, Route, DesiredRoute, is_ours, read_route};
+use super::{DesiredRoute, Link, Route, RouteNetlink, is_ours, read_route};
 use crate::host::{Ensured, HostError, HostPlan, Warning, sysctl};
 
 impl RouteNetlink {

@@ -13,7 +13,7 @@ use rtnetlink::{
     },
 };
 
-use super::{Ensured, HostError, RouteNetlink, PROTOCOL, refused};
+use super::{Ensured, HostError, PROTOCOL, RouteNetlink, refused};
 
 /// The rule priority: ahead of Tailscale's rules, which start at 5210.
 const PRIORITY: u32 = 5153;

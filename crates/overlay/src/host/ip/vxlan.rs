@@ -11,7 +11,7 @@ use rtnetlink::{
     },
 };
 
-use super::{RouteNetlink, Link, alias, is_tagged, is_unfinished, refused};
+use super::{Link, RouteNetlink, alias, is_tagged, is_unfinished, refused};
 use crate::host::{Ensured, HostError, Vxlan};
 
 impl RouteNetlink {

@@ -78,7 +78,8 @@ fn a_container_that_is_gone_before_its_start_is_made_again_later() {
 #[test]
 fn whatever_fails_while_one_is_made_or_removed_waits() {
     let mut story = Story::new(rendered("a"));
-    for kind in [ActionErrorKind::Refused, ActionErrorKind::Unavailable, ActionErrorKind::NotFound] {
+    for kind in [ActionErrorKind::Refused, ActionErrorKind::Unavailable, ActionErrorKind::NotFound]
+    {
         let create = story.plan().action.unwrap();
         assert_eq!(create.kind(), ActionKind::Create(Role::Main));
         let plan = waits_after(&mut story, &create, kind);
