@@ -50,7 +50,7 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
     assert_eq!(again, pass, "its answer was lost");
     let refused = it.use_dashboard_link(link.code.expose(), "two", now()).await.unwrap_err();
     let refused = ApiError::from(refused);
-    assert_eq!(refused.message, "this single-use link has already been used");
+    assert_eq!(refused.message, "this link has already been used and is valid only once");
     assert!(refused.hint.unwrap().contains("smrctl dashboard --at"));
 
     let late = it.create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();

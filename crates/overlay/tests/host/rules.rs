@@ -24,7 +24,7 @@ fn another_program_s_table_does_not_take_packets_of_the_overlay() {
             assert!(!lab.container.ping("10.10.2.2"), "without our rule they are gone");
             assert_eq!(
                 host.ensure(&plan()).await.unwrap().changes,
-                ["rule for `10.10.0.0/16` added"]
+                ["routing rule for `10.10.0.0/16` added"]
             );
             assert!(lab.container.ping("10.10.2.2"), "{}", run("ip rule"));
             run("ip rule del pref 5270");
