@@ -87,8 +87,10 @@ impl QueryHandler {
     ) -> Option<Vec<u8>> {
         {
             let (view, strangers) = (self.view(), (&self.strangers, self.forwarder.now()));
-            if !view.zone.may_be_short(query.name()) || !view.takes_longer(query, source, strangers)
-            {
+            // The container may have been reported since the fast path deferred the query.
+            let is_known = query.has(flag::RD) && view.asker(source).is_some();
+            let is_ours = is_known || view.takes_longer(query, source, strangers);
+            if !view.zone.may_be_short(query.name()) || !is_ours {
                 return None;
             }
         }
