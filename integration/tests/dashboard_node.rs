@@ -62,7 +62,7 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     // The link cannot be reused, but the browser that it signed in keeps its session.
     browser.open("about:blank").unwrap();
     browser.open(&first).unwrap();
-    browser.wait_text("main", "this single-use link has already been used").unwrap();
+    browser.wait_text("main", "this link has already been used").unwrap();
     browser.wait_text("main", "smrctl dashboard --at").unwrap();
     browser.open("about:blank").unwrap();
     browser.open(&page).unwrap();
