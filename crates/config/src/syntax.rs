@@ -70,7 +70,9 @@ mod tests {
         assert_eq!(said("name = “node-1”"), write("name = \"node-1\""));
         assert_eq!(said("ips = [10.0.0.1, \"::1\"]"), write("ips = [\"10.0.0.1\", \"::1\"]"));
         assert_eq!(told("dir = /var").unwrap(), "6: strings must be quoted; write dir = \"/var\"");
-        assert!(told("name\u{a0}= \"a\"").unwrap().starts_with("4: the invisible character U+00A0 "));
+        assert!(
+            told("name\u{a0}= \"a\"").unwrap().starts_with("4: the invisible character U+00A0 ")
+        );
         for line in ["name = \"a", "name =", "[api", "cpu = 1", "on = true", "x = [1", "# a = b"] {
             assert_eq!(told(line), None, "{line}");
         }

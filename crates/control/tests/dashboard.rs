@@ -55,7 +55,7 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
 
     let late = it.create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();
     let refused = it.use_dashboard_link(late.code.expose(), "one", at(1)).await.unwrap_err();
-    assert_eq!(refused.to_string(), "this link expired after 5 minutes");
+    assert_eq!(refused.to_string(), "this link has expired: it is older than 5 minutes");
     let unknown = it.use_dashboard_link("", "one", now()).await.unwrap_err();
     assert_eq!(unknown.code(), Code::Unauthenticated);
 

@@ -481,6 +481,7 @@ declare namespace Api {
     engine: string;
     engineMessage?: string;
     engineReady: boolean;
+    externalNetworks?: Array<string>;
     health?: NodeHealth | null;
     id: number;
     inventory?: Inventory | null;
@@ -539,6 +540,7 @@ declare namespace Api {
     engine: string;
     engineMessage?: string;
     engineReady: boolean;
+    externalNetworks?: Array<string>;
     health?: NodeHealth | null;
     id: number;
     inventory?: Inventory | null;
