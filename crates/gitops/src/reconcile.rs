@@ -273,7 +273,7 @@ impl Round<'_> {
     ) -> Result<(), Failure> {
         let actor = actor(&self.me);
         self.compared = Some(ObjectsFingerprint::read(self.control())?);
-        let same = self.gitops.settled.same(&self.key);
+        let same = self.gitops.settled.in_sync_definitions(&self.key);
         let place = PlanContext {
             control: self.control(),
             owner: Some(&self.me),
@@ -342,7 +342,7 @@ impl Round<'_> {
             control.report_gitops(self.term, &key, Some(&status), events).await?;
         }
         // Apply the definitions that differ or that the repository does not own yet.
-        let same = self.gitops.settled.same(&key);
+        let same = self.gitops.settled.in_sync_definitions(&key);
         let differ = wanted.iter().filter(|it| !same.has(it));
         let definitions = differ.map(|it| (*it.definition).clone()).collect();
         let applied = if wanted.iter().any(|it| it.is_from_compose) {

@@ -128,7 +128,7 @@ impl ComparisonCache {
         self.with(|all| all.entry(key.clone()).or_default().costly = costly);
     }
 
-    pub(crate) fn same(&self, key: &ObjectKey) -> Arc<InSyncDefinitions> {
+    pub(crate) fn in_sync_definitions(&self, key: &ObjectKey) -> Arc<InSyncDefinitions> {
         self.with(|all| all.get(key).map(|it| Arc::clone(&it.same)).unwrap_or_default())
     }
 

@@ -87,7 +87,7 @@ async fn at_every_step_every_node_talks_to_every_other() {
         }
     }
 
-    // A context from before the rotation uses the dropped CA.
+    // A context issued before the rotation uses the dropped CA.
     let failure = dial(api.clone(), old_user(), "localhost").await.unwrap_err();
     assert!(failure.client.is_some());
     let kim = finished.issue(&Subject::user("kim", Role::Viewer).unwrap(), DAY, now()).unwrap();

@@ -25,7 +25,7 @@ fn wrong(waits: bool) -> Condition {
     }
 }
 
-fn found(objects: &[&str]) -> Evaluation {
+fn evaluation(objects: &[&str]) -> Evaluation {
     let conditions = objects.iter().map(|object| ((*object).to_owned(), wrong(false))).collect();
     Evaluation { conditions, ..Evaluation::default() }
 }
@@ -41,7 +41,7 @@ impl Story {
     }
 
     fn look(&mut self, second: i64, objects: &[&str]) -> Option<i64> {
-        let wake = self.book.evaluate(&found(objects), &self.receivers, &TIMING, at(second));
+        let wake = self.book.evaluate(&evaluation(objects), &self.receivers, &TIMING, at(second));
         wake.map(|wake| wake.as_second() - at(0).as_second())
     }
 
