@@ -132,14 +132,14 @@ fn usable<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem
 ///
 /// ```
 /// # use std::collections::BTreeSet;
-/// # use smr_mesh::{Lease, Leases, NetworkConfig, PublicKey, Reports, SubnetKey, View, plan};
+/// # use smr_mesh::{Lease, Leases, NetworkConfig, PlanInput, PublicKey, Reports, SubnetKey, plan};
 /// let config = NetworkConfig::new("10.10.0.0/16".parse()?, 24, "wireguard");
 /// let mut leases = Leases::new();
 /// for node in 1..=3_u8 {
 ///     let lease = Lease::wireguard(node.into(), [10, 77, 0, node].into(), 51820, PublicKey([node; 32]));
 ///     leases.insert(SubnetKey::parse(&format!("10.10.{node}.0-24"))?, lease);
 /// }
-/// let plan = plan(&View { me: 1, config: &config, leases: &leases, reports: &Reports::new(), down: &BTreeSet::new() });
+/// let plan = plan(&PlanInput { me: 1, config: &config, leases: &leases, reports: &Reports::new(), down: &BTreeSet::new() });
 /// assert_eq!(plan.peers.len(), 2);
 /// assert_eq!(plan.peers[&PublicKey([2; 32])].allowed_ips, ["10.10.2.0/24".parse()?]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
