@@ -221,8 +221,7 @@ impl LogReader {
         let mut at = from;
         while at < self.size {
             self.read(at, SEARCH_BYTES, &mut piece)?;
-            let starts = piece.windows(FRAME_MAGIC.len()).enumerate();
-            for (offset, _) in starts.filter(|(_, bytes)| bytes == FRAME_MAGIC) {
+            for offset in memchr::memmem::find_iter(&piece, FRAME_MAGIC) {
                 if self.frame(salt, at + offset as u64, &mut payload)? {
                     return Ok(true);
                 }
