@@ -3,6 +3,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+// This file is a test binary of its own, because it measures the memory of its process.
+#[path = "suite/support/mod.rs"]
+#[allow(dead_code, reason = "the suite uses the rest")]
 mod support;
 
 use std::{

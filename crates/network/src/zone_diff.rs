@@ -488,6 +488,9 @@ mod tests {
     }
 
     proptest! {
+        // Each case rebuilds the zone after every step. `PROPTEST_CASES` raises the number.
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
         /// For any changes and any batching, incremental updates yield the same zone as a full
         /// rebuild.
         #[test]

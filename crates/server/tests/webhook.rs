@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+// This file is a test binary of its own, because it measures the memory of its process.
+#[path = "suite/support/mod.rs"]
+#[allow(dead_code, reason = "the suite uses the rest")]
 mod support;
 
 use std::{net::SocketAddr, time::Duration};

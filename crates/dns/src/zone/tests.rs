@@ -294,6 +294,9 @@ fn everything(zone: &Zone) -> BTreeMap<String, String> {
 }
 
 proptest! {
+    // Each case queries every name after every update. `PROPTEST_CASES` raises the number.
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
     /// After any sequence of updates, the zone equals a newly built one.
     #[test]
     fn a_zone_does_not_remember_what_it_was(changes in proptest::collection::vec(objects(), 1..12)) {

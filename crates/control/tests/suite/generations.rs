@@ -1,0 +1,278 @@
+//! Generations of a `containers` object that are started by lookups and restarts rather than by its
+//! definition.
+
+use std::sync::{Arc, Mutex};
+
+use crate::support::{containers, control, kim};
+use futures_util::future::BoxFuture;
+use smr_control::{Control, GenerationInputs, Registries, Report, keyspace};
+use smr_model::{Definition, Kind, ObjectKey, RegistryAuth, Spec};
+use smr_wire::{ApplyAction, ApplyResponse, Code, RolloutAction};
+
+const FILE: &str = "app.yaml";
+
+fn secret(key: &str, value: &str) -> String {
+    format!(
+        "kind: secret\nmeta: {{group: g, name: s}}\nspec: {{data: {{other: x, {key}: {value}}}}}\n---\n"
+    )
+}
+
+fn web(name: &str) -> String {
+    let env = r#"envs: ['K=(( lookup "secret/g/s:key" ))'], image: web"#;
+    containers("g", name).replace("image: web", env)
+}
+
+fn object(kind: Kind, name: &str) -> ObjectKey {
+    ObjectKey::new(kind, "g", name)
+}
+
+async fn apply(it: &Control, text: &str) -> ApplyResponse {
+    it.apply(text, FILE, false, &kim()).await.unwrap()
+}
+
+/// Returns the secret value that a generation uses, if it overrides the stored one.
+async fn own(it: &Control, name: &str, generation: u64) -> Option<String> {
+    let key = object(Kind::Containers, name);
+    let object = it.object_at(&key, generation).await.unwrap().unwrap();
+    let lookups = it.lookups_at(&object).unwrap();
+    let secret = lookups.get(&self::object(Kind::Secret, "s"))?;
+    let Some(Definition { spec: Spec::Secret(spec), .. }) = secret else { return None };
+    Some(spec.data["key"].clone())
+}
+
+async fn mark(it: &Control, name: &str) -> GenerationInputs {
+    it.object(&object(Kind::Containers, name)).await.unwrap().unwrap().mark
+}
+
+#[tokio::test]
+async fn a_changed_secret_begins_a_generation_of_what_looks_it_up() {
+    let it = control().await;
+    let first = apply(&it, &(secret("key", "one") + &web("web") + &containers("g", "other"))).await;
+    assert!(first.followers.is_empty());
+    let text =
+        it.store().get(&keyspace::object(&object(Kind::Containers, "web"))).unwrap().unwrap();
+    assert!(
+        !String::from_utf8(text.value).unwrap().contains("mark"),
+        "as versions before write it"
+    );
+
+    let done = apply(&it, &secret("key", "two")).await;
+    assert_eq!(done.results.len(), 1);
+    let [follower] = done.followers.as_slice() else { panic!("{done:?}") };
+    assert_eq!((follower.key.name.as_str(), follower.generation), ("web", 2));
+    assert_eq!(follower.changes[0].path, "secret/g/s");
+    assert_eq!(own(&it, "web", 1).await.as_deref(), Some("one"));
+    assert_eq!(own(&it, "web", 2).await, None);
+
+    apply(&it, &secret("key", "three")).await;
+    assert_eq!(own(&it, "web", 1).await.as_deref(), Some("one"));
+    assert_eq!(own(&it, "web", 2).await.as_deref(), Some("two"));
+    assert_eq!(own(&it, "web", 3).await, None);
+    let view = it.rollout("g", "web").await.unwrap();
+    assert_eq!(view.history[0].message, "secret/g/s");
+
+    // Unused keys and unchanged values start no generation.
+    assert!(
+        apply(&it, &secret("key", "three").replace("other: x", "other: y"))
+            .await
+            .followers
+            .is_empty()
+    );
+    let same =
+        apply(&it, &(secret("key", "three").replace("other: x", "other: y") + &web("web"))).await;
+    assert!(same.results.iter().all(|result| result.action == ApplyAction::Unchanged), "{same:?}");
+}
+
+#[tokio::test]
+async fn a_file_with_both_begins_one_generation() {
+    let it = control().await;
+    apply(&it, &(secret("key", "one") + &web("web"))).await;
+    let done = apply(&it, &(web("web") + &secret("key", "two"))).await;
+    assert!(done.followers.is_empty());
+    assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Updated, 2));
+    let done = apply(&it, &(web("web").replace("\"1\"", "\"2\"") + &secret("key", "three"))).await;
+    let paths: Vec<&str> = done.results[0].changes.iter().map(|it| it.path.as_str()).collect();
+    assert_eq!((done.results[0].generation, paths), (3, vec!["spec.tag", "secret/g/s"]));
+    assert_eq!(own(&it, "web", 2).await.as_deref(), Some("two"));
+}
+
+#[tokio::test]
+async fn a_secret_that_is_deleted_and_comes_back_is_a_change() {
+    let it = control().await;
+    apply(&it, &(secret("key", "one") + &web("web"))).await;
+    let s = object(Kind::Secret, "s");
+    it.delete_all(vec![s.clone()], None, &kim()).await.unwrap();
+    let done = apply(&it, &secret("key", "two")).await;
+    assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Created, 2));
+    assert_eq!(done.followers.len(), 1);
+    assert_eq!(own(&it, "web", 1).await.as_deref(), Some("one"));
+    // The history is deleted once nothing uses it.
+    it.delete_all(vec![s], None, &kim()).await.unwrap();
+    it.delete_all(vec![object(Kind::Containers, "web")], None, &kim()).await.unwrap();
+    let left = smr_state::RangeQuery::prefix(keyspace::HISTORY);
+    assert_eq!(it.store().range(&left).unwrap().kvs.len(), 0);
+}
+
+#[tokio::test]
+async fn going_back_brings_the_former_secret_until_there_is_another_one() {
+    let it = control().await;
+    apply(&it, &(secret("key", "good") + &web("web"))).await;
+    apply(&it, &secret("key", "bad")).await;
+    let undo = async || it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await;
+    assert_eq!(undo().await.unwrap().generation, 3);
+    assert_eq!(own(&it, "web", 3).await.as_deref(), Some("good"));
+    // The pin survives a no-op apply and a change of the replica count.
+    assert_eq!(apply(&it, &web("web")).await.results[0].action, ApplyAction::Unchanged);
+    apply(&it, &web("web").replace("replicas: 2", "replicas: 3")).await;
+    assert_eq!(own(&it, "web", 4).await.as_deref(), Some("good"));
+    assert_eq!(mark(&it, "web").await.turn, 3);
+    assert_eq!(apply(&it, &secret("key", "better")).await.followers[0].generation, 5);
+    assert_eq!(own(&it, "web", 5).await, None);
+    assert_eq!(own(&it, "web", 4).await.as_deref(), Some("good"));
+    assert_eq!(own(&it, "web", 2).await.as_deref(), Some("bad"));
+}
+
+#[tokio::test]
+async fn a_restart_of_an_object_is_a_generation_and_one_of_a_replica_is_not() {
+    let it = control().await;
+    apply(&it, &web("web")).await;
+    let all = it.restart("g", "web", &kim()).await.unwrap();
+    assert_eq!((all.generation, all.replicas), (Some(2), vec!["g-web-1".into(), "g-web-2".into()]));
+    assert_eq!(mark(&it, "web").await.restart, 2);
+    it.report(Report { put: vec![crate::support::status("web", 1)], ..Report::default() })
+        .await
+        .unwrap();
+    let one = it.restart("g", "g-web-1", &kim()).await.unwrap();
+    assert_eq!((one.generation, one.replicas.len()), (None, 1));
+    // Later generations inherit the restart mark.
+    apply(&it, &web("web").replace("replicas: 2", "replicas: 3")).await;
+    assert_eq!((mark(&it, "web").await.restart, mark(&it, "web").await.turn), (2, 2));
+    let error = it.restart("g", "nothing", &kim()).await.unwrap_err();
+    assert_eq!(error.code(), Code::NotFound);
+}
+
+#[tokio::test]
+async fn one_secret_of_more_objects_than_a_transaction_takes() {
+    let it = control().await;
+    let all: String = (0..600).map(|number| web(&format!("w{number}"))).collect();
+    apply(&it, &(secret("key", "one") + &all)).await;
+    let done = apply(&it, &secret("key", "two")).await;
+    assert_eq!(done.followers.len(), 600);
+    for name in ["w0", "w599"] {
+        assert_eq!(own(&it, name, 1).await.as_deref(), Some("one"));
+        assert_eq!(own(&it, name, 2).await.as_deref(), Some("two"));
+    }
+    assert_eq!(apply(&it, &secret("key", "three")).await.followers.len(), 600);
+    assert_eq!(own(&it, "w7", 2).await.as_deref(), Some("two"));
+}
+
+/// A fake registry that resolves every tag to the configured digest, or fails if there is none.
+struct Registry(Mutex<Option<&'static str>>);
+
+impl Registries for Registry {
+    fn digest(
+        &self,
+        _image: String,
+        auth: Option<RegistryAuth>,
+    ) -> BoxFuture<'static, Result<String, String>> {
+        let digest = self.0.lock().unwrap().filter(|_| auth.is_some());
+        Box::pin(async move { digest.map(str::to_owned).ok_or_else(|| "refused".to_owned()) })
+    }
+}
+
+/// Returns a definition with the given pull policy and the credentials `ci:s3cret`.
+fn pulled(policy: &str) -> String {
+    let more = format!("image: web, pullPolicy: {policy}, registryAuth: Y2k6czNjcmV0");
+    containers("g", "web").replace("image: web", &more)
+}
+
+#[tokio::test]
+async fn a_tag_that_moved_is_a_change_when_somebody_applies_or_asks() {
+    let it = control().await;
+    let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
+    it.set_registries(registry.clone());
+    let image = async || mark(&it, "web").await.images.get("web:1").cloned();
+    apply(&it, &pulled("Always")).await;
+    assert_eq!(image().await.as_deref(), Some("sha256:1"));
+    assert_eq!(apply(&it, &pulled("Always")).await.results[0].action, ApplyAction::Unchanged);
+
+    *registry.0.lock().unwrap() = Some("sha256:2");
+    // Reapplying unchanged manifests, as at every start, does not query the registry.
+    let text = serde_json::to_value(it.get(&object(Kind::Containers, "web"), true).await.unwrap());
+    let definition = serde_json::from_value(text.unwrap()["definition"].clone()).unwrap();
+    let same = it.apply_definitions(vec![definition], None, false, &kim()).await.unwrap();
+    assert_eq!(same.results[0].action, ApplyAction::Unchanged);
+    let done = apply(&it, &pulled("Always")).await;
+    assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Updated, 2));
+    assert_eq!(done.results[0].changes[0].path, "image web:1");
+    assert_eq!(mark(&it, "web").await.turn, 2);
+
+    *registry.0.lock().unwrap() = None;
+    let silent = apply(&it, &pulled("Always")).await;
+    assert_eq!(silent.results[0].action, ApplyAction::Unchanged);
+    assert!(silent.warnings[0].message.contains("refused"), "{silent:?}");
+    let restart = async || it.restart_with_new_images("g", "web", &kim()).await.unwrap();
+    assert_eq!((restart().await.generation, restart().await.warnings.len()), (None, 1));
+    *registry.0.lock().unwrap() = Some("sha256:3");
+    assert_eq!(restart().await.generation, Some(3));
+    assert_eq!(restart().await.generation, None);
+    // A plain restart keeps the pinned image.
+    *registry.0.lock().unwrap() = Some("sha256:4");
+    it.restart("g", "web", &kim()).await.unwrap();
+    assert_eq!(image().await.as_deref(), Some("sha256:3"));
+}
+
+#[tokio::test]
+async fn what_all_replicas_run_already_is_no_change() {
+    let it = control().await;
+    apply(&it, &pulled("Always")).await;
+    let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
+    it.set_registries(registry);
+    let statuses = [1, 2].map(|index| smr_model::ReplicaStatus {
+        image_digest: "sha256:1".to_owned(),
+        ..crate::support::status("web", index)
+    });
+    it.report(Report { put: statuses.into(), ..Report::default() }).await.unwrap();
+    assert_eq!(apply(&it, &pulled("Always")).await.results[0].action, ApplyAction::Unchanged);
+    let after = mark(&it, "web").await;
+    assert_eq!((after.turn, after.images["web:1"].as_str()), (0, "sha256:1"));
+}
+
+#[tokio::test]
+async fn a_tag_that_was_pushed_counts_with_the_next_apply_or_restart() {
+    let it = control().await;
+    let web = containers("g", "web");
+    let image = async || mark(&it, "web").await.images.get("web:1").cloned();
+    apply(&it, &web).await;
+    assert_eq!(image().await, None);
+    let push =
+        async |name: &str, digest: &str| it.image_pushed(name, digest, &kim()).await.unwrap();
+    let pushed = push("docker.io/library/web:1", "sha256:a").await;
+    let key = object(Kind::Containers, "web");
+    assert_eq!(it.outdated_by(&pushed).await.unwrap(), std::slice::from_ref(&key));
+    assert_eq!(image().await, None, "nothing is rolled out by itself");
+    assert_eq!(apply(&it, &web).await.results[0].generation, 2);
+    assert_eq!(image().await.as_deref(), Some("sha256:a"));
+    assert_eq!(apply(&it, &web).await.results[0].action, ApplyAction::Unchanged);
+    assert!(it.outdated_by(&pushed).await.unwrap().is_empty());
+
+    push("web:1", "sha256:b").await;
+    assert_eq!(it.restart("g", "web", &kim()).await.unwrap().generation, Some(3));
+    assert_eq!(image().await.as_deref(), Some("sha256:b"));
+    it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
+    assert_eq!(image().await.as_deref(), Some("sha256:a"));
+    assert!(!it.forget_pushed_image("web").await.unwrap(), "that is `web:latest`");
+    assert!(it.forget_pushed_image("web:1").await.unwrap());
+    assert!(it.pushed_images().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn credentials_of_a_registry_are_found_by_the_image() {
+    let it = control().await;
+    let login = "kind: httpauth\nmeta: {group: registries, name: r.io_5000}\nspec: {username: ci, password: s3cret}\n";
+    apply(&it, login).await;
+    let found = it.registry_auth("r.io:5000/team/app:1").await.unwrap();
+    assert_eq!((found.username.as_str(), found.password.as_str()), ("ci", "s3cret"));
+    assert!(it.registry_auth("r.io/team/app:1").await.is_none());
+    assert!(it.registry_auth("app:1").await.is_none());
+}

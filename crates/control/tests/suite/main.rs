@@ -1,0 +1,20 @@
+//! The control plane on real stores.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod cluster;
+mod combined_watch;
+mod dashboard;
+mod explain;
+mod generations;
+mod ground;
+mod keys;
+mod members;
+mod networks;
+mod objects;
+mod quorum;
+mod reflector;
+mod shared;
+mod streams;
+mod support;
+mod variables;

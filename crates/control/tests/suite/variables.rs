@@ -1,0 +1,174 @@
+//! Container variables: masking, storage, and applying masked definitions.
+
+use crate::support::{Fixture, containers, control, kim};
+use serde_json::{Value, json};
+use smr_control::{Control, keyspace};
+use smr_model::{Kind, ObjectKey};
+use smr_pki::Role;
+use smr_state::RangeQuery;
+use smr_wire::{
+    ApplyAction, Code, FieldChange, GitopsObject, GitopsObjectState, GitopsStatus, ObjectQuery,
+};
+
+const PASSWORD: &str = "hunter2";
+
+fn database(tag: &str, envs: &str) -> String {
+    format!(
+        "kind: containers\nmeta: {{group: g, name: db}}\nspec:\n  image: postgres\n  tag: \"{tag}\"\n  \
+         envs: [{envs}]\n  args: [--pin, hunter2]\n  configuration: {{pin: hunter2}}\n  \
+         readiness: [{{command: [login, hunter2]}}]\n\
+         initContainer: {{image: postgres, envs: [PASSWORD=hunter2]}}\n"
+    )
+}
+
+fn key() -> ObjectKey {
+    ObjectKey::new(Kind::Containers, "g", "db")
+}
+
+/// Dumps the keyspace as text.
+fn stored(control: &Control) -> String {
+    let found = control.store().range(&RangeQuery::prefix("/smr/")).unwrap().kvs;
+    let line =
+        |kv: &smr_state::KeyValue| format!("{} {}", kv.key, String::from_utf8_lossy(&kv.value));
+    found.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+async fn shown(control: &Control) -> Value {
+    control.get(&key(), false).await.unwrap().definition
+}
+
+/// Rewrites the object and repository records in the old format, which encrypted only credentials.
+async fn make_old(it: &Fixture) {
+    for prefix in [keyspace::OBJECTS, keyspace::HISTORY] {
+        for kv in it.store().range(&RangeQuery::prefix(prefix)).unwrap().kvs {
+            let open = it.decode_history(&kv).unwrap();
+            let mut record: Value = serde_json::from_slice(&kv.value).unwrap();
+            record["definition"] = serde_json::to_value(&open.definition).unwrap();
+            for field in ["masked", "begun", "sealed"] {
+                record.as_object_mut().unwrap().remove(field);
+            }
+            it.store().put(kv.key, record.to_string().into_bytes()).await.unwrap();
+        }
+    }
+    let status = serde_json::to_vec(&repository()).unwrap();
+    it.store().put(keyspace::gitops("g", "app"), status).await.unwrap();
+}
+
+fn repository() -> GitopsStatus {
+    let change = |path: &str, value: &str| FieldChange {
+        op: "add".to_owned(),
+        path: path.to_owned(),
+        old: None,
+        new: Some(json!(value)),
+    };
+    let object = GitopsObject {
+        key: key(),
+        file: "db.yaml".to_owned(),
+        state: GitopsObjectState::Drifted,
+        message: String::new(),
+        changes: vec![change("spec.envs[2]", "NEW=hunter2"), change("spec.tag", "17")],
+    };
+    GitopsStatus { objects: vec![object], ..GitopsStatus::default() }
+}
+
+async fn term(it: &Fixture) -> u64 {
+    let mut leadership = it.store().leadership();
+    leadership.wait_for(|now| now.ready).await.unwrap().term
+}
+
+#[tokio::test]
+async fn values_are_stored_encrypted_and_shown_by_role() {
+    let it = control().await;
+    it.apply(&database("1", "USER=app, PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    it.apply(&database("2", "USER=app, PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
+
+    let viewer = it.for_role(Role::Viewer);
+    for definition in [shown(&viewer).await, shown(&it).await] {
+        assert!(!definition.to_string().contains(PASSWORD), "{definition}");
+        assert_eq!(definition["spec"]["envs"], json!(["USER=******", "PASSWORD=******"]));
+        assert_eq!(definition["spec"]["tag"], "2");
+    }
+    for role in [Role::Operator, Role::Admin] {
+        let definition = shown(&it.for_role(role)).await;
+        assert_eq!(definition["spec"]["envs"], json!(["USER=app", "PASSWORD=hunter2"]));
+        assert_eq!(definition["spec"]["readiness"][0]["command"], json!(["login", "hunter2"]));
+        let fields: Vec<&String> = definition["spec"].as_object().unwrap().keys().collect();
+        assert_eq!(fields, ["image", "tag", "envs", "args", "readiness", "configuration"]);
+    }
+    let listed = viewer.list(&ObjectQuery::default()).await.unwrap();
+    assert!(!serde_json::to_string(&listed).unwrap().contains(PASSWORD));
+}
+
+#[tokio::test]
+async fn a_masked_variable_keeps_its_value() {
+    let it = control().await;
+    it.apply(&database("1", "USER=app, PASSWORD=secret"), "t", false, &kim()).await.unwrap();
+    let masked = database("1", "PASSWORD=******, USER=app");
+    let changed = it.apply(&masked, "t", false, &kim()).await.unwrap();
+    assert_eq!(changed.results[0].action, ApplyAction::Updated, "the order is another one");
+    let definition = shown(&it.for_role(Role::Admin)).await;
+    assert_eq!(definition["spec"]["envs"], json!(["PASSWORD=secret", "USER=app"]));
+
+    // Applying a viewer's masked copy changes nothing.
+    let mut text = shown(&it).await;
+    let same = it.apply(&text.to_string(), "t", false, &kim()).await.unwrap();
+    assert_eq!(same.results[0].action, ApplyAction::Unchanged);
+
+    text["spec"]["envs"][1] = json!("OTHER=******");
+    let error = it.apply(&text.to_string(), "t", false, &kim()).await.unwrap_err();
+    assert_eq!(error.code(), Code::Invalid);
+    assert!(error.to_string().contains("spec.envs[1]"), "{error}");
+}
+
+#[tokio::test]
+async fn what_an_older_version_stored_is_encrypted_once_and_no_generation_begins() {
+    let it = control().await;
+    it.apply(&database("1", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    it.apply(&database("2", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    it.apply(&containers("g", "web"), "t", false, &kim()).await.unwrap();
+    make_old(&it).await;
+    assert!(stored(&it).contains(PASSWORD));
+    // Values are masked for viewers even before they are encrypted.
+    assert!(!shown(&it).await.to_string().contains(PASSWORD));
+    let before = it.object(&key()).await.unwrap().unwrap();
+
+    let term = term(&it).await;
+    assert_eq!(it.encrypt_variables(term).await.unwrap(), 4, "object, two generations, repository");
+    assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
+    let after = it.object(&key()).await.unwrap().unwrap();
+    assert_eq!((after.generation, &after.definition), (before.generation, &before.definition));
+    assert!(after.revision > before.revision);
+    assert_eq!(after.generation_revision(), before.revision, "it did not begin now");
+    assert_eq!(it.object_at(&key(), 1).await.unwrap().unwrap().definition.key(), key());
+    assert_eq!(it.gitops_status("g", "app").unwrap(), Some(repository()));
+
+    let revision = it.revision();
+    assert_eq!(it.encrypt_variables(term).await.unwrap(), 0);
+    assert_eq!(it.revision(), revision);
+    it.apply(&database("3", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    let next = it.object(&key()).await.unwrap().unwrap();
+    assert_eq!((next.generation, next.generation_revision()), (3, next.revision));
+}
+
+#[tokio::test]
+async fn differences_from_a_repository_are_stored_encrypted_and_shown_by_role() {
+    let it = control().await;
+    let gitops = "kind: gitops\nmeta: {group: g, name: app}\nspec: {repoURL: 'https://host/a.git', revision: main}\n";
+    it.apply(gitops, "t", false, &kim()).await.unwrap();
+    let key = ObjectKey::new(Kind::Gitops, "g", "app");
+    let term = term(&it).await;
+    it.report_gitops(term, &key, Some(&repository()), Vec::new()).await.unwrap();
+    assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
+    assert_eq!(it.gitops_status("g", "app").unwrap(), Some(repository()));
+    let values = |control: &Control| {
+        let control = control.clone();
+        async move {
+            let changes =
+                control.gitops_of("g", "app").await.unwrap().status.objects[0].changes.clone();
+            changes.into_iter().map(|change| change.new.unwrap()).collect::<Vec<_>>()
+        }
+    };
+    assert_eq!(values(&it.for_role(Role::Viewer)).await, ["NEW=******", "17"]);
+    assert_eq!(values(&it.for_role(Role::Operator)).await, ["NEW=hunter2", "17"]);
+}
