@@ -40,7 +40,8 @@ Developer commands; run as `cargo xtask COMMAND`.
                        start a node on this machine with examples/hello; again: changes nothing; the engine that
                        it starts where none answers is of this version (20, 26, 28, 28-containerd)
   down [--purge]       stop it; --purge removes its data and the examples' containers too
-  test                 everything CI runs: fmt, clippy, tidy, all tests, with a real Docker engine
+  test [--long]        everything CI runs: fmt, clippy, tidy and tests with real Docker engines; --long runs
+                       the tests on real hosts that CI leaves out
   tidy                 crate arrows, purity, file sizes, documented invariants
   released             the program of the last release, which upgrade tests begin with
   generate             write generated files (API document, reference pages, man pages) anew
@@ -71,7 +72,8 @@ fn main() -> ExitCode {
         ["up", rest @ ..] => up::up(rest),
         ["down"] => down::down(false),
         ["down", "--purge"] => down::down(true),
-        ["test"] => suite::test(),
+        ["test"] => suite::test(suite::Tier::Regular),
+        ["test", "--long"] => suite::test(suite::Tier::Long),
         ["tidy"] => tidy::tidy(),
         ["released"] => released::ensure(None),
         ["generate"] => generate::generate(),

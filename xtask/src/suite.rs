@@ -67,41 +67,34 @@ impl Suite {
     }
 }
 
+/// The two parts of the test suite. `.config/nextest.toml` lists the long tests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// The lints and tests that CI runs for every change.
+    Regular,
+    /// The tests on real hosts that do not fit into CI's time.
+    Long,
+}
+
 /// Runs all steps, even after a failure.
-pub(crate) fn test() -> Result<()> {
+pub(crate) fn test(tier: Tier) -> Result<()> {
     let mut suite = Suite::default();
     match apt::ensure(&[apt::BUILD]) {
         // Downloads mostly wait for the mirror and the disk, so they run alongside the compiler.
-        Ok(()) => thread::scope(|scope| run_all(&mut suite, scope.spawn(prepare))),
+        Ok(()) => thread::scope(|scope| run_all(&mut suite, tier, scope.spawn(prepare))),
         Err(error) => suite.fail("packages", &error),
     }
     suite.end()
 }
 
-fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
+fn run_all(suite: &mut Suite, tier: Tier, preparing: ScopedJoinHandle<'_, Result<()>>) {
     let target = target_dir();
     if let Some(target) = &target {
         say(&format!("building in {}", target.display()));
     }
-    let make = |arguments: &[&str]| {
-        let mut command = cargo();
-        command.args(arguments);
-        if let Some(target) = &target {
-            command.env("CARGO_TARGET_DIR", target);
-        }
-        if in_ci() {
-            // Every run builds a different change, so incremental artifacts would only fill the
-            // disk.
-            command.env("CARGO_INCREMENTAL", "0");
-            // Panics show file and line without debug info, and omitting it halves the size of
-            // nearly 200 binaries.
-            command.env("CARGO_PROFILE_DEV_DEBUG", "0");
-        }
-        command
-    };
-    suite.step("format", make(&["fmt", "--all", "--check"]));
-    let clippy = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
-    suite.step("clippy", make(&clippy));
+    if tier == Tier::Regular {
+        suite.step("format", make(&["fmt", "--all", "--check"]));
+    }
     // Build this before the current binary, which has the same output path.
     if apt::is_root()
         && let Err(error) = released::ensure(target.as_deref())
@@ -114,49 +107,116 @@ fn run_all(suite: &mut Suite, preparing: ScopedJoinHandle<'_, Result<()>>) {
     if let Err(error) = preparing.join().unwrap_or_else(|panic| resume_unwind(panic)) {
         return suite.fail("packages and images for the tests", &error);
     }
-    let mut tests = if has_nextest() {
-        let lanes = test_threads().to_string();
-        make(&["nextest", "run", "--workspace", "--no-fail-fast", "--test-threads", &lanes])
-    } else {
-        say("no cargo-nextest here: using cargo test");
-        make(&["test", "--workspace", "--all-targets", "--no-fail-fast"])
+    let built = target.unwrap_or_else(|| root().join("target")).join("debug");
+    let tests = match test_command(tier, &built) {
+        Ok(tests) => tests,
+        Err(error) => return suite.fail("preparing the tests", &error),
     };
-    let built = target.clone().unwrap_or_else(|| root().join("target")).join("debug");
-    match stripped(&built) {
-        Ok(binary) => drop(tests.env("SMR_BIN", binary)),
-        Err(error) => suite.fail("programs without their symbols", &error),
-    }
-    if in_ci() && env::var_os("SMR_KILLS").is_none() {
-        // CI runs on every change, so it does 25 kills instead of the full 100.
-        tests.env("SMR_KILLS", "25");
-    }
     let lab = lab().unwrap_or_else(|error| {
         suite.fail("Docker engine", &error);
         None
     });
-    if let Some(lab) = &lab {
-        // Run inside the lab, so that tests can reach its engine's containers by address.
-        tests = lab.wrap(&tests);
-        tests.env("SMR_LAB", "required").env("SMR_TEST_DOCKER", lab.docker().socket());
+    let tests = match &lab {
+        Some(lab) => in_lab(lab, &tests),
+        None => tests,
+    };
+    if tier == Tier::Long {
+        return suite.step("long tests", tests);
     }
-    suite.step("tests (unit, property, conformance, command line, real engine)", tests);
+    run_with_clippy(suite, tests);
     if lab.is_some() {
-        // The tests above used this machine's Docker version. Several test binaries are named
-        // `suite`, but only one has these tests.
-        let cases = ["test", "--workspace", "--test", "suite", "--quiet", "--", "on_docker"];
-        for version in [DockerVersion::V26, DockerVersion::V28Containerd] {
-            match Lab::start_on(version) {
-                Ok(lab) => {
-                    let mut tests = lab.wrap(&make(&cases));
-                    tests.env("SMR_LAB", "required").env("SMR_TEST_DOCKER", lab.docker().socket());
-                    suite.step(&format!("conformance of Docker {version}"), tests);
-                }
-                Err(error) => suite.fail(&format!("Docker {version}"), &error),
-            }
-        }
+        check_other_engines(suite);
     }
     drop(lab);
     suite.step("documentation tests", make(&["test", "--workspace", "--doc", "--quiet"]));
+}
+
+/// Returns a cargo command with the suite's build directory and settings.
+fn make(arguments: &[&str]) -> Command {
+    let mut command = cargo();
+    command.args(arguments);
+    if let Some(target) = target_dir() {
+        command.env("CARGO_TARGET_DIR", target);
+    }
+    if in_ci() {
+        // Every run builds a different change, so incremental artifacts would only fill the disk.
+        command.env("CARGO_INCREMENTAL", "0");
+        // Panics show file and line without debug info, and omitting it halves the size of the
+        // test binaries.
+        command.env("CARGO_PROFILE_DEV_DEBUG", "0");
+    }
+    command
+}
+
+/// Returns the command that runs the tests. Without nextest, it runs those of both tiers.
+fn test_command(tier: Tier, built: &Path) -> Result<Command> {
+    let mut tests = if has_nextest() {
+        // Given a list of binaries, nextest does not take cargo's lock, which clippy will hold.
+        let list = ["nextest", "list", "--workspace", "--list-type", "binaries-only"];
+        let binaries = built.join("test-binaries.json");
+        fs::write(&binaries, output(make(&list).args(["--message-format", "json"]))?)?;
+        let mut tests = make(&["nextest", "run", "--profile", "regular", "--no-fail-fast"]);
+        tests.args(["--test-threads", &test_threads().to_string()]);
+        tests.arg("--binaries-metadata").arg(binaries);
+        if tier == Tier::Long {
+            tests.args(["--ignore-default-filter", "--filterset", "not default()"]);
+        }
+        tests
+    } else {
+        say("cargo-nextest is not installed: running all tests, long ones too, with cargo test");
+        make(&["test", "--workspace", "--all-targets", "--no-fail-fast"])
+    };
+    tests.env("SMR_BIN", stripped(built).context("strip the binaries")?);
+    if in_ci() && env::var_os("SMR_KILLS").is_none() {
+        // CI runs on every change, so it does 25 kills instead of the full 100.
+        tests.env("SMR_KILLS", "25");
+    }
+    Ok(tests)
+}
+
+/// Runs the tests and clippy. Tests on real hosts leave a quarter of the CPU idle, so clippy runs
+/// beside them at the lowest priority.
+fn run_with_clippy(suite: &mut Suite, tests: Command) {
+    let what = "tests (unit, property, conformance, command line, real engine)";
+    let clippy = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
+    let mut clippy = make(&clippy);
+    if !has_nextest() {
+        suite.step("clippy", clippy);
+        return suite.step(what, tests);
+    }
+    thread::scope(|scope| {
+        let lints = scope.spawn(move || {
+            // On Linux the priority belongs to the thread, and its child processes inherit it.
+            rustix::process::nice(19).context("lower the priority")?;
+            timed("clippy", || output(&mut clippy))
+        });
+        suite.step(what, tests);
+        if let Err(error) = lints.join().unwrap_or_else(|panic| resume_unwind(panic)) {
+            suite.fail("clippy", &error);
+        }
+    });
+}
+
+/// Runs the engine conformance tests on the Docker versions that the main run did not use.
+fn check_other_engines(suite: &mut Suite) {
+    // Several test binaries are named `suite`, but only one has these tests.
+    let cases = ["test", "--workspace", "--test", "suite", "--quiet", "--", "on_docker"];
+    for version in [DockerVersion::V26, DockerVersion::V28Containerd] {
+        match Lab::start_on(version) {
+            Ok(lab) => {
+                suite
+                    .step(&format!("conformance of Docker {version}"), in_lab(&lab, &make(&cases)));
+            }
+            Err(error) => suite.fail(&format!("Docker {version}"), &error),
+        }
+    }
+}
+
+/// Moves tests into a lab, so that they can reach its engine's containers by address.
+fn in_lab(lab: &Lab, tests: &Command) -> Command {
+    let mut tests = lab.wrap(tests);
+    tests.env("SMR_LAB", "required").env("SMR_TEST_DOCKER", lab.docker().socket());
+    tests
 }
 
 /// Returns the test concurrency: one more than the CPU count, because engine tests spend part of
