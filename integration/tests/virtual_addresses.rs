@@ -45,8 +45,9 @@ fn app(say: &str, replicas: u32) -> String {
 }
 
 /// An nginx proxy on each host. For port 80 it resolves `app` once; for port 81 it uses Docker's
-/// resolver. It never retries a request. Drains do not move it, because the test's clients run in
-/// its network namespace.
+/// resolver. Without the trailing dot, nginx would reuse the upstream of port 80 instead. It never
+/// retries a request. Drains do not move it, because the test's clients run in its network
+/// namespace.
 const PROXIES: &str = "
 kind: resource
 meta: {group: shop, name: proxy}
@@ -55,7 +56,7 @@ spec:
     site: |
       proxy_next_upstream off;
       server { listen 80; access_log off; location / { proxy_pass http://app:8000; } }
-      server { listen 81; access_log off; resolver 127.0.0.11; set $app app; location / { proxy_pass http://$app:8000; } }
+      server { listen 81; access_log off; resolver 127.0.0.11; set $app app.; location / { proxy_pass http://$app:8000; } }
 ---
 kind: containers
 meta: {group: shop, name: proxy}

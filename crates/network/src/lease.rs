@@ -10,7 +10,7 @@ use ipnet::Ipv4Net;
 use smr_agent::{CLUSTER, ClusterNetwork};
 use smr_config::Config;
 use smr_control::Control;
-use smr_mesh::{NetworkConfig, Origin, Severity, SubnetKey, conflicts};
+use smr_mesh::{Lease, NetworkConfig, Origin, Severity, SubnetKey, conflicts};
 use smr_overlay::host::HostNet;
 use smr_pki::write_private;
 
@@ -30,6 +30,9 @@ pub(crate) struct NodeSubnet {
     /// The MTU for containers.
     pub(crate) mtu: u16,
 }
+
+/// The file in the data directory that holds the last leased subnet.
+const SUBNET_FILE: &str = "overlay.subnet";
 
 /// An unassigned address from the documentation range.
 const DOCUMENTATION: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
@@ -59,17 +62,49 @@ pub(crate) async fn acquire_at_startup(
     host: Option<&HostNet>,
     keys: &Keys,
 ) -> anyhow::Result<NodeSubnet> {
-    let Some(known) = host else {
-        return acquire(config, control, host, keys, config.overlay.cidr).await;
+    let usable_range = async || match host {
+        Some(host) => range(config, control, host).await,
+        None => Ok(config.overlay.cidr),
     };
-    let place = acquire(config, control, host, keys, range(config, control, known).await?).await?;
+    let range = usable_range().await?;
+    if let Some(subnet) = resume(config, control, host, keys).await? {
+        return Ok(subnet);
+    }
+    let place = acquire(config, control, host, keys, range).await?;
     // Another node may have created the network concurrently, with a range checked only against its
     // own host.
     ensure!(
-        range(config, control, known).await? == place.network.network,
+        host.is_none() || usable_range().await? == place.network.network,
         "another node has just created the network; checking its range again"
     );
     Ok(place)
+}
+
+/// Returns the subnet that this node had before its restart, if its lease needs no update.
+///
+/// Taking a lease needs a quorum, and containers cannot reach other nodes in the meantime. This
+/// reads only the local copy of the state. If that is stale, the running overlay takes the lease
+/// again when it catches up, as it does after a partition.
+async fn resume(
+    config: &Config,
+    control: &Control,
+    host: Option<&HostNet>,
+    keys: &Keys,
+) -> anyhow::Result<Option<NodeSubnet>> {
+    let state = control.network()?;
+    let (Some(network), Some(subnet)) = (state.config, remembered_subnet(config)) else {
+        return Ok(None);
+    };
+    // During a rotation, only the current lease tells which of the two keys is in use.
+    if keys.own().second.is_some() || check_settings(config, &network).is_err() {
+        return Ok(None);
+    }
+    let public = public_address(config, host).await?;
+    let lease = own_lease(config, control, keys, &network, public)?;
+    if state.leases.get(&subnet) != Some(&lease) || !network.network.contains(&subnet.v4) {
+        return Ok(None);
+    }
+    Ok(Some(NodeSubnet { network, subnet, public, mtu: mtu_of(config, host, public).await }))
 }
 
 /// Leases the subnet. If the network does not exist yet, creates it with this range.
@@ -80,45 +115,60 @@ pub(crate) async fn acquire(
     keys: &Keys,
     range: Ipv4Net,
 ) -> anyhow::Result<NodeSubnet> {
-    let wanted = wanted(config, range);
-    let network = control.init_network(&wanted).await?;
-    let differs = (config.overlay.is_cidr_set && network.network != config.overlay.cidr)
-        || (config.overlay.is_subnet_len_set && network.subnet_len() != wanted.subnet_len())
-        || network.backend.family() != wanted.backend.family();
-    if differs {
-        bail!(
-            "the cluster network is `{}` with /{} subnets and backend `{}`, but this node is configured with `{}`, \
-             /{}, `{}`: set overlay.cidr, overlay.subnet_len and overlay.backend to the cluster's values, or \
-             remove them. To change the cluster's range, use `smrctl net set`",
-            network.network,
-            network.subnet_len(),
-            backend::compatible_names(&network),
-            config.overlay.cidr,
-            wanted.subnet_len(),
-            config.overlay.backend.as_str()
-        );
-    }
+    let network = control.init_network(&wanted(config, range)).await?;
+    check_settings(config, &network)?;
     let public = public_address(config, host).await?;
-    let (node, port) = (control.node_id(), config.overlay.port);
-    let said = control.own_announcement()?.map(|own| own.keys);
-    let keys = keys.own().announcement_to_keep(said.as_ref());
-    let backend = backend::for_kind(config.overlay.backend);
-    let lease = backend.lease(&LeaseInput { node, public, port, network: &network, keys });
-    let file = config.data.dir.join("overlay.subnet");
-    let remembered = std::fs::read_to_string(&file).ok();
-    let previous = remembered.as_deref().and_then(|text| SubnetKey::parse(text.trim()).ok());
+    let lease = own_lease(config, control, keys, &network, public)?;
+    let previous = remembered_subnet(config);
     let subnet = control.lease_subnet(&network, previous, &lease).await?;
     if previous != Some(subnet) {
-        let text = format!("{subnet}\n");
+        let (file, text) = (config.data.dir.join(SUBNET_FILE), format!("{subnet}\n"));
         write_private(&file, text.as_bytes())
             .with_context(|| format!("cannot write `{}`", file.display()))?;
         tracing::info!(%subnet, "this node leased subnet `{}`", subnet.v4);
     }
-    let mtu = match config.overlay.mtu {
-        Some(mtu) => mtu,
-        None => mtu_of(config, host, public).await,
-    };
-    Ok(NodeSubnet { network, subnet, public, mtu })
+    Ok(NodeSubnet { network, subnet, public, mtu: mtu_of(config, host, public).await })
+}
+
+/// Fails if this node's settings contradict the cluster's network.
+fn check_settings(config: &Config, network: &NetworkConfig) -> anyhow::Result<()> {
+    let wanted = wanted(config, network.network);
+    let differs = (config.overlay.is_cidr_set && network.network != config.overlay.cidr)
+        || (config.overlay.is_subnet_len_set && network.subnet_len() != wanted.subnet_len())
+        || network.backend.family() != wanted.backend.family();
+    ensure!(
+        !differs,
+        "the cluster network is `{}` with /{} subnets and backend `{}`, but this node is configured with `{}`, \
+         /{}, `{}`: set overlay.cidr, overlay.subnet_len and overlay.backend to the cluster's values, or \
+         remove them. To change the cluster's range, use `smrctl net set`",
+        network.network,
+        network.subnet_len(),
+        backend::compatible_names(network),
+        config.overlay.cidr,
+        wanted.subnet_len(),
+        config.overlay.backend.as_str()
+    );
+    Ok(())
+}
+
+/// Returns the lease that describes this node as it is now.
+fn own_lease(
+    config: &Config,
+    control: &Control,
+    keys: &Keys,
+    network: &NetworkConfig,
+    public: IpAddr,
+) -> anyhow::Result<Lease> {
+    let (node, port) = (control.node_id(), config.overlay.port);
+    let announced = control.own_announcement()?.map(|own| own.keys);
+    let keys = keys.own().announcement_to_keep(announced.as_ref());
+    let backend = backend::for_kind(config.overlay.backend);
+    Ok(backend.lease(&LeaseInput { node, public, port, network, keys }))
+}
+
+fn remembered_subnet(config: &Config) -> Option<SubnetKey> {
+    let text = std::fs::read_to_string(config.data.dir.join(SUBNET_FILE)).ok()?;
+    SubnetKey::parse(text.trim()).ok()
 }
 
 /// Publishes this node's subnet and range to the status and the agent.
@@ -174,6 +224,9 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
 
 async fn mtu_of(config: &Config, host: Option<&HostNet>, public: IpAddr) -> u16 {
     const ETHERNET: u32 = 1500;
+    if let Some(mtu) = config.overlay.mtu {
+        return mtu;
+    }
     let link = match host {
         // Behind NAT, no interface has the public address.
         Some(host) => match host.interface_of(public).await.ok().flatten() {

@@ -13,7 +13,7 @@ use std::{
 
 use smr_integration::{Rig, time_allowance, wait};
 
-use crate::support::{LIMIT, address, form, inside, pid};
+use crate::support::{LIMIT, MARKER, address, eventually, form, inside, pid};
 
 const PORT: u16 = 9000;
 const PROMISED: Duration = Duration::from_secs(2);
@@ -81,4 +81,20 @@ fn an_open_stream_survives_restarts_of_either_node() {
     source.join().unwrap();
     sink.join().unwrap();
     assert!(worst <= time_allowance(PROMISED), "the stream paused for {worst:?}");
+}
+
+#[test]
+fn a_node_that_restarts_without_a_quorum_carries_traffic() {
+    let Some(rig) = Rig::require(2) else { return };
+    let mut cluster = form(&rig);
+    let fetch = format!("wget -T 2 -qO- http://{}/", address(&rig, 1, "shop-web-1"));
+    assert!(eventually(&rig, 2, "shop-web-2", &fetch).contains(MARKER));
+    cluster.node(2).stop().unwrap();
+    // Cut node 2 off from the cluster, but not from the overlay.
+    for chain in ["INPUT", "OUTPUT"] {
+        let rule = ["-I", chain, "-p", "tcp", "--dport", "9212", "-j", "DROP"];
+        assert!(rig[2].command("iptables").args(rule).status().unwrap().success());
+    }
+    cluster.node(2).spawn().unwrap();
+    assert!(eventually(&rig, 2, "shop-web-2", &fetch).contains(MARKER));
 }
