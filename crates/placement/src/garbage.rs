@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
-use smr_model::{ObjectKey, ReplicaKey, keyspace};
+use smr_model::{Kind, ObjectKey, ReplicaKey, keyspace};
 use smr_state::{CmpOp, Compare, KeyRange, Op, RangeOutcome, RangeQuery, Revision, Txn};
 
 use crate::Nodes;
@@ -97,7 +97,9 @@ pub fn garbage<E>(
     let (mut deleted, mut last) = (BTreeSet::new(), None::<ObjectKey>);
     for (key, _) in keys(keyspace::HISTORY)? {
         let Some((object, _)) = keyspace::parse_history(&key) else { continue };
-        if last.as_ref() != Some(&object) {
+        // The last version of a deleted secret, configuration or resource is kept for the replicas
+        // that still use it. Deleting those removes it.
+        if object.kind == Kind::Containers && last.as_ref() != Some(&object) {
             if !exists(keyspace::object(&object))? {
                 deleted.insert(object.clone());
             }
@@ -127,7 +129,6 @@ pub fn garbage<E>(
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use smr_model::Kind;
     use smr_state::{Command, Machine, MemoryView};
 
     use super::*;
@@ -197,6 +198,7 @@ pub(crate) mod tests {
         let stays = [
             (keyspace::object(&here), "{}"),
             (keyspace::history(&here, 1), "{}"),
+            (keyspace::history(&ObjectKey::new(Kind::Secret, "g", "deleted"), 1), "{}"),
             restart("a"),
             (keyspace::token("new"), r#"{"expires": "2026-03-02T01:00:00Z"}"#),
         ];
