@@ -13,7 +13,7 @@ use std::{
 
 pub(crate) use body::Body;
 pub(crate) use reading::ReadOptions;
-use smr_cli_runtime::{error::Error, settings::home};
+use smr_cli_runtime::error::Error;
 use smr_client::Download;
 use smr_pack::{LoadedSources, SourceText};
 use smr_template::Delimiters;
@@ -187,7 +187,7 @@ fn from_archive(archive: &[u8], name: &str, reading: &ReadOptions) -> Result<Sou
 /// Reads a pack from a registry, through a temporary directory.
 async fn from_registry(name: &str, reading: &ReadOptions) -> Result<Source, Error> {
     let dir = TempDir::new(reading.now)?;
-    pack::download(&home(), name, &dir.0).await?;
+    pack::download(&reading.home, name, &dir.0).await?;
     from_scratch(&dir, name, reading)
 }
 

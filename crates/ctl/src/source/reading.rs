@@ -1,6 +1,9 @@
 //! Options for reading sources.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use jiff::Timestamp;
 use smr_cli_runtime::{args::VariableArgs, error::Error, settings::Settings};
@@ -15,6 +18,8 @@ pub(crate) struct ReadOptions {
     pub compose: ComposeOptions,
     /// The current time for templates.
     pub now: Timestamp,
+    /// The home directory, which holds the registry credentials.
+    pub home: PathBuf,
 }
 
 impl ReadOptions {
@@ -31,7 +36,12 @@ impl ReadOptions {
             local: settings.context().is_ok_and(|context| is_this_machine(context.api_url())),
             ..ComposeOptions::default()
         };
-        Ok(Self { set: assignments(variables)?, compose, now: Timestamp::now() })
+        Ok(Self {
+            set: assignments(variables)?,
+            compose,
+            now: Timestamp::now(),
+            home: settings.home.clone(),
+        })
     }
 }
 
