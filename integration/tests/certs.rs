@@ -234,3 +234,22 @@ fn certificates_of_nodes_are_renewed_while_they_run() {
     let kept = ids(&cluster);
     assert!(before.iter().all(|it| kept.contains(it)), "{kept:?}");
 }
+
+#[test]
+fn an_imported_context_works_while_its_node_is_down() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    let api = format!("{}:1443", rig[2].address());
+    let line = cluster[2].ok(&["context", "export", "--api", &api]).unwrap();
+    cluster[1].ok(&["context", "import", "--name", "remote", line.trim()]).unwrap();
+    let list = |cluster: &Cluster<'_>| {
+        let output = cluster[1].program("smrctl").args(["get", "containers"]).output().unwrap();
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (is_ok, notes) = list(&cluster);
+    assert!(is_ok && !notes.contains("not responding"), "{notes}");
+    cluster.node(2).stop().unwrap();
+    let (is_ok, notes) = list(&cluster);
+    assert!(is_ok && notes.contains(&format!("https://{api} is not responding; using")), "{notes}");
+}

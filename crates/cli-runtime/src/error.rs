@@ -352,6 +352,12 @@ pub enum Error {
         /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
+    /// `stop --purge` failed after the node had stopped.
+    #[error("the node is stopped, but its overlay network could not be removed")]
+    Purge {
+        /// The cause.
+        source: Box<dyn StdError + Send + Sync>,
+    },
     /// The node exited before it was ready.
     #[error("the node exited before it was ready: {status}")]
     ExitedBeforeReady {

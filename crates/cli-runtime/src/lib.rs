@@ -8,6 +8,7 @@
 pub mod args;
 pub mod complete;
 pub mod error;
+pub mod failover;
 pub mod outcome;
 pub mod output;
 pub mod prompt;

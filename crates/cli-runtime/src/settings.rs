@@ -13,7 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use smr_client::{Client, Options};
 use smr_pki::{Context, ContextStore};
 
-use crate::{args::Global, error::Error, output::Printer};
+use crate::{args::Global, error::Error, failover, output::Printer};
 
 /// The name the binary was invoked as, which selects the commands and their wording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,8 +91,20 @@ impl Settings {
         })
     }
 
-    /// Creates a client for the context's cluster.
+    /// Creates a client for the context's cluster. If the context's node is down, it connects to
+    /// another one.
     pub fn client(&self) -> Result<Client, Error> {
+        let mut context = self.context()?;
+        let own = context.api_url();
+        if let Some(other) = failover::substitute(own, self.contexts.other_nodes(&context)) {
+            self.printer.note(format_args!("note: {own} is not responding; using {other}"));
+            context = context.with_api(&other)?;
+        }
+        Ok(Client::new(&context, Options::default())?.with_stale_reads(self.stale))
+    }
+
+    /// Creates a client for exactly the context's node, for commands that act on that node.
+    pub fn node_client(&self) -> Result<Client, Error> {
         Ok(Client::new(&self.context()?, Options::default())?.with_stale_reads(self.stale))
     }
 

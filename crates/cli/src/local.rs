@@ -49,8 +49,8 @@ impl LocalNode {
     /// one, in that order.
     pub(crate) fn client(&self, settings: &Settings) -> Result<Client, Error> {
         match settings.context {
-            None => self.own_client().map_or_else(|| settings.client(), Ok),
-            Some(_) => settings.client(),
+            None => self.own_client().map_or_else(|| settings.node_client(), Ok),
+            Some(_) => settings.node_client(),
         }
     }
 

@@ -242,7 +242,7 @@ fn upgrade_to(settings: &Settings, args: &ManagerUpgradeArgs) -> Outcome {
 async fn wait(settings: &Settings, timeout: Seconds) -> Outcome {
     let deadline = Instant::now() + timeout.0;
     loop {
-        let asked = async { Ok::<_, Error>(settings.client()?.health().await?) }.await;
+        let asked = async { Ok::<_, Error>(settings.node_client()?.health().await?) }.await;
         if matches!(&asked, Ok(health) if health.ok) {
             return Ok(DONE);
         }

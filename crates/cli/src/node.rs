@@ -153,7 +153,7 @@ pub(crate) fn stop_node(settings: &Settings, args: &NodeStopArgs, hooks: Hooks) 
     }
     let data = args.stop.data_dir.as_deref();
     let config = load_with_data(settings, &args.stop.config, data)?;
-    (hooks.purge)(&config).map_err(|source| Error::Start { source })?;
+    (hooks.purge)(&config).map_err(|source| Error::Purge { source })?;
     settings.printer.line("nothing of the overlay is left on this machine")?;
     Ok(DONE)
 }
@@ -210,7 +210,7 @@ pub(crate) fn local_client(settings: &Settings, config: &Config) -> Result<Clien
             return Ok(Client::new(&context, Options::default())?);
         }
     }
-    settings.client()
+    settings.node_client()
 }
 
 #[derive(Serialize)]

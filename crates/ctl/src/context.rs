@@ -2,7 +2,6 @@
 
 use std::{
     io::{self, BufRead as _, IsTerminal as _, Read as _},
-    net::IpAddr,
     time::Duration,
 };
 
@@ -11,12 +10,14 @@ use serde::Serialize;
 use smr_cli_runtime::{
     args::{ContextArgs, ContextCommand, ExportArgs, ImportArgs, Output},
     error::Error,
+    failover::{is_loopback, remember_nodes},
     output::{CellColour, Table},
     prompt::{self, read_input},
     settings::{Persona, Settings},
 };
 use smr_client::{Client, Options};
 use smr_pki::{Context, ContextError, ExportedContext};
+use smr_wire::NodeView;
 use tokio::time::Instant;
 
 use super::{DONE, Outcome, block_on};
@@ -225,10 +226,6 @@ async fn check_name(settings: &Settings, own: &Context, told: &Context) -> Resul
     Ok(())
 }
 
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-}
-
 /// Imports a context. Parts missing from the arguments are read from standard input.
 pub fn import(settings: &Settings, args: &ImportArgs) -> Outcome {
     let words = |text: &str| text.split_whitespace().count();
@@ -251,10 +248,9 @@ pub fn import(settings: &Settings, args: &ImportArgs) -> Outcome {
     if settings.contexts.contains(&name) && !args.yes {
         overwrite(settings, &name)?;
     }
-    if !args.offline {
-        block_on(test(settings, &context))?;
-    }
+    let nodes = if args.offline { Vec::new() } else { block_on(test(settings, &context))? };
     settings.contexts.save(&context)?;
+    remember_nodes(&settings.contexts, &context, &nodes);
     settings.contexts.switch(&name)?;
     settings
         .printer
@@ -271,8 +267,9 @@ fn overwrite(settings: &Settings, name: &str) -> Result<(), Error> {
     prompt::confirm(settings.printer, &question)
 }
 
-/// Checks that the cluster accepts the context, retrying while it is unreachable.
-async fn test(settings: &Settings, context: &Context) -> Result<(), Error> {
+/// Checks that the cluster accepts the context, retrying while it is unreachable. Returns the
+/// cluster's nodes, or none if they cannot be listed.
+async fn test(settings: &Settings, context: &Context) -> Result<Vec<NodeView>, Error> {
     let client = Client::new(context, Options::default())?;
     let deadline = Instant::now() + TEST;
     let mut told = false;
@@ -286,7 +283,12 @@ async fn test(settings: &Settings, context: &Context) -> Result<(), Error> {
                 }
                 tokio::time::sleep(TEST_PAUSE).await;
             }
-            result => return Ok(result?),
+            Err(err) => return Err(err.into()),
+            Ok(()) => {
+                // Read the node's local copy, so that the import does not wait for a quorum.
+                let nodes = client.with_stale_reads(true).nodes().await;
+                return Ok(nodes.map(|nodes| nodes.items).unwrap_or_default());
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use smr_cli_runtime::{
         Output,
     },
     error::Error,
+    failover::remember_nodes,
     output::node_table,
     settings::Settings,
 };
@@ -44,6 +45,7 @@ pub(crate) async fn run(settings: &Settings, command: NodesCommand) -> Outcome {
 pub(crate) async fn list(settings: &Settings, output: Output) -> Outcome {
     let client = settings.client()?;
     let list = client.nodes().await?;
+    remember_nodes(&settings.contexts, &settings.context()?, &list.items);
     let printer = settings.printer;
     match output {
         Output::Table | Output::Wide => {

@@ -15,6 +15,7 @@ impl Error {
             }
             Self::Context(err) => return err.hint(),
             Self::Pki(err) => return err.hint(),
+            Self::Purge { .. } => "fix the cause and run `smr stop --purge` again",
             Self::Start { source } => return start_hint(&**source),
             Self::ResourceNotFound { hint, .. } => return hint.clone(),
             Self::EditRejected { source, path } => {

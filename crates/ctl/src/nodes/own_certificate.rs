@@ -41,7 +41,8 @@ async fn renew(
     settings.contexts.save(&Context::new(before.name(), before.api_url(), bundle)?)?;
     let revoked = async {
         // Reload the context, to prove that the stored one works.
-        let renewed = Client::new(&settings.contexts.get(before.name())?, Options::default())?;
+        let stored = settings.contexts.get(before.name())?.with_api(client.url())?;
+        let renewed = Client::new(&stored, Options::default())?;
         let reason = RevokeRequest { reason: "its machine was removed".to_owned() };
         renewed.revoke(&old.serial, &reason).await?;
         Ok(before.name().to_owned())

@@ -1,4 +1,5 @@
-//! The directory of contexts, `~/.smrctl/contexts`: a file per context and `.active`.
+//! The directory of contexts, `~/.smrctl/contexts`: a file per context, `.active`, and the
+//! addresses of each context's other nodes in `.NAME.nodes`.
 
 use std::{
     fs, io,
@@ -112,6 +113,32 @@ impl ContextStore {
         Ok(self.chown_to_dir_owner(&path)?)
     }
 
+    /// Records the API URLs of the cluster's nodes for a context. They have a file of their own, so
+    /// that older versions and other tools still read the context.
+    pub fn save_nodes(&self, context: &Context, urls: &[String]) -> Result<(), ContextError> {
+        let path = self.nodes_path(context.name());
+        let others = urls.iter().map(String::as_str).filter(|url| *url != context.api_url());
+        let lines: Vec<&str> = [context.api_url()].into_iter().chain(others).collect();
+        write_private(&path, format!("{}\n", lines.join("\n")).as_bytes())?;
+        Ok(self.chown_to_dir_owner(&path)?)
+    }
+
+    /// Returns the recorded API URLs of a context's other nodes.
+    pub fn other_nodes(&self, context: &Context) -> Vec<String> {
+        let bytes = read_private(&self.nodes_path(context.name())).ok().flatten();
+        let text = String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default();
+        let mut lines = text.lines();
+        // The context may have been replaced by one for another cluster.
+        if lines.next() != Some(context.api_url()) {
+            return Vec::new();
+        }
+        lines.map(str::to_owned).collect()
+    }
+
+    fn nodes_path(&self, name: &str) -> PathBuf {
+        self.dir.join(format!(".{name}.nodes"))
+    }
+
     /// Changes a root-owned file to the directory's owner. A node runs as root but writes contexts
     /// for the user who started it.
     fn chown_to_dir_owner(&self, path: &Path) -> Result<(), PkiError> {
@@ -129,6 +156,8 @@ impl ContextStore {
     /// [`ContextError::NotFound`], [`ContextError::Remove`].
     pub fn remove(&self, name: &str) -> Result<(), ContextError> {
         let path = self.path(name)?;
+        // Most contexts have no such file.
+        let _ = fs::remove_file(self.nodes_path(name));
         match fs::remove_file(&path) {
             Ok(()) => Ok(()),
             Err(err) if err.kind() == io::ErrorKind::NotFound => {

@@ -229,3 +229,17 @@ proptest! {
         prop_assert!(opened.is_err());
     }
 }
+
+#[test]
+fn other_nodes_belong_to_one_context_and_its_address() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, prod) = (ContextStore::open(dir.path().join("contexts")), context("prod"));
+    let other = "https://10.0.0.2:1443".to_owned();
+    store.save(&prod).unwrap();
+    store.save_nodes(&prod, &[prod.api_url().to_owned(), other.clone()]).unwrap();
+    assert_eq!(store.other_nodes(&prod), [other]);
+    assert_eq!(store.list().unwrap(), ["prod"]);
+    assert!(store.other_nodes(&prod.clone().with_api("elsewhere:1443").unwrap()).is_empty());
+    store.remove("prod").unwrap();
+    assert!(store.other_nodes(&prod).is_empty());
+}
