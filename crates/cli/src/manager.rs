@@ -26,7 +26,11 @@ use smr_ctl::context;
 use smr_pki::ContextStore;
 use tokio::time::Instant;
 
-use super::{DONE, Outcome, agent, block_on, local::LocalNode, node, upgrade};
+use super::{
+    DONE, Outcome, agent, block_on,
+    local::{self, LocalNode},
+    node, upgrade,
+};
 use crate::{hooks::Hooks, running};
 
 const PAUSE: Duration = Duration::from_millis(200);
@@ -61,7 +65,16 @@ pub(crate) fn run(settings: &Settings, command: ManagerCommand, hooks: Hooks) ->
 fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     let config = ConfigArg { config: args.config.clone() };
     let base = node::load(settings, &config)?;
-    let overrides = flags::overrides(args, &base, &settings.host())?;
+    let mut overrides = flags::overrides(args, &base, &settings.host())?;
+    // A node cannot be renamed, so writing another name into the file would only mislead.
+    let recorded = local::recorded_name(&base.clone().override_with(&overrides)?);
+    if let Some(at) = overrides.iter().position(|it| it.key == "node.name" && it.value != recorded)
+    {
+        let ignored = overrides.remove(at).value;
+        settings.printer.note(format_args!(
+            "warning: ignoring the name `{ignored}`; the node keeps `{recorded}`, the name of its first start"
+        ));
+    }
     let loaded = base.override_with(&overrides)?;
     if is_running(&loaded)? {
         return Err(Error::AlreadyRuns { dir: loaded.data.dir });

@@ -101,3 +101,18 @@ fn empty_variables_count_as_unset() {
     let output = command.env("SMR_CONFIG", "missing.toml").output().unwrap();
     assert_eq!(output.status.code(), Some(1));
 }
+
+#[test]
+fn a_later_name_is_not_written_to_the_configuration() {
+    let place = Sandbox::new();
+    let (data, file) = (place.work().join("data"), place.work().join("smr.toml"));
+    fs::create_dir(&data).unwrap();
+    fs::write(data.join("node.json"), r#"{"name": "first"}"#).unwrap();
+    fs::write(&file, format!("[data]\ndir = \"{}\"\n", data.display())).unwrap();
+    let start = ["smrmgr", "start", "-s", "--config", file.to_str().unwrap(), "-n"];
+    let ran = place.run(&[&start[..], &["second"]].concat());
+    assert!(ran.stderr.contains("ignoring the name `second`; the node keeps `first`"), "{ran:?}");
+    assert!(!fs::read_to_string(&file).unwrap().contains("second"));
+    let ran = place.run(&[&start[..], &["first"]].concat());
+    assert!(ran.code == 0 && !ran.stderr.contains("ignoring"), "{ran:?}");
+}
