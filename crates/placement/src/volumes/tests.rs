@@ -236,3 +236,13 @@ fn a_removed_record_is_forgotten() {
     directory.set_record(&key, Some(&before), None);
     assert!(directory.recorded.is_empty());
 }
+
+#[test]
+fn a_volume_backed_by_a_directory_stays_on_the_node_of_the_apply() {
+    let text = "kind: volume\nmeta: {group: shop, name: data}\nspec: {driver_opts: {o: bind, device: /srv}}";
+    let volume = parse(text, &SourceName::new("test.yaml")).documents.remove(0).definition;
+    let mut directory = VolumeDirectory::default();
+    directory.set_object(volume.key(), Some(volume));
+    let verdict = ask(&directory, &definition(DATA), 1, None, &nodes(3), 0);
+    assert_eq!((verdict.data_on, verdict.hold), (Some(1), None));
+}
