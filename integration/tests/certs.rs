@@ -240,11 +240,15 @@ fn an_imported_context_works_while_its_node_is_down() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
+    cluster[1]
+        .apply("kind: configuration\nmeta: {group: probe, name: key}\nspec: {data: {a: b}}")
+        .unwrap();
     let api = format!("{}:1443", rig[2].address());
     let line = cluster[2].ok(&["context", "export", "--api", &api]).unwrap();
     cluster[1].ok(&["context", "import", "--name", "remote", line.trim()]).unwrap();
     let list = |cluster: &Cluster<'_>| {
-        let output = cluster[1].program("smrctl").args(["get", "containers"]).output().unwrap();
+        let output =
+            cluster[1].program("smrctl").args(["get", "configuration/probe/key"]).output().unwrap();
         (output.status.success(), String::from_utf8(output.stderr).unwrap())
     };
     let (is_ok, notes) = list(&cluster);
