@@ -36,34 +36,53 @@ pub(crate) struct Line {
 /// A splitter that turns one replica's log chunks into lines, separately for each stream.
 #[derive(Debug, Default)]
 pub(crate) struct Splitter {
-    rest: [Vec<u8>; 2],
+    rest: [PartialLine; 2],
+}
+
+/// The start of a line. A container may never print a newline, so bytes beyond the length limit
+/// are only counted.
+#[derive(Debug, Default)]
+struct PartialLine {
+    bytes: Vec<u8>,
+    omitted: usize,
+}
+
+impl PartialLine {
+    fn extend(&mut self, more: &[u8]) {
+        let fitting = more.len().min(LENGTH - self.bytes.len());
+        self.bytes.extend_from_slice(&more[..fitting]);
+        self.omitted += more.len() - fitting;
+    }
 }
 
 impl Splitter {
     /// Adds a chunk and returns the timestamp and text of each complete line.
     pub(crate) fn push(&mut self, stderr: bool, piece: &[u8]) -> Vec<(Option<String>, String)> {
         let rest = &mut self.rest[usize::from(stderr)];
-        rest.extend_from_slice(piece);
-        let Some(end) = rest.iter().rposition(|byte| *byte == b'\n') else { return Vec::new() };
-        let left = rest.split_off(end + 1);
-        let lines = std::mem::replace(rest, left);
-        lines[..end].split(|byte| *byte == b'\n').map(dated).collect()
+        let mut lines = Vec::new();
+        for segment in piece.split_inclusive(|byte| *byte == b'\n') {
+            let end_of_line = segment.strip_suffix(b"\n");
+            rest.extend(end_of_line.unwrap_or(segment));
+            if end_of_line.is_some() {
+                lines.push(dated(&std::mem::take(rest)));
+            }
+        }
+        lines
     }
 
     /// Returns the remaining output that has no newline.
     pub(crate) fn finish(&mut self) -> Vec<(bool, (Option<String>, String))> {
         let streams = [false, true].into_iter().zip(&mut self.rest);
-        let left = streams.filter(|(_, rest)| !rest.is_empty());
+        let left = streams.filter(|(_, rest)| !rest.bytes.is_empty());
         left.map(|(stderr, rest)| (stderr, dated(&std::mem::take(rest)))).collect()
     }
 }
 
 /// Splits the engine's timestamp off a line.
-fn dated(line: &[u8]) -> (Option<String>, String) {
-    let cut = line.len() > LENGTH;
-    let mut text = String::from_utf8_lossy(&line[..line.len().min(LENGTH)]).into_owned();
-    if cut {
-        text.push_str(&format!(" ... ({} more bytes)", line.len() - LENGTH));
+fn dated(line: &PartialLine) -> (Option<String>, String) {
+    let mut text = String::from_utf8_lossy(&line.bytes).into_owned();
+    if line.omitted > 0 {
+        text.push_str(&format!(" ... ({} more bytes)", line.omitted));
     }
     let text = text.strip_suffix('\r').unwrap_or(&text);
     match text.split_once(' ').or(Some((text, ""))) {
@@ -167,5 +186,16 @@ mod tests {
         assert_eq!(log.finish(), []);
         let long = log.push(false, format!("{}\n", "x".repeat(LENGTH + 5)).as_bytes());
         assert!(long[0].1.ends_with("x ... (5 more bytes)"));
+    }
+
+    #[test]
+    fn output_without_a_newline_is_not_buffered_beyond_the_limit() {
+        let mut log = Splitter::default();
+        for _ in 0..100 {
+            assert_eq!(log.push(false, &vec![b'x'; LENGTH]), []);
+        }
+        assert_eq!(log.rest[0].bytes.len(), LENGTH);
+        let ending = format!("x ... ({} more bytes)", 99 * LENGTH);
+        assert!(log.push(false, b"\n")[0].1.ends_with(&ending));
     }
 }
