@@ -1,7 +1,8 @@
 //! Persists `smrmgr` flags in `smr.toml`, so that they also apply to later starts.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
@@ -64,11 +65,13 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let unfinished = dir.join(format!(".smr.toml.{}", std::process::id()));
     let put = || {
-        fs::write(&unfinished, text)?;
-        if let Ok(there) = fs::metadata(&path) {
-            fs::set_permissions(&unfinished, there.permissions())?;
+        let mut file = fs::File::create(&unfinished)?;
+        // Restrict the file before writing, because it may hold credentials.
+        if let Ok(existing) = fs::metadata(&path) {
+            file.set_permissions(existing.permissions())?;
         }
-        fs::File::open(&unfinished)?.sync_all()?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
         fs::rename(&unfinished, &path)
     };
     put().inspect_err(|_| drop(fs::remove_file(&unfinished)))
