@@ -154,7 +154,7 @@ pub(crate) fn stop_node(settings: &Settings, args: &NodeStopArgs, hooks: Hooks) 
     let data = args.stop.data_dir.as_deref();
     let config = load_with_data(settings, &args.stop.config, data)?;
     (hooks.purge)(&config).map_err(|source| Error::Purge { source })?;
-    settings.printer.line("nothing of the overlay is left on this machine")?;
+    settings.printer.line("the overlay network was removed from this machine")?;
     Ok(DONE)
 }
 

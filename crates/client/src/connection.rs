@@ -56,7 +56,7 @@ pub(crate) enum Transport {
 
 impl fmt::Debug for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if matches!(self, Self::Network(_)) { "Network" } else { "Within" })
+        f.write_str(if matches!(self, Self::Network(_)) { "Network" } else { "InProcess" })
     }
 }
 

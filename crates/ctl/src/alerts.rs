@@ -65,7 +65,7 @@ async fn test(settings: &Settings, output: Output) -> Outcome {
 }
 
 fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
-    let mut header = vec!["ALERT", "NODE", "STATE", "AGE", "TOLD", "REASON"];
+    let mut header = vec!["ALERT", "NODE", "STATE", "AGE", "NOTIFIED", "REASON"];
     if wide {
         header.push("HELP");
     }

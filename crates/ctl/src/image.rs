@@ -196,7 +196,7 @@ async fn forget(settings: &Settings, names: ImageNames) -> Outcome {
             let hint = "`smrctl image ls` lists the pushed images";
             return Err(ApiError::new(Code::NotFound, message).hint(hint).into());
         }
-        settings.printer.line(format_args!("{name}: its registry says what it is"))?;
+        settings.printer.line(format_args!("{name}: now pulled from its registry"))?;
     }
     Ok(DONE)
 }

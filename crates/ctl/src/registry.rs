@@ -103,7 +103,7 @@ async fn logout(settings: &Settings, host: &RegistryHost) -> Outcome {
         let message = format!("no credentials found for `{registry}`");
         return Err(refused(message, "`smrctl registry ls` lists the stored credentials"));
     }
-    settings.printer.line(format_args!("{registry}: all nodes pull as anybody"))?;
+    settings.printer.line(format_args!("{registry}: all nodes now pull anonymously"))?;
     Ok(DONE)
 }
 

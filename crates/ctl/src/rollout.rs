@@ -219,9 +219,9 @@ async fn change(
     let done = with_progress_note(settings, "updating the rollout", asked).await?;
     settings.printer.line(match action {
         RolloutAction::Pause => format!("{key}: rollout paused"),
-        RolloutAction::Resume => format!("{key}: rollout goes on"),
-        RolloutAction::Promote => format!("{key}: rollout goes on to all replicas"),
-        RolloutAction::Undo => format!("{key}: goes back, as generation {}", done.generation),
+        RolloutAction::Resume => format!("{key}: rollout resumed"),
+        RolloutAction::Promote => format!("{key}: rollout promoted to all replicas"),
+        RolloutAction::Undo => format!("{key}: rolling back as generation {}", done.generation),
     })?;
     if action == RolloutAction::Undo && done.rollout.is_some() {
         settings.printer.note(format_args!(

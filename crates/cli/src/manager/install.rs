@@ -119,7 +119,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
         printer.line(format_args!("volumes deleted: {}", volumes.removed.join(", ")))?;
     }
     if !volumes.left.is_empty() {
-        printer.line(format_args!("volumes with their data stay: {}", volumes.left.join(", ")))?;
+        printer.line(format_args!("volumes kept, with their data: {}", volumes.left.join(", ")))?;
         printer.note(format_args!("`docker volume rm {}` deletes them", volumes.left.join(" ")));
     }
     Ok(DONE)

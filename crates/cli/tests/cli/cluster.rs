@@ -225,7 +225,7 @@ fn rollouts_are_shown_and_waited_for() {
     let ran = place.run(&["smrctl", "rollout", "history", "containers/shop/web"]);
     assert!(ran.stdout.lines().nth(2).unwrap().starts_with("2 *         "), "{ran:?}");
     let ran = place.run(&["smrctl", "rollout", "undo", "containers/shop/web", "--to", "1"]);
-    assert_eq!(ran.stdout, "containers/shop/web: goes back, as generation 3\n");
+    assert_eq!(ran.stdout, "containers/shop/web: rolling back as generation 3\n");
     let ran = place.run(&["smrctl", "rollout", "pause", "containers/shop/web"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (1, ""));
 }

@@ -54,7 +54,7 @@ pub(super) async fn release(settings: &Settings, applications: &[ObjectKey]) -> 
         client.release_gitops(&key.group, &key.name).await?;
         settings
             .printer
-            .line(format_args!("{key}: removed; what came from its repository stays"))?;
+            .line(format_args!("{key}: removed; the objects from its repository were kept"))?;
     }
     Ok(DONE)
 }
