@@ -96,8 +96,23 @@ fn a_drained_node_is_evacuated_and_a_removed_one_is_refused() {
         |found: &[(String, u32)]| found.len() == 6 && found.iter().all(|(_, host)| *host != 3);
     cluster.wait_running("six on hosts 1 and 2", "example-", LIMIT, six).unwrap();
 
+    // The administrator uses a certificate that was created on the machine to be removed.
+    let exported = cluster[3].ok(&["context", "export", "--api", "localhost:1443"]).unwrap();
+    let words: Vec<&str> = exported.split_whitespace().collect();
+    for name in ["own", "copy"] {
+        cluster[1].ok(&["context", "import", "--name", name, words[0], words[1]]).unwrap();
+    }
     cluster.node(3).stop().unwrap();
-    cluster[1].ok(&["node", "rm", "n3", "--force"]).unwrap();
+    let removed = cluster[1].smrctl(&["--context", "own", "node", "rm", "n3", "--force"]).unwrap();
+    assert!(removed.code == 0 && removed.stderr.contains("also revoked"), "{removed:?}");
+    wait("the copy of the old certificate to be refused", LIMIT, || {
+        let ran = cluster[1].smrctl(&["--context", "copy", "ps"]).unwrap();
+        let is_refused = ran.code != 0 && ran.stderr.to_lowercase().contains("revoked");
+        if is_refused { Ok(()) } else { Err(format!("{ran:?}")) }
+    })
+    .unwrap();
+    cluster[1].ok(&["--context", "own", "ps"]).unwrap();
+
     let outcome = cluster.node(3).restart();
     let said = format!("{:#}", outcome.unwrap_err());
     assert!(said.contains("removed from the cluster"), "{said}");

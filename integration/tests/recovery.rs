@@ -13,6 +13,10 @@ kind: secret
 meta: {group: keep, name: key}
 spec: {data: {value: a2VwdA==}}
 ---
+kind: network
+meta: {group: keep, name: wire}
+spec: {driver: overlay}
+---
 kind: containers
 meta: {group: keep, name: box}
 spec:
@@ -35,10 +39,15 @@ spec:
   entrypoint: [sleep, '3600']
   stopTimeout: 1s
   spread: {spread: specific, agents: [2]}
+  networks: [{group: keep, name: wire}]
 ";
 
 /// A definition that needs a container name and a network that the previous node left behind.
 const GLOBAL: &str = "
+kind: network
+meta: {group: keep, name: wire}
+spec: {driver: overlay}
+---
 kind: containers
 meta: {group: keep, name: box}
 spec:
@@ -49,6 +58,7 @@ spec:
   replicas: 2
   spread: {spread: uniform}
   placement: {constraints: ['node.name==n2']}
+  networks: [{group: keep, name: wire}]
 ";
 
 /// Forms a cluster with `box` on every node, `home` on the node it was applied at, and `bound` on
@@ -165,11 +175,12 @@ fn one_survivor_of_three_goes_on_with_everything() {
     let stranger = stranger.unwrap();
     cluster.node(2).restart().unwrap();
     cluster.wait_ready_of(&[2, 3], &[2, 3]).unwrap();
-    // Leftover containers are recognized by their labels and removed.
+    // Leftover containers and networks are recognized by their labels and removed.
     let now = container(&cluster[2], "");
     assert!(!left.iter().any(|id| now.contains(id)) && now.contains(&stranger), "{now:?}");
     let events = cluster[3].ok(&["events", "--no-follow"]).unwrap();
-    assert!(events.contains("from when this machine was node 2"), "{events}");
+    let mut cleaned = events.lines().filter(|it| it.contains("from when this machine was node 2"));
+    assert!(cleaned.any(|it| it.contains("wire")), "{events}");
     cluster[2].apply(GLOBAL).unwrap();
 }
 

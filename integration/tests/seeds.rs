@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use serde_json::Value;
 use smr_integration::{Lab, Node, Output, Rig, smr_binary, wait};
 
 const LIMIT: Duration = Duration::from_mins(1);
@@ -193,6 +194,11 @@ fn the_first_page_holds_in_its_old_words() {
     let (context, key) = exported.trim().split_once(' ').unwrap();
     two.ok(&format!("smrmgr import {context} <<< {key}"));
     two.ok("smrmgr start -a smr-agent-2 -d smr2.example.com -j smr1.example.com:1443");
+    // `start` returns only when the cluster can place replicas on the node.
+    let nodes: Value = serde_json::from_str(&two.ok("smrctl node ls -o json")).unwrap();
+    let joined =
+        nodes["items"].as_array().unwrap().iter().find(|node| node["name"] == "smr-agent-2");
+    assert!(joined.is_some_and(|node| node["health"]["state"] == "ready"), "{nodes}");
     two.ok("smrmgr wait");
     apply_busybox(two);
     let table = same_table(&machines, &["example-busybox-1", "example-busybox-2"]);

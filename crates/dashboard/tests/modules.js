@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { path, read, withQuery } from "./address.js";
 import { points, processors, together } from "./curve.js";
 import { pattern, plain } from "./log.js";
-import { gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, streamProblem, withAbove, workloads } from "./model.js";
+import { gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, stateOf, streamProblem, withAbove, workloads } from "./model.js";
 
 const NOW = Date.parse("2026-01-31T10:00:00Z");
 const before = (seconds) => new Date(NOW - seconds * 1000).toISOString();
@@ -48,6 +48,13 @@ test("replicas with the same trouble are one thing to look at, with the way back
   const [need, ...others] = needs(works, new Map(), new Map(), NOW);
   assert.equal(others.length, 0);
   assert.deepEqual([need.title, need.text, need.count, need.previous], ["replicas 2, 3", "no node is fit", 2, 1]);
+});
+
+test("replicas on a node that is down are in trouble, whatever it last reported", () => {
+  const lost = status(2, { nodeDown: true });
+  assert.deepEqual([levelOf(lost, NOW), stateOf(lost), stateOf(status(1))], ["bad", "node_down", "running"]);
+  const found = needs(all([status(1), lost, status(3, { nodeDown: true })]), new Map(), new Map(), NOW);
+  assert.deepEqual(found.map((need) => [need.kind, need.level, need.state, need.count]), [["containers", "bad", "node_down", 2]]);
 });
 
 test("a change that stopped needs somebody", () => {

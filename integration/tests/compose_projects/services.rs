@@ -1,4 +1,5 @@
-//! Compose services whose behaviour depends on the cluster: one-off jobs and external networks.
+//! Compose services whose behaviour depends on the cluster: one-off jobs, external networks and
+//! the network of another service.
 
 use std::{fs, time::Duration};
 
@@ -16,7 +17,10 @@ fn jobs_run_once_and_external_networks_are_found() {
         let dir = rig.dir().join(name);
         fs::create_dir_all(&dir).unwrap();
         fs::write(dir.join("compose.yaml"), text).unwrap();
-        cluster[1].ok(&["apply", &dir.display().to_string(), "--wait", "--timeout", "60s"]).unwrap()
+        let path = dir.display().to_string();
+        let applied = cluster[1].smrctl(&["apply", &path, "--wait", "--timeout", "60s"]).unwrap();
+        assert_eq!(applied.code, 0, "{applied:?}\n{}", cluster[1].log());
+        applied.stderr
     };
 
     let jobs = format!(
@@ -47,6 +51,28 @@ fn jobs_run_once_and_external_networks_are_found() {
         .unwrap();
         apply(&name, &project(&format!("{{name: {name}, external: true}}")));
         assert_eq!(cluster.running(&name).unwrap(), [(format!("{name}-web-1"), host)]);
+    }
+
+    // A service follows the one whose network it shares, to either host.
+    for host in [1, 2] {
+        let name = format!("vpn{host}");
+        let text = format!(
+            "services:\n  tunnel: {{{SLEEPER}, ports: ['8080:8080'], \
+             deploy: {{placement: {{constraints: ['node.name==n{host}']}}}}}}\n  \
+             loader: {{{SLEEPER}, network_mode: 'service:tunnel', depends_on: [tunnel]}}\n"
+        );
+        let said = apply(&name, &text);
+        let (loader, tunnel) = (format!("{name}-loader-1"), format!("{name}-tunnel-1"));
+        let expected = [(loader.clone(), host), (tunnel.clone(), host)];
+        assert_eq!(cluster.running(&name).unwrap(), expected);
+        let namespace = |container: &str| {
+            let found = rig[host].docker().inspect(container).unwrap();
+            fs::read_link(format!("/proc/{}/ns/net", found["State"]["Pid"])).unwrap()
+        };
+        assert_eq!(namespace(&loader), namespace(&tunnel));
+        // Node names do not resolve, so the port is shown with the address of its host.
+        let address = format!("tunnel: http://{}:8080", rig[host].address());
+        assert!(said.lines().any(|line| line == address), "{said}");
     }
 
     let (_, host) = cluster.running("jobs-web-1").unwrap().remove(0);
