@@ -311,7 +311,9 @@ impl ObservedStatus {
         let reason = reason.map(|reason| reason.message.clone());
         let (generation, ready) = (status.generation, status.ready);
         let rollout = RolloutReplicaStatus { generation, state, since, ready, reason };
-        Self { rollout, entered: status.since, has_container: status.engine_state.is_some() }
+        // While the engine is unreachable, the status has no engine state but keeps the id.
+        let has_container = status.engine_state.is_some() || !status.container_id.is_empty();
+        Self { rollout, entered: status.since, has_container }
     }
 
     /// Returns whether the replica has completed or failed for good.
@@ -335,6 +337,15 @@ mod tests {
     use smr_model::ReplicaKey;
 
     use super::*;
+
+    #[test]
+    fn a_container_still_counts_while_its_engine_is_unreachable() {
+        let now = Timestamp::UNIX_EPOCH;
+        let mut status = ReplicaStatus::new(ReplicaKey::new("g", "db", 1), "n", 1, now);
+        assert!(!ObservedStatus::new(&status, None, now, false).has_container);
+        status.container_id = "abc".to_owned();
+        assert!(ObservedStatus::new(&status, None, now, false).has_container);
+    }
 
     #[test]
     fn an_exit_with_the_host_is_no_death_to_a_rollout() {
