@@ -430,6 +430,10 @@ impl Mesh {
         let mine = state.leases.get(&self.place.subnet).and_then(smr_mesh::Lease::node) == Some(me);
         let changed = state.config.as_ref().filter(|config| **config != self.place.network);
         if (mine && changed.is_none()) || self.part.control.is_removed(me) {
+            // An attempt that seemed to fail may have been committed after all.
+            if std::mem::take(&mut self.is_unsettled) {
+                self.part.shared.set_problems("lease", Vec::new());
+            }
             return;
         }
         if changed.is_none() {
