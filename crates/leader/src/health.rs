@@ -166,7 +166,7 @@ impl HealthLoop {
                 self.term.record_event("node_ready", &name, "responding again".to_owned()).await;
             }
             Health::Ready => {
-                self.term.record_event("node_ready", &name, "answers".to_owned()).await;
+                self.term.record_event("node_ready", &name, "responding".to_owned()).await;
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Applied {
     /// The version of the local endpoints:
-    /// [`LocalEndpoints::number`](smr_endpoints::LocalEndpoints::number).
+    /// [`LocalEndpoints::version`](smr_endpoints::LocalEndpoints::number).
     own: u64,
     /// The keyspace revision.
     revision: u64,

@@ -7,7 +7,7 @@ use smr_overlay::container_routes::{ContainerRoute, ensure};
 
 use crate::{overlay::error_chain, status::NetworkShared};
 
-/// The implementation of `smr_agent::Interior`.
+/// The implementation of `smr_agent::RouteInstaller`.
 pub(crate) struct Interior {
     pub(crate) shared: Arc<NetworkShared>,
 }

@@ -349,10 +349,10 @@ impl<R: Records> Controller<R> {
         if !self.world.is_wanted(key) && !self.world.slots.contains_key(key) {
             return;
         }
-        tracing::trace!(target: "smr_agent::visit", replica = %key, "looks");
+        tracing::trace!(target: "smr_agent::visit", replica = %key, "planning");
         let (_, is_new) = self.world.slot(key, now);
         self.world.refresh_wanted(records, key);
-        let slot = self.world.slots.get_mut(key).expect("made above if it was not there");
+        let slot = self.world.slots.get_mut(key).expect("inserted above");
         let before = RemoteStatus::from_status(&slot.replica.status);
         slot.replica.engine_down.clone_from(&self.engine_down);
         slot.adopt_unpinned();

@@ -80,7 +80,7 @@ impl ControlLoop {
     /// Executes an action in the background.
     fn run_action(&mut self, key: ReplicaKey, action: Action) {
         let drain = self.parts.publisher.drain(&key, &action);
-        tracing::debug!(replica = %key, %action, "begins");
+        tracing::debug!(replica = %key, %action, "starting action");
         self.parts.debug.add(&key, Timestamp::now(), &action.to_string());
         let cancel = CancellationToken::new();
         self.cancels.insert(key.clone(), cancel.clone());

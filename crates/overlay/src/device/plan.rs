@@ -33,7 +33,7 @@ impl PeerConfig {
     }
 
     /// Returns the peers of a plan, plus an entry for the second key of each peer that is rotating
-    /// ([`smr_mesh::rotation::stand_ins`]). That entry has a session, but no traffic is routed to
+    /// ([`smr_mesh::rotation::secondary_keys`]). That entry has a session, but no traffic is routed to
     /// it.
     pub fn with_stand_ins(plan: &Plan, stand_ins: &BTreeMap<MeshKey, MeshKey>) -> Vec<Self> {
         let mut peers = Self::from_plan(plan);

@@ -74,7 +74,7 @@ impl<'a> Planner<'a> {
     /// Advances through the startup states up to `target`, recording each transition.
     pub(super) fn advance_to(&mut self, target: ReplicaState) {
         let rung = |state| STARTUP_STATES.iter().position(|&s| s == state);
-        let top = rung(target).expect("only states of the ladder are climbed to");
+        let top = rung(target).expect("the target is a startup state");
         let next = match rung(self.replica.status.state) {
             Some(here) if here >= top => return,
             Some(here) => (here + 1).max(PREPARE),
