@@ -89,7 +89,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
-    let owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
+    let mut owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
     let result = tokio::select! {
         started = with_extended_start_timeout(serve(&config, record, &store, &late, &fatal, program, certificate)) => match started {
             Ok(mut parts) => {
@@ -118,6 +118,10 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
         () = program.replaced() => Ok(()),
     };
     store.shutdown().await;
+    // A founder learns the cluster id only during its first run.
+    if let Ok(Some(record)) = NodeRecord::load(&config.data.dir) {
+        owner.cluster = record.cluster;
+    }
     if removal::clean_up_if_removed(&config, owner, &result).await {
         // Remove the overlay rules: its containers are gone, and the next node on this host has
         // another identity.
