@@ -245,8 +245,8 @@ impl Control {
                 ..old.clone()
             };
             if new == old {
-                // A retry: only the same process instance passes `refuse` with an epoch that is
-                // already recorded.
+                // A retry: only the same process instance passes `registration_error` with an
+                // epoch that is already recorded.
                 return Ok(Registration::Registered(new));
             }
             let txn = Txn::new()

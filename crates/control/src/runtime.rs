@@ -54,8 +54,8 @@ pub trait NodeState: Send + Sync {
     /// Returns the health of the node and its components.
     async fn health(&self) -> Health;
 
-    /// Pings all other members, taking a second or two at most. Returns the error for each
-    /// unreachable one, by id. Members that cannot be pinged are omitted.
+    /// Pings all other members, taking a second or two at most. Returns each one's error by id,
+    /// which is empty if it responded. Members that cannot be pinged are omitted.
     async fn reach_members(&self) -> BTreeMap<u64, String>;
 
     /// Returns the node's version information.

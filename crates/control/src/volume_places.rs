@@ -7,7 +7,7 @@ use smr_model::{
     Kind, LocatedVolume, Member, ObjectKey, ReplicaKey, ReplicaVolumes, Spec, VolumeOrigin,
 };
 use smr_reconcile::named_volumes;
-use smr_state::Txn;
+use smr_state::{RangeQuery, Revision, Txn};
 use smr_wire::VolumePlaced;
 
 use crate::{
@@ -41,11 +41,15 @@ impl Control {
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let member = self.find_member(node)?;
+            // Read the revisions first, so that a record that changes while the updates are
+            // computed fails the compare.
+            let records = self.scan(RangeQuery::prefix(keyspace::LOCATIONS).keys_only())?.kvs;
+            let revisions = records.into_iter().map(|kv| (kv.key, kv.mod_revision)).collect();
             let changes = self.to_be_placed(volume, &member).await?;
             if changes.is_empty() && placed.is_empty() {
                 return Err(self.nothing_to_place(volume)?);
             }
-            if self.write_places(&member, &changes, &mut placed, actor).await? {
+            if self.write_places(&member, &changes, &revisions, &mut placed, actor).await? {
                 let names = self.node_names()?;
                 let items = placed.iter().map(|(replica, it)| view(replica, it, &names)).collect();
                 return Ok(VolumePlaced { revision: self.revision(), items });
@@ -59,6 +63,7 @@ impl Control {
         &self,
         member: &Member,
         changes: &[Change],
+        revisions: &BTreeMap<String, Revision>,
         placed: &mut BTreeMap<ReplicaKey, LocatedVolume>,
         actor: &Actor,
     ) -> Result<bool, Error> {
@@ -66,7 +71,7 @@ impl Control {
             let mut txn = Txn::new().when(smr_state::Compare::exists(keyspace::member(member.id)));
             for (replica, known, _) in changes {
                 let key = keyspace::location(replica);
-                let seen = self.inner.store.get(&key)?.map_or(0, |kv| kv.mod_revision);
+                let seen = revisions.get(&key).copied().unwrap_or(0);
                 txn = txn.when(unchanged(key.clone(), seen)).then(written(&key, known));
             }
             let volumes: Vec<_> = changes.iter().map(|(_, _, it)| it.clone()).collect();
