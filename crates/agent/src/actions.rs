@@ -83,15 +83,15 @@ impl Executor {
         }
     }
 
-    /// Executes `action` for the replica `key`. `pulling` receives pull progress at most once per
+    /// Executes `action` for the replica `key`. `on_progress` receives pull progress at most once per
     /// second.
     pub(crate) async fn run(
         &self,
         key: &ReplicaKey,
         action: Action,
-        pulling: Progress<'_>,
+        on_progress: Progress<'_>,
     ) -> Outcome {
-        self.carry_out(key, action, pulling).await.unwrap_or_else(Outcome::Failed)
+        self.carry_out(key, action, on_progress).await.unwrap_or_else(Outcome::Failed)
     }
 
     /// Inspects a container. Returns `None` if it is missing or the engine fails.
@@ -101,8 +101,8 @@ impl Executor {
 
     /// Takes the warnings from the creation of a replica's container.
     pub(crate) fn warnings(&self, key: &ReplicaKey, id: &str) -> Vec<String> {
-        let of_image = self.images.take_warning(key);
-        of_image.into_iter().chain(self.engine.take_warnings(id)).collect()
+        let image_warning = self.images.take_warning(key);
+        image_warning.into_iter().chain(self.engine.take_warnings(id)).collect()
     }
 
     /// Stops and removes a container, optionally with its anonymous volumes.
@@ -141,7 +141,7 @@ impl Executor {
         let failed = |error| problem(&error);
         let _turn = acquire_permit(&self.work).await?;
         let owner = engine.owner();
-        let own = Ownership {
+        let ownership = Ownership {
             cluster: owner.cluster.clone(),
             node: owner.node.clone(),
             replica: key.clone(),
@@ -150,8 +150,8 @@ impl Executor {
             generation,
         };
         let mut network = self.network.clone();
-        let known = network.wait_for(|network| network.resolves(&spec));
-        let _ = tokio::time::timeout(RESOLVER_PATIENCE, known).await;
+        let resolver_ready = network.wait_for(|network| network.resolves(&spec));
+        let _ = tokio::time::timeout(RESOLVER_PATIENCE, resolver_ready).await;
         network.borrow().configure(key, &mut spec);
         if spec.image.contains('@')
             && let Some(name) = local_name(engine, &spec.image).await.map_err(failed)?
@@ -163,7 +163,7 @@ impl Executor {
         }
         volumes::check_known(engine, key, &spec).await?;
         self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
-        let id = engine.create(&spec, &own).await.map_err(|it| volumes::missing(key, &spec, it))?;
+        let id = engine.create(&spec, &ownership).await.map_err(|it| volumes::missing(key, &spec, it))?;
         Ok(ObservedContainer {
             id,
             state: smr_model::EngineState::Created,
@@ -180,7 +180,7 @@ impl Executor {
         &self,
         key: &ReplicaKey,
         action: Action,
-        pulling: Progress<'_>,
+        on_progress: Progress<'_>,
     ) -> Result<Outcome, ActionError> {
         let engine = self.engine.as_ref();
         let failed = |error| problem(&error);
@@ -188,15 +188,15 @@ impl Executor {
             Action::Pull { image, auth, from_registry, .. } => {
                 let _turn = acquire_permit(&self.pulls).await?;
                 let last = Mutex::new(None::<Instant>);
-                let now_and_then = |progress: PullProgress| {
+                let throttled = |progress: PullProgress| {
                     let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
                     if last.is_none_or(|at| at.elapsed() >= PROGRESS_PAUSE) {
                         *last = Some(Instant::now());
                         pulling(progress);
                     }
                 };
-                let wanted = NeededImage { replica: key, image: &image, auth, from_registry };
-                self.images.get(&wanted, &now_and_then).await?;
+                let needed = NeededImage { replica: key, image: &image, auth, from_registry };
+                self.images.get(&needed, &throttled).await?;
                 Ok(Outcome::Done)
             }
             Action::Create { role, spec, hash, generation } => {

@@ -103,7 +103,7 @@ impl Agent {
             parallelism,
             network,
             drain_barrier,
-            interior,
+            interior: route_installer,
             host,
             past_logs,
             volume_seeds,
@@ -113,11 +113,11 @@ impl Agent {
         let debug = DebugLog::default();
         let (messages, inbox) = mpsc::unbounded_channel();
         let (status, engine_status) = watch::channel(EngineStatus::Unknown);
-        let (settle, settled) = watch::channel(0);
+        let (settled_tx, settled) = watch::channel(0);
         let (stored, _) = watch::channel((0, 0));
-        let (reporter, reports) = Reporter::start(control.clone(), settle, stored.clone());
-        let (desired, wanted_infrastructure) = watch::channel(infrastructure::Desired::default());
-        let (networks_there, networks) = watch::channel(Networks::new());
+        let (reporter, reports) = Reporter::start(control.clone(), settled_tx, stored.clone());
+        let (desired, desired_rx) = watch::channel(infrastructure::Desired::default());
+        let (networks_tx, networks) = watch::channel(Networks::new());
         let (network_changed, network_changes) = watch::channel(());
         let (revision, kvs) = read_all(&control)?;
         let (id, name) = (control.node_id(), control.node_name().to_owned());
@@ -127,10 +127,10 @@ impl Agent {
         past_logs.retain(controller.statuses().map(|(key, _)| key));
         volume_seeds.retain(controller.statuses().map(|(key, _)| key));
         let (needed, needed_networks) = watch::channel(BTreeSet::new());
-        let (volumes, questions) = watch::channel(VolumeQuery::default());
+        let (volumes, queries) = watch::channel(VolumeQuery::default());
         let lister = VolumeLister { engine: Arc::clone(&engine), control: control.clone() };
         let publisher = EndpointPublisher::new(controller.statuses(), drain_barrier, stored);
-        let own = publisher.own();
+        let local_endpoints = publisher.own();
         let published_ports = PublishedPorts::new(controller.statuses());
         let host_ports = published_ports.subscribe();
         let reconciler = Reconciler {
@@ -138,10 +138,10 @@ impl Agent {
             host,
             control: control.clone(),
             messages: messages.clone(),
-            networks: networks_there,
+            networks: networks_tx,
         };
         let images = Arc::new(ImageSource::new(control.clone(), Arc::clone(&engine), images));
-        let parts = LoopDependencies {
+        let deps = LoopDependencies {
             control,
             engine: Arc::clone(&engine),
             images,
@@ -155,18 +155,18 @@ impl Agent {
             volumes,
             debug: debug.clone(),
             network: network.clone(),
-            routes: Arc::new(ContainerRoutes::new(interior, network)),
+            routes: Arc::new(ContainerRoutes::new(route_installer, network)),
             publisher,
             published_ports,
             past_logs,
             volume_seeds,
         };
-        let control_loop = ControlLoop::new(controller, parts);
+        let control_loop = ControlLoop::new(controller, deps);
         let one_offs = OneOffs(messages.clone());
         let tasks = vec![
             tokio::spawn(monitor::run(engine, messages, stop.clone())),
-            tokio::spawn(reconciler.run(wanted_infrastructure, stop.clone())),
-            tokio::spawn(lister.run(questions, stop.clone())),
+            tokio::spawn(reconciler.run(desired_rx, stop.clone())),
+            tokio::spawn(lister.run(queries, stop.clone())),
             tokio::spawn(control_loop.run(inbox, stop.clone())),
         ];
         Ok(Self {
@@ -177,7 +177,7 @@ impl Agent {
             one_offs,
             engine: engine_status,
             settled,
-            own,
+            own: local_endpoints,
             networks,
             network_changes,
             needed_networks,
@@ -235,10 +235,10 @@ impl Agent {
     /// Resolves when an agent task exits unexpectedly, which indicates a bug. The node cannot work
     /// after that and should exit so that it gets restarted.
     pub async fn task_exited(&mut self) {
-        let (ended, index, _) = futures_util::future::select_all(&mut self.tasks).await;
+        let (result, index, _) = futures_util::future::select_all(&mut self.tasks).await;
         // A finished task must not be awaited again.
         drop(self.tasks.swap_remove(index));
-        if let Err(error) = ended {
+        if let Err(error) = result {
             tracing::error!(%error, "an agent task panicked");
         }
     }

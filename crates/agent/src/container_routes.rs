@@ -35,7 +35,7 @@ pub struct Way {
 #[async_trait::async_trait]
 pub trait RouteInstaller: Send + Sync {
     /// Installs routes idempotently. Returns one result per route, in order.
-    async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>>;
+    async fn ensure(&self, routes: Vec<Way>) -> Vec<Result<(), String>>;
 
     /// Replaces the list of current route problems, one message each.
     fn problems(&self, problems: Vec<String>);
@@ -61,10 +61,10 @@ struct State {
 
 impl ContainerRoutes {
     pub(crate) fn new(
-        interior: Option<Arc<dyn RouteInstaller>>,
+        installer: Option<Arc<dyn RouteInstaller>>,
         network: watch::Receiver<NodeNetwork>,
     ) -> Self {
-        Self { interior, network, state: Mutex::default() }
+        Self { interior: installer, network, state: Mutex::default() }
     }
 
     /// Installs the routes of a newly started container.
@@ -95,20 +95,20 @@ impl ContainerRoutes {
         }
         let running: BTreeSet<&String> =
             containers.iter().filter(|it| it.is_running()).map(|it| &it.id).collect();
-        let wanting: Vec<Container> =
+        let incomplete: Vec<Container> =
             containers.iter().filter(|it| !self.missing(it).is_empty()).cloned().collect();
         {
             let mut state = self.state();
             state.done.retain(|id, _| running.contains(id));
             let failed = state.failed.len();
-            state.failed.retain(|id, _| wanting.iter().any(|it| it.id == *id));
+            state.failed.retain(|id, _| incomplete.iter().any(|it| it.id == *id));
             if state.failed.len() != failed {
                 self.report_problems(&state);
             }
         }
-        if !wanting.is_empty() {
+        if !incomplete.is_empty() {
             let this = Arc::clone(self);
-            tokio::spawn(async move { this.ensure(&wanting).await });
+            tokio::spawn(async move { this.ensure(&incomplete).await });
         }
     }
 
@@ -128,16 +128,16 @@ impl ContainerRoutes {
 
     /// Returns the routes that a container needs, or none if they are already installed.
     fn missing(&self, container: &Container) -> Vec<Way> {
-        let ways = ways(container, &self.network.borrow());
-        if self.state().done.get(&container.id) == Some(&ways) { Vec::new() } else { ways }
+        let routes = ways(container, &self.network.borrow());
+        if self.state().done.get(&container.id) == Some(&routes) { Vec::new() } else { routes }
     }
 
     async fn ensure(&self, containers: &[Container]) {
-        let Some(interior) = &self.interior else { return };
+        let Some(installer) = &self.interior else { return };
         let wanted: Vec<(&Container, Vec<Way>)> = containers
             .iter()
             .map(|container| (container, self.missing(container)))
-            .filter(|(_, ways)| !ways.is_empty())
+            .filter(|(_, routes)| !routes.is_empty())
             .collect();
         if wanted.is_empty() {
             return;
@@ -149,21 +149,21 @@ impl ContainerRoutes {
             state.under_way.extend(wanted.iter().map(|(it, _)| (it.id.clone(), call)));
             call
         };
-        let all = wanted.iter().flat_map(|(_, ways)| ways.iter().cloned()).collect();
-        let mut outcomes = interior.ensure(all).await.into_iter();
+        let all = wanted.iter().flat_map(|(_, routes)| routes.iter().cloned()).collect();
+        let mut outcomes = installer.ensure(all).await.into_iter();
         let mut state = self.state();
         let before = state.failed.clone();
-        for (container, ways) in wanted {
+        for (container, routes) in wanted {
             let is_latest = state.under_way.get(&container.id) == Some(&call);
             if is_latest {
                 state.under_way.remove(&container.id);
             }
             let errors: Vec<String> =
-                outcomes.by_ref().take(ways.len()).filter_map(Result::err).collect();
+                outcomes.by_ref().take(routes.len()).filter_map(Result::err).collect();
             if errors.is_empty() {
                 state.failed.remove(&container.id);
                 if is_latest {
-                    state.done.insert(container.id.clone(), ways);
+                    state.done.insert(container.id.clone(), routes);
                 }
             } else {
                 let text = format!(
@@ -180,8 +180,8 @@ impl ContainerRoutes {
     }
 
     fn report_problems(&self, state: &State) {
-        if let Some(interior) = &self.interior {
-            interior.problems(state.failed.values().cloned().collect());
+        if let Some(installer) = &self.interior {
+            installer.problems(state.failed.values().cloned().collect());
         }
     }
 
@@ -192,11 +192,11 @@ impl ContainerRoutes {
 
 /// Returns the routes that a running container needs. A container on a single network needs none.
 fn ways(container: &Container, node: &NodeNetwork) -> Vec<Way> {
-    let runs = matches!(container.state, EngineState::Running | EngineState::Paused);
-    let Some(process) = container.pid.filter(|_| runs && container.addresses.len() > 1) else {
+    let is_running = matches!(container.state, EngineState::Running | EngineState::Paused);
+    let Some(pid) = container.pid.filter(|_| is_running && container.addresses.len() > 1) else {
         return Vec::new();
     };
-    let mut ways = Vec::new();
+    let mut routes = Vec::new();
     for (network, ranges) in &node.ranges {
         let address = container.addresses.get(network).copied();
         // Skip addresses from a subnet that the node no longer has. On node-local networks the
@@ -206,18 +206,18 @@ fn ways(container: &Container, node: &NodeNetwork) -> Vec<Way> {
             address.filter(|it| !spans_nodes || ranges.iter().any(|range| range.contains(it)));
         let gateway = container.gateways.get(network).copied();
         let (Some(address), Some(gateway)) = (address, gateway) else { continue };
-        let fitting = ranges.iter().filter(|range| {
+        let same_family = ranges.iter().filter(|range| {
             range.addr().is_ipv4() == address.is_ipv4() && gateway.is_ipv4() == address.is_ipv4()
         });
-        ways.extend(fitting.map(|range| Way {
+        routes.extend(same_family.map(|range| Way {
             container: container.name.clone(),
-            process,
+            process: pid,
             address,
             range: *range,
             gateway,
         }));
     }
-    ways
+    routes
 }
 
 #[cfg(test)]
@@ -292,12 +292,12 @@ mod tests {
 
     #[async_trait::async_trait]
     impl RouteInstaller for Recorder {
-        async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>> {
+        async fn ensure(&self, routes: Vec<Way>) -> Vec<Result<(), String>> {
             if self.refuses.load(std::sync::atomic::Ordering::Relaxed) {
-                return ways.iter().map(|_| Err("not permitted".to_owned())).collect();
+                return routes.iter().map(|_| Err("not permitted".to_owned())).collect();
             }
-            let outcomes = ways.iter().map(|_| Ok(())).collect();
-            self.made.lock().unwrap().extend(ways);
+            let outcomes = routes.iter().map(|_| Ok(())).collect();
+            self.made.lock().unwrap().extend(routes);
             outcomes
         }
 
@@ -311,8 +311,8 @@ mod tests {
         let recorder = Arc::new(Recorder::default());
         let facts = NodeNetwork { ranges: ranges(), ..NodeNetwork::default() };
         let (_facts, network) = watch::channel(facts);
-        let interior: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
-        let inside = Arc::new(ContainerRoutes::new(Some(interior), network));
+        let installer: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
+        let inside = Arc::new(ContainerRoutes::new(Some(installer), network));
         let one = container(&[BRIDGE, CLUSTER]);
         let made = || recorder.made.lock().unwrap().len();
 
@@ -340,8 +340,8 @@ mod tests {
         recorder.refuses.store(true, std::sync::atomic::Ordering::Relaxed);
         let facts = NodeNetwork { ranges: ranges(), ..NodeNetwork::default() };
         let (_facts, network) = watch::channel(facts);
-        let interior: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
-        let inside = Arc::new(ContainerRoutes::new(Some(interior), network));
+        let installer: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
+        let inside = Arc::new(ContainerRoutes::new(Some(installer), network));
         inside.started(&container(&[BRIDGE, CLUSTER])).await;
         assert_eq!(recorder.told.lock().unwrap().len(), 1);
         inside.check_all(&[]);

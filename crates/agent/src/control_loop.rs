@@ -122,20 +122,20 @@ pub(crate) struct ControlLoop {
 }
 
 impl ControlLoop {
-    pub(crate) fn new(controller: Controller<Records>, parts: LoopDependencies) -> Self {
+    pub(crate) fn new(controller: Controller<Records>, deps: LoopDependencies) -> Self {
         let executor = Executor::new(
-            parts.control.clone(),
-            Arc::clone(&parts.engine),
-            Arc::clone(&parts.images),
-            parts.parallelism,
-            parts.network.clone(),
-            parts.past_logs.clone(),
-            parts.volume_seeds.clone(),
+            deps.control.clone(),
+            Arc::clone(&deps.engine),
+            Arc::clone(&deps.images),
+            deps.parallelism,
+            deps.network.clone(),
+            deps.past_logs.clone(),
+            deps.volume_seeds.clone(),
         );
         Self {
             controller,
-            records: Records(parts.control.clone()),
-            parts,
+            records: Records(deps.control.clone()),
+            parts: deps,
             executor: Arc::new(executor),
             images: Arc::default(),
             actions: JoinSet::new(),
@@ -210,8 +210,8 @@ impl ControlLoop {
     }
 
     fn wake_at(&self) -> Option<Instant> {
-        let left = self.controller.wake_at()?.duration_since(Timestamp::now());
-        Some(Instant::now() + Duration::try_from(left).unwrap_or_default())
+        let remaining = self.controller.wake_at()?.duration_since(Timestamp::now());
+        Some(Instant::now() + Duration::try_from(remaining).unwrap_or_default())
     }
 
     /// Cancels the cancellable actions, waits for the rest and reports the outcomes.
@@ -300,12 +300,12 @@ impl ControlLoop {
             Message::OneOffAddresses { key, id, addresses } => {
                 self.controller.one_off_addresses(&key, &id, addresses);
             }
-            Message::Infrastructure(made) => self.controller.infrastructure_changed(made),
+            Message::Infrastructure(state) => self.controller.infrastructure_changed(state),
             // The list covers changes from before the event stream opened.
             Message::EngineUp => self.list(),
             Message::EngineDown(why) => self.engine_down(&why),
             Message::Engine(event) => self.engine_event(&event),
-            Message::Listed { touched, containers } => self.listed(touched, containers),
+            Message::Listed { touched: change_counter, containers } => self.listed(change_counter, containers),
         }
     }
 
@@ -327,8 +327,8 @@ impl ControlLoop {
     /// Publishes a report locally and queues it for the reporter.
     fn report(&mut self, report: Report) {
         self.parts.published_ports.update(&report.key, report.status.as_deref());
-        let number = self.parts.publisher.publish(&report.key, report.status.as_deref());
-        if self.parts.reports.send(Item::Report { report, number }).is_err() {
+        let sequence = self.parts.publisher.publish(&report.key, report.status.as_deref());
+        if self.parts.reports.send(Item::Report { report, number: sequence }).is_err() {
             tracing::error!("the status reporter has exited; statuses are no longer stored");
         }
     }

@@ -42,11 +42,11 @@ impl DebugLog {
                 lines.remove(&oldest);
             }
         }
-        let of_replica = lines.entry(key.clone()).or_default();
-        if of_replica.len() == LINES {
-            of_replica.pop_front();
+        let buffer = lines.entry(key.clone()).or_default();
+        if buffer.len() == LINES {
+            buffer.pop_front();
         }
-        of_replica.push_back(line.clone());
+        buffer.push_back(line.clone());
         // Having no receivers is fine. Send under the lock, so that `read` neither misses nor
         // duplicates a line.
         let _ = self.feed.send((key.clone(), line));
@@ -58,8 +58,8 @@ impl DebugLog {
         key: &ReplicaKey,
     ) -> (Vec<String>, broadcast::Receiver<(ReplicaKey, String)>) {
         let lines = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let past = lines.get(key).map(|l| l.iter().cloned().collect()).unwrap_or_default();
-        (past, self.feed.subscribe())
+        let history = lines.get(key).map(|l| l.iter().cloned().collect()).unwrap_or_default();
+        (history, self.feed.subscribe())
     }
 }
 

@@ -58,8 +58,8 @@ pub(crate) struct Drain {
 impl Drain {
     /// Waits until the container's addresses are no longer advertised.
     pub(crate) async fn wait(mut self) {
-        let number = self.withdrawn.number;
-        let is_stored = self.stored.wait_for(|(stored, _)| *stored >= number);
+        let sequence = self.withdrawn.number;
+        let is_stored = self.stored.wait_for(|(stored, _)| *stored >= sequence);
         self.withdrawn.revision = match tokio::time::timeout(PATIENCE, is_stored).await {
             Ok(Ok(stored)) => Some(stored.1),
             _ => None,
@@ -75,17 +75,17 @@ impl EndpointPublisher {
         drain_barrier: Option<Arc<dyn DrainBarrier>>,
         stored: watch::Sender<Stored>,
     ) -> Self {
-        let mut own = LocalEndpoints::default();
+        let mut endpoints = LocalEndpoints::default();
         for (key, status) in statuses {
             if !status.serving.is_empty() {
-                own.replicas.insert(key.clone(), status.serving.clone());
+                endpoints.replicas.insert(key.clone(), status.serving.clone());
             }
             if !status.addresses.is_empty() {
-                own.containers.insert(key.clone(), vec![status.addresses.clone()]);
+                endpoints.containers.insert(key.clone(), vec![status.addresses.clone()]);
             }
         }
-        let (own, _) = watch::channel(Arc::new(own));
-        Self { own, drain_barrier, stored, number: 0, withdrawn: BTreeMap::new() }
+        let (endpoints, _) = watch::channel(Arc::new(endpoints));
+        Self { own: endpoints, drain_barrier, stored, number: 0, withdrawn: BTreeMap::new() }
     }
 
     pub(crate) fn own(&self) -> watch::Receiver<Arc<LocalEndpoints>> {
@@ -96,31 +96,31 @@ impl EndpointPublisher {
     /// number.
     pub(crate) fn publish(&mut self, key: &ReplicaKey, status: Option<&ReplicaStatus>) -> u64 {
         self.number += 1;
-        let number = self.number;
+        let sequence = self.number;
         let serving = status.map(|status| &status.serving).filter(|serving| !serving.is_empty());
-        let mut withdraws = None;
-        self.own.send_if_modified(|own| {
-            let before = own.replicas.get(key);
+        let mut removed = None;
+        self.own.send_if_modified(|endpoints| {
+            let before = endpoints.replicas.get(key);
             if before == serving {
                 return false;
             }
-            withdraws = before.map(|before| {
+            removed = before.map(|before| {
                 before.values().filter_map(|it| it.parse().ok()).collect::<Vec<IpAddr>>()
             });
-            let own = Arc::make_mut(own);
-            own.version = number;
+            let endpoints = Arc::make_mut(endpoints);
+            endpoints.version = sequence;
             match serving {
-                Some(serving) => own.replicas.insert(key.clone(), serving.clone()),
-                None => own.replicas.remove(key),
+                Some(serving) => endpoints.replicas.insert(key.clone(), serving.clone()),
+                None => endpoints.replicas.remove(key),
             };
             true
         });
         if status.is_none() {
             self.withdrawn.remove(key);
-        } else if let Some(addresses) = withdraws {
-            self.withdrawn.insert(key.clone(), (number, addresses));
+        } else if let Some(addresses) = removed {
+            self.withdrawn.insert(key.clone(), (sequence, addresses));
         }
-        number
+        sequence
     }
 
     /// Publishes the addresses of the containers of a replica.
@@ -129,11 +129,11 @@ impl EndpointPublisher {
         key: ReplicaKey,
         addresses: Vec<BTreeMap<String, String>>,
     ) {
-        self.own.send_if_modified(|own| {
-            if own.containers.get(&key).map_or(&[][..], Vec::as_slice) == addresses {
+        self.own.send_if_modified(|endpoints| {
+            if endpoints.containers.get(&key).map_or(&[][..], Vec::as_slice) == addresses {
                 return false;
             }
-            let containers = &mut Arc::make_mut(own).containers;
+            let containers = &mut Arc::make_mut(endpoints).containers;
             if addresses.is_empty() {
                 containers.remove(&key);
             } else {
@@ -147,9 +147,9 @@ impl EndpointPublisher {
     /// containers.
     pub(crate) fn drain(&self, key: &ReplicaKey, action: &Action) -> Option<Drain> {
         let found = self.withdrawn.get(key).filter(|_| ends_containers(action.kind()));
-        let (number, addresses) = found?.clone();
+        let (sequence, addresses) = found?.clone();
         let drain_barrier = self.drain_barrier.clone()?;
-        let withdrawn = Withdrawn { replica: key.clone(), addresses, number, revision: None };
+        let withdrawn = Withdrawn { replica: key.clone(), addresses, number: sequence, revision: None };
         Some(Drain { drain_barrier, stored: self.stored.subscribe(), withdrawn })
     }
 

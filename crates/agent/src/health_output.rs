@@ -18,11 +18,11 @@ pub(crate) fn describe(output: &str, spec: &EngineSpec) -> String {
         return "the health check failed with no output".to_owned();
     };
     let line = masked(line, spec);
-    let mut shown: String = line.chars().filter(|c| !c.is_control()).take(LONGEST).collect();
+    let mut excerpt: String = line.chars().filter(|c| !c.is_control()).take(LONGEST).collect();
     if line.chars().count() > LONGEST {
-        shown.push_str("...");
+        excerpt.push_str("...");
     }
-    format!("the health check failed: {shown}")
+    format!("the health check failed: {excerpt}")
 }
 
 fn masked(line: &str, spec: &EngineSpec) -> String {
@@ -30,8 +30,8 @@ fn masked(line: &str, spec: &EngineSpec) -> String {
     let files = spec.files.iter().chain(spec.directories.iter().flat_map(|it| &it.files));
     let contents = files.map(|file| file.content.as_str());
     let arguments = spec.healthcheck.iter().flat_map(|check| &check.command).skip(1);
-    let given = variables.chain(contents).chain(arguments.map(String::as_str));
-    let mut secrets: Vec<&str> = given.flat_map(str::lines).map(str::trim).collect();
+    let values = variables.chain(contents).chain(arguments.map(String::as_str));
+    let mut secrets: Vec<&str> = values.flat_map(str::lines).map(str::trim).collect();
     secrets.retain(|secret| secret.len() >= SHORTEST_SECRET && line.contains(secret));
     // Longest first: masking a part of another value would leave the rest of that one readable.
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));

@@ -6,8 +6,8 @@ use ipnet::IpNet;
 #[async_trait::async_trait]
 pub trait Host: Send + Sync {
     /// Returns the reason that containers cannot use `range`, if it would cut the host off from an
-    /// address it needs. The interface `besides` is ignored because it belongs to the same network.
-    async fn range_conflict(&self, range: IpNet, besides: Option<&str>) -> Option<String>;
+    /// address it needs. The interface `except` is ignored because it belongs to the same network.
+    async fn range_conflict(&self, range: IpNet, except: Option<&str>) -> Option<String>;
 
     /// Recreates a deleted bridge whose network still exists in the engine. `gateway` is the host's
     /// address on it. An existing bridge is left unchanged.

@@ -38,7 +38,7 @@ pub struct ImageHolder {
 #[async_trait]
 pub trait OtherNodesImages: Send + Sync {
     /// Returns the matching images of all nodes that respond.
-    async fn find(&self, question: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)>;
+    async fn find(&self, query: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)>;
 
     /// Streams an image from a node as an archive.
     async fn open(&self, node: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String>;
@@ -69,10 +69,10 @@ impl ImageSource {
     pub(crate) fn new(
         control: Control,
         engine: Arc<dyn ContainerEngine>,
-        others: Option<Arc<dyn OtherNodesImages>>,
+        peers: Option<Arc<dyn OtherNodesImages>>,
     ) -> Self {
-        let (turn, warnings) = Default::default();
-        Self { control, engine, others, turn, warnings }
+        let (copy_lock, warnings) = Default::default();
+        Self { control, engine, others: peers, turn: copy_lock, warnings }
     }
 
     /// Takes the pending image warning, if any.
@@ -83,67 +83,67 @@ impl ImageSource {
     /// Fetches an image onto this node.
     pub(crate) async fn get(
         &self,
-        wanted: &NeededImage<'_>,
+        needed: &NeededImage<'_>,
         progress: Progress<'_>,
     ) -> Result<(), ActionError> {
-        let image = wanted.image;
-        let had = local_name(&*self.engine, image).await.map_err(|error| problem(&error))?;
+        let image = needed.image;
+        let existing = local_name(&*self.engine, image).await.map_err(|error| problem(&error))?;
         let pushed = self.control.pushed_image(image).unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read the push record of image `{image}`");
             None
         });
-        let mut refused = None;
-        if wanted.from_registry && pushed.is_none() {
-            match self.pull(wanted, progress).await {
+        let mut pull_error = None;
+        if needed.from_registry && pushed.is_none() {
+            match self.pull(needed, progress).await {
                 Ok(()) => return Ok(()),
                 // Do not try other nodes if this pull only checked for a newer version, or if the
                 // error rules it out.
-                Err(error) if had.is_some() || !may_be_elsewhere(image, &error) => {
+                Err(error) if existing.is_some() || !may_be_elsewhere(image, &error) => {
                     return Err(problem(&error));
                 }
-                Err(error) => refused = Some(problem(&error)),
+                Err(error) => pull_error = Some(problem(&error)),
             }
         }
-        let why = match self.copy(wanted, pushed.as_ref(), progress).await {
+        let why = match self.copy(needed, pushed.as_ref(), progress).await {
             Ok(true) => return Ok(()),
             Ok(false) => String::new(),
             Err(why) => format!("; copying it from another node failed: {why}"),
         };
-        let Some(mut refused) = refused else {
-            if wanted.from_registry && self.pull(wanted, progress).await.is_ok() {
+        let Some(mut pull_error) = pull_error else {
+            if needed.from_registry && self.pull(needed, progress).await.is_ok() {
                 return Ok(());
             }
             return Err(missing(image, pushed.as_ref(), &why));
         };
-        refused.message.push_str(&why);
-        Err(refused)
+        pull_error.message.push_str(&why);
+        Err(pull_error)
     }
 
-    async fn pull(&self, wanted: &NeededImage<'_>, progress: Progress<'_>) -> Result<(), Error> {
-        let auth = match &wanted.auth {
+    async fn pull(&self, needed: &NeededImage<'_>, progress: Progress<'_>) -> Result<(), Error> {
+        let auth = match &needed.auth {
             Some(auth) => Some(auth.clone()),
-            None => self.control.registry_auth(wanted.image).await,
+            None => self.control.registry_auth(needed.image).await,
         };
-        self.engine.pull(wanted.image, auth.as_ref(), progress).await
+        self.engine.pull(needed.image, auth.as_ref(), progress).await
     }
 
     /// Copies an image from another node. Returns `false` if no node has it.
     async fn copy(
         &self,
-        wanted: &NeededImage<'_>,
+        needed: &NeededImage<'_>,
         pushed: Option<&PushedImage>,
         progress: Progress<'_>,
     ) -> Result<bool, String> {
-        let Some(others) = &self.others else { return Ok(false) };
+        let Some(peers) = &self.others else { return Ok(false) };
         let _turn = self.turn.lock().await;
-        let image = wanted.image;
+        let image = needed.image;
         if local_name(&*self.engine, image).await.map_err(|error| error_chain(&error))?.is_some() {
             return Ok(true);
         }
-        let ReplicaKey { group, name, .. } = wanted.replica;
-        let question =
+        let ReplicaKey { group, name, .. } = needed.replica;
+        let query =
             ImageQuery { image: image.to_owned(), group: group.clone(), name: name.clone() };
-        let found = others.find(&question).await;
+        let found = peers.find(&query).await;
         let pushed = pushed.map(|pushed| pushed.digest.as_str());
         let Some(Choice { holders, warning }) = choose(image, &found, pushed) else {
             return Ok(false);
@@ -151,15 +151,15 @@ impl ImageSource {
         let mut failures = Vec::new();
         for (holder, offer) in holders {
             let copied = async {
-                let id = self.copy_from(others.as_ref(), &holder, &offer, progress).await?;
+                let id = self.copy_from(peers.as_ref(), &holder, &offer, progress).await?;
                 self.name(&id, image, pushed).await.map_err(|error| error_chain(&error))
             };
             match copied.await {
                 Ok(()) => {
-                    tracing::info!(replica = %wanted.replica, image, node = %holder.name,
+                    tracing::info!(replica = %needed.replica, image, node = %holder.name,
                         "image `{image}` was copied from node `{}`", holder.name);
                     let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
-                    warnings.extend(warning.map(|warning| (wanted.replica.clone(), warning)));
+                    warnings.extend(warning.map(|warning| (needed.replica.clone(), warning)));
                     return Ok(true);
                 }
                 Err(why) => failures.push(format!("node `{}`: {why}", holder.name)),
@@ -170,7 +170,7 @@ impl ImageSource {
 
     async fn copy_from(
         &self,
-        others: &dyn OtherNodesImages,
+        peers: &dyn OtherNodesImages,
         holder: &ImageHolder,
         offer: &ImageOffer,
         progress: Progress<'_>,
@@ -178,15 +178,15 @@ impl ImageSource {
         let failed = |error: Error| error_chain(&error);
         let engine = &*self.engine;
         // The image may already be here under another name, or none.
-        if let Some(here) = engine.image_content(&offer.id).await.map_err(failed)? {
-            return Ok(here.id);
+        if let Some(existing) = engine.image_content(&offer.id).await.map_err(failed)? {
+            return Ok(existing.id);
         }
-        let present = engine.layers_present(&offer.layers).await.map_err(failed)?;
-        match self.transfer(others, holder, offer, present, progress).await {
+        let skip_layers = engine.layers_present(&offer.layers).await.map_err(failed)?;
+        match self.transfer(peers, holder, offer, skip_layers, progress).await {
             // A skipped layer may have been deleted, or be stored where the engine does not look.
-            Err(why) if present > 0 => {
+            Err(why) if skip_layers > 0 => {
                 tracing::debug!(image = %offer.id, %why, "retrying the copy with all image layers");
-                self.transfer(others, holder, offer, 0, progress).await
+                self.transfer(peers, holder, offer, 0, progress).await
             }
             sent => sent,
         }
@@ -195,49 +195,49 @@ impl ImageSource {
     /// Streams an image from `holder` into the engine and returns its local id.
     async fn transfer(
         &self,
-        others: &dyn OtherNodesImages,
+        peers: &dyn OtherNodesImages,
         holder: &ImageHolder,
         offer: &ImageOffer,
-        present: usize,
+        skip_layers: usize,
         progress: Progress<'_>,
     ) -> Result<String, String> {
         let request =
-            ImageRequest { id: offer.id.clone(), without: u32::try_from(present).unwrap_or(0) };
-        let archive = others.open(holder.id, &request).await?;
-        let (bytes, broken) = (Arc::new(AtomicU64::new(0)), Arc::new(Mutex::new(None)));
-        let (counter, fault) = (Arc::clone(&bytes), Arc::clone(&broken));
-        let archive = archive.inspect(move |piece| match piece {
-            Ok(piece) => {
-                counter.fetch_add(piece.len() as u64, Relaxed);
+            ImageRequest { id: offer.id.clone(), without: u32::try_from(skip_layers).unwrap_or(0) };
+        let archive = peers.open(holder.id, &request).await?;
+        let (bytes, stream_error) = (Arc::new(AtomicU64::new(0)), Arc::new(Mutex::new(None)));
+        let (counter, error_slot) = (Arc::clone(&bytes), Arc::clone(&stream_error));
+        let archive = archive.inspect(move |chunk| match chunk {
+            Ok(chunk) => {
+                counter.fetch_add(chunk.len() as u64, Relaxed);
             }
             Err(error) => {
-                let mut fault = fault.lock().unwrap_or_else(PoisonError::into_inner);
-                *fault = Some(error_chain(error));
+                let mut error_slot = error_slot.lock().unwrap_or_else(PoisonError::into_inner);
+                *error_slot = Some(error_chain(error));
             }
         });
         let layers = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let told = || {
+        let report = || {
             let bytes_done = bytes.load(Relaxed);
-            let expected = if present == 0 { offer.size } else { 0 };
+            let expected = if skip_layers == 0 { offer.size } else { 0 };
             progress(PullProgress {
-                layers_done: layers(present),
+                layers_done: layers(skip_layers),
                 layers_total: layers(offer.layers.len()),
                 bytes_done,
                 bytes_total: bytes_done.max(expected),
             });
         };
         let mut load = std::pin::pin!(self.engine.load_image(archive.boxed()));
-        let mut clock = tokio::time::interval(super::actions::PROGRESS_PAUSE);
+        let mut ticker = tokio::time::interval(super::actions::PROGRESS_PAUSE);
         let loaded = loop {
             tokio::select! {
                 loaded = &mut load => break loaded,
-                _ = clock.tick() => told(),
+                _ = ticker.tick() => report(),
             }
         };
         loaded.map_err(|error| {
             // If the stream broke, report that instead of the engine's resulting error.
-            let broken = broken.lock().unwrap_or_else(PoisonError::into_inner).take();
-            broken.unwrap_or_else(|| error_chain(&error))
+            let stream_error = stream_error.lock().unwrap_or_else(PoisonError::into_inner).take();
+            stream_error.unwrap_or_else(|| error_chain(&error))
         })
     }
 

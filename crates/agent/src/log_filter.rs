@@ -23,14 +23,14 @@ impl LogFilter {
     /// Compiles a filter.
     ///
     /// # Errors
-    /// Fails if `find` is not a valid regular expression or is too large.
-    pub(crate) fn new(find: &str, timestamps: bool) -> Result<Self, ApiError> {
-        let find = RegexBuilder::new(find)
+    /// Fails if `pattern` is not a valid regular expression or is too large.
+    pub(crate) fn new(pattern: &str, timestamps: bool) -> Result<Self, ApiError> {
+        let pattern = RegexBuilder::new(pattern)
             .size_limit(EXPRESSION)
             .dfa_size_limit(EXPRESSION)
             .build()
-            .map_err(|error| refusal(find, &error))?;
-        Ok(Self { find, timestamps, rest: Default::default() })
+            .map_err(|error| refusal(pattern, &error))?;
+        Ok(Self { find: pattern, timestamps, rest: Default::default() })
     }
 
     /// Filters a log stream down to the matching lines.
@@ -46,29 +46,29 @@ impl LogFilter {
                 None => (filter.finish().map(Ok).into(), None),
             })
         });
-        let is_something = |chunk: &Result<Chunk, Error>| {
+        let is_non_empty = |chunk: &Result<Chunk, Error>| {
             std::future::ready(chunk.as_ref().map_or(true, |chunk| !chunk.bytes.is_empty()))
         };
-        found.flat_map(stream::iter).filter(is_something).boxed()
+        found.flat_map(stream::iter).filter(is_non_empty).boxed()
     }
 
     /// Buffers a chunk and returns the matching lines that it completes.
     fn push(&mut self, Chunk { channel, bytes }: Chunk) -> Chunk {
-        let rest = &mut self.rest[usize::from(channel == Channel::Stderr)];
-        rest.extend_from_slice(&bytes);
-        let end = match rest.iter().rposition(|byte| *byte == b'\n') {
+        let partial = &mut self.rest[usize::from(channel == Channel::Stderr)];
+        partial.extend_from_slice(&bytes);
+        let end = match partial.iter().rposition(|byte| *byte == b'\n') {
             Some(last) => last + 1,
-            None if rest.len() > LINE => rest.len(),
+            None if partial.len() > LINE => partial.len(),
             None => 0,
         };
-        let lines = rest.split_to(end);
+        let lines = partial.split_to(end);
         Chunk { channel, bytes: self.wanted(&lines) }
     }
 
     /// Returns the unterminated last line of each channel, if it matches.
     fn finish(&mut self) -> [Chunk; 2] {
-        let rest = std::mem::take(&mut self.rest);
-        let [out, err] = rest.map(|rest| self.wanted(&rest));
+        let partial = std::mem::take(&mut self.rest);
+        let [out, err] = partial.map(|partial| self.wanted(&partial));
         [
             Chunk { channel: Channel::Stdout, bytes: out },
             Chunk { channel: Channel::Stderr, bytes: err },
@@ -76,7 +76,7 @@ impl LogFilter {
     }
 
     fn wanted(&self, lines: &[u8]) -> Bytes {
-        let mut wanted = BytesMut::new();
+        let mut matched = BytesMut::new();
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             let mut text = line.strip_suffix(b"\n").unwrap_or(line);
             text = text.strip_suffix(b"\r").unwrap_or(text);
@@ -86,24 +86,24 @@ impl LogFilter {
                 text = &text[end + 1..];
             }
             if self.find.is_match(text) {
-                wanted.extend_from_slice(line);
+                matched.extend_from_slice(line);
             }
         }
-        wanted.freeze()
+        matched.freeze()
     }
 }
 
 /// Builds an API error that says what is wrong with an expression, and where.
-fn refusal(find: &str, error: &regex::Error) -> ApiError {
-    let place = |what: String, column: usize| {
+fn refusal(pattern: &str, error: &regex::Error) -> ApiError {
+    let describe = |what: String, column: usize| {
         format!("{what} at character {column}; escape a character with `\\` to match it literally")
     };
-    let hint = match regex_syntax::parse(find) {
-        Err(regex_syntax::Error::Parse(wrong)) => {
-            place(wrong.kind().to_string(), character(find, wrong.span().start.offset))
+    let hint = match regex_syntax::parse(pattern) {
+        Err(regex_syntax::Error::Parse(syntax)) => {
+            describe(syntax.kind().to_string(), character(pattern, syntax.span().start.offset))
         }
-        Err(regex_syntax::Error::Translate(wrong)) => {
-            place(wrong.kind().to_string(), character(find, wrong.span().start.offset))
+        Err(regex_syntax::Error::Translate(syntax)) => {
+            describe(syntax.kind().to_string(), character(pattern, syntax.span().start.offset))
         }
         _ if matches!(error, regex::Error::CompiledTooBig(_)) => {
             "the expression needs too much memory; use a shorter one, or smaller counts in `{}`"
@@ -111,8 +111,8 @@ fn refusal(find: &str, error: &regex::Error) -> ApiError {
         }
         _ => "use a regular expression".to_owned(),
     };
-    let parameter = Parameter { name: "find".to_owned(), value: find.to_owned() };
-    let message = format!("invalid value `{find}` for parameter `find`");
+    let parameter = Parameter { name: "find".to_owned(), value: pattern.to_owned() };
+    let message = format!("invalid value `{pattern}` for parameter `find`");
     ApiError {
         parameter: Some(Box::new(parameter)),
         ..ApiError::new(Code::BadRequest, message).hint(hint)

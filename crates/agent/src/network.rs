@@ -69,8 +69,8 @@ impl NodeNetwork {
         // search domains. The node's resolver then applies them itself, but does not know a
         // definition's custom ones.
         let options = &mut spec.options.dns_options;
-        let is_said = options.iter().any(|option| option.starts_with("ndots:"));
-        if has_own_dns && !spec.dns_search.is_empty() && !is_said {
+        let has_ndots = options.iter().any(|option| option.starts_with("ndots:"));
+        if has_own_dns && !spec.dns_search.is_empty() && !has_ndots {
             options.push("ndots:1".to_owned());
         }
     }
@@ -150,14 +150,14 @@ impl Resolver {
                 networks.push(attachment.network.clone());
             }
         }
-        let Some(own) = networks.iter().find_map(|network| self.listens.get(network)) else {
+        let Some(listen_address) = networks.iter().find_map(|network| self.listens.get(network)) else {
             return;
         };
         // On user-defined networks, the engine's resolver tries the servers in order. Elsewhere
         // programs query them directly, some in parallel, and accept the first answer, so fallbacks
         // are unsafe there.
         let is_serial = networks.iter().any(|network| network != BRIDGE);
-        let mut servers = vec![own.to_string()];
+        let mut servers = vec![listen_address.to_string()];
         let fallback = self.fallback.iter().filter(|_| is_serial).map(IpAddr::to_string);
         for server in spec.dns.iter().cloned().chain(fallback) {
             if !servers.contains(&server) {
@@ -168,8 +168,8 @@ impl Resolver {
         spec.dns = servers;
         // Prefer networks that are reachable from other nodes.
         networks.sort_by_key(|network| (network != CLUSTER, network == BRIDGE));
-        let short = |network: &String| self.search_domains(&replica.group, network);
-        let domains = networks.iter().flat_map(short).chain(self.search.iter().cloned());
+        let domains_of = |network: &String| self.search_domains(&replica.group, network);
+        let domains = networks.iter().flat_map(domains_of).chain(self.search.iter().cloned());
         spec.dns_search.extend(domains);
         // Drop these aliases, because the engine would resolve them even for unready containers.
         for attachment in &mut spec.networks {
@@ -184,11 +184,11 @@ pub fn bridge_address(network: &Network) -> Option<Ipv4Addr> {
     if network.driver != BRIDGE {
         return None;
     }
-    let told = network.gateways.iter().find_map(|gateway| match gateway {
+    let reported = network.gateways.iter().find_map(|gateway| match gateway {
         IpAddr::V4(ip) => Some(*ip),
         IpAddr::V6(_) => None,
     });
-    told.or_else(|| network.subnets.iter().find_map(|subnet| first_of(subnet)))
+    reported.or_else(|| network.subnets.iter().find_map(|subnet| first_of(subnet)))
 }
 
 /// Returns the first host address of an IPv4 subnet.

@@ -62,10 +62,10 @@ impl OneOffs {
         command: ExecRequest,
         entrypoint: Option<String>,
     ) -> Result<ExecSession, ActionError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let request = Request { key: key.clone(), command, entrypoint, reply };
         let _ = self.0.send(Message::OneOff(Box::new(request)));
-        answer.await.unwrap_or_else(|_| Err(cancelled()))
+        response.await.unwrap_or_else(|_| Err(cancelled()))
     }
 }
 
@@ -83,14 +83,14 @@ impl Runner {
             Ok(container) => container,
             Err(problem) => return request.refuse(problem),
         };
-        let ended = CancellationToken::new();
-        let guard = ended.clone().drop_guard();
+        let session_closed = CancellationToken::new();
+        let guard = session_closed.clone().drop_guard();
         let session = self.start(&one_off, &request, &container).await.map(|session| {
             let control = Box::new(Guarded { control: session.control, _guard: guard });
             ExecSession { control, ..session }
         });
         drop(request.reply.send(session));
-        ended.cancelled().await;
+        session_closed.cancelled().await;
         let id = container.id;
         remove(self.engine.as_ref(), &id, one_off.target.rendered.stop_timeout).await;
         let _ =
@@ -183,12 +183,12 @@ impl Runner {
 /// Removes one-off containers of earlier processes in the background, since their sessions are
 /// gone.
 pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[Container]) {
-    let is_left = |it: &&Container| {
+    let is_leftover = |it: &&Container| {
         it.ownership
             .as_ref()
-            .is_some_and(|own| own.role == Role::OneOff && own.spec_hash != *PROCESS)
+            .is_some_and(|owner| owner.role == Role::OneOff && owner.spec_hash != *PROCESS)
     };
-    for container in containers.iter().filter(is_left) {
+    for container in containers.iter().filter(is_leftover) {
         let (engine, id) = (Arc::clone(engine), container.id.clone());
         tokio::spawn(async move { remove(engine.as_ref(), &id, LEFTOVER_STOP).await });
     }

@@ -39,7 +39,7 @@ impl PastLogs {
     pub(crate) async fn keep(&self, engine: &dyn ContainerEngine, replica: &ReplicaKey, id: &str) {
         let Some(path) = self.files.path(replica) else { return };
         let Ok(Some(container)) = engine.inspect(id).await else { return };
-        let is_main = container.ownership.as_ref().is_some_and(|own| own.role == Role::Main);
+        let is_main = container.ownership.as_ref().is_some_and(|owner| owner.role == Role::Main);
         if !is_main || container.state == EngineState::Created {
             return;
         }

@@ -41,32 +41,32 @@ pub(crate) async fn readiness(
     for probe in &replica.readiness {
         // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(LONGEST);
-        let mut pause = FIRST_PAUSE;
-        let mut last = "no response".to_owned();
+        let mut delay = FIRST_PAUSE;
+        let mut last_error = "no response".to_owned();
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return failed(engine, "ReadinessFailed", "readiness", probe, last).await;
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
+                return failed(engine, "ReadinessFailed", "readiness", probe, last_error).await;
             }
-            match attempt(engine, id, probe, left.min(ATTEMPT)).await {
+            match attempt(engine, id, probe, remaining.min(ATTEMPT)).await {
                 Ok(()) => break,
                 Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
                 Err(ProbeError::Permanent(why)) => {
                     return failed(engine, "ReadinessFailed", "readiness", probe, why).await;
                 }
-                Err(ProbeError::Retry(why)) => last = why,
+                Err(ProbeError::Retry(why)) => last_error = why,
                 Err(ProbeError::Unhealthy(output)) => {
-                    last = health_output::describe(&output, &replica.main);
+                    last_error = health_output::describe(&output, &replica.main);
                     // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
                         let (kind, code) = (ActionErrorKind::Unhealthy, "Unhealthy".to_owned());
-                        return Outcome::Failed(ActionError { kind, code, message: last });
+                        return Outcome::Failed(ActionError { kind, code, message: last_error });
                     }
                 }
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            tokio::time::sleep(pause.min(left)).await;
-            pause = pause.mul_f64(1.5).min(match probe.check {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            tokio::time::sleep(delay.min(remaining)).await;
+            delay = delay.mul_f64(1.5).min(match probe.check {
                 ProbeCheck::Healthcheck => FIRST_PAUSE * 5,
                 _ => LAST_PAUSE,
             });
@@ -205,8 +205,8 @@ async fn address(engine: &dyn ContainerEngine, id: &str) -> Result<IpAddr, Probe
 
 fn node_side_address(container: &Container) -> IpAddr {
     let bridge = container.addresses.get("bridge");
-    let any = bridge.or_else(|| container.addresses.values().next());
-    any.copied().unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST))
+    let address = bridge.or_else(|| container.addresses.values().next());
+    address.copied().unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST))
 }
 
 /// Parses a probe URL, replacing `localhost` and cluster-internal names with the container's

@@ -53,10 +53,10 @@ impl LocalReplicas {
     async fn container(&self, name: &str) -> Result<String, ApiError> {
         let found = self.engine.inspect(name).await.map_err(|e| engine_error(&e))?;
         let owner = self.engine.owner();
-        let ours =
+        let is_managed =
             |own: &smr_engine::Ownership| own.cluster == owner.cluster && own.node == owner.node;
         match found {
-            Some(container) if container.ownership.as_ref().is_some_and(ours) => Ok(container.id),
+            Some(container) if container.ownership.as_ref().is_some_and(is_managed) => Ok(container.id),
             _ => Err(ApiError::new(Code::NotFound, format!("container `{name}` not found"))
                 .hint("run `smrctl ps` to see the replica's state")),
         }
@@ -70,21 +70,21 @@ impl LocalReplicas {
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<smr_engine::Chunk, smr_engine::Error>>, ApiError> {
         let name = replica.generated_name();
-        let present = self.engine.inspect(&name).await.map_err(|e| engine_error(&e))?;
+        let current = self.engine.inspect(&name).await.map_err(|e| engine_error(&e))?;
         let status = keyspace::status(replica, self.control.node_id());
         let status = self.control.store().get(&status).map_err(smr_control::Error::from)?;
         let status = status.and_then(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).ok());
-        let rests = status.is_some_and(|status| status.state.is_inactive());
-        if let Some(dead) = present.filter(|it| it.state == EngineState::Exited && !rests) {
-            return self.engine.logs(&dead.id, request).await.map_err(|e| engine_error(&e));
+        let is_inactive = status.is_some_and(|status| status.state.is_inactive());
+        if let Some(exited) = current.filter(|it| it.state == EngineState::Exited && !is_inactive) {
+            return self.engine.logs(&exited.id, request).await.map_err(|e| engine_error(&e));
         }
-        let kept = self.past_logs.read(replica, &request).await.map_err(|error| {
+        let saved = self.past_logs.read(replica, &request).await.map_err(|error| {
             ApiError::new(
                 Code::Internal,
                 format!("cannot read the previous container's logs: {error}"),
             )
         })?;
-        let Some(chunks) = kept else {
+        let Some(chunks) = saved else {
             let message = format!("`{name}` has no previous container");
             return Err(ApiError::new(Code::NotFound, message).hint(
                 "run `smrctl logs` without `--previous` to see the current container's logs",
@@ -145,16 +145,16 @@ impl ReplicaStreams for LocalReplicas {
         query: &LogQuery,
         _: bool,
     ) -> Result<BoxStream<'static, Bytes>, ApiError> {
-        let (mut past, feed) = self.debug.read(replica);
+        let (mut history, feed) = self.debug.read(replica);
         if let Some(tail) = query.tail {
-            past.drain(..past.len().saturating_sub(usize::try_from(tail).unwrap_or(usize::MAX)));
+            history.drain(..history.len().saturating_sub(usize::try_from(tail).unwrap_or(usize::MAX)));
         }
-        let lines = stream::iter(past).map(|line| Bytes::from(line + "\n"));
+        let lines = stream::iter(history).map(|line| Bytes::from(line + "\n"));
         if !query.follow {
             return Ok(lines.boxed());
         }
         let replica = replica.clone();
-        let more = stream::unfold((feed, replica), |(mut feed, replica)| async move {
+        let live = stream::unfold((feed, replica), |(mut feed, replica)| async move {
             loop {
                 match feed.recv().await {
                     Ok((key, line)) if key == replica => {
@@ -169,7 +169,7 @@ impl ReplicaStreams for LocalReplicas {
                 }
             }
         });
-        Ok(lines.chain(more).boxed())
+        Ok(lines.chain(live).boxed())
     }
 
     async fn exec(

@@ -43,8 +43,8 @@ struct Batch {
 impl Batch {
     fn add(&mut self, item: Item) {
         match item {
-            Item::Report { report, number } => {
-                self.number = self.number.max(number);
+            Item::Report { report, number: sequence } => {
+                self.number = self.number.max(sequence);
                 self.events.extend(report.events);
                 self.statuses.insert(report.key, report.status);
             }
@@ -91,14 +91,14 @@ impl Reporter {
                     batch.add(item);
                 }
                 if let Some(revision) = store(&control, &mut batch, &mut inbox).await {
-                    settled.send_if_modified(|present| {
-                        let is_newer = batch.settled > *present;
-                        *present = batch.settled.max(*present);
+                    settled.send_if_modified(|current| {
+                        let is_newer = batch.settled > *current;
+                        *current = batch.settled.max(*current);
                         is_newer
                     });
-                    stored.send_if_modified(|(number, last)| {
-                        let newer = batch.number > *number;
-                        (*number, *last) = (batch.number.max(*number), revision.max(*last));
+                    stored.send_if_modified(|(sequence, last)| {
+                        let newer = batch.number > *sequence;
+                        (*sequence, *last) = (batch.number.max(*sequence), revision.max(*last));
                         newer
                     });
                 }

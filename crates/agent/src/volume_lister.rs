@@ -63,63 +63,63 @@ impl VolumeLister {
     /// Answers queries until `stop` is cancelled.
     pub(crate) async fn run(
         self,
-        mut questions: watch::Receiver<VolumeQuery>,
+        mut queries: watch::Receiver<VolumeQuery>,
         stop: CancellationToken,
     ) {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = self.answer_all(&mut questions) => {}
+            () = self.answer_all(&mut queries) => {}
         }
     }
 
-    async fn answer_all(&self, questions: &mut watch::Receiver<VolumeQuery>) {
+    async fn answer_all(&self, queries: &mut watch::Receiver<VolumeQuery>) {
         let mut answered = VolumeQuery::default();
         loop {
-            let question = questions.borrow_and_update().clone();
-            if question == answered {
-                if questions.changed().await.is_err() {
+            let query = queries.borrow_and_update().clone();
+            if query == answered {
+                if queries.changed().await.is_err() {
                     return;
                 }
                 continue;
             }
-            let is_search = question.searches != answered.searches;
-            if let Err(why) = self.answer(&question, is_search).await {
+            let is_search = query.searches != answered.searches;
+            if let Err(why) = self.answer(&query, is_search).await {
                 tracing::debug!(error = %why, "failed to store the volume list, retrying");
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
-            answered = question;
+            answered = query;
             if !is_search {
                 // Coalesce a burst of changes, but answer a search immediately.
-                let begins = questions.wait_for(|it| it.searches != answered.searches);
-                let _ = timeout(CALM, begins).await;
+                let search_started = queries.wait_for(|it| it.searches != answered.searches);
+                let _ = timeout(CALM, search_started).await;
             }
         }
     }
 
     /// Lists the volumes and stores the result.
-    async fn answer(&self, question: &VolumeQuery, is_search: bool) -> Result<(), String> {
-        let found = self.look(question).await.map_err(|error| error_chain(&error))?;
-        let is_asked = is_search && !question.searched.is_empty();
-        self.control.put_node_volumes(found, is_asked).await.map_err(|error| error_chain(&error))
+    async fn answer(&self, query: &VolumeQuery, is_search: bool) -> Result<(), String> {
+        let found = self.look(query).await.map_err(|error| error_chain(&error))?;
+        let is_response = is_search && !query.searched.is_empty();
+        self.control.put_node_volumes(found, is_response).await.map_err(|error| error_chain(&error))
     }
 
-    async fn look(&self, question: &VolumeQuery) -> Result<NodeVolumes, Error> {
-        let there = self.engine.named_volumes().await?;
-        let counts = there.into_iter().filter(|volume| {
+    async fn look(&self, query: &VolumeQuery) -> Result<NodeVolumes, Error> {
+        let existing = self.engine.named_volumes().await?;
+        let local = existing.into_iter().filter(|volume| {
             is_on_one_node(&volume.driver, &volume.options) && !is_directory(&volume.options)
         });
         let (searched, others): (Vec<String>, Vec<String>) =
-            counts.map(|volume| volume.name).partition(|name| question.searched.contains(name));
-        let looks: Vec<_> = searched.into_iter().map(|name| self.look_into(name)).collect();
-        let looks: Vec<(String, bool)> =
-            stream::iter(looks).buffer_unordered(AT_ONCE).collect().await;
+            local.map(|volume| volume.name).partition(|name| query.searched.contains(name));
+        let checks: Vec<_> = searched.into_iter().map(|name| self.look_into(name)).collect();
+        let checks: Vec<(String, bool)> =
+            stream::iter(checks).buffer_unordered(AT_ONCE).collect().await;
         let listed = |has_data| ListedVolume { has_data, is_forgotten: false };
         let mut volumes: BTreeMap<String, ListedVolume> =
-            looks.into_iter().map(|(name, has_data)| (name, listed(Some(has_data)))).collect();
-        let room = MOST.saturating_sub(volumes.len());
-        volumes.extend(others.into_iter().take(room).map(|name| (name, listed(None))));
-        Ok(NodeVolumes { revision: question.revision, volumes })
+            checks.into_iter().map(|(name, has_data)| (name, listed(Some(has_data)))).collect();
+        let capacity = MOST.saturating_sub(volumes.len());
+        volumes.extend(others.into_iter().take(capacity).map(|name| (name, listed(None))));
+        Ok(NodeVolumes { revision: query.revision, volumes })
     }
 
     /// Checks whether a volume contains data. If the check fails it assumes so, to keep a replica

@@ -62,8 +62,8 @@ impl VolumeSeeds {
         let record = read(&path).await;
         let mut known = BTreeSet::new();
         for mount in &spec.mounts {
-            let is_given = record.get(&mount.target).is_some_and(|it| it.volume == mount.source);
-            if is_given && matches!(engine.volume_exists(&mount.source).await, Ok(true)) {
+            let was_seeded = record.get(&mount.target).is_some_and(|it| it.volume == mount.source);
+            if was_seeded && matches!(engine.volume_exists(&mount.source).await, Ok(true)) {
                 known.insert(mount.target.clone());
             }
         }
@@ -78,14 +78,14 @@ impl VolumeSeeds {
         }
     }
 
-    /// Syncs the replica's volumes that `concerns` selects. Returns warnings about files that were
+    /// Syncs the replica's volumes that `selects` selects. Returns warnings about files that were
     /// left unchanged.
     pub(crate) async fn sync(
         &self,
         engine: &dyn ContainerEngine,
         replica: &ReplicaKey,
         spec: &EngineSpec,
-        concerns: impl Fn(&Mount) -> bool,
+        selects: impl Fn(&Mount) -> bool,
     ) -> Result<Vec<String>, Error> {
         let Some(path) = self.files.path(replica).filter(|_| !spec.seeds.is_empty()) else {
             return Ok(Vec::new());
@@ -93,11 +93,11 @@ impl VolumeSeeds {
         let _turn = self.turn.lock().await;
         let stored = read(&path).await;
         let mut record = stored.clone();
-        let mut kept = Vec::new();
+        let mut warnings = Vec::new();
         for seed in &spec.seeds {
-            let is_it =
+            let is_target =
                 |mount: &&Mount| mount.kind == MountKind::Volume && mount.target == seed.target;
-            let Some(mount) = spec.mounts.iter().find(is_it).filter(|it| concerns(it)) else {
+            let Some(mount) = spec.mounts.iter().find(is_target).filter(|it| selects(it)) else {
                 continue;
             };
             let last = record.get(&seed.target).filter(|last| last.volume == mount.source).cloned();
@@ -107,18 +107,18 @@ impl VolumeSeeds {
             };
             if seed.is_synced {
                 let volume = Volume { engine, name: &mount.source, image: &spec.image };
-                let begun = |unfinished| {
+                let before_write = |unfinished| {
                     record.insert(seed.target.clone(), last.begun(unfinished));
                     write(&path, &record)
                 };
-                kept.extend(volume.update(seed, &last, begun).await?);
+                warnings.extend(volume.update(seed, &last, before_write).await?);
                 record.insert(seed.target.clone(), SeededFiles::new(&mount.source, seed));
             }
         }
         if record != stored {
             write(&path, &record);
         }
-        Ok(kept)
+        Ok(warnings)
     }
 
     /// Deletes a replica's record.

@@ -76,8 +76,8 @@ fn gone(key: &ReplicaKey, what: &str) -> ActionError {
 
 /// Returns the mounts that may hold data.
 pub(crate) fn with_data(mounts: Vec<Mount>) -> Vec<Mount> {
-    let holds = |mount: &Mount| mount.kind != MountKind::Tmpfs;
-    mounts.into_iter().filter(holds).map(|mount| Mount { is_known: false, ..mount }).collect()
+    let holds_data = |mount: &Mount| mount.kind != MountKind::Tmpfs;
+    mounts.into_iter().filter(holds_data).map(|mount| Mount { is_known: false, ..mount }).collect()
 }
 
 /// Persists this node's claims on a replica's volumes.
@@ -118,9 +118,9 @@ pub(crate) async fn discard(
     };
     // Release the claims first, so that a recreated replica does not wait for volumes that are
     // being removed.
-    let of_image = |volume: &smr_model::LocatedVolume| volume.kind == VolumeOrigin::Image;
-    let gone = control.release_volumes(key, of_image, true).await;
-    if !gone.map_err(|error| refused(error_chain(&error)))? {
+    let is_image_volume = |volume: &smr_model::LocatedVolume| volume.kind == VolumeOrigin::Image;
+    let released = control.release_volumes(key, is_image_volume, true).await;
+    if !released.map_err(|error| refused(error_chain(&error)))? {
         return Ok(Outcome::Done);
     }
     for name in volumes {

@@ -75,24 +75,24 @@ impl AlertState {
     /// changes.
     pub(crate) fn evaluate(
         &mut self,
-        survey: &Evaluation,
+        evaluation: &Evaluation,
         receivers: &[String],
         timing: &Timing,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        let mut wake: Vec<Timestamp> = survey.unsettled.values().flatten().copied().collect();
-        self.failing_since.retain(|object, _| !survey.is_healthy(object));
-        self.healthy_since.retain(|object, _| survey.is_healthy(object));
+        let mut wake: Vec<Timestamp> = evaluation.unsettled.values().flatten().copied().collect();
+        self.failing_since.retain(|object, _| !evaluation.is_healthy(object));
+        self.healthy_since.retain(|object, _| evaluation.is_healthy(object));
         // Update active alerts, and fire those whose condition has lasted long enough.
-        for (object, condition) in &survey.conditions {
+        for (object, condition) in &evaluation.conditions {
             if let Some(alert) = self.alerts.get_mut(object).filter(|it| it.ended.is_none()) {
                 if renew(alert, condition) {
                     self.changed.insert(object.clone());
                 }
                 continue;
             }
-            let patience = if condition.waits { timing.waiting } else { timing.after };
-            let due = later(seen(&mut self.failing_since, object, now), patience);
+            let delay = if condition.waits { timing.waiting } else { timing.after };
+            let due = later(seen(&mut self.failing_since, object, now), delay);
             if due > now {
                 wake.push(due);
                 continue;
@@ -102,12 +102,12 @@ impl AlertState {
         }
         // Resolve alerts whose object was removed or has been healthy long enough.
         for (object, alert) in &mut self.alerts {
-            if alert.ended.is_some() || !survey.is_healthy(object) {
+            if alert.ended.is_some() || !evaluation.is_healthy(object) {
                 continue;
             }
             let since = seen(&mut self.healthy_since, object, now);
             let due = later(since, resolve_delay(alert, timing));
-            alert.removed = survey.removed.contains(object);
+            alert.removed = evaluation.removed.contains(object);
             if due > now && !alert.removed {
                 wake.push(due);
                 continue;
@@ -128,26 +128,26 @@ impl AlertState {
 
     /// Returns the notifications that the receiver has not received yet.
     pub(crate) fn pending_for(&self, receiver: &str) -> Notifications {
-        let mut news = Notifications::default();
+        let mut pending = Notifications::default();
         for alert in self.alerts.values() {
             match (alert.ended, alert.told.get(receiver).map(|told| told.state)) {
                 // The problem has cleared; report it only if it returns before the alert resolves.
                 (None, _) if self.healthy_since.contains_key(&alert.object) => {}
                 (None, None | Some(ToldState::Sending | ToldState::End)) => {
-                    news.begun.push(alert.clone());
+                    pending.begun.push(alert.clone());
                 }
                 (Some(_), Some(ToldState::Sending | ToldState::Begin)) => {
-                    news.ended.push(alert.clone());
+                    pending.ended.push(alert.clone());
                 }
                 _ => {}
             }
         }
-        news
+        pending
     }
 
     /// Records that a message is about to be sent. This must be persisted before sending.
-    pub(crate) fn sending(&mut self, receiver: &str, news: &Notifications, now: Timestamp) {
-        for alert in news.begun.iter().chain(&news.ended) {
+    pub(crate) fn sending(&mut self, receiver: &str, batch: &Notifications, now: Timestamp) {
+        for alert in batch.begun.iter().chain(&batch.ended) {
             self.set_told(receiver, &alert.object, Some(ToldState::Sending), now);
         }
     }
@@ -156,13 +156,13 @@ impl AlertState {
     pub(crate) fn sent(
         &mut self,
         receiver: &str,
-        news: &Notifications,
-        became: Delivery,
+        batch: &Notifications,
+        delivery: Delivery,
         now: Timestamp,
     ) {
-        let begun = news.begun.iter().map(|alert| (alert, ToldState::Begin));
-        for (alert, told) in begun.chain(news.ended.iter().map(|alert| (alert, ToldState::End))) {
-            let state = match became {
+        let begun = batch.begun.iter().map(|alert| (alert, ToldState::Begin));
+        for (alert, told) in begun.chain(batch.ended.iter().map(|alert| (alert, ToldState::End))) {
+            let state = match delivery {
                 Delivery::Accepted => Some(told),
                 // Restore the previous state: an earlier message may have arrived.
                 Delivery::Refused => alert.told.get(receiver).map(|told| told.state),
@@ -196,10 +196,10 @@ impl AlertState {
             times: 1,
             told: BTreeMap::new(),
         };
-        if let Some(before) = self.alerts.remove(object) {
+        if let Some(previous) = self.alerts.remove(object) {
             // A receiver that has not seen the resolution need not be notified of the alert again.
-            alert.told = before.told;
-            alert.times = before.times.saturating_add(1);
+            alert.told = previous.told;
+            alert.times = previous.times.saturating_add(1);
         }
         renew(&mut alert, condition);
         self.alerts.insert(object.to_owned(), alert);
@@ -228,11 +228,11 @@ impl AlertState {
             if alert.ended.is_none() {
                 return true;
             }
-            let does_not_know = |receiver| {
+            let is_unnotified = |receiver| {
                 alert.told.get(receiver).is_some_and(|told| told.state != ToldState::End)
             };
-            let is_known = !receivers.iter().any(does_not_know);
-            let end = alert.noted + if is_known { REMEMBERED } else { KEPT };
+            let all_notified = !receivers.iter().any(is_unnotified);
+            let end = alert.noted + if all_notified { REMEMBERED } else { KEPT };
             if end > now {
                 next = Some(next.map_or(end, |next: Timestamp| next.min(end)));
                 return true;
@@ -252,8 +252,8 @@ fn seen(since: &mut BTreeMap<String, Timestamp>, object: &str, now: Timestamp) -
     *since
 }
 
-fn later(time: Timestamp, by: Duration) -> Timestamp {
-    time.checked_add(by).unwrap_or(Timestamp::MAX)
+fn later(time: Timestamp, delay: Duration) -> Timestamp {
+    time.checked_add(delay).unwrap_or(Timestamp::MAX)
 }
 
 /// Returns how long the object must be healthy before the alert resolves.
@@ -270,14 +270,14 @@ fn renew(alert: &mut Alert, condition: &Condition) -> bool {
         (&mut alert.reason, &condition.reason),
         (&mut alert.help, &condition.help),
     ];
-    let mut is_new = false;
+    let mut changed = false;
     for (old, new) in fields {
         if old != new {
             old.clone_from(new);
-            is_new = true;
+            changed = true;
         }
     }
-    is_new
+    changed
 }
 
 #[cfg(test)]

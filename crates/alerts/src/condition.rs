@@ -68,24 +68,24 @@ impl Evaluation {
 impl ClusterView {
     /// Evaluates all conditions. `active` holds the objects that have an alert.
     pub(crate) fn survey(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
-        let mut survey = Evaluation { removed: self.removed(active), ..Evaluation::default() };
-        survey.conditions.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
-        survey.conditions.extend(self.rollouts());
-        survey.conditions.extend(self.certificates(now));
-        self.survey_replicas(&mut survey, active, now);
+        let mut evaluation = Evaluation { removed: self.removed(active), ..Evaluation::default() };
+        evaluation.conditions.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
+        evaluation.conditions.extend(self.rollouts());
+        evaluation.conditions.extend(self.certificates(now));
+        self.survey_replicas(&mut evaluation, active, now);
         for view in &self.gitops {
             // A single failed fetch is not conclusive, however long the server asks to delay the
             // next one.
             if is_outage(&view.status) && view.status.failures < 2 {
-                survey.unsettled.insert(view.key.to_string(), None);
+                evaluation.unsettled.insert(view.key.to_string(), None);
             } else {
-                survey.conditions.extend(gitops(view));
+                evaluation.conditions.extend(gitops(view));
             }
         }
-        survey
+        evaluation
     }
 
-    fn survey_replicas(&self, survey: &mut Evaluation, active: &BTreeSet<String>, now: Timestamp) {
+    fn survey_replicas(&self, evaluation: &mut Evaluation, active: &BTreeSet<String>, now: Timestamp) {
         let down: BTreeSet<u64> =
             self.nodes.iter().filter(|node| is_down(node)).map(|node| node.status.id).collect();
         for status in &self.replicas {
@@ -97,7 +97,7 @@ impl ClusterView {
             let own = status.key.to_string();
             let rollout = self.causing_rollout(status, active);
             for object in rollout.iter().chain([&own]) {
-                survey.unsettled.insert(object.clone(), recovery);
+                evaluation.unsettled.insert(object.clone(), recovery);
             }
             // Replicas on a node that is down are covered by the node's alert.
             let Some(mut condition) = condition.filter(|_| !down.contains(&status.node_id)) else {
@@ -109,8 +109,8 @@ impl ClusterView {
             // Report a rollout's first failure, preferring the rollout's own condition to those of
             // its replicas.
             let object = rollout.unwrap_or(own);
-            if survey.conditions.get(&object).is_none_or(|known| known.waits && !condition.waits) {
-                survey.conditions.insert(object, condition);
+            if evaluation.conditions.get(&object).is_none_or(|known| known.waits && !condition.waits) {
+                evaluation.conditions.insert(object, condition);
             }
         }
     }
@@ -157,9 +157,9 @@ impl ClusterView {
 
     fn node(&self, node: &NodeView, now: Timestamp) -> Option<(String, Condition)> {
         let status = &node.status;
-        let is_silent = !status.engine_ready && !status.version.is_empty();
+        let is_engine_down = !status.engine_ready && !status.version.is_empty();
         // A drained node is under maintenance.
-        if node.availability == Availability::Drain || !(is_down(node) || is_silent) {
+        if node.availability == Availability::Drain || !(is_down(node) || is_engine_down) {
             return None;
         }
         let mut condition = Condition {
@@ -239,17 +239,17 @@ impl ClusterView {
             if left * PART_LEFT < seconds(it.issued, it.not_after) {
                 let reason =
                     format!("it expires at {} and has not been renewed", minute(it.not_after));
-                let mut ends = condition("ends", reason, "smrctl cert ls");
-                ends.node.clone_from(&it.name);
-                found.insert(format!("certificate/{}", it.name), ends);
+                let mut expiring = condition("ends", reason, "smrctl cert ls");
+                expiring.node.clone_from(&it.name);
+                found.insert(format!("certificate/{}", it.name), expiring);
             }
         }
-        let signs = self.authorities.iter().filter(|authority| authority.signs);
-        for not_after in signs.filter_map(|authority| authority.not_after) {
+        let signing = self.authorities.iter().filter(|authority| authority.signs);
+        for not_after in signing.filter_map(|authority| authority.not_after) {
             if seconds(now, not_after) < AUTHORITY_LEFT {
                 let reason = format!("the cluster CA expires at {}", minute(not_after));
-                let ends = condition("ends", reason, "smrctl cert rotate-ca");
-                found.insert(AUTHORITY.to_owned(), ends);
+                let expiring = condition("ends", reason, "smrctl cert rotate-ca");
+                found.insert(AUTHORITY.to_owned(), expiring);
             }
         }
         found
@@ -288,7 +288,7 @@ fn replica(status: &ReplicaStatus) -> Option<Condition> {
         return None;
     }
     let object = status.key.to_string();
-    let wrote = matches!(status.state, S::Backoff | S::Failed | S::ReadinessFailed);
+    let has_logs = matches!(status.state, S::Backoff | S::Failed | S::ReadinessFailed);
     Some(Condition {
         waits,
         node: status.node.clone(),
@@ -298,7 +298,7 @@ fn replica(status: &ReplicaStatus) -> Option<Condition> {
             (None, Some(code)) => format!("exit code {code}"),
             (None, None) => String::new(),
         },
-        help: format!("smrctl {} {object}", if wrote { "logs" } else { "inspect" }),
+        help: format!("smrctl {} {object}", if has_logs { "logs" } else { "inspect" }),
         since: status.since,
     })
 }

@@ -134,19 +134,19 @@ struct Driver {
 
 impl Driver {
     fn open(alerting: Alerting, term: u64) -> Result<Self, Error> {
-        let noted = alerting.control.noted_alerts()?;
+        let persisted = alerting.control.noted_alerts()?;
         let now = Timestamp::now();
-        let error = |name: &str| noted.receivers.iter().find(|it| it.name == name)?.error.clone();
-        let line = |receiver: &Receiver| {
+        let error = |name: &str| persisted.receivers.iter().find(|it| it.name == name)?.error.clone();
+        let state = |receiver: &Receiver| {
             let error = error(&receiver.name);
             let receiver = receiver.clone();
-            let line = ReceiverState { receiver, is_busy: false, next: now, failures: 0, error };
-            (line.receiver.name.clone(), line)
+            let state = ReceiverState { receiver, is_busy: false, next: now, failures: 0, error };
+            (state.receiver.name.clone(), state)
         };
         Ok(Self {
-            lines: alerting.config.receivers.iter().map(line).collect(),
-            book: AlertState::open(noted.items),
-            stored: noted.receivers,
+            lines: alerting.config.receivers.iter().map(state).collect(),
+            book: AlertState::open(persisted.items),
+            stored: persisted.receivers,
             sending: JoinSet::new(),
             view: ClusterView::default(),
             looked: Timestamp::MIN,
@@ -178,16 +178,16 @@ impl Driver {
             return now + PAUSE;
         }
         let (due, next) = self.due(now);
-        for (name, news) in &due {
-            self.book.sending(name, news, now);
+        for (name, batch) in &due {
+            self.book.sending(name, batch, now);
         }
         // Persist before sending, so that the next leader knows that a message may have been
         // delivered.
         if !due.is_empty() && !self.store().await {
             return now + PAUSE;
         }
-        for (name, news) in due {
-            self.send(name, news);
+        for (name, batch) in due {
+            self.send(name, batch);
         }
         next.map_or(self.look, |next| next.min(self.look))
     }
@@ -220,13 +220,13 @@ impl Driver {
     fn due(&self, now: Timestamp) -> (Vec<(String, Notifications)>, Option<Timestamp>) {
         let mut due = Vec::new();
         let mut next: Option<Timestamp> = None;
-        for (name, line) in self.lines.iter().filter(|(_, line)| !line.is_busy) {
-            let news = self.book.pending_for(name);
-            let Some(since) = news.since() else { continue };
+        for (name, state) in self.lines.iter().filter(|(_, state)| !state.is_busy) {
+            let batch = self.book.pending_for(name);
+            let Some(since) = batch.since() else { continue };
             // Cap at `now`, so that a clock that was set back does not delay the message.
-            let at = line.next.max(since.min(now) + self.alerting.gather());
+            let at = state.next.max(since.min(now) + self.alerting.gather());
             if at <= now {
-                due.push((name.clone(), news));
+                due.push((name.clone(), batch));
             } else {
                 next = Some(next.map_or(at, |next| next.min(at)));
             }
@@ -234,49 +234,49 @@ impl Driver {
         (due, next)
     }
 
-    fn send(&mut self, name: String, news: Notifications) {
-        let Some(line) = self.lines.get_mut(&name) else { return };
-        line.is_busy = true;
-        let (control, receiver) = (self.alerting.control.clone(), line.receiver.clone());
-        let message = Message::new(&news, control.node_name());
+    fn send(&mut self, name: String, batch: Notifications) {
+        let Some(state) = self.lines.get_mut(&name) else { return };
+        state.is_busy = true;
+        let (control, receiver) = (self.alerting.control.clone(), state.receiver.clone());
+        let message = Message::new(&batch, control.node_name());
         self.sending.spawn(async move {
-            let answer = deliver(&control, &receiver, &message, MAIL_LIMIT).await;
-            (name, news, answer)
+            let result = deliver(&control, &receiver, &message, MAIL_LIMIT).await;
+            (name, batch, result)
         });
     }
 
-    fn done(&mut self, ended: Result<Sent, JoinError>) {
+    fn done(&mut self, joined: Result<Sent, JoinError>) {
         let now = Timestamp::now();
-        let (name, news, answer) = match ended {
+        let (name, batch, result) = match joined {
             Ok(sent) => sent,
             Err(error) => {
                 tracing::error!(%error, "sending an alert panicked");
-                for line in self.lines.values_mut().filter(|line| line.is_busy) {
-                    (line.is_busy, line.next) = (false, after(now, LONGEST_RETRY));
+                for state in self.lines.values_mut().filter(|state| state.is_busy) {
+                    (state.is_busy, state.next) = (false, after(now, LONGEST_RETRY));
                 }
                 return;
             }
         };
-        let Some(line) = self.lines.get_mut(&name) else { return };
-        line.is_busy = false;
-        let became = match answer {
+        let Some(state) = self.lines.get_mut(&name) else { return };
+        state.is_busy = false;
+        let outcome = match result {
             Ok(_) => {
-                (line.failures, line.error) = (0, None);
-                line.next = after(now, self.alerting.config.quiet);
+                (state.failures, state.error) = (0, None);
+                state.next = after(now, self.alerting.config.quiet);
                 Delivery::Accepted
             }
-            Err(Failure { message, delivery: became }) => {
-                let pause = RETRY.saturating_mul(1 << line.failures.min(16)).min(LONGEST_RETRY);
-                line.next = after(now, pause);
-                line.failures = line.failures.saturating_add(1);
-                if line.error.as_ref() != Some(&message) {
+            Err(Failure { message, delivery: outcome }) => {
+                let delay = RETRY.saturating_mul(1 << state.failures.min(16)).min(LONGEST_RETRY);
+                state.next = after(now, delay);
+                state.failures = state.failures.saturating_add(1);
+                if state.error.as_ref() != Some(&message) {
                     tracing::warn!(receiver = name, reason = message, "an alert was not delivered");
                 }
-                line.error = Some(message);
-                became
+                state.error = Some(message);
+                outcome
             }
         };
-        self.book.sent(&name, &news, became, now);
+        self.book.sent(&name, &batch, outcome, now);
     }
 
     /// Persists the pending changes. Returns whether that succeeded.
@@ -319,6 +319,6 @@ impl ReceiverState {
     }
 }
 
-fn after(time: Timestamp, pause: Duration) -> Timestamp {
-    time.checked_add(pause).unwrap_or(Timestamp::MAX)
+fn after(time: Timestamp, delay: Duration) -> Timestamp {
+    time.checked_add(delay).unwrap_or(Timestamp::MAX)
 }

@@ -28,12 +28,12 @@ impl Failure {
     }
 }
 
-/// Sends a message and returns the receiver's response. `mail_limit` is the timeout for mail.
+/// Sends a message and returns the receiver's response. `mail_timeout` is the timeout for mail.
 pub(crate) async fn deliver(
     control: &Control,
     receiver: &Receiver,
     message: &Message,
-    mail_limit: Duration,
+    mail_timeout: Duration,
 ) -> Result<String, Failure> {
     let address = read(control, &receiver.url).await?;
     let url = Url::parse(&address).ok().filter(Url::has_host);
@@ -50,7 +50,7 @@ pub(crate) async fn deliver(
     };
     let password = password.as_deref();
     if receiver.kind == ReceiverType::Mail {
-        return mail::send(receiver, &url, password, authorities.as_deref(), message, mail_limit)
+        return mail::send(receiver, &url, password, authorities.as_deref(), message, mail_timeout)
             .await;
     }
     let request = Post::new(receiver.kind, url.path(), password, message);
@@ -60,29 +60,29 @@ pub(crate) async fn deliver(
 /// Reads the value of a source. It is read for every message, so that changes take effect
 /// immediately.
 async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
-    let (place, text) = match source {
+    let (origin, text) = match source {
         Source::Text(text) => return Ok(text.clone()),
         Source::File(path) => {
-            let place = format!("`{}`", path.display());
+            let origin = format!("`{}`", path.display());
             let text = tokio::fs::read_to_string(path).await;
-            (place.clone(), text.map_err(|error| format!("cannot read {place}: {error}")))
+            (origin.clone(), text.map_err(|error| format!("cannot read {origin}: {error}")))
         }
         Source::Secret { group, name, key } => {
             let object = ObjectKey::new(Kind::Secret, group, name);
-            let place = format!("`{key}` of `{object}`");
+            let origin = format!("`{key}` of `{object}`");
             let found = control.object(&object).await;
             let text = match found.map(|found| found.map(|found| found.definition.spec)) {
                 Ok(Some(Spec::Secret(spec))) => spec.data.get(key).cloned(),
                 Ok(_) => None,
-                Err(error) => return Err(Failure::refused(format!("{place}: {error}"))),
+                Err(error) => return Err(Failure::refused(format!("{origin}: {error}"))),
             };
-            (place.clone(), text.ok_or_else(|| format!("{place} not found")))
+            (origin.clone(), text.ok_or_else(|| format!("{origin} not found")))
         }
     };
     let text = text.map_err(Failure::refused)?;
     let text = text.trim();
     if text.is_empty() || text.contains(char::is_control) {
-        return Err(Failure::refused(format!("{place} must be a single line of text")));
+        return Err(Failure::refused(format!("{origin} must be a single line of text")));
     }
     Ok(text.to_owned())
 }
@@ -99,27 +99,27 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
     for (name, value) in post.headers {
         request = request.header(name, value);
     }
-    let answer = request.body(post.body).send().await.map_err(|error| {
+    let response = request.body(post.body).send().await.map_err(|error| {
         let error = error.without_url();
-        let arrived = !(error.is_connect() || error.is_builder());
-        let became = if arrived { Delivery::Unknown } else { Delivery::Refused };
+        let maybe_sent = !(error.is_connect() || error.is_builder());
+        let outcome = if maybe_sent { Delivery::Unknown } else { Delivery::Refused };
         let message = if error.is_timeout() {
             format!("no response within {} s", LIMIT.as_secs())
         } else {
             cause(&error)
         };
-        Failure { message, delivery: became }
+        Failure { message, delivery: outcome }
     })?;
-    let status = answer.status();
-    let said = if status.is_success() { String::new() } else { first_line(answer, &secrets).await };
-    let said = format!("responded with {status}{said}");
-    if status.is_success() { Ok(said) } else { Err(Failure::refused(said)) }
+    let status = response.status();
+    let summary = if status.is_success() { String::new() } else { first_line(response, &secrets).await };
+    let summary = format!("responded with {status}{summary}");
+    if status.is_success() { Ok(summary) } else { Err(Failure::refused(summary)) }
 }
 
 /// Returns the first line of an error response, unless it echoes part of the URL, which may be
 /// secret.
-async fn first_line(mut answer: reqwest::Response, url: &Url) -> String {
-    let Ok(Some(chunk)) = answer.chunk().await else { return String::new() };
+async fn first_line(mut response: reqwest::Response, url: &Url) -> String {
+    let Ok(Some(chunk)) = response.chunk().await else { return String::new() };
     let text = String::from_utf8_lossy(&chunk);
     let line: String = text.lines().next().unwrap_or_default().chars().take(ANSWER).collect();
     let mut parts = url.path_segments().into_iter().flatten().chain(url.query());

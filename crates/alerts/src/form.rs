@@ -75,9 +75,9 @@ impl Post {
     }
 }
 
-/// Wraps text in a code block, truncated to `most` bytes.
-fn block(text: &str, most: usize) -> String {
-    format!("```\n{}\n```", plain(&cut(text, most)))
+/// Wraps text in a code block, truncated to `max_len` bytes.
+fn block(text: &str, max_len: usize) -> String {
+    format!("```\n{}\n```", plain(&cut(text, max_len)))
 }
 
 /// Replaces backticks, so that the text cannot close a code block.

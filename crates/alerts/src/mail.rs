@@ -86,16 +86,16 @@ pub(crate) async fn send(
     // A server that scans mail before replying delivers it even if the client has gone, so each
     // retry would be a duplicate. The library's transport does not report which step timed out, so
     // the steps are run here.
-    let Ok(answer) = timeout_at(deadline, connection.message(&text)).await else {
+    let Ok(reply) = timeout_at(deadline, connection.message(&text)).await else {
         return Ok(format!("sent, but not confirmed within {seconds} s"));
     };
     let _ = timeout(QUIT, connection.abort()).await;
-    let answer = answer.map_err(|error| {
-        let became = if error.status().is_some() { Delivery::Refused } else { Delivery::Unknown };
-        Failure { message: describe(&error), delivery: became }
+    let reply = reply.map_err(|error| {
+        let outcome = if error.status().is_some() { Delivery::Refused } else { Delivery::Unknown };
+        Failure { message: describe(&error), delivery: outcome }
     })?;
-    let said = answer.message().next().unwrap_or_default();
-    Ok(format!("responded with {} {said}", answer.code()).trim().to_owned())
+    let reply_text = reply.message().next().unwrap_or_default();
+    Ok(format!("responded with {} {reply_text}", reply.code()).trim().to_owned())
 }
 
 async fn connect(

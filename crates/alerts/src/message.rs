@@ -29,11 +29,11 @@ pub(crate) struct Message {
 
 impl Message {
     /// Builds the message for these notifications. `node` is the sender.
-    pub(crate) fn new(news: &Notifications, node: &str) -> Self {
-        let Notifications { begun, ended } = news;
+    pub(crate) fn new(batch: &Notifications, node: &str) -> Self {
+        let Notifications { begun, ended } = batch;
         let title = match (begun.as_slice(), ended.as_slice()) {
-            ([one], []) => format!("{}: {}", one.object, one.state),
-            ([], [one]) => format!("{}: {}", one.object, ending(one)),
+            ([single], []) => format!("{}: {}", single.object, single.state),
+            ([], [single]) => format!("{}: {}", single.object, ending(single)),
             (begun, []) => format!("{} alerts", begun.len()),
             ([], ended) => format!("{} alerts resolved", ended.len()),
             (begun, ended) => format!("{} new alerts, {} resolved", begun.len(), ended.len()),
@@ -89,10 +89,10 @@ fn place(alert: &Alert) -> String {
     if is_named { alert.object.clone() } else { format!("{} on {}", alert.object, alert.node) }
 }
 
-fn more(text: &mut String, all: usize) {
-    if all > SHOWN {
+fn more(text: &mut String, total: usize) {
+    if total > SHOWN {
         let _ =
-            writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", all - SHOWN);
+            writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", total - SHOWN);
     }
 }
 
@@ -102,13 +102,13 @@ fn short(reason: &str) -> String {
     cut(&line, REASON)
 }
 
-/// Truncates text to at most `most` bytes, on a character boundary.
-pub(crate) fn cut(text: &str, most: usize) -> String {
+/// Truncates text to at most `max_len` bytes, on a character boundary.
+pub(crate) fn cut(text: &str, max_len: usize) -> String {
     const REST: &str = " ...";
-    if text.len() <= most {
+    if text.len() <= max_len {
         return text.to_owned();
     }
-    let mut end = most.saturating_sub(REST.len());
+    let mut end = max_len.saturating_sub(REST.len());
     while !text.is_char_boundary(end) {
         end -= 1;
     }

@@ -109,13 +109,13 @@ fn starting(current: &OsStr, names: impl IntoIterator<Item = String>) -> Vec<Com
 }
 
 fn store() -> ContextStore {
-    let named = std::env::var_os("SMR_HOME").filter(|home| !home.is_empty());
-    let home = named.map_or_else(home, Into::into);
+    let from_env = std::env::var_os("SMR_HOME").filter(|home| !home.is_empty());
+    let home = from_env.map_or_else(home, Into::into);
     ContextStore::open(home.join(".smrctl").join("contexts"))
 }
 
 /// Queries the cluster of the active context. Returns `None` on any failure or timeout.
-fn ask<T, F>(question: impl FnOnce(Client) -> F) -> Option<T>
+fn ask<T, F>(request: impl FnOnce(Client) -> F) -> Option<T>
 where
     F: Future<Output = Result<T, smr_client::Error>>,
 {
@@ -127,5 +127,5 @@ where
     let options =
         Options { connect: COMPLETION_TIMEOUT, response: COMPLETION_TIMEOUT, ..Options::default() };
     let client = Client::new(&context, options).ok()?;
-    block_on(async { Ok(question(client).await?) }).ok()
+    block_on(async { Ok(request(client).await?) }).ok()
 }

@@ -478,7 +478,7 @@ impl From<smr_pack::Error> for Error {
             Pack::Template { file, source } => Self::Template { file, source },
             Pack::Read { path, source } => Self::Read { path, source },
             Pack::Stdin(source) => Self::Terminal { what: "standard input", source },
-            wrong => Self::usage(wrong.to_string(), "write `--set KEY=VALUE`"),
+            other => Self::usage(other.to_string(), "write `--set KEY=VALUE`"),
         }
     }
 }
@@ -517,8 +517,8 @@ impl Error {
         match self {
             Self::Client(smr_client::Error::Api(err)) => {
                 let single = definition_errors(err).len() == 1;
-                let told = |detail: &&ErrorDetail| !(single && detail.is_error());
-                err.details.iter().filter(told).map(ToString::to_string).collect()
+                let is_listed = |detail: &&ErrorDetail| !(single && detail.is_error());
+                err.details.iter().filter(is_listed).map(ToString::to_string).collect()
             }
             Self::Config(errors) if errors.problems().len() > 1 => {
                 errors.problems().iter().map(ToString::to_string).collect()

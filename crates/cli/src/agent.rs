@@ -69,8 +69,8 @@ fn peer(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
 async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
     let AgentEventsArgs { mut events, config, data_dir } = args;
     let local = LocalNodeArgs { node: events.node.clone(), config, data_dir };
-    let found = LocalNode::find(settings, &local)?;
-    let mut settings = settings.with_contexts(&found.config.contexts.dir);
+    let local_node = LocalNode::find(settings, &local)?;
+    let mut settings = settings.with_contexts(&local_node.config.contexts.dir);
     if events::is_start(events.wait.as_deref()) && events.resource.is_none() {
         let timeout = events.timeout.map_or(Duration::MAX, |timeout| timeout.0);
         let started = started(&settings, &local);
@@ -79,10 +79,10 @@ async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
             Err(Error::WaitTimeout { what, seconds: timeout.as_secs(), missing: Vec::new() })
         });
     }
-    if settings.context.is_none() && settings.contexts.contains(&found.name) {
-        settings.context = Some(found.name.clone());
+    if settings.context.is_none() && settings.contexts.contains(&local_node.name) {
+        settings.context = Some(local_node.name.clone());
     }
-    events.node = Some(found.name);
+    events.node = Some(local_node.name);
     events::run(&settings, events).await
 }
 
@@ -117,15 +117,15 @@ fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
     let dir = local.config.data.dir.clone();
     let Some(process) = running::running(&dir)? else { return Err(Error::NotRunning { dir }) };
     let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
-    let before = block_on(async { Ok(local.failing_checks(settings).await) })?;
+    let failing_before = block_on(async { Ok(local.failing_checks(settings).await) })?;
     let drained = block_on(local.drain(settings, false, args.timeout.0))?;
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY);
-    let works = restarted.and_then(|()| block_on(local.wait(settings, &before, READY)));
+    let healthy = restarted.and_then(|()| block_on(local.wait(settings, &failing_before, READY)));
     // Reactivate even an unhealthy node, so that it does not stay drained forever.
     if drained {
         block_on(local.activate(settings, READY))?;
     }
-    works?;
+    healthy?;
     settings.printer.line(TAKEN)?;
     Ok(DONE)
 }

@@ -94,26 +94,26 @@ async fn write(
     let mut stream = settings.client()?.backup(lock).await?;
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".part");
-    let part = path.with_file_name(name);
-    let failed = |source| Error::Write { path: part.clone(), source };
-    let mut file = new_private(&part).map_err(failed)?;
+    let temp_path = path.with_file_name(name);
+    let failed = |source| Error::Write { path: temp_path.clone(), source };
+    let mut file = new_private(&temp_path).map_err(failed)?;
     let written = async {
         while let Some(chunk) = stream.next().await {
             file.write_all(&chunk?).map_err(failed)?;
         }
         file.sync_all().map_err(failed)?;
-        (hooks.verify)(&part, BackupKeys { data: None, passphrase })
+        (hooks.verify)(&temp_path, BackupKeys { data: None, passphrase })
             .map_err(|source| Error::Backup { path: path.to_owned(), source })
     }
     .await;
     let info = match written {
         Ok(info) => info,
         Err(err) => {
-            let _ = fs::remove_file(&part);
+            let _ = fs::remove_file(&temp_path);
             return Err(err);
         }
     };
-    fs::rename(&part, path).map_err(|source| Error::Write { path: path.to_owned(), source })?;
+    fs::rename(&temp_path, path).map_err(|source| Error::Write { path: path.to_owned(), source })?;
     Ok(info)
 }
 
@@ -149,13 +149,13 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
         false => None,
     };
     refuse_beside_a_working_cluster(settings, &config, hooks)?;
-    let wish = RestoreOptions {
+    let options = RestoreOptions {
         passphrase: passphrase.as_ref(),
         name: args.name.as_deref(),
         replace: args.force,
         unproved: args.unproved,
     };
-    let info = (hooks.restore)(&args.file, &config, wish).map_err(failed)?;
+    let info = (hooks.restore)(&args.file, &config, options).map_err(failed)?;
     settings.printer.line(summary(&args.file, &info))?;
     settings.printer.line(format_args!("restored to {}", data.display()))?;
     settings.printer.note(
@@ -177,23 +177,23 @@ fn refuse_beside_a_working_cluster(
 ) -> Result<(), Error> {
     let dir = &config.data.dir;
     let failed = |source: Failure| Error::NotRestored { dir: dir.clone(), source };
-    let Some(known) = (hooks.last_known_cluster)(config).map_err(failed)? else { return Ok(()) };
-    let others = known.members.iter().filter(|member| member.id != known.id).count();
+    let Some(stored) = (hooks.last_known_cluster)(config).map_err(failed)? else { return Ok(()) };
+    let others = stored.members.iter().filter(|member| member.id != stored.id).count();
     if others == 0 {
         return Ok(());
     }
-    let asked = block_on(recover::query_members(settings, config, &known, &[]))?;
-    if let Some(why) = recover::works_without(&known, &asked) {
+    let responses = block_on(recover::query_members(settings, config, &stored, &[]))?;
+    if let Some(why) = recover::works_without(&stored, &responses) {
         let text = format!(
             "{why}; the cluster is more up to date than a backup. To repair this node, run `smrctl node rm {}` on \
              another node, empty `{}`, and rejoin with a new token. To restore the whole cluster from the backup, \
              stop all other nodes first",
-            known.name,
+            stored.name,
             dir.display()
         );
         return Err(failed(text.into()));
     }
-    let names: Vec<String> = asked.iter().map(recover::MemberQuery::name).collect();
+    let names: Vec<String> = responses.iter().map(recover::MemberQuery::name).collect();
     settings.printer.note(format_args!(
         "{} must not run or restart with their current data: that would create two clusters with the same identity",
         names.join(", ")
@@ -208,13 +208,13 @@ fn resolve_passphrase(
     data: &Path,
     hooks: Hooks,
 ) -> Result<Option<SecretString>, Error> {
-    let given = passphrase::given(arg)?;
-    if given.is_some() || data.join("pki/data.key").exists() || !passphrase::can_ask() {
-        return Ok(given);
+    let provided = passphrase::given(arg)?;
+    if provided.is_some() || data.join("pki/data.key").exists() || !passphrase::can_ask() {
+        return Ok(provided);
     }
-    let sealed =
+    let has_encrypted_key =
         (hooks.sealed)(file).map_err(|source| Error::Backup { path: file.to_owned(), source })?;
-    if !sealed {
+    if !has_encrypted_key {
         return Ok(None);
     }
     let typed = passphrase::ask("Backup passphrase (empty for none)")?;
@@ -234,10 +234,10 @@ fn summary(path: &Path, info: &BackupInfo) -> String {
 /// Returns the detail lines about a backup.
 fn facts(info: &BackupInfo) -> Vec<String> {
     let seconds = i64::try_from(info.created).unwrap_or_default();
-    let made = Timestamp::from_second(seconds).unwrap_or_default();
+    let created_at = Timestamp::from_second(seconds).unwrap_or_default();
     if info.cluster.is_empty() {
         return vec![
-            format!("made:      {made}"),
+            format!("made:      {created_at}"),
             "authentic: unknown; the first backup format cannot be verified".to_owned(),
             "data key:  not included; restoring requires the node's `pki/data.key`".to_owned(),
         ];
@@ -253,7 +253,7 @@ fn facts(info: &BackupInfo) -> Vec<String> {
         false => "not included; restoring elsewhere requires a node's `pki/data.key`",
     };
     vec![
-        format!("made:      {made} on {} of cluster {}", info.node, info.cluster),
+        format!("made:      {created_at} on {} of cluster {}", info.node, info.cluster),
         format!("authentic: {authentic}"),
         format!("data key:  {key}"),
     ]

@@ -84,8 +84,8 @@ fn man(command: &Command, name: &str, pages: &mut BTreeMap<PathBuf, String>) -> 
 /// as `upgrade`.
 fn is_client(command: &Command) -> bool {
     let client = Smrctl::command();
-    let same = client.find_subcommand(command.get_name());
-    same.is_some_and(|it| {
+    let client_command = client.find_subcommand(command.get_name());
+    client_command.is_some_and(|it| {
         it.get_about().map(ToString::to_string) == command.get_about().map(ToString::to_string)
     })
 }

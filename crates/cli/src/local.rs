@@ -145,20 +145,20 @@ impl LocalNode {
         }
     }
 
-    /// Waits until the node responds and no health check fails other than those in `before`.
+    /// Waits until the node responds and no health check fails other than those in `failing_before`.
     pub(crate) async fn wait(
         &self,
         settings: &Settings,
-        before: &BTreeSet<String>,
+        failing_before: &BTreeSet<String>,
         timeout: Duration,
     ) -> Result<(), Error> {
         let deadline = Instant::now() + timeout;
         loop {
-            let asked = async { Ok::<_, Error>(self.client(settings)?.health().await?) }.await;
-            match asked {
-                Ok(health) if broken(&health).is_subset(before) => return Ok(()),
-                asked if Instant::now() + PAUSE >= deadline => {
-                    return Err(asked.err().unwrap_or(Error::Unhealthy));
+            let response = async { Ok::<_, Error>(self.client(settings)?.health().await?) }.await;
+            match response {
+                Ok(health) if broken(&health).is_subset(failing_before) => return Ok(()),
+                response if Instant::now() + PAUSE >= deadline => {
+                    return Err(response.err().unwrap_or(Error::Unhealthy));
                 }
                 _ => tokio::time::sleep(PAUSE).await,
             }
@@ -168,8 +168,8 @@ impl LocalNode {
 
 /// Returns the names of the failing health checks.
 fn broken(health: &smr_wire::Health) -> BTreeSet<String> {
-    let broken = health.checks.iter().filter(|check| !check.ok);
-    broken.map(|check| check.name.clone()).collect()
+    let failing = health.checks.iter().filter(|check| !check.ok);
+    failing.map(|check| check.name.clone()).collect()
 }
 
 /// Returns whether `other` could take over the replicas of node `name`.

@@ -86,8 +86,8 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
         true => None,
         false => block_on(container::image(settings, args, &loaded))?,
     };
-    let named = args.config.as_deref();
-    let (file, mut left) = config_file::write(settings, named, &loaded, overrides)?;
+    let explicit_path = args.config.as_deref();
+    let (file, mut unsaved) = config_file::write(settings, explicit_path, &loaded, overrides)?;
     if args.service {
         settings
             .printer
@@ -97,10 +97,10 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     let log = match image {
         Some(image) => {
             let token = node::token_for_container(&loaded)?;
-            left.extend(token.as_deref().map(token_file));
-            let config = loaded.clone().override_with(&left)?;
+            unsaved.extend(token.as_deref().map(token_file));
+            let config = loaded.clone().override_with(&unsaved)?;
             let timeout = args.timeout.0;
-            let run = container::start(settings, &config, file.as_deref(), &left, image, timeout);
+            let run = container::start(settings, &config, file.as_deref(), &unsaved, image, timeout);
             let started = block_on(run);
             if let Some(token) = token {
                 let _ = fs::remove_file(token);
@@ -110,7 +110,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
         }
         None => {
             let log = loaded.data.dir.join("smr.log");
-            block_on(background::start(settings, args, file.as_deref(), &left, &log))?;
+            block_on(background::start(settings, args, file.as_deref(), &unsaved, &log))?;
             log.display().to_string()
         }
     };
@@ -182,12 +182,12 @@ fn check_join(settings: &Settings, config: &Config) -> Result<(), Error> {
 }
 
 /// Reactivates a node that was drained before stopping.
-fn reactivate(settings: &Settings, local: &LocalNode, mark: &Path) -> Result<(), Error> {
-    if !mark.exists() {
+fn reactivate(settings: &Settings, local: &LocalNode, marker: &Path) -> Result<(), Error> {
+    if !marker.exists() {
         return Ok(());
     }
     block_on(local.activate(settings, ACTIVATE))?;
-    fs::remove_file(mark).map_err(|source| Error::Write { path: mark.to_owned(), source })
+    fs::remove_file(marker).map_err(|source| Error::Write { path: marker.to_owned(), source })
 }
 
 fn stop(settings: &Settings, args: &ManagerStopArgs) -> Outcome {
@@ -255,12 +255,12 @@ fn upgrade_to(settings: &Settings, args: &ManagerUpgradeArgs) -> Outcome {
 async fn wait(settings: &Settings, timeout: Seconds) -> Outcome {
     let deadline = Instant::now() + timeout.0;
     loop {
-        let asked = async { Ok::<_, Error>(settings.node_client()?.health().await?) }.await;
-        if matches!(&asked, Ok(health) if health.ok) {
+        let response = async { Ok::<_, Error>(settings.node_client()?.health().await?) }.await;
+        if matches!(&response, Ok(health) if health.ok) {
             return Ok(DONE);
         }
         if Instant::now() + PAUSE >= deadline {
-            return Err(match asked {
+            return Err(match response {
                 Ok(_) => Error::Unhealthy,
                 Err(err) => err,
             });

@@ -223,12 +223,12 @@ struct Status {
 
 /// Handles a data directory that belongs to another user. A response from the node is then enough;
 /// without one, the status is unknown.
-fn seen<T>(running: Result<Option<T>, Error>, answers: bool) -> Result<Option<T>, Error> {
+fn seen<T>(running: Result<Option<T>, Error>, is_responding: bool) -> Result<Option<T>, Error> {
     match running {
         Err(Error::Read { path, source })
             if source.kind() == std::io::ErrorKind::PermissionDenied =>
         {
-            if answers {
+            if is_responding {
                 Ok(None)
             } else {
                 Err(Error::StatusDenied { path })

@@ -152,8 +152,8 @@ impl Unit {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(failed(format!("systemctl {verb} {}: {said}", self.name).into()))
+        let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        Err(failed(format!("systemctl {verb} {}: {message}", self.name).into()))
     }
 
     fn command(&self, verb: &str) -> Command {

@@ -45,8 +45,8 @@ pub(crate) fn upgrade(
     let swapped = ReplacedBinary::put(file, &launched.program)?;
     printer.note(format_args!("{} is now {version}", launched.program.display()));
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, timeout);
-    let works = restarted.and_then(|()| block_on(local.wait(settings, &before, timeout)));
-    let Err(err) = works else {
+    let healthy = restarted.and_then(|()| block_on(local.wait(settings, &before, timeout)));
+    let Err(err) = healthy else {
         printer.line(format_args!("node {} runs {version}", local.name))?;
         let before = swapped.before.display();
         printer.note(format_args!("note: the previous binary is kept as {before}"));
@@ -54,17 +54,17 @@ pub(crate) fn upgrade(
     };
     printer.note("the node failed with the new binary; restoring the previous one");
     swapped.roll_back()?;
-    let back = match running::running(&dir)? {
+    let rolled_back = match running::running(&dir)? {
         Some(process) => relaunch::restart(settings, &launched, &process, &local.config, timeout),
         None => relaunch::start(settings, &launched, &dir, timeout),
     };
-    let works_again = back.and_then(|()| block_on(local.wait(settings, &before, timeout))).is_ok();
+    let works_again = rolled_back.and_then(|()| block_on(local.wait(settings, &before, timeout))).is_ok();
     Err(Error::NotUpgraded { version, works_again, source: Box::new(err) })
 }
 
 /// Runs the binary to get its version, which also checks that it is smr and runs on this machine.
 fn version(file: &Path) -> Result<String, Error> {
-    let refused = |why: String| Error::NotAProgram { path: file.to_owned(), why };
+    let invalid = |why: String| Error::NotAProgram { path: file.to_owned(), why };
     let file =
         fs::canonicalize(file).map_err(|source| Error::Read { path: file.to_owned(), source })?;
     let output = Command::new(&file)
@@ -72,15 +72,15 @@ fn version(file: &Path) -> Result<String, Error> {
         .env_clear()
         .stdin(Stdio::null())
         .output()
-        .map_err(|err| refused(err.to_string()))?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    let version = said.lines().next().unwrap_or_default().trim();
+        .map_err(|err| invalid(err.to_string()))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let version = text.lines().next().unwrap_or_default().trim();
     let is_version = version.strip_prefix('v').is_some_and(|rest| {
         rest.split('.').count() >= 3 && rest.starts_with(|c: char| c.is_ascii_digit())
     });
     match output.status.success() && is_version {
         true => Ok(version.to_owned()),
-        false => Err(refused(format!("`version --client` exited with {}", output.status))),
+        false => Err(invalid(format!("`version --client` exited with {}", output.status))),
     }
 }
 
@@ -119,9 +119,9 @@ impl ReplacedBinary {
     }
 }
 
-fn beside(path: &Path, ending: &str) -> PathBuf {
+fn beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name: OsString = path.file_name().unwrap_or_default().to_owned();
-    name.push(ending);
+    name.push(suffix);
     path.with_file_name(name)
 }
 

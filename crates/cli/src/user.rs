@@ -58,10 +58,10 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
         let client = node::local_client(settings, &config)?;
         let days = args.days.map(|days| days.to_string());
         let flags = [("ttlSeconds", "--days", days), ("role", "--role", None)];
-        let made = block_on(async {
+        let created = block_on(async {
             Ok(client.create_user(&request).await.map_err(|err| err.with_flag_names(&flags))?)
         })?;
-        SecretString::from(made.bundle.expose().to_owned())
+        SecretString::from(created.bundle.expose().to_owned())
     } else {
         return Err(Error::NoAuthority { dir: config.data.dir });
     };
@@ -86,7 +86,7 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
 }
 
 /// Returns the address for the new context, and whether it only works on this machine.
-fn address(config: &Config, here: bool) -> Result<(String, bool), Error> {
+fn address(config: &Config, local_only: bool) -> Result<(String, bool), Error> {
     let unknown = || {
         let hint = "specify it with `--api HOST:PORT`";
         Error::usage("cannot determine the node's API address from the configuration", hint)
@@ -95,18 +95,18 @@ fn address(config: &Config, here: bool) -> Result<(String, bool), Error> {
         config.api.listen.iter().copied().filter(|address| address.port() != 0).collect();
     let port = listen.first().ok_or_else(unknown)?.port();
     let local = local_api(&listen).ok_or_else(unknown)?;
-    if here || listen.iter().all(|address| address.ip().is_loopback()) {
+    if local_only || listen.iter().all(|address| address.ip().is_loopback()) {
         return Ok((local, true));
     }
     if let Some(domain) = config.node.domains.iter().find(|domain| !domain.starts_with('*')) {
         return Ok((format!("{domain}:{port}"), false));
     }
-    let named = config.node.ips.first().map(|ip| SocketAddr::new(*ip, port));
-    let known = listen
+    let configured = config.node.ips.first().map(|ip| SocketAddr::new(*ip, port));
+    let bound = listen
         .iter()
         .copied()
         .find(|address| !address.ip().is_unspecified() && !address.ip().is_loopback());
-    match named.or(known) {
+    match configured.or(bound) {
         Some(address) => Ok((address.to_string(), false)),
         None => Ok((local, true)),
     }

@@ -204,9 +204,9 @@ impl Client {
         &self,
         path: &str,
         query: &impl Serialize,
-        talks: bool,
+        has_heartbeat: bool,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        self.chunks(self.request(Method::GET, path).query(query), talks).await
+        self.chunks(self.request(Method::GET, path).query(query), has_heartbeat).await
     }
 
     /// Opens a stream of stored state, on which the server sends regular heartbeats.
@@ -221,11 +221,11 @@ impl Client {
     async fn chunks(
         &self,
         request: reqwest::RequestBuilder,
-        talks: bool,
+        has_heartbeat: bool,
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
         let response = self.send(request).await?;
-        let silence = talks.then_some(self.options().stream_idle);
-        Ok(chunks(self.url().to_owned(), response, silence).boxed())
+        let idle_timeout = has_heartbeat.then_some(self.options().stream_idle);
+        Ok(chunks(self.url().to_owned(), response, idle_timeout).boxed())
     }
 }
 

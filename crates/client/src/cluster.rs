@@ -119,8 +119,8 @@ impl Client {
     {
         let request = self.request(Method::PUT, &program_path(node)).query(query);
         let request = request.header(header::CONTENT_TYPE, "application/octet-stream");
-        let patient = self.with_response_timeout(UPLOAD);
-        patient.json(request.body(reqwest::Body::wrap_stream(body))).await
+        let client = self.with_response_timeout(UPLOAD);
+        client.json(request.body(reqwest::Body::wrap_stream(body))).await
     }
 
     /// Confirms or rolls back the trial binary of a node, given by id or name.
@@ -131,8 +131,8 @@ impl Client {
     }
 
     /// Creates a join token.
-    pub async fn create_token(&self, wanted: &TokenCreate) -> Result<TokenCreated, Error> {
-        self.json(self.request(Method::POST, routes::TOKENS).json(wanted)).await
+    pub async fn create_token(&self, params: &TokenCreate) -> Result<TokenCreated, Error> {
+        self.json(self.request(Method::POST, routes::TOKENS).json(params)).await
     }
 
     /// Creates a key and a certificate for a user.
@@ -268,8 +268,8 @@ impl Client {
     }
 
     /// Declares which node holds the data of a volume.
-    pub async fn place_volume(&self, place: &VolumePlace) -> Result<VolumePlaced, Error> {
-        self.json(self.request(Method::POST, routes::VOLUMES).json(place)).await
+    pub async fn place_volume(&self, placement: &VolumePlace) -> Result<VolumePlaced, Error> {
+        self.json(self.request(Method::POST, routes::VOLUMES).json(placement)).await
     }
 
     /// Forgets the data location of one replica or of all replicas of an object.

@@ -122,8 +122,8 @@ impl Client {
     }
 
     /// Returns a copy with a different response timeout.
-    pub(crate) fn with_response_timeout(&self, answer: Duration) -> Self {
-        Self { options: Options { response: answer, ..self.options }, ..self.clone() }
+    pub(crate) fn with_response_timeout(&self, timeout: Duration) -> Self {
+        Self { options: Options { response: timeout, ..self.options }, ..self.clone() }
     }
 
     /// Returns the address of the control API, `https://host:port`.
@@ -152,8 +152,8 @@ impl Client {
             Transport::Network(_) => request.send().await.map_err(|err| self.failure(err)),
             Transport::InProcess(connect) => {
                 let request = request.build().map_err(|err| self.failure(err))?;
-                let answer = within::send(connect(), request).await;
-                answer.map_err(|err| transport(&self.url, err, false))
+                let result = within::send(connect(), request).await;
+                result.map_err(|err| transport(&self.url, err, false))
             }
         }
     }
@@ -236,13 +236,13 @@ pub(crate) fn refusal(url: &str, status: u16, body: &[u8]) -> Error {
         return body.error.into();
     }
     let text = String::from_utf8_lossy(body);
-    let said = text.lines().next().unwrap_or_default().chars().take(200).collect::<String>();
+    let first_line = text.lines().next().unwrap_or_default().chars().take(200).collect::<String>();
     match status {
         401 => ApiError::new(Code::Unauthenticated, "the client certificate was rejected").into(),
         413 => ApiError::new(Code::TooLarge, "the request is larger than the node accepts").into(),
-        _ if said.is_empty() => {
+        _ if first_line.is_empty() => {
             Error::Protocol { url: url.to_owned(), what: format!("status {status}") }
         }
-        _ => Error::Protocol { url: url.to_owned(), what: format!("status {status}, `{said}`") },
+        _ => Error::Protocol { url: url.to_owned(), what: format!("status {status}, `{first_line}`") },
     }
 }

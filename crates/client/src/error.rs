@@ -172,7 +172,7 @@ pub(crate) fn transport(url: &str, err: Cause, connecting: bool) -> Error {
     let url = url.to_owned();
     if chain(&*err).into_iter().any(is_tls) {
         let source = match smr_pki::explain_handshake(&*err) {
-            Some(said) => Box::new(Root(said)),
+            Some(explanation) => Box::new(Root(explanation)),
             None => root(&*err),
         };
         return Error::Tls { url, source };
@@ -198,7 +198,7 @@ fn is_tls(err: &(dyn StdError + 'static)) -> bool {
         || err
             .downcast_ref::<std::io::Error>()
             .and_then(|err| err.get_ref())
-            .is_some_and(|carried| is_tls(carried))
+            .is_some_and(|inner| is_tls(inner))
 }
 
 /// Returns the innermost cause of `err`.

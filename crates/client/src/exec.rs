@@ -145,8 +145,8 @@ impl Exec {
                     None => Some(Err(lost(&url))),
                 };
                 let Some(item) = item else { continue };
-                let goes_on = matches!(item, Ok(ExecOutput::Bytes(..)));
-                return Some((item, goes_on.then_some((messages, url))));
+                let has_more = matches!(item, Ok(ExecOutput::Bytes(..)));
+                return Some((item, has_more.then_some((messages, url))));
             }
         });
         (self.input, output.boxed())

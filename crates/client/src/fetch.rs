@@ -30,7 +30,7 @@ pub async fn fetch_text_or_archive(
     is_archive: &(dyn Fn(&[u8]) -> bool + Sync),
     limit: usize,
 ) -> Result<Download, Error> {
-    let limit_of = |begin: &[u8]| if is_archive(begin) { limit } else { TEXT_LIMIT };
+    let limit_of = |head: &[u8]| if is_archive(head) { limit } else { TEXT_LIMIT };
     let bytes = fetch_bytes(url, timeout, &limit_of).await?;
     if is_archive(&bytes) {
         return Ok(Download::Archive(bytes));

@@ -40,8 +40,8 @@ impl Client {
     {
         let request = self.request(Method::PUT, routes::IMAGES_PUSHED).query(query);
         let request = request.header(header::CONTENT_TYPE, "application/x-tar");
-        let patient = self.with_response_timeout(UPLOAD);
-        patient.json(request.body(reqwest::Body::wrap_stream(archive))).await
+        let client = self.with_response_timeout(UPLOAD);
+        client.json(request.body(reqwest::Body::wrap_stream(archive))).await
     }
 
     /// Forgets a pushed tag, so that it resolves through its registry again.

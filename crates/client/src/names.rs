@@ -19,8 +19,8 @@ impl Client {
         let connected = tokio::time::timeout(self.options().connect, TcpStream::connect(address));
         let tcp = connected.await.ok()?.ok()?;
         let name = ServerName::try_from(host.to_owned()).ok()?;
-        let shaken = TlsConnector::from(Arc::clone(tls)).connect(name, tcp);
-        let error = match tokio::time::timeout(self.options().connect, shaken).await.ok()? {
+        let handshake = TlsConnector::from(Arc::clone(tls)).connect(name, tcp);
+        let error = match tokio::time::timeout(self.options().connect, handshake).await.ok()? {
             Ok(_) => return Some(true),
             Err(error) => error,
         };

@@ -120,19 +120,19 @@ impl FrameDecoder {
     }
 }
 
-/// Streams the chunks of a body. Fails if nothing arrives within `silence`, when that is set.
+/// Streams the chunks of a body. Fails if nothing arrives within `idle_timeout`, when that is set.
 pub(crate) fn chunks(
     url: String,
     response: reqwest::Response,
-    silence: Option<Duration>,
+    idle_timeout: Option<Duration>,
 ) -> impl Stream<Item = Result<Bytes, Error>> + Send + Unpin {
     let body = Box::pin(response.bytes_stream());
     Box::pin(stream::unfold(Some((body, url)), move |state| async move {
         let (mut body, url) = state?;
-        let next = match silence {
-            Some(silence) => match tokio::time::timeout(silence, body.next()).await {
+        let next = match idle_timeout {
+            Some(idle_timeout) => match tokio::time::timeout(idle_timeout, body.next()).await {
                 Ok(next) => next,
-                Err(_) => return Some((Err(Error::Timeout { url, after: silence }), None)),
+                Err(_) => return Some((Err(Error::Timeout { url, after: idle_timeout }), None)),
             },
             None => body.next().await,
         };

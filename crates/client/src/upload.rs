@@ -20,12 +20,12 @@ pub(crate) fn with_body(request: RequestBuilder, text: String) -> RequestBuilder
         return request.body(text);
     }
     let length = text.len();
-    let piece = async move {
+    let delayed = async move {
         tokio::time::sleep(PATIENCE).await;
         Ok::<_, Infallible>(Bytes::from(text))
     };
     request
         .header(header::EXPECT, "100-continue")
         .header(header::CONTENT_LENGTH, length)
-        .body(Body::wrap_stream(stream::once(piece)))
+        .body(Body::wrap_stream(stream::once(delayed)))
 }

@@ -23,8 +23,8 @@ pub(crate) async fn send(stream: DuplexStream, request: Request) -> Result<Respo
     // The connection task ends when the response is complete or dropped.
     tokio::spawn(async move { drop(connection.await) });
     let (parts, body) = sender.send_request(request).await?.into_parts();
-    let answer = http::Response::builder().status(parts.status).url(url);
-    let mut answer = answer.body(Body::wrap(body))?;
-    *answer.headers_mut() = parts.headers;
-    Ok(answer.into())
+    let response = http::Response::builder().status(parts.status).url(url);
+    let mut response = response.body(Body::wrap(body))?;
+    *response.headers_mut() = parts.headers;
+    Ok(response.into())
 }

@@ -58,8 +58,8 @@ impl Default for BudgetMeter {
 }
 
 impl BudgetMeter {
-    pub(crate) fn new(given: Budget) -> Self {
-        Self { given, left: given, is_over: false }
+    pub(crate) fn new(limits: Budget) -> Self {
+        Self { given: limits, left: limits, is_over: false }
     }
 
     /// Returns whether a limit was exceeded. All later charges then fail.

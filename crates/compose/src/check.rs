@@ -31,16 +31,16 @@ pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Rep
             return;
         }
         let path = field_path("services", name);
-        let mut one = ServiceChecker { project, inactive, name, service, path, report };
-        one.image();
-        one.networks();
-        one.volumes();
-        one.grants("configs", service.configs.as_ref());
-        one.grants("secrets", service.secrets.as_ref());
-        one.dependencies();
-        one.scale();
-        one.limits();
-        one.ports();
+        let mut checker = ServiceChecker { project, inactive, name, service, path, report };
+        checker.image();
+        checker.networks();
+        checker.volumes();
+        checker.grants("configs", service.configs.as_ref());
+        checker.grants("secrets", service.secrets.as_ref());
+        checker.dependencies();
+        checker.scale();
+        checker.limits();
+        checker.ports();
     }
     shared_ports(project, report);
     cycles(project, report);
@@ -168,11 +168,11 @@ impl ServiceChecker<'_> {
             );
             self.error(&scale.place, "scale", &message, "remove one of the two");
         }
-        let many = service.scale.as_ref().or(replicas).filter(|it| it.value.0 > 1);
-        if let (Some(name), Some(many)) = (&service.container_name, many) {
+        let multiple = service.scale.as_ref().or(replicas).filter(|it| it.value.0 > 1);
+        if let (Some(name), Some(multiple)) = (&service.container_name, multiple) {
             let message = format!(
                 "the container name `{}` cannot be shared by {} replicas",
-                name.value, many.value.0
+                name.value, multiple.value.0
             );
             let hint = "remove it; services reach each other by service name";
             self.error(&name.place, "container_name", &message, hint);
@@ -184,7 +184,7 @@ impl ServiceChecker<'_> {
         let resources = service.deploy.as_ref().and_then(|it| it.resources.as_ref());
         let limits = resources.and_then(|it| it.limits.as_ref());
         let reserved = resources.and_then(|it| it.reservations.as_ref());
-        let mut differ = |at: &SourceLocation, field: &str, other: &str| {
+        let mut report_conflict = |at: &SourceLocation, field: &str, other: &str| {
             let message = format!("conflicts with `deploy.resources.{other}`");
             self.error(at, field, &message, "remove one of the two");
         };
@@ -193,29 +193,29 @@ impl ServiceChecker<'_> {
         if let (Some(own), Some(limit)) = (&service.mem_limit, memory(limits))
             && own.0 != limit
         {
-            differ(&own.place, "mem_limit", "limits.memory");
+            report_conflict(&own.place, "mem_limit", "limits.memory");
         }
         if let (Some(own), Some(kept)) = (&service.mem_reservation, memory(reserved))
             && own.0 != kept
         {
-            differ(&own.place, "mem_reservation", "reservations.memory");
+            report_conflict(&own.place, "mem_reservation", "reservations.memory");
         }
         if let (Some(own), Some(limit)) = (&service.cpus, limits.and_then(|it| it.cpus.as_ref()))
             && own.value != limit.value
         {
-            differ(&own.place, "cpus", "limits.cpus");
+            report_conflict(&own.place, "cpus", "limits.cpus");
         }
         if let (Some(own), Some(limit)) =
             (&service.pids_limit, limits.and_then(|it| it.pids.as_ref()))
             && own.value != limit.value
         {
-            differ(&own.place, "pids_limit", "limits.pids");
+            report_conflict(&own.place, "pids_limit", "limits.pids");
         }
     }
 
     /// Checks that host ports are valid and that each maps to only one container port.
     fn ports(&mut self) {
-        let mut taken: BTreeMap<(u16, String, String), i64> = BTreeMap::new();
+        let mut bound: BTreeMap<(u16, String, String), i64> = BTreeMap::new();
         for port in self.service.ports.iter().flat_map(|it| &it.0) {
             let Ok((first, last)) = range(port.host()) else {
                 if !port.host().is_empty() {
@@ -228,7 +228,7 @@ impl ServiceChecker<'_> {
                 continue;
             }
             let key = (first, port.transport().to_owned(), port.address().to_owned());
-            if let Some(other) = taken.insert(key, port.container()) {
+            if let Some(other) = bound.insert(key, port.container()) {
                 let message = format!(
                     "host port {first} is published twice, for {other} and for {}",
                     port.container()
@@ -241,7 +241,7 @@ impl ServiceChecker<'_> {
 
 fn undeclared<T>(name: &str, field: &str, declared: &Table<T>) -> String {
     match smr_model::tree::nearest(name, declared.names()) {
-        Some(meant) => format!("did you mean `{meant}`?"),
+        Some(suggestion) => format!("did you mean `{suggestion}`?"),
         None => format!("add `{name}:` to `{field}:` at the end of the file"),
     }
 }
@@ -249,11 +249,11 @@ fn undeclared<T>(name: &str, field: &str, declared: &Table<T>) -> String {
 /// Warns about services that publish the same host port. They need different nodes, so on a single
 /// node one of them stays pending.
 fn shared_ports(project: &Project, report: &mut Report) {
-    let mut taken: BTreeMap<(&str, &str, &str), &str> = BTreeMap::new();
+    let mut publishers: BTreeMap<(&str, &str, &str), &str> = BTreeMap::new();
     for (name, service) in &project.services.entries {
         for port in service.ports.iter().flat_map(|it| &it.0).filter(|it| !it.host().is_empty()) {
             let key = (port.host(), port.transport(), port.address());
-            let other = *taken.entry(key).or_insert(name);
+            let other = *publishers.entry(key).or_insert(name);
             if other != name {
                 let message = format!("host port {} is also published by `{other}`", port.host());
                 let path = field_path(&field_path("services", name), "ports");
@@ -269,31 +269,31 @@ fn shared_ports(project: &Project, report: &mut Report) {
 fn cycles(project: &Project, report: &mut Report) {
     let services = &project.services.entries;
     // For each visited service, whether it is on the current search path.
-    let mut is_on_way: BTreeMap<&str, bool> = BTreeMap::new();
+    let mut is_on_stack: BTreeMap<&str, bool> = BTreeMap::new();
     for start in project.services.names() {
         // The search path: each service with the index of its next dependency.
-        let mut way: Vec<(&str, usize)> = Vec::new();
-        if !is_on_way.contains_key(start) {
-            is_on_way.insert(start, true);
-            way.push((start, 0));
+        let mut stack: Vec<(&str, usize)> = Vec::new();
+        if !is_on_stack.contains_key(start) {
+            is_on_stack.insert(start, true);
+            stack.push((start, 0));
         }
-        while let Some((name, number)) = way.last_mut() {
+        while let Some((name, number)) = stack.last_mut() {
             let name = *name;
             let depends_on = services.get(name).and_then(|it| it.depends_on.as_ref());
             let Some((next, at)) = depends_on.and_then(|it| it.entries.get_index(*number)) else {
-                is_on_way.insert(name, false);
-                way.pop();
+                is_on_stack.insert(name, false);
+                stack.pop();
                 continue;
             };
             *number += 1;
-            match is_on_way.get(next.as_str()) {
+            match is_on_stack.get(next.as_str()) {
                 Some(false) => {}
                 None => {
-                    is_on_way.insert(next, true);
-                    way.push((next, 0));
+                    is_on_stack.insert(next, true);
+                    stack.push((next, 0));
                 }
                 Some(true) => {
-                    let names = way.iter().map(|(name, _)| *name).skip_while(|it| it != next);
+                    let names = stack.iter().map(|(name, _)| *name).skip_while(|it| it != next);
                     let names: Vec<&str> = names.chain([next.as_str()]).collect();
                     let path = field_path(&field_path("services", name), "depends_on");
                     let message = format!("dependency cycle: {}", names.join(" -> "));

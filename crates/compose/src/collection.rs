@@ -59,8 +59,8 @@ struct ListBuilder<T> {
 
 impl<T: Item> ListBuilder<T> {
     fn to(items: Vec<Located<T>>) -> Self {
-        let places = (0..).zip(&items).map(|(index, item)| (item.key(), index)).collect();
-        Self { items, places }
+        let indexes = (0..).zip(&items).map(|(index, item)| (item.key(), index)).collect();
+        Self { items, places: indexes }
     }
 
     /// Adds an item and returns whether it replaced another.
@@ -103,10 +103,10 @@ impl<T: Item> Read for List<T> {
                     if !reader.make::<T>(item) {
                         return;
                     }
-                    let twice = value.duplicate_warning();
-                    let place = reader.place(item.position);
-                    if list.put(Located { place, value })
-                        && let Some(message) = twice
+                    let duplicate_warning = value.duplicate_warning();
+                    let location = reader.place(item.position);
+                    if list.put(Located { place: location, value })
+                        && let Some(message) = duplicate_warning
                     {
                         reader.warning(item, &message, "the last one is used; remove the other");
                     }
@@ -116,12 +116,12 @@ impl<T: Item> Read for List<T> {
         Some(Self(list.items))
     }
 
-    fn merge(self, over: Self) -> Self {
-        if self.0.is_empty() || over.0.is_empty() {
-            return if over.0.is_empty() { self } else { over };
+    fn merge(self, overlay: Self) -> Self {
+        if self.0.is_empty() || overlay.0.is_empty() {
+            return if overlay.0.is_empty() { self } else { overlay };
         }
         let mut list = ListBuilder::to(self.0);
-        for item in over.0 {
+        for item in overlay.0 {
             list.put(item);
         }
         Self(list.items)
@@ -226,10 +226,10 @@ impl<T: Read> Read for Table<T> {
         Some(table)
     }
 
-    fn merge(mut self, over: Self) -> Self {
-        let marks = over.marks;
+    fn merge(mut self, overlay: Self) -> Self {
+        let marks = overlay.marks;
         self.entries.retain(|name, _| !marks.drops(name));
-        for (name, value) in over.entries {
+        for (name, value) in overlay.entries {
             // Keep the position of a merged entry: remove it, append it, and swap it back.
             let Some((index, name, base)) = self.entries.swap_remove_full(&name) else {
                 self.entries.insert(name, value);
@@ -353,12 +353,12 @@ impl Read for Pairs {
         Some(pairs)
     }
 
-    fn merge(mut self, over: Self) -> Self {
-        self.0.retain(|key, _| !over.1.contains(key));
-        for (key, value) in over.0 {
+    fn merge(mut self, overlay: Self) -> Self {
+        self.0.retain(|key, _| !overlay.1.contains(key));
+        for (key, value) in overlay.0 {
             self.put(key, value);
         }
-        self.1 = over.1;
+        self.1 = overlay.1;
         self
     }
 
@@ -393,8 +393,8 @@ impl Read for Labels {
         Some(Self(pairs))
     }
 
-    fn merge(self, over: Self) -> Self {
-        Self(self.0.merge(over.0))
+    fn merge(self, overlay: Self) -> Self {
+        Self(self.0.merge(overlay.0))
     }
 
     fn is_default(&self) -> bool {

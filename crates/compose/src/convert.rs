@@ -62,8 +62,8 @@ pub fn convert(
     if directories.are_too_many()
         && let Some((_, first)) = project.services.entries.first()
     {
-        let most = Directories::MOST;
-        let message = format!("the project mounts directories with more than {most} files");
+        let max_lookups = Directories::MOST;
+        let message = format!("the project mounts directories with more than {max_lookups} files");
         let excess = LimitExceeded::new(message, "put them into images or volumes");
         report.report_limit(&first.place, "services", &excess);
         return Vec::new();
@@ -93,17 +93,17 @@ struct DependencyConditions {
 
 impl DependencyConditions {
     fn from_project(project: &Project) -> Self {
-        let mut waited = Self::default();
+        let mut conditions = Self::default();
         let services = project.services.entries.iter();
         let all = services.flat_map(|(_, it)| it.depends_on.iter().flat_map(|it| &it.entries));
         for (name, dependency) in all {
             match dependency.condition.as_ref().map_or("", |it| it.as_str()) {
-                "service_healthy" => drop(waited.healthy.insert(name.clone())),
-                "service_completed_successfully" => drop(waited.completed.insert(name.clone())),
+                "service_healthy" => drop(conditions.healthy.insert(name.clone())),
+                "service_completed_successfully" => drop(conditions.completed.insert(name.clone())),
                 _ => {}
             }
         }
-        waited
+        conditions
     }
 }
 
@@ -154,8 +154,8 @@ impl Converter<'_> {
                 self.report.note(&service.place, &format!("services.{name}"), &message, "");
             }
             let spec = self.service(name, service);
-            let place = service.place.clone();
-            containers.push(Object { kind: "containers", name: object, place, spec });
+            let location = service.place.clone();
+            containers.push(Object { kind: "containers", name: object, place: location, spec });
         }
         self.check_fixed_addresses();
         objects.extend(std::mem::take(&mut self.contents.objects));
@@ -224,8 +224,8 @@ const LONGEST_NAME: usize = 63;
 /// name.
 pub(crate) fn service_object_name(group: &str, service: &str) -> String {
     let name = object_name(service);
-    let room = |suffix: &str| LONGEST_NAME.saturating_sub(group.len() + 1 + suffix.len());
-    if name.len() <= room("-1") { name } else { shortened(name, room("-999")) }
+    let max_len = |suffix: &str| LONGEST_NAME.saturating_sub(group.len() + 1 + suffix.len());
+    if name.len() <= max_len("-1") { name } else { shortened(name, max_len("-999")) }
 }
 
 /// Shortens the name of a network, volume or resource if it is too long for an object.
@@ -233,16 +233,16 @@ fn fit_object_name(name: String) -> String {
     shortened(name, LONGEST_NAME)
 }
 
-/// Truncates a name to `room` characters, including an FNV-1a hash that keeps it distinct. Stored
+/// Truncates a name to `max_len` characters, including an FNV-1a hash that keeps it distinct. Stored
 /// objects and volumes are looked up by the result, so it must never change.
-fn shortened(name: String, room: usize) -> String {
-    if name.len() <= room {
+fn shortened(name: String, max_len: usize) -> String {
+    if name.len() <= max_len {
         return name;
     }
     let hash = name
         .bytes()
         .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    let start: String = name.chars().take(room.saturating_sub(7).max(1)).collect();
+    let start: String = name.chars().take(max_len.saturating_sub(7).max(1)).collect();
     format!("{}-{:06x}", start.trim_end_matches('-'), hash & 0xff_ffff)
 }
 

@@ -125,20 +125,20 @@ pub struct Devices(pub Vec<Located<DeviceRequest>>);
 
 impl Read for Devices {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        let place = reader.place(node.position);
+        let location = reader.place(node.position);
         match &node.content {
             Content::List(items) => {
                 let read = |item: &Node| {
                     reader.make::<DeviceRequest>(item).then_some(())?;
-                    let place = reader.place(item.position);
-                    DeviceRequest::read(item, reader).map(|value| Located { place, value })
+                    let location = reader.place(item.position);
+                    DeviceRequest::read(item, reader).map(|value| Located { place: location, value })
                 };
                 Some(Self(items.iter().filter_map(read).collect()))
             }
             Content::Scalar { text, .. } if text == "all" => {
-                let count = Some(Located { place: place.clone(), value: DeviceCount(-1) });
+                let count = Some(Located { place: location.clone(), value: DeviceCount(-1) });
                 Some(Self(vec![Located {
-                    place,
+                    place: location,
                     value: DeviceRequest { count, ..Default::default() },
                 }]))
             }
@@ -149,8 +149,8 @@ impl Read for Devices {
         }
     }
 
-    fn merge(mut self, over: Self) -> Self {
-        self.0.extend(over.0);
+    fn merge(mut self, overlay: Self) -> Self {
+        self.0.extend(overlay.0);
         self
     }
 

@@ -24,8 +24,8 @@ pub(crate) struct Map(Vec<(String, Yaml, Option<SourceLocation>)>);
 
 impl Map {
     /// Adds an entry with its source location.
-    pub(crate) fn put(&mut self, key: &str, value: impl Into<Yaml>, place: &SourceLocation) {
-        self.0.push((key.to_owned(), value.into(), Some(place.clone())));
+    pub(crate) fn put(&mut self, key: &str, value: impl Into<Yaml>, location: &SourceLocation) {
+        self.0.push((key.to_owned(), value.into(), Some(location.clone())));
     }
 
     /// Adds an entry that inherits the source location of its parent.
@@ -109,17 +109,17 @@ impl Writer {
     }
 
     /// Renders a document. The first document starts with the header comment of the Compose file.
-    pub(crate) fn document(&mut self, map: &Map, place: &SourceLocation) -> Vec<Line> {
+    pub(crate) fn document(&mut self, map: &Map, location: &SourceLocation) -> Vec<Line> {
         if self.with_comments && self.seen.is_empty() {
-            let file = &place.source;
+            let file = &location.source;
             let head = file.text.lines().take_while(|line| line.starts_with('#'));
             for (number, line) in (1..).zip(head) {
                 self.seen.insert((file.name.clone(), number));
-                let place = SourceLocation { source: file.clone(), line: number, column: 1 };
-                self.lines.push(Line { text: line.trim_end().to_owned(), place: Some(place) });
+                let location = SourceLocation { source: file.clone(), line: number, column: 1 };
+                self.lines.push(Line { text: line.trim_end().to_owned(), place: Some(location) });
             }
         }
-        self.map(map, 0, Some(place), None);
+        self.map(map, 0, Some(location), None);
         std::mem::take(&mut self.lines)
     }
 
@@ -127,26 +127,26 @@ impl Writer {
         &mut self,
         map: &Map,
         indent: usize,
-        around: Option<&SourceLocation>,
+        parent: Option<&SourceLocation>,
         first: Option<String>,
     ) {
         let mut first = first;
-        for (key, value, place) in &map.0 {
-            let place = place.as_ref().or(around);
+        for (key, value, location) in &map.0 {
+            let location = location.as_ref().or(parent);
             let start = first.take();
-            let start = start.unwrap_or_else(|| self.begin(indent, place));
-            self.value(format!("{start}{}:", scalar(key, false)), value, indent, place);
+            let start = start.unwrap_or_else(|| self.begin(indent, location));
+            self.value(format!("{start}{}:", scalar(key, false)), value, indent, location);
         }
     }
 
     /// Writes the comments that belong above a line and returns the line's indentation.
-    fn begin(&mut self, indent: usize, place: Option<&SourceLocation>) -> String {
+    fn begin(&mut self, indent: usize, location: Option<&SourceLocation>) -> String {
         let spaces = " ".repeat(indent);
-        if let Some(place) = place.filter(|_| self.with_comments) {
-            for (line, comment) in above(place) {
-                if self.seen.insert((place.source.name.clone(), line)) {
+        if let Some(location) = location.filter(|_| self.with_comments) {
+            for (line, comment) in above(location) {
+                if self.seen.insert((location.source.name.clone(), line)) {
                     let text = format!("{spaces}{comment}");
-                    self.lines.push(Line { text, place: Some(place.clone()) });
+                    self.lines.push(Line { text, place: Some(location.clone()) });
                 }
             }
         }
@@ -159,28 +159,28 @@ impl Writer {
         start: String,
         value: &Yaml,
         indent: usize,
-        place: Option<&SourceLocation>,
+        location: Option<&SourceLocation>,
     ) {
-        let at = |it: &Yaml| on_one_line(it, place).filter(|it| start.len() + it.len() < WIDTH);
+        let at = |it: &Yaml| on_one_line(it, location).filter(|it| start.len() + it.len() < WIDTH);
         match value {
             Yaml::Text(text) if is_block(text) => {
-                self.push(format!("{start} |{}", header(text)), place);
+                self.push(format!("{start} |{}", header(text)), location);
                 let spaces = " ".repeat(indent + 2);
                 let body = text.strip_suffix('\n').unwrap_or(text);
                 for line in body.split('\n') {
                     let text =
                         if line.is_empty() { String::new() } else { format!("{spaces}{line}") };
-                    self.lines.push(Line { text, place: place.cloned() });
+                    self.lines.push(Line { text, place: location.cloned() });
                 }
             }
-            Yaml::Text(text) => self.push(format!("{start} {}", scalar(text, false)), place),
-            Yaml::Word(word) => self.push(format!("{start} {word}"), place),
+            Yaml::Text(text) => self.push(format!("{start} {}", scalar(text, false)), location),
+            Yaml::Word(word) => self.push(format!("{start} {word}"), location),
             Yaml::List(items) => match at(value) {
-                Some(text) => self.push(format!("{start} {text}"), place),
+                Some(text) => self.push(format!("{start} {text}"), location),
                 None => {
-                    self.push(start, place);
+                    self.push(start, location);
                     for (item, own) in items {
-                        let own = own.as_ref().or(place);
+                        let own = own.as_ref().or(location);
                         let dash = format!("{}-", self.begin(indent + 2, own));
                         let fits = |it: &String| dash.len() + it.len() < WIDTH;
                         match item {
@@ -195,23 +195,23 @@ impl Writer {
                 }
             },
             Yaml::Map(map) => match at(value).filter(|_| !is_long(&start)) {
-                Some(text) => self.push(format!("{start} {text}"), place),
+                Some(text) => self.push(format!("{start} {text}"), location),
                 None => {
-                    self.push(start, place);
-                    self.map(map, indent + 2, place, None);
+                    self.push(start, location);
+                    self.map(map, indent + 2, location, None);
                 }
             },
         }
     }
 
-    fn push(&mut self, mut text: String, place: Option<&SourceLocation>) {
-        if let Some(place) = place.filter(|_| self.with_comments)
-            && let Some(comment) = behind(place)
-            && self.seen.insert((place.source.name.clone(), place.line))
+    fn push(&mut self, mut text: String, location: Option<&SourceLocation>) {
+        if let Some(location) = location.filter(|_| self.with_comments)
+            && let Some(comment) = behind(location)
+            && self.seen.insert((location.source.name.clone(), location.line))
         {
             text = format!("{text}  {comment}");
         }
-        self.lines.push(Line { text, place: place.cloned() });
+        self.lines.push(Line { text, place: location.cloned() });
     }
 }
 
@@ -222,9 +222,9 @@ fn is_long(start: &str) -> bool {
 
 /// Renders a list or mapping in flow style if it comes from one source line, is short, and has no
 /// mapping inside a list.
-fn on_one_line(value: &Yaml, around: Option<&SourceLocation>) -> Option<String> {
-    let is_here = |place: &Option<SourceLocation>| match (place, around) {
-        (Some(place), Some(around)) => place.line == around.line,
+fn on_one_line(value: &Yaml, parent: Option<&SourceLocation>) -> Option<String> {
+    let is_same_line = |location: &Option<SourceLocation>| match (location, parent) {
+        (Some(location), Some(parent)) => location.line == parent.line,
         _ => true,
     };
     let text = match value {
@@ -232,15 +232,15 @@ fn on_one_line(value: &Yaml, around: Option<&SourceLocation>) -> Option<String> 
         Yaml::Text(text) => scalar(text, true),
         Yaml::Word(word) => word.clone(),
         Yaml::List(items) => {
-            let items = items.iter().map(|(item, place)| {
-                on_one_line(item, around)
-                    .filter(|_| is_here(place) && !matches!(item, Yaml::Map(_)))
+            let items = items.iter().map(|(item, location)| {
+                on_one_line(item, parent)
+                    .filter(|_| is_same_line(location) && !matches!(item, Yaml::Map(_)))
             });
             format!("[{}]", items.collect::<Option<Vec<_>>>()?.join(", "))
         }
         Yaml::Map(map) => {
-            let entries = map.0.iter().map(|(key, value, place)| {
-                let value = on_one_line(value, around).filter(|_| is_here(place))?;
+            let entries = map.0.iter().map(|(key, value, location)| {
+                let value = on_one_line(value, parent).filter(|_| is_same_line(location))?;
                 Some(format!("{}: {value}", scalar(key, true)))
             });
             format!("{{{}}}", entries.collect::<Option<Vec<_>>>()?.join(", "))
@@ -294,8 +294,8 @@ fn is_plain(text: &str, in_braces: bool) -> bool {
             || (c.is_ascii_graphic() && !(in_braces && "[]{},".contains(c)))
             || c == ' '
     };
-    let begins = |c: char| c.is_alphanumeric() || "/._(+$;<=^~".contains(c);
-    let starts = text.starts_with(begins)
+    let is_safe_first = |c: char| c.is_alphanumeric() || "/._(+$;<=^~".contains(c);
+    let has_safe_start = text.starts_with(is_safe_first)
         || (text.starts_with('-')
             && text[1..].starts_with(|c: char| c.is_alphanumeric() || c == '-'));
     let is_number = text.contains(|c: char| c.is_ascii_digit())
@@ -317,7 +317,7 @@ fn is_plain(text: &str, in_braces: bool) -> bool {
             | ".inf"
             | ".nan"
     );
-    starts
+    has_safe_start
         && text.chars().all(is_word)
         && !text.ends_with([' ', ':'])
         && !text.contains(": ")
@@ -330,13 +330,13 @@ fn is_plain(text: &str, in_braces: bool) -> bool {
 }
 
 /// Returns the full-line comments directly above a location, with their line numbers.
-fn above(place: &SourceLocation) -> Vec<(usize, &str)> {
+fn above(location: &SourceLocation) -> Vec<(usize, &str)> {
     let mut comments = Vec::new();
-    for number in (1..place.line).rev() {
-        let line = place.source.line(number).unwrap_or_default();
+    for number in (1..location.line).rev() {
+        let line = location.source.line(number).unwrap_or_default();
         let comment = line.trim_start();
         // A line that is indented further may be the end of a block scalar.
-        if !comment.starts_with('#') || line.len() - comment.len() >= place.column {
+        if !comment.starts_with('#') || line.len() - comment.len() >= location.column {
             break;
         }
         comments.push((number, comment.trim_end()));
@@ -346,8 +346,8 @@ fn above(place: &SourceLocation) -> Vec<(usize, &str)> {
 }
 
 /// Returns the trailing comment of a line.
-fn behind(place: &SourceLocation) -> Option<&str> {
-    let line = place.source.line(place.line)?;
+fn behind(location: &SourceLocation) -> Option<&str> {
+    let line = location.source.line(location.line)?;
     let mut quote = None;
     let mut before = ' ';
     for (at, c) in line.char_indices() {

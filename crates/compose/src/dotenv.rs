@@ -26,16 +26,16 @@ pub(crate) struct Unset {
     pub(crate) name: Option<String>,
 }
 
-/// Parses a file. A key without `=` takes its value from `outside`. Variables in values are looked
-/// up in `outside` first, then in earlier lines. With `raw`, the value is everything after the `=`.
+/// Parses a file. A key without `=` takes its value from `outer_lookup`. Variables in values are looked
+/// up in `outer_lookup` first, then in earlier lines. With `raw`, the value is everything after the `=`.
 pub(crate) fn parse(
     text: &str,
     raw: bool,
-    outside: &dyn Fn(&str) -> Option<String>,
+    outer_lookup: &dyn Fn(&str) -> Option<String>,
     meter: &mut BudgetMeter,
 ) -> Result<(Assignments, Vec<Unset>), DotenvError> {
     let (done, last) = (Vec::new(), BTreeMap::new());
-    let mut parser = Parser { rest: text, line: 1, done, last, unset: Vec::new(), outside, meter };
+    let mut parser = Parser { rest: text, line: 1, done, last, unset: Vec::new(), outside: outer_lookup, meter };
     // Parsing takes time even without variables, and many services may reference the file.
     if let Err(excess) = parser.meter.charge(text.len()) {
         return Err(parser.mistake(excess.message, excess.hint));
@@ -159,7 +159,7 @@ impl Parser<'_> {
 
     /// Interpolates variables from `outside`, falling back to earlier lines.
     fn filled(&mut self, text: &str) -> Result<String, DotenvError> {
-        let (outside, done, last) = (self.outside, &self.done, &self.last);
+        let (outer_lookup, done, last) = (self.outside, &self.done, &self.last);
         let get = |name: &str| {
             outside(name).or_else(|| last.get(name).map(|index| done[*index].1.clone()))
         };
@@ -212,8 +212,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> String {
-        let outside = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-        match parse(text, false, &outside, &mut BudgetMeter::default()) {
+        let outer_lookup = |name: &str| (name == "HOME").then(|| "/root".to_owned());
+        match parse(text, false, &outer_lookup, &mut BudgetMeter::default()) {
             Ok((pairs, _)) => pairs
                 .iter()
                 .map(|(key, value)| format!("{key}={value}|"))

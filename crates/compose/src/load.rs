@@ -88,8 +88,8 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     }
     let mut profiles = options.profiles.clone();
     if profiles.is_empty() {
-        let given = variables.get("COMPOSE_PROFILES").unwrap_or_default();
-        profiles = given.split(',').map(|name| name.trim().to_owned()).collect();
+        let from_env = variables.get("COMPOSE_PROFILES").unwrap_or_default();
+        profiles = from_env.split(',').map(|name| name.trim().to_owned()).collect();
     }
     let project = normal::project(name, model, &profiles, &variables, &mut loader);
     (project, loader.report)
@@ -171,12 +171,12 @@ impl<'a> Loader<'a> {
         self.files.name(path)
     }
 
-    /// Parses the YAML of a required file. `named` is the location of the reference to it, if any.
+    /// Parses the YAML of a required file. `referenced_at` is the location of the reference to it, if any.
     pub(crate) fn tree(
         &mut self,
         path: &Path,
         dir: &Path,
-        named: Option<&SourceLocation>,
+        referenced_at: Option<&SourceLocation>,
     ) -> Option<(Arc<SourceFile>, Vec<Node>)> {
         if self.report.is_done() {
             return None;
@@ -195,7 +195,7 @@ impl<'a> Loader<'a> {
         let source = Arc::new(SourceFile::new(name, dir.to_owned(), text));
         let top = SourceLocation { source: Arc::clone(&source), line: 1, column: 1 };
         if let Err(excess) = self.report.meter.charge_file(source.text.len()) {
-            self.report.report_limit(named.unwrap_or(&top), "", &excess);
+            self.report.report_limit(referenced_at.unwrap_or(&top), "", &excess);
             return None;
         }
         let (documents, issues) = tree::read(&source.text, &SourceName::new(&source.name));
@@ -215,13 +215,13 @@ impl<'a> Loader<'a> {
         options: &Options,
         variables: &Variables,
     ) -> String {
-        let given = options.project_name.as_deref().or(variables.get("COMPOSE_PROJECT_NAME"));
+        let explicit = options.project_name.as_deref().or(variables.get("COMPOSE_PROJECT_NAME"));
         let is_name =
             |name: &str| (1..=LONGEST).contains(&name.len()) && normalized_name(name) == name;
         let hint =
             "allowed: lower-case letters, digits, `-` and `_`, beginning with a letter or digit";
         let message = |name: &str| format!("invalid project name `{name}`");
-        if let Some(name) = given.filter(|name| !name.is_empty()) {
+        if let Some(name) = explicit.filter(|name| !name.is_empty()) {
             if !is_name(name) {
                 let source = SourceName::new("--project-name");
                 let at = Position::default();
@@ -247,14 +247,14 @@ impl<'a> Loader<'a> {
                 && !text.is_empty()
             {
                 let Position { line, column } = node.position;
-                let place = SourceLocation { source: Arc::clone(source), line, column };
+                let location = SourceLocation { source: Arc::clone(source), line, column };
                 let name = normalized_name(text);
                 if !is_name(&name) {
-                    self.report.error(&place, "name", &message(text), hint);
+                    self.report.error(&location, "name", &message(text), hint);
                 } else if name != *text {
                     let message =
                         format!("the project name is normalized to `{name}`, as in Compose");
-                    self.report.note(&place, "name", &message, "");
+                    self.report.note(&location, "name", &message, "");
                 }
                 return name;
             }
@@ -283,8 +283,8 @@ impl<'a> Loader<'a> {
             // A service takes far more memory than its name in the file, so count before parsing.
             if let Some(position) = one_too_many(&document) {
                 let Position { line, column } = position;
-                let place = SourceLocation { source: Arc::clone(source), line, column };
-                self.report.report_limit(&place, "services", &too_many_services());
+                let location = SourceLocation { source: Arc::clone(source), line, column };
+                self.report.report_limit(&location, "services", &too_many_services());
             }
             if self.report.is_done() {
                 break;
@@ -306,12 +306,12 @@ impl<'a> Loader<'a> {
         let (report, missing) = (&mut self.report, &mut self.missing);
         interpolate_tree(document, &mut lookup, &mut |node, found| {
             let Position { line, column } = node.position;
-            let place = SourceLocation { source: Arc::clone(source), line, column };
+            let location = SourceLocation { source: Arc::clone(source), line, column };
             match found {
-                Err(InterpolationError::Excess(excess)) => report.report_limit(&place, "", excess),
+                Err(InterpolationError::Excess(excess)) => report.report_limit(&location, "", excess),
                 Err(fault) => {
                     let (message, hint) = fault.message_and_hint();
-                    report.error(&place, "", &message, &hint);
+                    report.error(&location, "", &message, &hint);
                 }
                 Ok(name) if missing.insert(name.to_owned()) => {
                     let message =
@@ -319,7 +319,7 @@ impl<'a> Loader<'a> {
                     let hint = format!(
                         "set it in `.env`, use `${{{name}:-default}}`, or write `$$` for a literal `$`"
                     );
-                    report.warning(&place, "", &message, &hint);
+                    report.warning(&location, "", &message, &hint);
                 }
                 Ok(_) => {}
             }
@@ -354,10 +354,10 @@ impl<'a> Loader<'a> {
         let entries = services.entries.iter().filter(|(_, it)| it.extends.is_some());
         let names: Vec<String> = entries.map(|(name, _)| name.clone()).collect();
         let mut extending = ExtendsResolver::new(self, variables, path, &services.value, included);
-        let whole: Vec<_> = names.iter().map(|name| extending.service(name)).collect();
-        for (name, whole) in names.iter().zip(whole) {
+        let resolved: Vec<_> = names.iter().map(|name| extending.service(name)).collect();
+        for (name, resolved) in names.iter().zip(resolved) {
             if let Some(service) = services.value.entries.get_mut(name) {
-                service.value = whole;
+                service.value = resolved;
             }
         }
     }
@@ -421,16 +421,16 @@ impl<'a> Loader<'a> {
         model
     }
 
-    /// Loads the variables of `KEY=VALUE` files. If `needed` is set, the files must exist.
+    /// Loads the variables of `KEY=VALUE` files. If `required_at` is set, the files must exist.
     pub(crate) fn env_files(
         &mut self,
         paths: &[PathBuf],
         variables: &Variables,
-        needed: Option<&SourceLocation>,
+        required_at: Option<&SourceLocation>,
     ) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         for path in paths {
-            let more = self.env_file(path, false, variables, &all, needed);
+            let more = self.env_file(path, false, variables, &all, required_at);
             all.extend(more);
         }
         all
@@ -442,8 +442,8 @@ impl<'a> Loader<'a> {
         path: &Path,
         raw: bool,
         variables: &Variables,
-        before: &BTreeMap<String, String>,
-        needed: Option<&SourceLocation>,
+        previous: &BTreeMap<String, String>,
+        required_at: Option<&SourceLocation>,
     ) -> Vec<(String, String)> {
         if self.report.is_done() {
             return Vec::new();
@@ -452,15 +452,15 @@ impl<'a> Loader<'a> {
         let text = match self.text(path) {
             Ok(Some(text)) => text,
             Ok(None) => {
-                if let Some(place) = needed {
+                if let Some(location) = required_at {
                     let hint = "create it, or set `required: false` next to its path";
-                    self.report.error(place, "env_file", &format!("`{name}` does not exist"), hint);
+                    self.report.error(location, "env_file", &format!("`{name}` does not exist"), hint);
                 }
                 return Vec::new();
             }
             Err(why) => {
-                if let Some(place) = needed {
-                    self.report.error(place, "env_file", &format!("`{name}`: {why}"), "");
+                if let Some(location) = required_at {
+                    self.report.error(location, "env_file", &format!("`{name}`: {why}"), "");
                 } else if !matches!(self.files.entry(path), Entry::Directory(_)) {
                     // Treating an unreadable file as empty could start a database without its
                     // password. A directory named `.env` is a Python virtual environment and is
@@ -479,21 +479,21 @@ impl<'a> Loader<'a> {
             }
         };
         let outside = |name: &str| {
-            variables.get(name).map(str::to_owned).or_else(|| before.get(name).cloned())
+            variables.get(name).map(str::to_owned).or_else(|| previous.get(name).cloned())
         };
         match dotenv::parse(&text, raw, &outside, &mut self.report.meter) {
             Ok((pairs, unset)) => {
                 let source = Arc::new(SourceFile::new(name, directory(path), text));
                 for dotenv::Unset { line, name } in unset {
-                    let place = SourceLocation { source: Arc::clone(&source), line, column: 1 };
-                    if !self.report.charge(&place, LOOKUP_COST) {
+                    let location = SourceLocation { source: Arc::clone(&source), line, column: 1 };
+                    if !self.report.charge(&location, LOOKUP_COST) {
                         break;
                     }
                     let variable =
                         name.map_or("a variable".to_owned(), |it| format!("variable `{it}`"));
                     let message = format!("{variable} is not set, defaulting to an empty string");
                     let hint = "set it, or put the value in single quotes if the `$` is literal";
-                    self.report.warning(&place, "", &message, hint);
+                    self.report.warning(&location, "", &message, hint);
                 }
                 pairs
             }

@@ -28,13 +28,13 @@ fields! {
 
 impl Read for Model {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        let elsewhere: &[(&str, &[&str])] =
+        let misplaced: &[(&str, &[&str])] =
             &[("this is a service field; indent it under the service name", Service::FIELDS)];
-        Self::read_fields(node, reader, elsewhere)
+        Self::read_fields(node, reader, misplaced)
     }
 
-    fn merge(self, over: Self) -> Self {
-        self.merge_fields(over)
+    fn merge(self, overlay: Self) -> Self {
+        self.merge_fields(overlay)
     }
 }
 
@@ -108,8 +108,8 @@ impl Read for Pools {
         };
         let read = |item: &Node| {
             reader.make::<Pool>(item).then_some(())?;
-            let place = reader.place(item.position);
-            Pool::read(item, reader).map(|value| Located { place, value })
+            let location = reader.place(item.position);
+            Pool::read(item, reader).map(|value| Located { place: location, value })
         };
         Some(Self(items.iter().filter_map(read).collect()))
     }
@@ -169,7 +169,7 @@ impl Read for External {
             let old = ExternalName::read_fields(node, reader, &[])?;
             return Some(Self { is: true, name: old.name.map(|name| name.value) });
         }
-        bool::read(node, reader).map(|is| Self { is, name: None })
+        bool::read(node, reader).map(|is_external| Self { is: is_external, name: None })
     }
 
     fn is_default(&self) -> bool {
@@ -198,23 +198,23 @@ impl Read for Includes {
             if !reader.make::<Include>(item) {
                 break;
             }
-            let place = reader.place(item.position);
+            let location = reader.place(item.position);
             let include = match item.content {
                 Content::Map(_) => Include::read_fields(item, reader, &[]),
                 _ => List::read(item, reader).map(|path| {
-                    let path = Some(Located { place: place.clone(), value: path });
+                    let path = Some(Located { place: location.clone(), value: path });
                     Include { path, ..Include::default() }
                 }),
             };
             if let Some(value) = include {
-                includes.0.push(Located { place, value });
+                includes.0.push(Located { place: location, value });
             }
         }
         Some(includes)
     }
 
-    fn merge(mut self, over: Self) -> Self {
-        self.0.extend(over.0);
+    fn merge(mut self, overlay: Self) -> Self {
+        self.0.extend(overlay.0);
         self
     }
 }

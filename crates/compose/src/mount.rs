@@ -112,8 +112,8 @@ impl Mount {
     }
 
     fn short(node: &Node, text: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let place = reader.place(node.position);
-        let at = |text: &str| Located { place: place.clone(), value: text.to_owned() };
+        let location = reader.place(node.position);
+        let at = |text: &str| Located { place: location.clone(), value: text.to_owned() };
         // Skip the colon of a Windows drive letter.
         let drive = text.as_bytes();
         let skip =
@@ -140,17 +140,17 @@ impl Mount {
             source.starts_with(['.', '/', '~', '\\']) || source.get(1..2) == Some(":")
         });
         mount.kind = Some(at(if is_path { "bind" } else { "volume" }));
-        let here = |value| Located { place: place.clone(), value };
+        let located = |value| Located { place: location.clone(), value };
         mount.source = source.map(|source| {
             if is_path {
-                here(MountSource::Path(FilePath::new(source, reader)))
+                located(MountSource::Path(FilePath::new(source, reader)))
             } else {
-                here(MountSource::Name(source.to_owned()))
+                located(MountSource::Name(source.to_owned()))
             }
         });
         let mut bind = Bind::default();
         let mut volume = VolumeOptions::default();
-        let on = || Some(Located { place: place.clone(), value: true });
+        let on = || Some(Located { place: location.clone(), value: true });
         for option in parts.get(2).into_iter().flat_map(|options| options.split(',')) {
             match option {
                 "ro" => mount.read_only = on(),
@@ -170,9 +170,9 @@ impl Mount {
         }
         if is_path {
             bind.create_host_path = on();
-            mount.bind = Some(Located { place: place.clone(), value: bind });
+            mount.bind = Some(Located { place: location.clone(), value: bind });
         } else {
-            mount.volume = Some(Located { place: place.clone(), value: volume });
+            mount.volume = Some(Located { place: location.clone(), value: volume });
         }
         Some(mount)
     }
@@ -197,12 +197,12 @@ impl Mount {
             target.value = clean(target);
         }
         if kind.value == "bind" {
-            let Some(Located { place, value: MountSource::Name(source) }) = mount.source else {
+            let Some(Located { place: location, value: MountSource::Name(source) }) = mount.source else {
                 reader.error(node, "`source` is missing", "specify a host path");
                 return None;
             };
             let path = MountSource::Path(FilePath::new(&source, reader));
-            mount.source = Some(Located { place, value: path });
+            mount.source = Some(Located { place: location, value: path });
         }
         Some(mount)
     }

@@ -64,11 +64,11 @@ pub(crate) fn project(
             service.networks.as_ref().is_some_and(|it| it.get("default").is_some())
         })
     {
-        let named = Some(service.with(format!("{name}_default")));
+        let network_name = Some(service.with(format!("{name}_default")));
         let ipam = Some(service.with(Default::default()));
         project
             .networks
-            .add("default", service.with(Network { name: named, ipam, ..Network::default() }));
+            .add("default", service.with(Network { name: network_name, ipam, ..Network::default() }));
     }
     check::all(&project, &inactive, &mut loader.report);
     unused(&mut project);
@@ -119,7 +119,7 @@ fn environment(
         }
     }
     let own = service.environment.take();
-    let place = own.as_ref().map_or_else(|| service.place.clone(), |own| own.place.clone());
+    let location = own.as_ref().map_or_else(|| service.place.clone(), |own| own.place.clone());
     for (key, mut value) in own.map(|own| own.value.0).unwrap_or_default() {
         if key.is_empty() {
             let path = field_path(&field_path("services", name), "environment");
@@ -127,14 +127,14 @@ fn environment(
             continue;
         }
         if value.value.is_none() {
-            let given = variables.get(&key);
-            let has_room = loader.report.charge(&value.place, given.map_or(0, str::len));
-            value.value = given.filter(|_| has_room).map(str::to_owned);
+            let inherited = variables.get(&key);
+            let fits_budget = loader.report.charge(&value.place, inherited.map_or(0, str::len));
+            value.value = inherited.filter(|_| fits_budget).map(str::to_owned);
         }
         pairs.put(key, value);
     }
     if !pairs.0.is_empty() {
-        service.environment = Some(Located { place, value: pairs });
+        service.environment = Some(Located { place: location, value: pairs });
     }
     let files = service.label_file.take().map(|it| it.value.0).unwrap_or_default();
     if !files.is_empty() {
@@ -173,9 +173,9 @@ fn implied_dependencies(service: &mut Located<Service>) {
         }
     }
     if !others.is_empty() {
-        let place = service.place.clone();
+        let location = service.place.clone();
         let depends_on =
-            service.depends_on.get_or_insert_with(|| Located { place, value: Table::default() });
+            service.depends_on.get_or_insert_with(|| Located { place: location, value: Table::default() });
         for (name, restart) in others {
             let restart = restart.then(|| name.with(true));
             let dependency = Dependency { restart, ..Dependency::default() };
@@ -183,18 +183,18 @@ fn implied_dependencies(service: &mut Located<Service>) {
         }
     }
     for (_, it) in service.depends_on.iter_mut().flat_map(|it| &mut it.value.entries) {
-        let place = it.place.clone();
-        let at = |value: &str| Located { place: place.clone(), value: value.to_owned() };
+        let location = it.place.clone();
+        let at = |value: &str| Located { place: location.clone(), value: value.to_owned() };
         it.value.condition.get_or_insert_with(|| at("service_started"));
         it.value
             .required
-            .get_or_insert_with(|| Located { place: place.clone(), value: Flag(true) });
+            .get_or_insert_with(|| Located { place: location.clone(), value: Flag(true) });
     }
 }
 
 /// Fills in the default values of a service.
 fn defaults(service: &mut Located<Service>) {
-    let place = service.place.clone();
+    let location = service.place.clone();
     // Unset variables leave empty strings behind.
     service.network_mode.take_if(|mode| mode.is_empty());
     if let Some(servers) = &mut service.dns {
@@ -203,16 +203,16 @@ fn defaults(service: &mut Located<Service>) {
     if service.network_mode.is_some() {
         service.networks.take_if(|networks| networks.entries.is_empty());
     } else {
-        let networks = service.networks.get_or_insert_with(|| place_table(&place));
+        let networks = service.networks.get_or_insert_with(|| place_table(&location));
         if networks.entries.is_empty() {
             networks
                 .value
-                .add("default", Located { place: place.clone(), value: Default::default() });
+                .add("default", Located { place: location.clone(), value: Default::default() });
         }
     }
     for port in service.ports.iter_mut().flat_map(|it| &mut it.value.0) {
-        let place = port.place.clone();
-        let at = |value: &str| Located { place: place.clone(), value: value.to_owned() };
+        let location = port.place.clone();
+        let at = |value: &str| Located { place: location.clone(), value: value.to_owned() };
         port.value.mode.get_or_insert_with(|| at("ingress"));
         port.value.protocol.get_or_insert_with(|| at("tcp"));
     }
@@ -223,22 +223,22 @@ fn defaults(service: &mut Located<Service>) {
     }
     let scale = service.scale.clone();
     if let Some(deploy) = &mut service.value.deploy {
-        let place = deploy.place.clone();
+        let location = deploy.place.clone();
         if deploy.replicas.is_none() {
             deploy.value.replicas = scale;
         }
         deploy
             .value
             .resources
-            .get_or_insert_with(|| Located { place: place.clone(), value: Default::default() });
+            .get_or_insert_with(|| Located { place: location.clone(), value: Default::default() });
         deploy
             .value
             .placement
-            .get_or_insert_with(|| Located { place: place.clone(), value: Default::default() });
+            .get_or_insert_with(|| Located { place: location.clone(), value: Default::default() });
     }
     if let Some(build) = &mut service.value.build {
-        let place = build.place.clone();
-        build_defaults(&place, &mut build.value);
+        let location = build.place.clone();
+        build_defaults(&location, &mut build.value);
     }
     if let Some(policy) = &mut service.value.pull_policy
         && policy.value == "if_not_present"
@@ -247,19 +247,19 @@ fn defaults(service: &mut Located<Service>) {
     }
 }
 
-fn place_table<T>(place: &crate::place::SourceLocation) -> Located<Table<T>> {
-    Located { place: place.clone(), value: Table::default() }
+fn place_table<T>(location: &crate::place::SourceLocation) -> Located<Table<T>> {
+    Located { place: location.clone(), value: Table::default() }
 }
 
-fn build_defaults(place: &crate::place::SourceLocation, build: &mut Build) {
+fn build_defaults(location: &crate::place::SourceLocation, build: &mut Build) {
     build.context.get_or_insert_with(|| {
-        let path: PathBuf = resolve(&place.source.dir, ".");
+        let path: PathBuf = resolve(&location.source.dir, ".");
         let value = FilePath { path, written: ".".to_owned(), relative: true };
-        Located { place: place.clone(), value }
+        Located { place: location.clone(), value }
     });
     if build.dockerfile_inline.is_none() {
         build.dockerfile.get_or_insert_with(|| Located {
-            place: place.clone(),
+            place: location.clone(),
             value: "Dockerfile".to_owned(),
         });
     }
@@ -295,8 +295,8 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
                 Some(None) => key.clone(),
                 None => format!("{project}_{key}"),
             };
-            let place = value.place.clone();
-            let name = value.value.name().get_or_insert_with(|| Located { place, value: name });
+            let location = value.place.clone();
+            let name = value.value.name().get_or_insert_with(|| Located { place: location, value: name });
             // Limit the length, because each service that uses the resource repeats the name.
             if name.len() > 2 * LONGEST {
                 let message = format!("the name is longer than {} characters", 2 * LONGEST);
@@ -309,8 +309,8 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
     all(project_name, &mut project.configs, report);
     all(project_name, &mut project.secrets, report);
     for (_, network) in &mut project.networks.entries {
-        let place = network.place.clone();
-        network.value.ipam.get_or_insert_with(|| Located { place, value: Default::default() });
+        let location = network.place.clone();
+        network.value.ipam.get_or_insert_with(|| Located { place: location, value: Default::default() });
     }
 }
 

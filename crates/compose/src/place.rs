@@ -29,8 +29,8 @@ impl SourceFile {
     /// Returns a line by its 1-based number, without the line ending.
     pub(crate) fn line(&self, number: usize) -> Option<&str> {
         let lines = self.lines.get_or_init(|| {
-            let ends = self.text.match_indices('\n').map(|(at, _)| at + 1);
-            std::iter::once(0).chain(ends).collect()
+            let next_starts = self.text.match_indices('\n').map(|(at, _)| at + 1);
+            std::iter::once(0).chain(next_starts).collect()
         });
         let start = *lines.get(number.checked_sub(1)?)?;
         self.text[start..].lines().next()

@@ -71,13 +71,13 @@ impl Item for Port {
         let Some(text) = reader.text(node) else { return Vec::new() };
         match short(text) {
             Ok(ports) => {
-                let place = reader.place(node.position);
-                let at = |text: String| Located { place: place.clone(), value: text };
-                let given = |text: String| (!text.is_empty()).then(|| at(text));
+                let location = reader.place(node.position);
+                let at = |text: String| Located { place: location.clone(), value: text };
+                let non_empty = |text: String| (!text.is_empty()).then(|| at(text));
                 let port = |short: Short| Self {
-                    target: Some(Located { place: place.clone(), value: Int(short.target.into()) }),
-                    published: given(short.published),
-                    host_ip: given(short.address),
+                    target: Some(Located { place: location.clone(), value: Int(short.target.into()) }),
+                    published: non_empty(short.published),
+                    host_ip: non_empty(short.address),
                     protocol: Some(at(short.protocol)),
                     ..Self::default()
                 };
@@ -144,13 +144,13 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
         Some((low, high)) if count == 1 && low != high => host.to_owned(),
         Some((low, _)) => (low + offset).to_string(),
     };
-    let one = |offset: u16| Short {
+    let at_offset = |offset: u16| Short {
         address: address.to_owned(),
         published: published(offset),
         target: first + offset,
         protocol: protocol.clone(),
     };
-    Ok((0..count).map(one).collect())
+    Ok((0..count).map(at_offset).collect())
 }
 
 /// Parses `80` or `8000-8010`.

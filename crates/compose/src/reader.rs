@@ -28,9 +28,9 @@ pub(crate) trait Read: Sized {
 
     /// Merges in the value from a later file.
     #[must_use]
-    fn merge(self, over: Self) -> Self {
+    fn merge(self, overlay: Self) -> Self {
         drop(self);
-        over
+        overlay
     }
 
     /// Returns whether the value is equivalent to an absent field.
@@ -72,14 +72,14 @@ impl MergeTags {
         &self,
         name: &str,
         base: Option<Located<T>>,
-        over: Option<Located<T>>,
+        overlay: Option<Located<T>>,
     ) -> Option<Located<T>> {
         let base = base.filter(|_| !self.reset.contains(name) && !self.replaced.contains(name));
-        match (base, over) {
-            (Some(base), Some(over)) => {
-                Some(Located { place: over.place, value: base.value.merge(over.value) })
+        match (base, overlay) {
+            (Some(base), Some(overlay)) => {
+                Some(Located { place: overlay.place, value: base.value.merge(overlay.value) })
             }
-            (base, over) => over.or(base),
+            (base, overlay) => overlay.or(base),
         }
     }
 
@@ -132,13 +132,13 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn error(&mut self, node: &Node, message: &str, hint: &str) {
-        let place = self.place(node.position);
-        self.report.error(&place, &self.path, message, hint);
+        let location = self.place(node.position);
+        self.report.error(&location, &self.path, message, hint);
     }
 
     pub(crate) fn warning(&mut self, node: &Node, message: &str, hint: &str) {
-        let place = self.place(node.position);
-        self.report.warning(&place, &self.path, message, hint);
+        let location = self.place(node.position);
+        self.report.warning(&location, &self.path, message, hint);
     }
 
     /// Charges one `T` to the budget and returns whether it fits. A few bytes of input can expand
@@ -148,12 +148,12 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn make_bytes(&mut self, node: &Node, bytes: usize) -> bool {
-        let made = self.report.meter.charge(bytes);
-        if let Err(excess) = &made {
-            let place = self.place(node.position);
-            self.report.report_limit(&place, &self.path, excess);
+        let charged = self.report.meter.charge(bytes);
+        if let Err(excess) = &charged {
+            let location = self.place(node.position);
+            self.report.report_limit(&location, &self.path, excess);
         }
-        made.is_ok()
+        charged.is_ok()
     }
 
     /// Returns the entries of a mapping, or reports an error.
@@ -193,8 +193,8 @@ impl<'a> Reader<'a> {
             self.error(node, &message, hint);
         }
         if let Some((severity, message, hint)) = node.oddity_issue() {
-            let place = self.place(node.position);
-            self.report.add(severity, &place, &self.path, &message, &hint);
+            let location = self.place(node.position);
+            self.report.add(severity, &location, &self.path, &message, &hint);
         }
     }
 
@@ -225,25 +225,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Reports a field that is not in the Compose Specification.
-    pub(crate) fn unknown(&mut self, entry: &Entry, known: &[&str], elsewhere: &[(&str, &[&str])]) {
+    pub(crate) fn unknown(&mut self, entry: &Entry, known: &[&str], misplaced: &[(&str, &[&str])]) {
         if entry.key.starts_with("x-") || self.report.is_done() {
             return;
         }
-        let place = self.place(entry.position);
+        let location = self.place(entry.position);
         let path = field_path(&self.path, &entry.key);
         if self.path.is_empty() && is_service(&entry.value) {
             let hint = "write `services:` above it, and indent the services below that";
-            return self.report.error(&place, &path, "is a service outside of `services`", hint);
+            return self.report.error(&location, &path, "is a service outside of `services`", hint);
         }
         let hint = match nearest(&entry.key, known.iter().copied()) {
-            Some(meant) => format!("did you mean `{meant}`?"),
-            None => match elsewhere.iter().find(|(_, names)| names.contains(&entry.key.as_str())) {
+            Some(suggestion) => format!("did you mean `{suggestion}`?"),
+            None => match misplaced.iter().find(|(_, names)| names.contains(&entry.key.as_str())) {
                 Some((what, _)) => (*what).to_owned(),
                 None if known.len() < 16 => format!("valid fields: {}", known.join(", ")),
                 None => "prefix the name with `x-` if it is an extension field".to_owned(),
             },
         };
-        self.report.error(&place, &path, "unknown field", &hint);
+        self.report.error(&location, &path, "unknown field", &hint);
     }
 
     /// Resolves a host path against the file's directory or `~`, and returns whether it was

@@ -52,8 +52,8 @@ impl Report {
     /// Charges `bytes` to the budget and returns whether they fit. If not, reports an error at
     /// `at`.
     pub(crate) fn charge(&mut self, at: &SourceLocation, bytes: usize) -> bool {
-        let made = self.meter.charge(bytes);
-        made.map_err(|excess| self.report_limit(at, "", &excess)).is_ok()
+        let charged = self.meter.charge(bytes);
+        charged.map_err(|excess| self.report_limit(at, "", &excess)).is_ok()
     }
 
     /// Reports an exceeded limit and stops loading. Only the first is reported, since later ones
@@ -138,22 +138,22 @@ mod tests {
 
     #[test]
     fn what_is_said_has_an_end() {
-        let place = |line| SourceLocation {
+        let location = |line| SourceLocation {
             source: Arc::new(SourceFile::new("a.yaml".to_owned(), "".into(), "".into())),
             line,
             column: 1,
         };
         let mut report = Report::default();
         for line in 0..3 * MOST {
-            report.warning(&place(line), "", "x", "");
-            report.note(&place(line), "", "x", "");
+            report.warning(&location(line), "", "x", "");
+            report.note(&location(line), "", "x", "");
         }
         assert!(!report.is_done() && !report.has_errors(), "warnings end nothing");
         assert_eq!((report.issues.len(), report.notes.len()), (MOST + 1, MOST + 1));
         assert!(report.notes[MOST].message.starts_with("only the first"));
-        report.error(&place(1), "", &"\u{e4}".repeat(2_000), "");
+        report.error(&location(1), "", &"\u{e4}".repeat(2_000), "");
         assert!(report.issues[MOST + 1].message.chars().count() < 1_000);
-        (0..MOST).for_each(|line| report.error(&place(line), "", "y", ""));
+        (0..MOST).for_each(|line| report.error(&location(line), "", "y", ""));
         assert!(report.is_done());
     }
 }

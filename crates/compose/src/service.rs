@@ -119,7 +119,7 @@ impl Read for Service {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let swarm = ["replicas", "placement", "resources", "update_config", "restart_policy"];
         let check = ["interval", "retries", "test", "start_period"];
-        let elsewhere: &[(&str, &[&str])] = &[
+        let misplaced: &[(&str, &[&str])] = &[
             ("move it under `deploy`", &swarm),
             ("move it under `healthcheck`", &check),
             ("move it under `build`", &["dockerfile", "context", "args"]),
@@ -128,11 +128,11 @@ impl Read for Service {
             ("write `ports`", &["publish"]),
             ("write `network_mode`", &["net"]),
         ];
-        Self::read_fields(node, reader, elsewhere)
+        Self::read_fields(node, reader, misplaced)
     }
 
-    fn merge(self, over: Self) -> Self {
-        self.merge_fields(over)
+    fn merge(self, overlay: Self) -> Self {
+        self.merge_fields(overlay)
     }
 
     fn weight(&self) -> usize {
@@ -175,9 +175,9 @@ impl Read for Build {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut build = match &node.content {
             Content::Scalar { .. } => {
-                let place = reader.place(node.position);
+                let location = reader.place(node.position);
                 let context = FilePath::read(node, reader)?;
-                Self { context: Some(Located { place, value: context }), ..Self::default() }
+                Self { context: Some(Located { place: location, value: context }), ..Self::default() }
             }
             _ => Self::read_fields(node, reader, &[])?,
         };
@@ -189,8 +189,8 @@ impl Read for Build {
         Some(build)
     }
 
-    fn merge(self, over: Self) -> Self {
-        self.merge_fields(over)
+    fn merge(self, overlay: Self) -> Self {
+        self.merge_fields(overlay)
     }
 
     fn weight(&self) -> usize {
@@ -254,8 +254,8 @@ impl Read for Dependency {
         Some(dependency)
     }
 
-    fn merge(self, over: Self) -> Self {
-        self.merge_fields(over)
+    fn merge(self, overlay: Self) -> Self {
+        self.merge_fields(overlay)
     }
 
     fn weight(&self) -> usize {
@@ -288,8 +288,8 @@ impl Read for Attachment {
         Self::read_fields(node, reader, &[])
     }
 
-    fn merge(self, over: Self) -> Self {
-        self.merge_fields(over)
+    fn merge(self, overlay: Self) -> Self {
+        self.merge_fields(overlay)
     }
 
     fn weight(&self) -> usize {
@@ -360,12 +360,12 @@ impl Read for Logging {
     }
 
     /// Discards the earlier options if the driver changes.
-    fn merge(self, over: Self) -> Self {
-        let differ = match (&self.driver, &over.driver) {
-            (Some(one), Some(other)) => one.value != other.value,
+    fn merge(self, overlay: Self) -> Self {
+        let drivers_differ = match (&self.driver, &overlay.driver) {
+            (Some(base), Some(other)) => base.value != other.value,
             _ => false,
         };
-        if differ { over } else { self.merge_fields(over) }
+        if drivers_differ { overlay } else { self.merge_fields(overlay) }
     }
 
     fn weight(&self) -> usize {
@@ -387,9 +387,9 @@ impl Read for Extends {
             }
             return Some(extends);
         }
-        let place = reader.place(node.position);
+        let location = reader.place(node.position);
         let name = String::read(node, reader)?;
-        Some(Self { service: Some(Located { place, value: name }), ..Self::default() })
+        Some(Self { service: Some(Located { place: location, value: name }), ..Self::default() })
     }
 }
 
@@ -409,8 +409,8 @@ impl Item for EnvFile {
             }
             return file.into_iter().collect();
         }
-        let place = reader.place(node.position);
-        let path = FilePath::read(node, reader).map(|value| Located { place, value });
+        let location = reader.place(node.position);
+        let path = FilePath::read(node, reader).map(|value| Located { place: location, value });
         path.map(|path| Self { path: Some(path), ..Self::default() }).into_iter().collect()
     }
 
@@ -466,8 +466,8 @@ impl Item for Device {
                 return Vec::new();
             }
         };
-        let place = reader.place(node.position);
-        let at = |text: &str| Some(Located { place: place.clone(), value: text.to_owned() });
+        let location = reader.place(node.position);
+        let at = |text: &str| Some(Located { place: location.clone(), value: text.to_owned() });
         vec![Self {
             source: at(source),
             target: at(target),
@@ -507,8 +507,8 @@ impl Read for Ulimit {
             let limit = Int::read(node, reader)?.0;
             return Some(Self { soft: limit, hard: limit, single: true });
         }
-        let both = SoftAndHard::read_fields(node, reader, &[])?;
-        let (Some(soft), Some(hard)) = (both.soft, both.hard) else {
+        let limits = SoftAndHard::read_fields(node, reader, &[])?;
+        let (Some(soft), Some(hard)) = (limits.soft, limits.hard) else {
             reader.error(
                 node,
                 "`soft` and `hard` must be set together",
@@ -553,10 +553,10 @@ impl Read for Hosts {
                         if !reader.make::<(String, String)>(address) {
                             break;
                         }
-                        let place = reader.place(entry.position);
+                        let location = reader.place(entry.position);
                         let Some(address) = reader.text(address) else { continue };
                         hosts.0.push(Located {
-                            place,
+                            place: location,
                             value: (entry.key.clone(), bare_address(address)),
                         });
                     }
@@ -591,9 +591,9 @@ impl Read for Hosts {
         Some(hosts)
     }
 
-    fn merge(mut self, over: Self) -> Self {
+    fn merge(mut self, overlay: Self) -> Self {
         let own: BTreeSet<_> = self.0.iter().map(|it| it.value.clone()).collect();
-        self.0.extend(over.0.into_iter().filter(|it| !own.contains(&it.value)));
+        self.0.extend(overlay.0.into_iter().filter(|it| !own.contains(&it.value)));
         self
     }
 

@@ -157,9 +157,9 @@ fn value(name: &str, lookup: &mut Lookup<'_>) -> String {
 /// Evaluates the text between the braces: a name and an optional operator.
 fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationError> {
     let (name, rest) = text.split_at(name_length(text));
-    let wrong = || InterpolationError::Syntax(format!("${{{text}}}"));
+    let syntax_error = || InterpolationError::Syntax(format!("${{{text}}}"));
     if name.is_empty() {
-        return Err(wrong());
+        return Err(syntax_error());
     }
     if rest.is_empty() {
         return Ok(value(name, lookup));
@@ -169,8 +169,8 @@ fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationEr
         None => (true, rest),
     };
     let mut operator = rest.chars();
-    let given = (lookup.get)(name).filter(|value| counts_empty || !value.is_empty());
-    match (operator.next(), given) {
+    let current = (lookup.get)(name).filter(|value| counts_empty || !value.is_empty());
+    match (operator.next(), current) {
         (Some('-' | '?'), Some(value)) => Ok(value),
         (Some('-'), None) | (Some('+'), Some(_)) => lookup.nested(operator.as_str()),
         (Some('+'), None) => Ok(String::new()),
@@ -178,16 +178,16 @@ fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationEr
             let reason = lookup.nested(operator.as_str())?;
             Err(InterpolationError::Required { name: name.to_owned(), reason })
         }
-        _ => Err(wrong()),
+        _ => Err(syntax_error()),
     }
 }
 
-/// Interpolates all scalars of a tree. Unset variables and errors are passed to `failed`; a scalar
+/// Interpolates all scalars of a tree. Unset variables and errors are passed to `on_problem`; a scalar
 /// with an error is left unchanged.
 pub(crate) fn interpolate_tree(
     node: &mut Node,
     lookup: &mut Lookup<'_>,
-    failed: &mut dyn FnMut(&Node, Result<&str, &InterpolationError>),
+    on_problem: &mut dyn FnMut(&Node, Result<&str, &InterpolationError>),
 ) {
     if lookup.meter.is_over() {
         return;
@@ -196,22 +196,22 @@ pub(crate) fn interpolate_tree(
         Content::Scalar { text, .. } if text.contains('$') => {
             let result = expand(text, lookup);
             for name in std::mem::take(&mut lookup.missing) {
-                failed(node, Ok(&name));
+                on_problem(node, Ok(&name));
             }
             match result {
                 Ok(text) => node.content = Content::Scalar { text, plain: false },
-                Err(fault) => failed(node, Err(&fault)),
+                Err(fault) => on_problem(node, Err(&fault)),
             }
         }
         Content::Scalar { .. } => {}
         Content::List(items) => {
             for item in items {
-                interpolate_tree(item, lookup, failed);
+                interpolate_tree(item, lookup, on_problem);
             }
         }
         Content::Map(entries) => {
             for entry in entries {
-                interpolate_tree(&mut entry.value, lookup, failed);
+                interpolate_tree(&mut entry.value, lookup, on_problem);
             }
         }
     }

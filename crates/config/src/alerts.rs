@@ -215,12 +215,12 @@ fn secret_source(text: &str) -> Option<Source> {
 }
 
 fn addressees(text: &str) -> Vec<String> {
-    text.split(',').map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
+    text.split(',').map(|address| address.trim().to_owned()).filter(|address| !address.is_empty()).collect()
 }
 
 /// Validates the tables of `alerts.receivers`. Errors never quote a URL, which may contain a token.
 pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
-    let mut good = BTreeMap::new();
+    let mut valid = BTreeMap::new();
     let mut faults = Vec::new();
     for (name, table) in tables {
         let (at, name) = (name.span(), name.get_ref().to_string());
@@ -233,9 +233,9 @@ pub(crate) fn receivers(tables: &DeTable<'_>) -> Result<Tables, Vec<Fault>> {
         }
         let ReceiverValidator { texts, faults: found, .. } = receiver;
         faults.extend(found);
-        good.insert(name, texts);
+        valid.insert(name, texts);
     }
-    if faults.is_empty() { Ok(Tables(good)) } else { Err(faults) }
+    if faults.is_empty() { Ok(Tables(valid)) } else { Err(faults) }
 }
 
 /// The validation state of one receiver.
@@ -297,7 +297,7 @@ impl ReceiverValidator<'_> {
         let tokens = count(&["token_file", "token_secret"]);
         let passwords = count(&["password_file", "password_secret"]);
         let is_mail = kind == ReceiverType::Mail;
-        let wrong = [
+        let rules = [
             (urls != 1, "needs one of url, url_file and url_secret"),
             (tokens > 1, "has two tokens; remove token_file or token_secret"),
             (passwords > 1, "has two passwords; remove password_file or password_secret"),
@@ -310,7 +310,7 @@ impl ReceiverValidator<'_> {
         ];
         // Do not also report a rejected key as missing.
         if self.faults.is_empty() {
-            for (_, message) in wrong.into_iter().filter(|(is_wrong, _)| *is_wrong) {
+            for (_, message) in rules.into_iter().filter(|(is_violated, _)| *is_violated) {
                 self.fault("", message);
             }
         }

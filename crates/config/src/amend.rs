@@ -40,7 +40,7 @@ fn set(lines: &mut Vec<String>, section: &str, name: &str, value: &str) {
     let end = rest.clone().position(|it| header(it).is_some()).unwrap_or(rest.len()) + start + 1;
     let is_set = |it: &String| it.split_once('=').is_some_and(|(key, _)| key.trim() == name);
     match lines[start + 1..end].iter().position(is_set) {
-        Some(place) => lines[start + 1 + place] = line,
+        Some(offset) => lines[start + 1 + offset] = line,
         None => lines.insert(start + 1, line),
     }
 }

@@ -114,12 +114,12 @@ pub(crate) fn wrong_type(found: &DeValue<'_>, raw: &str, what: &str, example: &s
         DeValue::Array(_) => "a list",
         DeValue::Table(_) => "a table",
     };
-    let shown = match found {
+    let subject = match found {
         DeValue::Table(_) => "this".to_owned(),
         _ => shorten(raw),
     };
     let example = if example.is_empty() { String::new() } else { format!(", e.g. {example}") };
-    format!("{shown} is {kind}; write {what}{example}")
+    format!("{subject} is {kind}; write {what}{example}")
 }
 
 /// Collapses source text to one line and truncates it.
@@ -300,8 +300,8 @@ pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
         return is_machine(ip).then(|| (ip.to_string(), None));
     }
     if let Ok(address) = text.parse::<SocketAddr>() {
-        let fits = is_machine(address.ip()) && address.port() != 0;
-        return fits.then(|| (address.ip().to_string(), Some(address.port())));
+        let is_valid = is_machine(address.ip()) && address.port() != 0;
+        return is_valid.then(|| (address.ip().to_string(), Some(address.port())));
     }
     let (name, port) = match text.split_once(':') {
         Some((name, port)) => (name, Some(port.parse().ok().filter(|port| *port != 0)?)),
@@ -360,19 +360,19 @@ pub fn overlay_range(text: &str) -> Result<ipnet::Ipv4Net, String> {
 }
 
 fn private_net(text: &str, example: &str) -> Result<String, String> {
-    let shown = quote(text);
+    let quoted = quote(text);
     if text.contains(':') {
         return Err(format!(
-            "{shown} is IPv6, which the overlay does not support; write e.g. {example}"
+            "{quoted} is IPv6, which the overlay does not support; write e.g. {example}"
         ));
     }
     let Ok(net) = text.parse::<ipnet::Ipv4Net>() else {
         return Err(format!(
-            "{shown} is not a network with its prefix length; write e.g. {example}"
+            "{quoted} is not a network with its prefix length; write e.g. {example}"
         ));
     };
     if net.trunc() != net {
-        return Err(format!("{shown} has host bits set; write \"{}\"", net.trunc()));
+        return Err(format!("{quoted} has host bits set; write \"{}\"", net.trunc()));
     }
     let is_private = PRIVATE
         .iter()
@@ -380,7 +380,7 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
         .any(|range| range.contains(&net));
     if !is_private {
         return Err(format!(
-            "{shown} is not a private range; use a range within {}, e.g. {example}",
+            "{quoted} is not a private range; use a range within {}, e.g. {example}",
             PRIVATE.join(", ")
         ));
     }
@@ -390,10 +390,10 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
 fn interface(text: &str, example: &str) -> Result<String, String> {
     // The kernel allows 15 characters, and the `br-` prefix takes three.
     const MOST: usize = 12;
-    let fits = (1..=MOST).contains(&text.len())
+    let is_valid = (1..=MOST).contains(&text.len())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
         && text.starts_with(|c: char| c.is_ascii_alphabetic());
-    if fits {
+    if is_valid {
         return Ok(text.to_owned());
     }
     Err(format!(
@@ -408,13 +408,13 @@ fn list<T>(
     check: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, Faults> {
     let array = written.found.as_array().ok_or_else(|| written.wrong(what))?;
-    let mut good = Vec::new();
+    let mut values = Vec::new();
     let mut faults = Faults::new();
     for (index, item) in array.iter().enumerate() {
         let message = match item.get_ref().as_str() {
             Some(text) => match check(text) {
                 Ok(value) => {
-                    good.push(value);
+                    values.push(value);
                     continue;
                 }
                 Err(message) => message,
@@ -423,11 +423,11 @@ fn list<T>(
         };
         faults.push(Fault { inside: format!("[{index}]"), span: Some(item.span()), message });
     }
-    if faults.is_empty() { Ok(good) } else { Err(faults) }
+    if faults.is_empty() { Ok(values) } else { Err(faults) }
 }
 
 fn labels(table: &DeTable<'_>, example: &str) -> Result<BTreeMap<String, String>, Faults> {
-    let mut good = BTreeMap::new();
+    let mut values = BTreeMap::new();
     let mut faults = Faults::new();
     for (key, item) in table {
         let name: &str = key.get_ref();
@@ -436,33 +436,33 @@ fn labels(table: &DeTable<'_>, example: &str) -> Result<BTreeMap<String, String>
             span: Some(item.span()),
             message,
         };
-        let fits = (1..=63).contains(&name.len())
+        let is_valid_name = (1..=63).contains(&name.len())
             && name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
         match item.get_ref().as_str() {
-            _ if !fits => faults.push(fault(
+            _ if !is_valid_name => faults.push(fault(
                 "is not a label name; write 1 to 63 letters, digits, ., _, - or /, starting with \
                  a letter or digit"
                     .to_owned(),
             )),
             Some(text) if text.len() <= 253 => {
-                good.insert(name.to_owned(), text.to_owned());
+                values.insert(name.to_owned(), text.to_owned());
             }
             Some(_) => faults.push(fault("is longer than 253 characters".to_owned())),
             None => faults.push(fault(format!("must be a string, e.g. {example}"))),
         }
     }
-    if faults.is_empty() { Ok(good) } else { Err(faults) }
+    if faults.is_empty() { Ok(values) } else { Err(faults) }
 }
 
-fn path(path: &str, shown: &str, example: &str) -> Result<(), Faults> {
+fn path(path: &str, original: &str, example: &str) -> Result<(), Faults> {
     if path.contains('\0') {
-        return Err(whole(format!("{} contains a NUL character", quote(shown))));
+        return Err(whole(format!("{} contains a NUL character", quote(original))));
     }
     if path.starts_with('/') {
         return Ok(());
     }
-    Err(whole(format!("{} is not an absolute path; write e.g. {example}", quote(shown))))
+    Err(whole(format!("{} is not an absolute path; write e.g. {example}", quote(original))))
 }
 
 pub(crate) fn is_label(text: &str) -> bool {

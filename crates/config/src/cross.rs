@@ -27,10 +27,10 @@ pub(crate) fn check(settings: &Settings, problems: &mut Vec<Problem>) {
 /// Checks that the dashboard's certificate and key are set together.
 fn dashboard_certificate(settings: &Settings, problems: &mut Vec<Problem>) {
     let (certificate, key) = ("dashboard.certificate", "dashboard.key");
-    for (there, other) in [(certificate, key), (key, certificate)] {
-        if settings.is_explicit(there) && !settings.is_explicit(other) {
+    for (present, other) in [(certificate, key), (key, certificate)] {
+        if settings.is_explicit(present) && !settings.is_explicit(other) {
             let message = format!("also requires {other}");
-            problems.push(origin(settings, there).problem(there.to_owned(), message));
+            problems.push(origin(settings, present).problem(present.to_owned(), message));
         }
     }
 }
@@ -53,17 +53,17 @@ fn repository(settings: &Settings, problems: &mut Vec<Problem>) {
 /// Checks that required signatures have a trusted key. Also rejects keys without
 /// `require_signature`, which would only appear to have an effect.
 fn signatures(settings: &Settings, problems: &mut Vec<Problem>) {
-    let (asks, keys) = ("packs.require_signature", "packs.trusted_keys");
-    let (blamed, message) = match (settings.bool(asks), settings.texts(keys).is_empty()) {
+    let (require, keys) = ("packs.require_signature", "packs.trusted_keys");
+    let (error_key, message) = match (settings.bool(require), settings.texts(keys).is_empty()) {
         (true, true) => {
-            (asks, format!("also requires {keys}: no pack can be applied without a trusted key"))
+            (require, format!("also requires {keys}: no pack can be applied without a trusted key"))
         }
-        (false, false) if !settings.is_explicit(asks) => {
-            (keys, format!("has no effect without {asks} = true"))
+        (false, false) if !settings.is_explicit(require) => {
+            (keys, format!("has no effect without {require} = true"))
         }
         _ => return,
     };
-    problems.push(origin(settings, blamed).problem(blamed.to_owned(), message));
+    problems.push(origin(settings, error_key).problem(error_key.to_owned(), message));
 }
 
 /// Checks that the overlay range fits several subnets and does not contain this node's addresses.
@@ -71,18 +71,18 @@ fn subnets(settings: &Settings, problems: &mut Vec<Problem>) {
     let cidr = settings.net("overlay.cidr");
     let length = settings.integer("overlay.subnet_len").unwrap_or_default();
     let prefix = i64::from(cidr.prefix_len());
-    let written = |key: &'static str, other: &'static str| match origin(settings, key) {
+    let explicit_key = |key: &'static str, other: &'static str| match origin(settings, key) {
         Origin::Default => other,
         _ => key,
     };
     if length <= prefix {
-        let blamed = written("overlay.subnet_len", "overlay.cidr");
+        let error_key = explicit_key("overlay.subnet_len", "overlay.cidr");
         let message = format!(
             "subnets of /{length} do not fit into overlay.cidr \"{cidr}\": overlay.subnet_len must \
              be at least {}",
             prefix + 1
         );
-        problems.push(origin(settings, blamed).problem(blamed.to_owned(), message));
+        problems.push(origin(settings, error_key).problem(error_key.to_owned(), message));
     }
     // The default range needs no check: on a conflict, the first node picks another one.
     if matches!(origin(settings, "overlay.cidr"), Origin::Default) {
@@ -97,8 +97,8 @@ fn subnets(settings: &Settings, problems: &mut Vec<Problem>) {
                     "overlay.cidr \"{cidr}\" contains \"{ip}\" of {key}, an address of this \
                      machine; choose a range that is not in use, e.g. \"10.213.0.0/16\""
                 );
-                let blamed = "overlay.cidr";
-                problems.push(origin(settings, blamed).problem(blamed.to_owned(), message));
+                let error_key = "overlay.cidr";
+                problems.push(origin(settings, error_key).problem(error_key.to_owned(), message));
             }
         }
     }
@@ -119,7 +119,7 @@ fn open_etcd(settings: &Settings, problems: &mut Vec<Problem>) {
 }
 
 fn collisions(settings: &Settings, problems: &mut Vec<Problem>) {
-    let mut taken: Vec<(String, SocketAddr)> = Vec::new();
+    let mut bound: Vec<(String, SocketAddr)> = Vec::new();
     for key in [
         "api.listen",
         "cluster.listen",
@@ -130,7 +130,7 @@ fn collisions(settings: &Settings, problems: &mut Vec<Problem>) {
     ] {
         for (index, address) in settings.addresses(key).iter().enumerate() {
             let name = format!("{key}[{index}]");
-            if let Some((other_name, other)) = taken.iter().find(|(_, a)| overlap(*a, *address)) {
+            if let Some((other_name, other)) = bound.iter().find(|(_, a)| overlap(*a, *address)) {
                 let why = if other.ip() == address.ip() {
                     ""
                 } else if address.is_ipv6() || other.is_ipv6() {
@@ -143,18 +143,18 @@ fn collisions(settings: &Settings, problems: &mut Vec<Problem>) {
                 );
                 // Report the error at an explicitly set key, if there is one.
                 let other_key = other_name.split('[').next().unwrap_or_default();
-                let (at, named) = match origin(settings, key) {
+                let (at, error_key) = match origin(settings, key) {
                     Origin::Default => (origin(settings, other_key), other_key.to_owned()),
                     written => (written, name.clone()),
                 };
-                let message = if named == name {
+                let message = if error_key == name {
                     message
                 } else {
                     format!("\"{other}\" collides with {name} \"{address}\"{why}; use another port")
                 };
-                problems.push(at.problem(named, message));
+                problems.push(at.problem(error_key, message));
             }
-            taken.push((name, *address));
+            bound.push((name, *address));
         }
     }
 }
@@ -189,19 +189,19 @@ fn remote_telemetry(settings: &Settings, problems: &mut Vec<Problem>) {
 fn lifetimes(settings: &Settings, problems: &mut Vec<Problem>) {
     let authority = settings.duration("certificates.authority");
     for key in ["certificates.node", "certificates.user"] {
-        let life = settings.duration(key);
-        if life > authority {
+        let lifetime = settings.duration(key);
+        if lifetime > authority {
             // Report the error at the explicitly set key, not at a default.
-            let blamed = match origin(settings, key) {
+            let error_key = match origin(settings, key) {
                 Origin::Default => "certificates.authority",
                 _ => key,
             };
             let message = format!(
                 "{key} (\"{}\") must not be longer than certificates.authority (\"{}\")",
-                format_duration(life),
+                format_duration(lifetime),
                 format_duration(authority)
             );
-            problems.push(origin(settings, blamed).problem(blamed.to_owned(), message));
+            problems.push(origin(settings, error_key).problem(error_key.to_owned(), message));
         }
     }
 }
@@ -235,7 +235,7 @@ fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
     let remote = join.iter().find(|url| !is_here(url.trim_start_matches("https://")));
     let Some(remote) = remote else { return };
     let listen = settings.addresses("cluster.listen");
-    let blamed = |key: &'static str| match origin(settings, key) {
+    let error_key = |key: &'static str| match origin(settings, key) {
         Origin::Default => "cluster.join",
         _ => key,
     };
@@ -245,7 +245,7 @@ fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
     if listen.iter().all(|address| address.ip().is_loopback()) {
         let what = if listen.is_empty() { "nowhere" } else { "on this machine only" };
         fault(
-            blamed("cluster.listen"),
+            error_key("cluster.listen"),
             format!(
                 "to join \"{remote}\", the node must be reachable from other nodes, but it listens {what}; set \
                  cluster.listen, e.g. [\"[::]:9212\"]"
@@ -253,7 +253,7 @@ fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
         );
     } else if let Some(address) = peer_address(settings).filter(|address| is_here(address)) {
         fault(
-            blamed("cluster.address"),
+            error_key("cluster.address"),
             format!(
                 "cannot join \"{remote}\": other nodes cannot reach this one at \"{address}\"; set cluster.address, \
                  node.domains or node.ips"
@@ -288,18 +288,18 @@ fn timing(settings: &Settings, problems: &mut Vec<Problem>) {
         ("cluster.election_timeout", 3, "cluster.heartbeat"),
         ("cluster.down_after", 2, "cluster.election_timeout"),
     ] {
-        let (length, least) = (settings.duration(long), settings.duration(short) * factor);
-        if length < least {
-            let blamed = match origin(settings, long) {
+        let (length, minimum) = (settings.duration(long), settings.duration(short) * factor);
+        if length < minimum {
+            let error_key = match origin(settings, long) {
                 Origin::Default => short,
                 _ => long,
             };
             let message = format!(
                 "{long} (\"{}\") must be at least {factor} times {short}: \"{}\" or more",
                 format_duration(length),
-                format_duration(least)
+                format_duration(minimum)
             );
-            problems.push(origin(settings, blamed).problem(blamed.to_owned(), message));
+            problems.push(origin(settings, error_key).problem(error_key.to_owned(), message));
         }
     }
 }

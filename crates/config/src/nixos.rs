@@ -17,8 +17,8 @@ pub fn nixos_options() -> Value {
 }
 
 fn option(field: &Field, schema: &Value) -> Value {
-    let place = format!("/properties/{}", field.key.replace('.', "/properties/"));
-    let mut option = schema.pointer(&place).cloned().unwrap_or_default();
+    let path = format!("/properties/{}", field.key.replace('.', "/properties/"));
+    let mut option = schema.pointer(&path).cloned().unwrap_or_default();
     option["words"] = json!(type_of(field.kind));
     option["example"] = example(field);
     // Nix has a path type; a string could not refer to a directory next to the configuration.

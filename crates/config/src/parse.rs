@@ -42,7 +42,7 @@ pub(crate) fn overrides(
         let Some(field) = field::find(&item.key) else {
             let known = field::FIELDS.iter().map(|field| field.key);
             let message = match nearest(&item.key, known) {
-                Some(near) => format!("unknown key; did you mean {}?", quote(near)),
+                Some(suggestion) => format!("unknown key; did you mean {}?", quote(suggestion)),
                 None => "unknown key; `smr config show --defaults` lists all keys".to_owned(),
             };
             problems.push(origin.problem(item.key.clone(), message));
@@ -114,9 +114,9 @@ impl Document<'_> {
 
     /// Returns the start and text of the line that contains an offset.
     fn line(&self, offset: usize) -> (usize, &str) {
-        let (before, behind) = self.text.split_at_checked(offset).unwrap_or((self.text, ""));
+        let (before, after) = self.text.split_at_checked(offset).unwrap_or((self.text, ""));
         let start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        let end = behind.find('\n').map_or(self.text.len(), |newline| before.len() + newline);
+        let end = after.find('\n').map_or(self.text.len(), |newline| before.len() + newline);
         (start, self.text[start..end].trim_end_matches('\r'))
     }
 
@@ -176,16 +176,16 @@ fn walk(
 /// else lists the valid keys.
 fn unknown(table: &str, name: &str) -> String {
     let siblings = field::children(table);
-    if let Some(near) = nearest(name, siblings.iter().copied()) {
-        return format!("unknown key; did you mean {}?", quote(near));
+    if let Some(suggestion) = nearest(name, siblings.iter().copied()) {
+        return format!("unknown key; did you mean {}?", quote(suggestion));
     }
     let elsewhere: Vec<&str> =
         field::FIELDS.iter().filter(|f| f.split().1 == name).map(|f| f.key).collect();
     if !elsewhere.is_empty() {
         return format!("unknown key; a key with this name exists as {}", elsewhere.join(" and "));
     }
-    let place = if table.is_empty() { "the file".to_owned() } else { format!("[{table}]") };
-    format!("unknown key; {place} accepts {}", siblings.join(", "))
+    let scope = if table.is_empty() { "the file".to_owned() } else { format!("[{table}]") };
+    format!("unknown key; {scope} accepts {}", siblings.join(", "))
 }
 
 fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {

@@ -62,11 +62,11 @@ pub fn init_text() -> String {
         header(&mut text, section.doc, section.key);
         for field in fields_of(section.key) {
             comment(&mut text, field.doc);
-            let shown = match field.default {
+            let value = match field.default {
                 Default::Is(default) => default,
                 Default::Unset | Default::Hostname | Default::ContextsDir => field.example,
             };
-            text.push_str(&format!("# {} = {shown}\n", field.split().1));
+            text.push_str(&format!("# {} = {value}\n", field.split().1));
         }
     }
     text

@@ -52,11 +52,11 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        let (digests, silent) = self.digests(&definitions, None, ResolvePolicy::Applied).await?;
+        let (digests, image_warnings) = self.digests(&definitions, None, ResolvePolicy::Applied).await?;
         let home = HomePolicy::Applied(options);
         let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
         warnings.extend(kept(&done.results));
-        let mut response = done.response(warnings, silent);
+        let mut response = done.response(warnings, image_warnings);
         if options.is_project {
             let applied: Vec<&ObjectKey> = response.results.iter().map(|it| &it.key).collect();
             response.left = self.note_project(&applied, dry_run).await?;
@@ -97,9 +97,9 @@ impl Control {
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         let warnings = Documents::check(&definitions)?;
-        let (digests, silent) = self.digests(&definitions, owner, ResolvePolicy::New).await?;
+        let (digests, image_warnings) = self.digests(&definitions, owner, ResolvePolicy::New).await?;
         let done = self.propose(definitions, owner, dry_run, home, actor, digests).await?;
-        Ok(done.response(warnings, silent))
+        Ok(done.response(warnings, image_warnings))
     }
 
     /// Applies a JSON merge patch (RFC 7396) to an object's definition. The result is validated
@@ -134,18 +134,18 @@ impl Control {
             return Err(Error::invalid(key, "meta", message, hint));
         }
         let definitions = vec![definition];
-        let (digests, silent) = self.digests(&definitions, None, ResolvePolicy::New).await?;
+        let (digests, image_warnings) = self.digests(&definitions, None, ResolvePolicy::New).await?;
         let done =
             self.propose(definitions, None, dry_run, HomePolicy::Kept, actor, digests).await?;
-        Ok(done.response(warnings, silent))
+        Ok(done.response(warnings, image_warnings))
     }
 }
 
 impl Proposed {
-    fn response(self, mut warnings: Vec<Warning>, silent: Vec<Warning>) -> ApplyResponse {
+    fn response(self, mut warnings: Vec<Warning>, image_warnings: Vec<Warning>) -> ApplyResponse {
         let Self { revision, results, followers, warnings: owned } = self;
         warnings.extend(owned);
-        warnings.extend(silent);
+        warnings.extend(image_warnings);
         ApplyResponse { revision, results, followers, warnings, left: Vec::new() }
     }
 }

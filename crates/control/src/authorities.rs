@@ -33,10 +33,10 @@ impl Control {
     /// the cluster already has CAs.
     pub async fn init_authorities(&self, set: &AuthoritySet) -> Result<bool, Error> {
         self.linearizable().await?;
-        let sealed = self.sealed(set)?;
+        let encrypted = self.sealed(set)?;
         let txn = Txn::new()
             .when(Compare::absent(keyspace::AUTHORITIES))
-            .then(Op::put(keyspace::AUTHORITIES, sealed));
+            .then(Op::put(keyspace::AUTHORITIES, encrypted));
         Ok(self.inner.store.txn(txn).await?.succeeded)
     }
 
@@ -52,7 +52,7 @@ impl Control {
     /// whenever [`keyspace::AUTHORITIES`] changes.
     pub fn trusted_authorities(&self) -> Result<Option<TrustBundle>, Error> {
         let found = self.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
-        found.map(|(sealed, _)| Ok(sealed.trust()?)).transpose()
+        found.map(|(encrypted, _)| Ok(encrypted.trust()?)).transpose()
     }
 
     /// Reports the CAs this node trusts and the serial of the certificate it presents. Call after
@@ -123,18 +123,18 @@ impl Control {
 
     pub(crate) fn authority_set(&self) -> Result<(AuthoritySet, Revision), Error> {
         let found = self.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
-        let (sealed, seen) = found.ok_or(ClusterError::NoAuthorities)?;
-        let set = sealed
+        let (encrypted, seen) = found.ok_or(ClusterError::NoAuthorities)?;
+        let set = encrypted
             .open(&self.inner.data_key)
             .map_err(|source| ClusterError::Authorities { source: Box::new(source) })?;
         Ok((set, seen))
     }
 
     fn sealed(&self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
-        let sealed = set
+        let encrypted = set
             .seal(&self.inner.data_key)
             .map_err(|source| Error::Sealed { key: keyspace::AUTHORITIES.to_owned(), source })?;
-        Ok(encode(&sealed))
+        Ok(encode(&encrypted))
     }
 
     fn info(&self, set: &AuthoritySet, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
@@ -147,14 +147,14 @@ impl Control {
         let records = self.certificate_records()?;
         let nodes = self.members()?.into_iter().map(|member| {
             let report = reports.get(&member.id);
-            let presents = |report: &TrustReport| {
+            let is_renewed = |report: &TrustReport| {
                 records.iter().any(|r| r.serial == report.serial && r.authority == signing)
             };
             TrustInfo {
                 node: member.id,
                 ready: health.get(&member.id).is_none_or(|h| h.state == Health::Ready),
                 current: report.is_some_and(|report| report.trusts == current),
-                renewed: report.is_some_and(presents),
+                renewed: report.is_some_and(is_renewed),
                 name: member.name,
             }
         });
@@ -168,13 +168,13 @@ impl Control {
         };
         let users: BTreeSet<String> =
             records.iter().filter(is_old_user).map(|record| record.name.clone()).collect();
-        let end = |hash: &str| {
+        let expiry = |hash: &str| {
             let known = [Some(set.active()), set.next()].into_iter().flatten();
             known.into_iter().find(|a| a.hash() == hash).map(|a| a.validity().not_after)
         };
         let authorities = hashes.into_iter().map(|fingerprint| AuthorityInfo {
             signs: fingerprint == signing,
-            not_after: end(&fingerprint),
+            not_after: expiry(&fingerprint),
             fingerprint,
         });
         Ok(AuthoritiesInfo {
@@ -207,6 +207,6 @@ fn check_renewed(info: &AuthoritiesInfo, force: bool) -> Result<(), Error> {
     Err(ClusterError::OldCertificates { nodes, users }.into())
 }
 
-fn names(info: &AuthoritiesInfo, wanted: impl Fn(&&TrustInfo) -> bool) -> Vec<String> {
-    info.nodes.iter().filter(wanted).map(|node| node.name.clone()).collect()
+fn names(info: &AuthoritiesInfo, predicate: impl Fn(&&TrustInfo) -> bool) -> Vec<String> {
+    info.nodes.iter().filter(predicate).map(|node| node.name.clone()).collect()
 }

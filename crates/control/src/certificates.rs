@@ -212,9 +212,9 @@ impl Control {
         }
         let lifetime = request.ttl_seconds.map_or(lifetime, Duration::from_secs);
         let role = request.role.parse()?;
-        let made = self.issue_user(&request.name, role, lifetime, actor, now).await?;
-        let record = CertificateRecord::from_identity(made.identity(), String::new(), now);
-        let bundle = Secret::new(made.bundle().expose_secret());
+        let credentials = self.issue_user(&request.name, role, lifetime, actor, now).await?;
+        let record = CertificateRecord::from_identity(credentials.identity(), String::new(), now);
+        let bundle = Secret::new(credentials.bundle().expose_secret());
         Ok(UserCreated { certificate: record.info(None, now), bundle })
     }
 
@@ -232,18 +232,18 @@ impl Control {
         lifetime: Duration,
         now: Timestamp,
     ) -> Result<CertificateAnswer, Error> {
-        let refused = || ClusterError::NotAMember { name: caller.name.clone() };
-        let id = caller.node_id.ok_or_else(refused)?;
+        let not_a_member = || ClusterError::NotAMember { name: caller.name.clone() };
+        let id = caller.node_id.ok_or_else(not_a_member)?;
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let path = keyspace::member(id);
-            let (member, seen) = self.record::<Member>(&path)?.ok_or_else(refused)?;
-            let is_other = !member.key_id.is_empty() && member.key_id != caller.key_id;
-            if is_other
+            let (member, seen) = self.record::<Member>(&path)?.ok_or_else(not_a_member)?;
+            let is_other_key = !member.key_id.is_empty() && member.key_id != caller.key_id;
+            if is_other_key
                 || request_key_id(&request.request)? != caller.key_id
                 || self.is_effectively_revoked(id, caller)?
             {
-                return Err(refused().into());
+                return Err(not_a_member().into());
             }
             let (set, authorities_seen) = self.authority_set()?;
             let addresses = JoinRequest {
@@ -401,8 +401,8 @@ impl Control {
     pub fn ended_with_its_node(&self, serial: &str) -> Result<bool, Error> {
         let is_revoked = self.inner.store.get(&keyspace::revoked(serial))?.is_some();
         let record = self.record::<CertificateRecord>(&keyspace::certificate(serial))?;
-        let made_by = record.and_then(|(record, _)| record.local);
-        Ok(is_revoked && made_by.is_some_and(|node| node != self.node_id()))
+        let issuer = record.and_then(|(record, _)| record.local);
+        Ok(is_revoked && issuer.is_some_and(|node| node != self.node_id()))
     }
 
     /// Returns the nodes with a revoked certificate, whose keys may be compromised. Reads the local
@@ -418,26 +418,26 @@ impl Control {
     /// Revocations of current members are kept, because an expired certificate can still be used
     /// for renewal.
     pub async fn delete_expired(&self, now: Timestamp) -> Result<usize, Error> {
-        let before = now.checked_sub(SHOWN).unwrap_or(Timestamp::MIN);
+        let cutoff = now.checked_sub(SHOWN).unwrap_or(Timestamp::MIN);
         let members = self.records_by_id::<Member>(keyspace::MEMBERS)?;
         let mut ops = Vec::new();
         for record in self.certificate_records()? {
-            if record.not_after < before {
+            if record.not_after < cutoff {
                 ops.push(Op::delete(keyspace::certificate(&record.serial)));
             }
         }
         for kv in &self.scan(RangeQuery::prefix(keyspace::REVOKED))?.kvs {
             let revocation: Revocation = parse(kv)?;
             let is_member = revocation.node.is_some_and(|id| members.contains_key(&id));
-            if !is_member && revocation.not_after.is_some_and(|end| end < before) {
+            if !is_member && revocation.not_after.is_some_and(|end| end < cutoff) {
                 ops.push(Op::delete(kv.key.as_str()));
             }
         }
         for kv in &self.scan(RangeQuery::prefix(keyspace::TOKENS))?.kvs {
-            ops.extend(tokens::forget(&parse::<TokenRecord>(kv)?, before));
+            ops.extend(tokens::forget(&parse::<TokenRecord>(kv)?, cutoff));
         }
         for kv in &self.scan(RangeQuery::prefix(keyspace::DASHBOARD_LINKS))?.kvs {
-            ops.extend(dashboard::forget(&kv.key, &parse::<LinkRecord>(kv)?, before));
+            ops.extend(dashboard::forget(&kv.key, &parse::<LinkRecord>(kv)?, cutoff));
         }
         for chunk in ops.chunks(OPS) {
             let txn = Txn { then: chunk.to_vec(), ..Txn::new() };

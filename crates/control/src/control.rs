@@ -139,10 +139,10 @@ impl Control {
             unreadable: Vec::new(),
         };
         let mut read = self.inner.read.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut before = std::mem::take(&mut *read);
+        let mut previous = std::mem::take(&mut *read);
         for kv in found.kvs {
-            let same = before.remove(&kv.key).filter(|it| it.revision == kv.mod_revision);
-            match same.map_or_else(|| self.decode(&kv).map(Arc::new), Ok) {
+            let cached = previous.remove(&kv.key).filter(|it| it.revision == kv.mod_revision);
+            match cached.map_or_else(|| self.decode(&kv).map(Arc::new), Ok) {
                 Ok(object) => {
                     loaded.objects.push(Arc::clone(&object));
                     read.insert(kv.key, object);

@@ -48,19 +48,19 @@ impl Control {
     /// [`ClusterError::NoNode`] for an invalid target.
     pub async fn create_dashboard_link(
         &self,
-        wanted: &DashboardLinkCreate,
+        request: &DashboardLinkCreate,
         caller: &Identity,
         now: Timestamp,
     ) -> Result<DashboardLink, Error> {
-        let role = role(wanted, caller)?;
-        if !TTL.contains(&wanted.ttl_seconds) {
+        let role = role(request, caller)?;
+        if !TTL.contains(&request.ttl_seconds) {
             let allowed = format!("{} seconds to 30 days", TTL.start());
-            let value = wanted.ttl_seconds.to_string();
+            let value = request.ttl_seconds.to_string();
             return Err(Error::Parameter { name: "ttlSeconds", value, allowed });
         }
         self.linearizable().await?;
-        let url = place(&wanted.at, &self.served()?, &self.inner.options.node_name)?;
-        let end = now.checked_add(Duration::from_secs(wanted.ttl_seconds));
+        let url = place(&request.at, &self.served()?, &self.inner.options.node_name)?;
+        let end = now.checked_add(Duration::from_secs(request.ttl_seconds));
         let pass = Pass {
             user: caller.name.clone(),
             role,
@@ -141,12 +141,12 @@ impl Control {
 
     /// Returns all nodes with their dashboard URLs.
     fn served(&self) -> Result<Vec<Served>, Error> {
-        let grounds =
+        let reservations =
             self.records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS).unwrap_or_default();
         let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
         let nodes: Vec<NodeStatus> = nodes.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let served = |node: NodeStatus| {
-            let own = grounds.get(&node.id).and_then(|ground| ground.addresses.first());
+            let own = reservations.get(&node.id).and_then(|host| host.addresses.first());
             let url = reachable(&node.dashboard, own.copied());
             Served { id: node.id, name: node.name, url }
         };
@@ -154,16 +154,16 @@ impl Control {
     }
 }
 
-/// Returns the operation that deletes a link if it expired before `before`.
-pub(crate) fn forget(path: &str, record: &LinkRecord, before: Timestamp) -> Option<Op> {
-    (record.expires < before).then(|| Op::delete(path))
+/// Returns the operation that deletes a link if it expired before `cutoff`.
+pub(crate) fn forget(path: &str, record: &LinkRecord, cutoff: Timestamp) -> Option<Op> {
+    (record.expires < cutoff).then(|| Op::delete(path))
 }
 
 /// Returns the requested role, which must not exceed the caller's.
-fn role(wanted: &DashboardLinkCreate, caller: &Identity) -> Result<Role, Error> {
+fn role(request: &DashboardLinkCreate, caller: &Identity) -> Result<Role, Error> {
     let known = [Role::Viewer, Role::Operator, Role::Admin];
-    let Some(role) = known.into_iter().find(|role| role.as_str() == wanted.role) else {
-        let (value, allowed) = (wanted.role.clone(), "viewer, operator or admin".to_owned());
+    let Some(role) = known.into_iter().find(|role| role.as_str() == request.role) else {
+        let (value, allowed) = (request.role.clone(), "viewer, operator or admin".to_owned());
         return Err(Error::Parameter { name: "role", value, allowed });
     };
     if !caller.role.covers(role) {
@@ -194,8 +194,8 @@ fn reachable(url: &str, own: Option<IpAddr>) -> String {
 }
 
 /// Resolves a link's target: a node by name or id, or a literal address if it has a port. Dashboard
-/// paths start with a node name; a literal address uses `own`, the name of this node.
-fn place(at: &str, nodes: &[Served], own: &str) -> Result<String, Error> {
+/// paths start with a node name; a literal address uses `own_name`, the name of this node.
+fn place(at: &str, nodes: &[Served], own_name: &str) -> Result<String, Error> {
     let page = |node: &Served| format!("{}/{}", node.url, node.name);
     let others: Vec<String> =
         nodes.iter().filter(|node| !node.url.is_empty()).map(|node| node.name.clone()).collect();
@@ -210,13 +210,13 @@ fn place(at: &str, nodes: &[Served], own: &str) -> Result<String, Error> {
         }
         return Ok(page(node));
     }
-    let typed = at.strip_prefix("https://").unwrap_or(at).trim_end_matches('/');
-    match host_and_port(typed) {
-        Some((host, Some(port))) => Ok(format!("https://{host}:{port}/{own}")),
+    let address = at.strip_prefix("https://").unwrap_or(at).trim_end_matches('/');
+    match host_and_port(address) {
+        Some((host, Some(port))) => Ok(format!("https://{host}:{port}/{own_name}")),
         // Without a port, the host must match a node's dashboard URL.
         Some((host, None)) => {
-            let begin = format!("https://{host}:");
-            let found = nodes.iter().find(|node| node.url.starts_with(&begin));
+            let url_prefix = format!("https://{host}:");
+            let found = nodes.iter().find(|node| node.url.starts_with(&url_prefix));
             found.map(page).ok_or_else(|| {
                 let known = nodes.iter().map(|node| node.name.clone()).collect();
                 ClusterError::NoNode { node: at.to_owned(), known }.into()

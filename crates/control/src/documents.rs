@@ -38,17 +38,17 @@ impl Documents {
     fn from_parsed(parsed: Parsed, source: &str) -> Result<Self, Error> {
         let mut issues = parsed.issues;
         for document in &parsed.documents {
-            for mistake in templates::mistakes(&document.definition) {
-                let (line, column) = document.position(&mistake.path);
+            for problem in templates::mistakes(&document.definition) {
+                let (line, column) = document.position(&problem.path);
                 issues.push(Issue {
-                    severity: if mistake.is_error { Severity::Error } else { Severity::Warning },
+                    severity: if problem.is_error { Severity::Error } else { Severity::Warning },
                     file: source.to_owned(),
                     document: document.number,
                     line,
                     column,
-                    path: mistake.path,
-                    message: mistake.message,
-                    hint: mistake.hint.to_owned(),
+                    path: problem.path,
+                    message: problem.message,
+                    hint: problem.hint.to_owned(),
                 });
             }
         }
@@ -86,20 +86,20 @@ impl Documents {
                     warnings.push(Warning { message: format!("{key}: {problem}") });
                 }
             }
-            for mistake in templates::mistakes(definition) {
-                let message = format!("`{key}`: {}", mistake.message);
-                if mistake.is_error {
+            for issue in templates::mistakes(definition) {
+                let message = format!("`{key}`: {}", issue.message);
+                if issue.is_error {
                     mistakes.push(ErrorDetail {
                         document: number(index + 1),
-                        path: mistake.path,
+                        path: issue.path,
                         message,
-                        hint: some(mistake.hint.to_owned()),
+                        hint: some(issue.hint.to_owned()),
                         ..ErrorDetail::default()
                     });
                 } else {
-                    let hint = mistake.hint;
-                    let parted = if hint.is_empty() { "" } else { "; " };
-                    let message = format!("{}: {message}{parted}{hint}", mistake.path);
+                    let hint = issue.hint;
+                    let separator = if hint.is_empty() { "" } else { "; " };
+                    let message = format!("{}: {message}{separator}{hint}", issue.path);
                     warnings.push(Warning { message });
                 }
             }
@@ -122,9 +122,9 @@ fn check_decrypted(body: &str, source: &str) -> Result<(), Error> {
     if !smr_sops::has_encrypted_value(body) {
         return Ok(());
     }
-    let is_left =
+    let is_encrypted =
         |line: &&str| !line.trim_start().starts_with('#') && smr_sops::has_encrypted_value(line);
-    let Some((index, _)) = body.lines().enumerate().find(|(_, line)| is_left(line)) else {
+    let Some((index, _)) = body.lines().enumerate().find(|(_, line)| is_encrypted(line)) else {
         return Ok(());
     };
     let hint = "decrypt it with `sops decrypt` before applying it, or sync it from a repository using a `gitops` \
@@ -158,11 +158,11 @@ fn shortened(mut details: Vec<ErrorDetail>) -> Vec<ErrorDetail> {
 /// Returns an error for each document that repeats an earlier document's object.
 fn twice(documents: &[Document], source: &str) -> Vec<ErrorDetail> {
     let mut seen: BTreeMap<ObjectKey, (usize, usize)> = BTreeMap::new();
-    let mut mistakes = Vec::new();
+    let mut errors = Vec::new();
     for document in documents {
         let key = document.definition.key();
         if let Some((number, line)) = seen.get(&key) {
-            mistakes.push(ErrorDetail {
+            errors.push(ErrorDetail {
                 file: source.to_owned(),
                 document: self::number(document.number),
                 line: self::number(document.line),
@@ -177,7 +177,7 @@ fn twice(documents: &[Document], source: &str) -> Vec<ErrorDetail> {
             seen.insert(key, (document.number, document.line));
         }
     }
-    mistakes
+    errors
 }
 
 fn detail(issue: &Issue) -> ErrorDetail {

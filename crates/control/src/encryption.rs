@@ -23,16 +23,16 @@ impl Control {
             #[serde(default)]
             encrypts_variables: bool,
         }
-        let mut able = BTreeMap::new();
+        let mut supported = BTreeMap::new();
         for kv in self.scan(RangeQuery::prefix(keyspace::NODES))?.kvs {
-            let is_able =
+            let is_supported =
                 serde_json::from_slice(&kv.value).is_ok_and(|it: Able| it.encrypts_variables);
-            able.extend(keyspace::parse_node(&kv.key).map(|id| (id, is_able)));
+            supported.extend(keyspace::parse_node(&kv.key).map(|id| (id, is_supported)));
         }
         let members = self.scan(RangeQuery::prefix(keyspace::MEMBERS).keys_only())?.kvs;
         let mut members =
             members.iter().filter_map(|kv| keyspace::parse_id(keyspace::MEMBERS, &kv.key));
-        Ok(members.all(|id| able.get(&id) == Some(&true)))
+        Ok(members.all(|id| supported.get(&id) == Some(&true)))
     }
 
     /// Encrypts all plain-text container variables, as the leader of `term`. Returns the number of

@@ -34,13 +34,13 @@ impl Control {
         let Spec::Containers(spec, _) = &definition.spec else { return Ok(()) };
         let key = definition.key();
         let path = keyspace::service_addresses(&key.group, &key.name);
-        let present = self.inner.store.get(&path)?;
-        let has = match spec.endpoint {
+        let existing = self.inner.store.get(&path)?;
+        let needs_vip = match spec.endpoint {
             Some(EndpointMode::Vip) => {
-                present.is_some() || self.older_node(SERVICE_ADDRESSES)?.is_none()
+                existing.is_some() || self.older_node(SERVICE_ADDRESSES)?.is_none()
             }
             Some(EndpointMode::Dns) => false,
-            None if !is_new => present.is_some(),
+            None if !is_new => existing.is_some(),
             // Ignore any existing record: an older version may have left it behind when it removed
             // a previous object.
             None => {
@@ -49,10 +49,10 @@ impl Control {
                     && self.older_node(SERVICE_ADDRESSES)?.is_none()
             }
         };
-        if has && present.is_none() {
+        if needs_vip && existing.is_none() {
             step.compares.push(unchanged(path.clone(), 0));
             step.ops.push(Op::put(path, encode(&ServiceAddresses::default())));
-        } else if !has {
+        } else if !needs_vip {
             self.remove_service_addresses(&key, step)?;
         }
         Ok(())
@@ -69,8 +69,8 @@ impl Control {
             return Ok(());
         }
         let path = keyspace::service_addresses(&key.group, &key.name);
-        let Some(present) = self.inner.store.get(&path)? else { return Ok(()) };
-        step.compares.push(unchanged(path.clone(), present.mod_revision));
+        let Some(existing) = self.inner.store.get(&path)? else { return Ok(()) };
+        step.compares.push(unchanged(path.clone(), existing.mod_revision));
         step.ops.push(Op::delete(path));
         let path = keyspace::former_service_addresses(&key.group, &key.name);
         let former = self.record::<FormerServiceAddresses>(&path)?;
@@ -78,7 +78,7 @@ impl Control {
             Some((former, seen)) => (former.addresses, seen),
             None => (BTreeMap::new(), 0),
         };
-        addresses.extend(parse::<ServiceAddresses>(&present)?.addresses);
+        addresses.extend(parse::<ServiceAddresses>(&existing)?.addresses);
         step.compares.push(unchanged(path.clone(), seen));
         step.ops.push(Op::put(path, encode(&FormerServiceAddresses { addresses, since: now() })));
         Ok(())
@@ -117,19 +117,19 @@ impl Control {
         is_compose_service: bool,
     ) -> Result<Option<Warning>, Error> {
         let Spec::Containers(spec, _) = &definition.spec else { return Ok(None) };
-        let is_written = spec.endpoint == Some(EndpointMode::Vip);
+        let is_explicit = spec.endpoint == Some(EndpointMode::Vip);
         let is_default =
             spec.endpoint.is_none() && is_compose_service && spec.suits_virtual_address();
         let key = definition.key();
         let path = keyspace::service_addresses(&key.group, &key.name);
         if action == ApplyAction::Unchanged
-            || !(is_written || is_default)
+            || !(is_explicit || is_default)
             || self.inner.store.get(&path)?.is_some()
         {
             return Ok(None);
         }
         let message = match self.older_node(SERVICE_ADDRESSES)? {
-            Some(node) if is_written => format!(
+            Some(node) if is_explicit => format!(
                 "`{key}` gets its virtual IP once node `{node}` is upgraded; until then its name resolves to the \
                  addresses of its replicas"
             ),

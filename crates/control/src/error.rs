@@ -456,11 +456,11 @@ impl From<Error> for ApiError {
 }
 
 fn invalid_message(details: &[ErrorDetail]) -> String {
-    let mistakes: Vec<&ErrorDetail> = details.iter().filter(|detail| detail.is_error()).collect();
-    match mistakes.as_slice() {
+    let errors: Vec<&ErrorDetail> = details.iter().filter(|detail| detail.is_error()).collect();
+    match errors.as_slice() {
         [] => "the request is invalid".to_owned(),
         [only] => one_line(only),
-        [first, ..] => format!("{} errors; the first is: {}", mistakes.len(), one_line(first)),
+        [first, ..] => format!("{} errors; the first is: {}", errors.len(), one_line(first)),
     }
 }
 
@@ -490,11 +490,11 @@ fn taken_text(key: &ObjectKey, other: &ObjectKey) -> String {
 }
 
 fn in_use_text(used: &[(ObjectKey, Vec<ObjectKey>)]) -> String {
-    let one = |(key, users): &(ObjectKey, Vec<ObjectKey>)| {
+    let describe = |(key, users): &(ObjectKey, Vec<ObjectKey>)| {
         let users: Vec<String> = users.iter().map(|user| format!("`{user}`")).collect();
         format!("`{key}` is used by {}", users.join(", "))
     };
-    used.iter().map(one).collect::<Vec<_>>().join("; ")
+    used.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
 fn not_kept(key: &ObjectKey, generation: u64) -> String {

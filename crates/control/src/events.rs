@@ -108,18 +108,18 @@ impl Filter {
         let Some(text) = query.resource.as_deref().filter(|text| !text.is_empty()) else {
             return Ok(Self(None));
         };
-        let refused = || Error::Parameter {
+        let invalid = || Error::Parameter {
             name: "resource",
             value: text.to_owned(),
             allowed: "`kind/group/name`, `kind/group` or `kind`".to_owned(),
         };
         let mut parts = text.split('/');
-        let kind = parts.next().unwrap_or_default().parse().map_err(|_| refused())?;
+        let kind = parts.next().unwrap_or_default().parse().map_err(|_| invalid())?;
         let group = parts.next().map(str::to_owned);
         let name = parts.next().map(str::to_owned);
         let empty = |part: &Option<String>| part.as_deref() == Some("");
         if parts.next().is_some() || empty(&group) || empty(&name) {
-            return Err(refused());
+            return Err(invalid());
         }
         Ok(Self(Some(Resource { kind, group, name })))
     }

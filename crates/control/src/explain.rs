@@ -84,36 +84,36 @@ impl Control {
         for (key, object) in &objects {
             let rollout = rollouts.get(&(key.group.clone(), key.name.clone()));
             let mut replicas = Vec::new();
-            let find = |replica: &ReplicaKey, definition: &Definition, to: Option<&Assignment>| {
-                let stays = |id| nodes.iter().any(|it| it.id == id && it.keeps_replicas());
-                let newcomer = UnlocatedReplica {
+            let locate = |replica: &ReplicaKey, definition: &Definition, to: Option<&Assignment>| {
+                let is_usable = |id| nodes.iter().any(|it| it.id == id && it.keeps_replicas());
+                let unlocated = UnlocatedReplica {
                     key: replica,
                     definition,
                     home: if object.home == 0 { first } else { object.home },
                     search: to.and_then(|it| it.search.as_ref()),
-                    node: to.and_then(|it| it.node).filter(|node| stays(*node)),
+                    node: to.and_then(|it| it.node).filter(|node| is_usable(*node)),
                     bound: None,
                 };
-                volumes.place(newcomer, &members, revision, now)
+                volumes.place(unlocated, &members, revision, now)
             };
             for (replica, (assignment, _)) in of_object(&assignments, key) {
                 let rollout = rollout.map(|(rollout, _)| rollout);
-                let held = self.held(object, assignment, rollout).await?;
-                let definition = held.as_ref().unwrap_or(&object.definition);
+                let previous = self.held(object, assignment, rollout).await?;
+                let definition = previous.as_ref().unwrap_or(&object.definition);
                 let data_on = smr_reconcile::data_on(located.get(replica), definition, || {
                     containers_on.get(replica).copied()
                 });
                 let found = match data_on {
                     Some(_) => VolumePlacement { data_on, ..VolumePlacement::default() },
-                    None => find(replica, definition, Some(assignment)),
+                    None => locate(replica, definition, Some(assignment)),
                 };
-                let held = held.as_ref().and_then(containers).map(Request::from_spec);
+                let previous = previous.as_ref().and_then(containers).map(Request::from_spec);
                 replicas.push(Replica {
                     index: replica.index,
                     node: assignment.node,
-                    changed: held.is_none() && !is_of(assignment, object),
+                    changed: previous.is_none() && !is_of(assignment, object),
                     misplaced: assignment.is_misplaced(),
-                    old_request: held.map(Box::new),
+                    old_request: previous.map(Box::new),
                     data_on: found.data_on,
                     blocked_reason: found.hold,
                     creates_volumes: found.makes,
@@ -138,7 +138,7 @@ impl Control {
             for index in missing {
                 let replica = ReplicaKey::new(&key.group, &key.name, index);
                 let VolumePlacement { data_on, hold, makes, .. } =
-                    find(&replica, &object.definition, None);
+                    locate(&replica, &object.definition, None);
                 replicas.push(Replica {
                     index,
                     data_on,
@@ -232,16 +232,16 @@ impl Control {
         };
         let found = about.and_then(|(replica, _)| smr_scheduler::explain(&view.cluster, replica));
         let Some(found) = found else { return Ok(explanation) };
-        let on = |id: u64| {
-            let mine = of_object(&view.assignments, &key);
-            mine.filter(|(_, (assignment, _))| assignment.node == Some(id)).count()
+        let count_on = |id: u64| {
+            let assigned = of_object(&view.assignments, &key);
+            assigned.filter(|(_, (assignment, _))| assignment.node == Some(id)).count()
         };
         explanation.rule = found.rule;
         explanation.nodes = found
             .nodes
             .into_iter()
             .map(|node| NodeVerdict {
-                replicas: u32::try_from(on(node.id)).unwrap_or(u32::MAX),
+                replicas: u32::try_from(count_on(node.id)).unwrap_or(u32::MAX),
                 id: node.id,
                 name: node.name,
                 chosen: node.chosen,
@@ -290,9 +290,9 @@ impl Control {
             results.iter().map(|result| (&result.key, result)).collect();
         let decisions = smr_scheduler::schedule(&view.cluster).decisions;
         let mut replicas = Vec::new();
-        let every: BTreeSet<&ReplicaKey> =
+        let all_replicas: BTreeSet<&ReplicaKey> =
             decisions.keys().chain(view.assignments.keys()).collect();
-        for replica in every {
+        for replica in all_replicas {
             let key = replica.object();
             let result = results.get(&key).copied();
             let before = view.assignments.get(replica).and_then(|(assignment, _)| assignment.node);
@@ -336,9 +336,9 @@ impl Control {
         if result.action == ApplyAction::Unchanged {
             return;
         }
-        let is_it = |it: &Workload| it.group == key.group && it.name == key.name;
+        let is_target = |it: &Workload| it.group == key.group && it.name == key.name;
         let (mut replicas, mut home) = (Vec::new(), self.node_id());
-        if let Some(index) = view.cluster.workloads.iter().position(is_it) {
+        if let Some(index) = view.cluster.workloads.iter().position(is_target) {
             let before = view.cluster.workloads.swap_remove(index);
             replicas = before.replicas;
             // An update keeps the home node as long as that node exists.
@@ -359,7 +359,7 @@ impl Control {
         };
         for index in (1..=count).filter(|index| !known.contains(index)) {
             let replica = ReplicaKey::new(&key.group, &key.name, index);
-            let newcomer = UnlocatedReplica {
+            let unlocated = UnlocatedReplica {
                 key: &replica,
                 definition,
                 home,
@@ -368,7 +368,7 @@ impl Control {
                 bound: None,
             };
             let VolumePlacement { data_on, hold, makes, .. } =
-                view.volumes.place(newcomer, &view.members, view.revision, view.cluster.now);
+                view.volumes.place(unlocated, &view.members, view.revision, view.cluster.now);
             replicas.push(Replica {
                 index,
                 data_on,
@@ -392,8 +392,8 @@ impl Control {
         if !has_rollout || is_of(assignment, object) || assignment.uid != object.uid {
             return Ok(None);
         }
-        let former = self.object_at(&object.key(), assignment.generation).await?;
-        Ok(former.map(|it| it.definition))
+        let previous = self.object_at(&object.key(), assignment.generation).await?;
+        Ok(previous.map(|it| it.definition))
     }
 
     /// Returns the node that has each replica's container, and the set of finished replicas.

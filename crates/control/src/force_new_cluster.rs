@@ -18,7 +18,7 @@ impl Control {
     /// never reused. The cluster keeps its id, CAs and objects.
     pub async fn force_new_cluster(
         &self,
-        facts: &MemberFacts,
+        registration: &MemberFacts,
         actor: &Actor,
         now: Timestamp,
     ) -> Result<Member, Error> {
@@ -32,7 +32,7 @@ impl Control {
                 members.entry(id).or_insert_with(|| unknown(status, now));
             }
             let old = members.remove(&id);
-            let member = facts.first_member(id, old.map_or(now, |old| old.joined));
+            let member = registration.first_member(id, old.map_or(now, |old| old.joined));
             let mut txn = Txn::new()
                 .when(untouched(keyspace::MEMBERS, seen))
                 .when(untouched(keyspace::CERTIFICATES, seen))
@@ -40,7 +40,7 @@ impl Control {
                 .then(Op::delete(keyspace::health(id)))
                 .then(Op::put(keyspace::CLUSTER_RECOVERED, now.to_string()))
                 .then(Op::put(keyspace::member(id), encode(&member)))
-                .then(Op::put(keyspace::instance(id), facts.instance.as_str()));
+                .then(Op::put(keyspace::instance(id), registration.instance.as_str()));
             if self.cluster_id()?.is_none() {
                 txn = txn
                     .when(Compare::absent(keyspace::CLUSTER_ID))

@@ -16,11 +16,11 @@ impl Control {
     /// Fails without a quorum.
     pub async fn confirm_membership(
         &self,
-        facts: &MemberFacts,
+        registration: &MemberFacts,
     ) -> Result<Option<RegistrationRefused>, Error> {
         self.linearizable().await?;
-        if let Some(refused) = self.still_registered(facts)? {
-            return Ok(Some(refused));
+        if let Some(rejection) = self.still_registered(registration)? {
+            return Ok(Some(rejection));
         }
         let id = self.node_id();
         if self.member(id)?.is_some() {
@@ -37,12 +37,12 @@ impl Control {
 
     /// Emits an event that lists the leftovers cleaned up from this machine's earlier membership
     /// under another id.
-    pub async fn note_former_membership(&self, former: &str, names: &str) -> Result<(), Error> {
+    pub async fn note_former_membership(&self, former_id: &str, names: &str) -> Result<(), Error> {
         let actor = Actor::node(self.node_name());
         let mut event =
             self.cluster_event("node_cleaned", "node", self.node_name(), "cleaned", &actor);
         event.message = format!(
-            "removed leftovers from when this machine was node {former}, except volumes: {names}"
+            "removed leftovers from when this machine was node {former_id}, except volumes: {names}"
         );
         self.change(Txn::new(), event).await.map(drop)
     }

@@ -33,14 +33,14 @@ fn mask(status: &mut GitopsStatus) -> Changes {
         if object.key.kind != Kind::Containers {
             continue;
         }
-        let open = object.changes.clone();
+        let unmasked = object.changes.clone();
         for change in &mut object.changes {
             for value in change.old.iter_mut().chain(&mut change.new) {
                 mask_changed_variable(&change.path, value);
             }
         }
-        if open != object.changes {
-            masked.insert(index, open);
+        if unmasked != object.changes {
+            masked.insert(index, unmasked);
         }
     }
     masked
@@ -56,9 +56,9 @@ pub(crate) fn encode(
     let masked = mask(&mut record.status);
     if !masked.is_empty() {
         let text = serde_json::to_vec(&masked).expect("changes are plain data");
-        let sealed = data_key.encrypt(path, &text);
+        let encrypted = data_key.encrypt(path, &text);
         record.sealed =
-            Some(sealed.map_err(|source| Error::Sealed { key: path.to_owned(), source })?);
+            Some(encrypted.map_err(|source| Error::Sealed { key: path.to_owned(), source })?);
     }
     Ok(serde_json::to_vec(&record).expect("a status is plain data"))
 }

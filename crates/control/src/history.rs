@@ -41,8 +41,8 @@ impl Control {
         let found = self.scan(RangeQuery::prefix(keyspace::history_of(key)))?;
         let mut kept: Vec<DecryptedObject> =
             found.kvs.iter().map(|kv| self.decode_history(kv)).collect::<Result<_, _>>()?;
-        let present = self.inner.store.get(&keyspace::object(key))?;
-        if let Some(object) = present.map(|kv| self.decode(&kv)).transpose()?
+        let current = self.inner.store.get(&keyspace::object(key))?;
+        if let Some(object) = current.map(|kv| self.decode(&kv)).transpose()?
             && kept.last().is_none_or(|last| last.generation != object.generation)
         {
             kept.push(object);
@@ -72,12 +72,12 @@ impl Control {
             return Ok(Vec::new());
         }
         let mut ops = vec![Op::put(keyspace::history(key, generation), value)];
-        let former = keyspace::history(key, generation.saturating_sub(1));
+        let previous_key = keyspace::history(key, generation.saturating_sub(1));
         if let Some(before) = before
             && StoredRecord::decode(before).is_ok_and(|before| before.generation < generation)
-            && self.inner.store.get(&former)?.is_none()
+            && self.inner.store.get(&previous_key)?.is_none()
         {
-            ops.push(Op::put(former, before.value.clone()));
+            ops.push(Op::put(previous_key, before.value.clone()));
         }
         if generation > GENERATIONS {
             // Keep generations that replicas still run, for example during a paused rollout. They

@@ -79,17 +79,17 @@ impl Control {
     ) -> Result<(BTreeMap<ObjectKey, Digests>, Vec<Warning>), Error> {
         let registries = self.inner.registries.get();
         let pushed = self.pushed_images()?;
-        let is_asked = |policy: PullPolicy| match ask {
+        let should_query = |policy: PullPolicy| match ask {
             _ if registries.is_none() => false,
             ResolvePolicy::Anyway => policy != PullPolicy::Never,
             ResolvePolicy::Applied | ResolvePolicy::New => policy == PullPolicy::Always,
         };
         let is_candidate = |definition: &&Definition| match &definition.spec {
             Spec::Containers(spec, init) => {
-                let init = init.as_ref().is_some_and(|init| is_asked(init.pull_policy));
+                let init = init.as_ref().is_some_and(|init| should_query(init.pull_policy));
                 let has_pushed = || !pushed_of(definition, &pushed).is_empty();
                 definition.prefix == DEFAULT_PREFIX
-                    && (is_asked(spec.pull_policy) || init || has_pushed())
+                    && (should_query(spec.pull_policy) || init || has_pushed())
             }
             _ => false,
         };
@@ -103,7 +103,7 @@ impl Control {
         let mut known = stored.clone();
         known.extend(definitions.iter().map(|it| (it.key(), it.clone())));
         let node = NodeFacts { name: self.node_name().to_owned(), is_origin: false };
-        let (mut questions, mut found) = (BTreeMap::new(), BTreeMap::<ObjectKey, Digests>::new());
+        let (mut queries, mut found) = (BTreeMap::new(), BTreeMap::<ObjectKey, Digests>::new());
         for definition in candidates {
             let mut definition = definition.clone();
             definition.meta.owner = owner.cloned();
@@ -116,21 +116,21 @@ impl Control {
             if ask == ResolvePolicy::New && !is_new {
                 continue;
             }
-            let known_here = pushed_of(&definition, &pushed);
-            if !known_here.is_empty() {
-                found.insert(key.clone(), known_here.clone());
+            let pushed_digests = pushed_of(&definition, &pushed);
+            if !pushed_digests.is_empty() {
+                found.insert(key.clone(), pushed_digests.clone());
             }
             let replica = ReplicaKey::new(&key.group, &key.name, 1);
             // A definition that cannot be rendered yet is not pulled either, so skip it.
-            let (Ok(made), _) = render(&replica, &definition, &known, &node, now()) else {
+            let (Ok(rendered), _) = render(&replica, &definition, &known, &node, now()) else {
                 continue;
             };
-            let init = made.init.map(|init| (init.image, made.init_auth, made.init_pull));
-            let main = (made.main.image, made.auth, made.pull);
+            let init = rendered.init.map(|init| (init.image, rendered.init_auth, rendered.init_pull));
+            let main = (rendered.main.image, rendered.auth, rendered.pull);
             for (image, auth, policy) in std::iter::once(main).chain(init) {
-                let is_open = !image.contains('@') && !known_here.contains_key(&image);
-                if is_asked(policy) && is_open {
-                    questions.insert((key.clone(), image), auth);
+                let is_unresolved = !image.contains('@') && !pushed_digests.contains_key(&image);
+                if should_query(policy) && is_unresolved {
+                    queries.insert((key.clone(), image), auth);
                 }
             }
         }
@@ -140,14 +140,14 @@ impl Control {
                 Some(auth) => Some(auth),
                 None => self.registry_auth(&image).await,
             };
-            let answer =
+            let response =
                 tokio::time::timeout(REGISTRY_TIMEOUT, registries.digest(image.clone(), auth));
-            let silent = || Err(format!("timed out after {} s", REGISTRY_TIMEOUT.as_secs()));
-            (key, image, answer.await.unwrap_or_else(|_| silent()))
+            let timed_out = || Err(format!("timed out after {} s", REGISTRY_TIMEOUT.as_secs()));
+            (key, image, response.await.unwrap_or_else(|_| timed_out()))
         };
         let mut warnings = Vec::new();
-        for (key, image, answer) in join_all(questions.into_iter().map(ask)).await {
-            match answer {
+        for (key, image, response) in join_all(queries.into_iter().map(ask)).await {
+            match response {
                 Ok(digest) => drop(found.entry(key).or_default().insert(image, digest)),
                 Err(why) => {
                     let message = format!(

@@ -72,9 +72,9 @@ pub(crate) fn is_looked_up(kind: Kind) -> bool {
 }
 
 /// Returns whether both renderings give the same containers, ignoring probes and credentials.
-fn makes_the_same(one: &Result<Rendered, Reason>, other: &Result<Rendered, Reason>) -> bool {
-    match (one, other) {
-        (Ok(one), Ok(other)) => one.main == other.main && one.init == other.init,
+fn makes_the_same(left: &Result<Rendered, Reason>, right: &Result<Rendered, Reason>) -> bool {
+    match (left, right) {
+        (Ok(left), Ok(right)) => left.main == right.main && left.init == right.init,
         _ => false,
     }
 }
@@ -82,7 +82,7 @@ fn makes_the_same(one: &Result<Rendered, Reason>, other: &Result<Rendered, Reaso
 impl LookupImpact {
     /// Returns the changed lookups in the form of field changes.
     pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, LookupChange>) -> Vec<FieldChange> {
-        let concerned =
+        let relevant =
             changed.iter().filter(|(key, _)| self.until.contains_key(&keyspace::object(key)));
         let change = |(key, it): (&ObjectKey, &LookupChange)| FieldChange {
             op: "replace".to_owned(),
@@ -90,7 +90,7 @@ impl LookupImpact {
             old: Some(it.from.into()),
             new: Some(it.to.into()),
         };
-        concerned.map(change).collect()
+        relevant.map(change).collect()
     }
 }
 
@@ -137,13 +137,13 @@ impl Control {
         generation: u64,
     ) -> Result<Option<DecryptedObject>, Error> {
         if let Some(kv) = self.inner.store.get(&keyspace::object(key))? {
-            let present = self.decode(&kv)?;
-            if present.generation == generation {
-                return Ok(Some(present));
+            let current = self.decode(&kv)?;
+            if current.generation == generation {
+                return Ok(Some(current));
             }
         }
-        let former = self.inner.store.get(&keyspace::history(key, generation))?;
-        former.map(|kv| self.decode_history(&kv)).transpose()
+        let previous = self.inner.store.get(&keyspace::history(key, generation))?;
+        previous.map(|kv| self.decode_history(&kv)).transpose()
     }
 
     /// Returns the last version of a looked-up object that was deleted while in use.
@@ -157,13 +157,13 @@ impl Control {
         &self,
         changed: &BTreeMap<ObjectKey, LookupChange>,
     ) -> Result<BTreeMap<ObjectKey, LookupImpact>, Error> {
-        let mut concerned = BTreeMap::new();
+        let mut affected = BTreeMap::new();
         if changed.is_empty() {
-            return Ok(concerned);
+            return Ok(affected);
         }
         let objects = self.objects().await?.objects;
-        let present = objects.iter().map(|object| (object.key(), &object.definition));
-        let mut before = ObjectSet(present.collect());
+        let current = objects.iter().map(|object| (object.key(), &object.definition));
+        let mut before = ObjectSet(current.collect());
         let mut after = before.clone();
         before.0.extend(changed.iter().map(|(key, it)| (key.clone(), &it.before)));
         for (key, it) in changed {
@@ -187,37 +187,37 @@ impl Control {
             if replicas.is_empty() {
                 replicas.push((1, self.node_id(), object.generation));
             }
-            let mut concern = LookupImpact::default();
-            let looks_up = |it: &DecryptedObject, index: u32, node: u64| {
+            let mut impact = LookupImpact::default();
+            let changed_lookups = |it: &DecryptedObject, index: u32, node: u64| {
                 let name = names.get(&node).cloned().unwrap_or_default();
                 let node = NodeFacts { name, is_origin: false };
-                let made = |known: &ObjectSet<'_>| {
+                let render_with = |known: &ObjectSet<'_>| {
                     render(&replica(index), &it.definition, known, &node, it.updated)
                 };
-                let (was, used) = made(&before);
+                let (rendered, used) = render_with(&before);
                 let used = used.iter().filter_map(|key| changed.get_key_value(key));
                 let used: Versions =
                     used.map(|(key, it)| (keyspace::object(key), it.from)).collect();
                 // The change may be to a key that this replica does not use.
-                let is_same = !used.is_empty() && makes_the_same(&was, &made(&after).0);
+                let is_same = !used.is_empty() && makes_the_same(&rendered, &render_with(&after).0);
                 if is_same { Versions::new() } else { used }
             };
             for (index, node, generation) in replicas {
-                let found = looks_up(object, index, node);
-                concern.renews |= !found.is_empty();
-                concern.until.extend(found);
+                let found = changed_lookups(object, index, node);
+                impact.renews |= !found.is_empty();
+                impact.until.extend(found);
                 if generation != object.generation {
-                    concern.is_behind = true;
-                    if let Some(former) = self.object_at(&key, generation).await? {
-                        concern.until.extend(looks_up(&former, index, node));
+                    impact.is_behind = true;
+                    if let Some(previous) = self.object_at(&key, generation).await? {
+                        impact.until.extend(changed_lookups(&previous, index, node));
                     }
                 }
             }
-            if !concern.until.is_empty() {
-                concerned.insert(key, concern);
+            if !impact.until.is_empty() {
+                affected.insert(key, impact);
             }
         }
-        Ok(concerned)
+        Ok(affected)
     }
 
     /// Returns the history operations for deleting objects. The last version of an object that is
@@ -228,7 +228,7 @@ impl Control {
         deleted: &[ObjectKey],
     ) -> Result<BTreeMap<ObjectKey, Op>, Error> {
         let looked_up = deleted.iter().filter(|key| is_looked_up(key.kind)).cloned();
-        let mut gone: BTreeSet<ObjectKey> = looked_up.collect();
+        let mut removed: BTreeSet<ObjectKey> = looked_up.collect();
         if deleted.iter().any(|key| key.kind == Kind::Containers) {
             // These may have been the last users of an object that was deleted earlier.
             for kind in Kind::ALL.into_iter().filter(|kind| is_looked_up(*kind)) {
@@ -236,13 +236,13 @@ impl Control {
                 for kv in self.scan(RangeQuery::prefix(versions).keys_only())?.kvs {
                     let Some((key, _)) = keyspace::parse_history(&kv.key) else { continue };
                     if self.inner.store.get(&keyspace::object(&key))?.is_none() {
-                        gone.insert(key);
+                        removed.insert(key);
                     }
                 }
             }
         }
         let mut changed = BTreeMap::new();
-        for key in gone {
+        for key in removed {
             // An unreadable object can still be deleted.
             let stored = self.object(&key).await.ok().flatten();
             let last = stored.or_else(|| self.last_version(&key).ok().flatten());
@@ -251,12 +251,12 @@ impl Control {
             changed
                 .insert(key, LookupChange { from, to: from, before: last.definition, after: None });
         }
-        let mut concerned = self.affected_by(&changed).await?;
-        concerned.retain(|key, _| !deleted.contains(key));
+        let mut affected = self.affected_by(&changed).await?;
+        affected.retain(|key, _| !deleted.contains(key));
         let mut ops = BTreeMap::new();
         for (key, it) in &changed {
             let path = keyspace::object(key);
-            if !concerned.values().any(|concern| concern.until.contains_key(&path)) {
+            if !affected.values().any(|impact| impact.until.contains_key(&path)) {
                 ops.insert(
                     key.clone(),
                     Op::delete_range(KeyRange::prefix(keyspace::history_of(key))),
@@ -275,10 +275,10 @@ pub(crate) fn version_ops(
     key: &ObjectKey,
     before: &KeyValue,
     from: u64,
-    concerned: &BTreeMap<ObjectKey, LookupImpact>,
+    affected: &BTreeMap<ObjectKey, LookupImpact>,
 ) -> Vec<Op> {
     let path = keyspace::object(key);
-    let mut users = concerned.values().filter(|it| it.until.contains_key(&path)).peekable();
+    let mut users = affected.values().filter(|it| it.until.contains_key(&path)).peekable();
     if users.peek().is_none() {
         return Vec::new();
     }

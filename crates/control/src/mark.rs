@@ -59,37 +59,37 @@ impl GenerationInputs {
     }
 
     /// Returns the mark of the next generation after a change to the definition, its lookups, or
-    /// both. `concern` describes the changed lookups, and `found` has newly resolved digests.
+    /// both. `impact` describes the changed lookups, and `resolved` has newly resolved digests.
     pub(crate) fn next(
         &self,
         generation: u64,
         definitions: (&Definition, &Definition),
-        concern: Option<&LookupImpact>,
-        found: Option<&Digests>,
+        impact: Option<&LookupImpact>,
+        resolved: Option<&Digests>,
     ) -> Self {
         let (before, after) = definitions;
-        let stays = before == after || is_scale_only(before, after);
+        let keeps_pins = before == after || is_scale_only(before, after);
         // Any change beyond the replica count drops the pins and uses the stored objects.
-        let mut pins = if stays { self.pins.clone() } else { Versions::new() };
+        let mut pins = if keeps_pins { self.pins.clone() } else { Versions::new() };
         let mut until = Versions::new();
-        if let Some(concern) = concern {
-            until.clone_from(&concern.until);
+        if let Some(impact) = impact {
+            until.clone_from(&impact.until);
             pins.retain(|key, _| !until.contains_key(key));
-            pins.extend(concern.pins.clone());
+            pins.extend(impact.pins.clone());
         }
-        let images = self.images_of(after, found);
-        let turns = pins != self.pins
+        let images = self.images_of(after, resolved);
+        let inputs_changed = pins != self.pins
             || images != self.images
-            || concern.is_some_and(|concern| concern.renews);
-        let turn = if turns { generation } else { self.turn };
+            || impact.is_some_and(|impact| impact.renews);
+        let turn = if inputs_changed { generation } else { self.turn };
         Self { turn, restart: self.restart, images, until, pins }
     }
 
-    /// Returns the digests of a definition's images, preferring `found` over the previously known
+    /// Returns the digests of a definition's images, preferring `resolved` over the previously known
     /// ones.
-    fn images_of(&self, definition: &Definition, found: Option<&Digests>) -> Digests {
+    fn images_of(&self, definition: &Definition, resolved: Option<&Digests>) -> Digests {
         let mut images = self.images.clone();
-        images.extend(found.cloned().unwrap_or_default());
+        images.extend(resolved.cloned().unwrap_or_default());
         let used = images::images(definition);
         images.retain(|image, _| used.contains(image));
         images
@@ -99,15 +99,15 @@ impl GenerationInputs {
     /// resolved digests, or `None` if nothing changes.
     pub(crate) fn updated_in_place(
         &self,
-        concern: Option<&LookupImpact>,
-        found: Option<&Digests>,
+        impact: Option<&LookupImpact>,
+        resolved: Option<&Digests>,
     ) -> Option<Self> {
-        let mut mark = self.clone();
-        for (key, version) in concern.iter().flat_map(|concern| &concern.until) {
-            mark.until.entry(key.clone()).or_insert(*version);
+        let mut inputs = self.clone();
+        for (key, version) in impact.iter().flat_map(|impact| &impact.until) {
+            inputs.until.entry(key.clone()).or_insert(*version);
         }
-        mark.images.extend(found.cloned().unwrap_or_default());
-        (mark != *self).then_some(mark)
+        inputs.images.extend(resolved.cloned().unwrap_or_default());
+        (inputs != *self).then_some(inputs)
     }
 
     /// Returns the mark of a generation that restarts all replicas with the currently stored
@@ -117,19 +117,19 @@ impl GenerationInputs {
         Self { turn: generation, restart: generation, images, ..Self::default() }
     }
 
-    /// Returns the mark of a generation that rolls back to the one marked `former`. `versions` are
+    /// Returns the mark of a generation that rolls back to the one marked `target`. `versions` are
     /// that generation's lookups that differ from the stored objects.
     pub(crate) fn rolled_back_to(
         &self,
         generation: u64,
-        former: &Self,
+        target: &Self,
         versions: Versions,
     ) -> Self {
-        let same =
-            self.restart == former.restart && self.pins == versions && self.images == former.images;
-        let turn = if same { self.turn } else { generation };
-        let images = former.images.clone();
-        Self { turn, restart: former.restart, images, until: Versions::new(), pins: versions }
+        let is_unchanged =
+            self.restart == target.restart && self.pins == versions && self.images == target.images;
+        let turn = if is_unchanged { self.turn } else { generation };
+        let images = target.images.clone();
+        Self { turn, restart: target.restart, images, until: Versions::new(), pins: versions }
     }
 }
 

@@ -229,13 +229,13 @@ impl Control {
         let key = keyspace::member(id);
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
-            if let Some(refused) = self.registration_error(id, facts)? {
-                return Ok(Registration::Refused(refused));
+            if let Some(rejection) = self.registration_error(id, facts)? {
+                return Ok(Registration::Refused(rejection));
             }
             let Some((old, seen)) = self.record::<Member>(&key)? else {
                 let cluster = self.cluster_id()?.unwrap_or_default();
-                let refused = RegistrationRefused::NotAMember { id, cluster };
-                return Ok(Registration::Refused(refused));
+                let rejection = RegistrationRefused::NotAMember { id, cluster };
+                return Ok(Registration::Refused(rejection));
             };
             let new = Member {
                 peer: facts.peer.clone(),
@@ -281,13 +281,13 @@ impl Control {
             return Ok(Some(RegistrationRefused::Removed { id, name, by }));
         }
         let Some(member) = self.member(id)? else { return Ok(None) };
-        let other = |a: &str, b: &str| !a.is_empty() && !b.is_empty() && a != b;
-        if other(&member.key_id, &facts.key_id) {
+        let differ = |a: &str, b: &str| !a.is_empty() && !b.is_empty() && a != b;
+        if differ(&member.key_id, &facts.key_id) {
             return Ok(Some(RegistrationRefused::OtherKey { id, name: member.name }));
         }
         let instance = self.inner.store.get(&keyspace::instance(id))?;
-        let is_me = instance.is_some_and(|kv| kv.value == facts.instance.as_bytes());
-        if member.epoch > facts.epoch || (member.epoch == facts.epoch && !is_me) {
+        let is_same_instance = instance.is_some_and(|kv| kv.value == facts.instance.as_bytes());
+        if member.epoch > facts.epoch || (member.epoch == facts.epoch && !is_same_instance) {
             let (mine, seen) = (facts.epoch, member.epoch);
             return Ok(Some(RegistrationRefused::Copy { id, mine, seen }));
         }
@@ -386,9 +386,9 @@ impl Control {
                 return Err(ClusterError::AlreadyMember { id, name }.into());
             }
             let (peer, api) = (request.peer.clone(), request.api.clone());
-            let mut place = PendingMember { member: Member { peer, api, ..old.clone() }, compares };
-            place.compares.push(Compare::exists(keyspace::member(old.id)));
-            return Ok(place);
+            let mut pending = PendingMember { member: Member { peer, api, ..old.clone() }, compares };
+            pending.compares.push(Compare::exists(keyspace::member(old.id)));
+            return Ok(pending);
         }
         check_reachable(&request.peer, &members)?;
         let mut used: BTreeSet<u64> = members.iter().map(|member| member.id).collect();
@@ -422,10 +422,10 @@ impl Control {
             epoch: 0,
             joined: now,
         };
-        let mut place = PendingMember { member, compares };
-        place.compares.push(Compare::absent(keyspace::member(id)));
-        place.compares.push(Compare::absent(keyspace::removed(id)));
-        Ok(place)
+        let mut pending = PendingMember { member, compares };
+        pending.compares.push(Compare::absent(keyspace::member(id)));
+        pending.compares.push(Compare::absent(keyspace::removed(id)));
+        Ok(pending)
     }
 }
 
@@ -450,13 +450,13 @@ fn host_of(address: &str) -> Option<&str> {
 }
 
 fn check_request(request: &JoinRequest) -> Result<(), Error> {
-    let refused = |name, value: &str, allowed: &str| {
+    let invalid = |name, value: &str, allowed: &str| {
         Err(Error::Parameter { name, value: value.to_owned(), allowed: allowed.to_owned() })
     };
     if let Some(name) = &request.name
         && !is_name(name)
     {
-        return refused(
+        return invalid(
             "name",
             &shortened(name),
             "1 to 63 lower-case letters, digits and `-`; all-digit names are reserved for node IDs",
@@ -464,14 +464,14 @@ fn check_request(request: &JoinRequest) -> Result<(), Error> {
     }
     if !is_address(&request.peer) {
         let allowed = "the `host:port` at which other nodes can reach this node";
-        return refused("peer", &shortened(&request.peer), allowed);
+        return invalid("peer", &shortened(&request.peer), allowed);
     }
     if !request.api.is_empty() && !is_api(&request.api) {
-        return refused("api", &shortened(&request.api), "`https://host:port`");
+        return invalid("api", &shortened(&request.api), "`https://host:port`");
     }
     for (name, count) in [("domains", request.domains.len()), ("ips", request.ips.len())] {
         if count > NAMES {
-            return refused(name, &format!("{count} entries"), "at most 64");
+            return invalid(name, &format!("{count} entries"), "at most 64");
         }
     }
     Ok(())
@@ -503,15 +503,15 @@ pub(crate) fn is_api(text: &str) -> bool {
 /// Rejects a mix of loopback and other peer addresses. Loopback works only if all nodes share one
 /// machine.
 fn check_reachable(peer: &str, members: &[Member]) -> Result<(), Error> {
-    let is_here = |address: &str| {
+    let is_local = |address: &str| {
         host_of(address).is_some_and(|host| {
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
         })
     };
     let mut members = members.iter().filter(|member| !member.peer.is_empty());
-    match members.find(|member| is_here(&member.peer) != is_here(peer)) {
+    match members.find(|member| is_local(&member.peer) != is_local(peer)) {
         None => Ok(()),
-        Some(other) if is_here(peer) => Err(Error::Parameter {
+        Some(other) if is_local(peer) => Err(Error::Parameter {
             name: "peer",
             value: peer.to_owned(),
             allowed: format!(

@@ -128,36 +128,36 @@ impl Control {
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let state = self.network()?;
-            let mine = state.leases.iter().filter(|(_, it)| it.node() == Some(self.node_id()));
-            let (mine, closed): (Vec<_>, Vec<_>) = mine.partition(|(_, it)| it.network().is_none());
-            let mine: Vec<SubnetKey> = mine.into_iter().map(|(subnet, _)| *subnet).collect();
-            let known = previous.filter(|it| mine.contains(it)).or(mine.first().copied());
+            let own = state.leases.iter().filter(|(_, it)| it.node() == Some(self.node_id()));
+            let (own, isolated): (Vec<_>, Vec<_>) = own.partition(|(_, it)| it.network().is_none());
+            let own: Vec<SubnetKey> = own.into_iter().map(|(subnet, _)| *subnet).collect();
+            let known = previous.filter(|it| own.contains(it)).or(own.first().copied());
             // Address pools restrict only new leases; a subnet in use is kept.
             let taken = match known {
                 Some(_) => state.leases.clone(),
                 None => reserved(&state.leases, &self.address_pools()?, None),
             };
-            let free = |it: &SubnetKey| closed.iter().all(|(subnet, _)| *subnet != it);
+            let free = |it: &SubnetKey| isolated.iter().all(|(subnet, _)| *subnet != it);
             let previous = known.or(previous).filter(free);
             let subnet = choose_subnet(config, &taken, previous, self.node_id())?;
             let key = subnet.key();
-            let present = self.inner.store.get(&key)?;
+            let existing = self.inner.store.get(&key)?;
             let value = lease.to_json().into_bytes();
-            let is_new = present.as_ref().is_none_or(|kv| kv.value != value);
-            let others: Vec<&SubnetKey> = mine.iter().filter(|it| **it != subnet).collect();
+            let is_new = existing.as_ref().is_none_or(|kv| kv.value != value);
+            let others: Vec<&SubnetKey> = own.iter().filter(|it| **it != subnet).collect();
             // Update the node's isolated-network leases too: its endpoint is the same for all
             // networks.
-            let closed = closed.into_iter().filter_map(|(subnet, present)| {
-                let wanted = lease.clone().for_network(present.network()?);
-                (*present != wanted).then(|| Op::put(subnet.key(), wanted.to_json().into_bytes()))
+            let isolated = isolated.into_iter().filter_map(|(subnet, existing)| {
+                let wanted = lease.clone().for_network(existing.network()?);
+                (*existing != wanted).then(|| Op::put(subnet.key(), wanted.to_json().into_bytes()))
             });
-            let closed: Vec<Op> = closed.collect();
-            if !is_new && others.is_empty() && closed.is_empty() {
+            let isolated: Vec<Op> = isolated.collect();
+            if !is_new && others.is_empty() && isolated.is_empty() {
                 return Ok(subnet);
             }
-            let seen = present.map_or(0, |kv| kv.mod_revision);
+            let seen = existing.map_or(0, |kv| kv.mod_revision);
             let mut txn = Txn::new().when(unchanged(key.as_str(), seen)).then(Op::put(key, value));
-            txn.then.extend(closed);
+            txn.then.extend(isolated);
             for other in others {
                 txn = txn.then(Op::delete(other.key()));
             }
@@ -171,8 +171,8 @@ impl Control {
     /// Stores this node's link report. An empty report deletes the record.
     pub async fn put_link_report(&self, report: &LinkReport) -> Result<(), Error> {
         let key = format!("{REPORTS_PREFIX}{}", self.node_id());
-        let present = self.inner.store.get(&key)?;
-        let op = match (*report == LinkReport::default(), present) {
+        let existing = self.inner.store.get(&key)?;
+        let op = match (*report == LinkReport::default(), existing) {
             (true, None) => return Ok(()),
             (true, Some(_)) => Op::delete(key),
             (false, Some(kv)) if kv.value == report.to_json().as_bytes() => return Ok(()),

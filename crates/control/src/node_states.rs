@@ -52,9 +52,9 @@ impl Control {
         let mut names = BTreeMap::new();
         for prefix in [keyspace::NODES, keyspace::MEMBERS] {
             for kv in self.scan(RangeQuery::prefix(prefix))?.kvs {
-                let named: Named = serde_json::from_slice(&kv.value)
+                let node: Named = serde_json::from_slice(&kv.value)
                     .map_err(|source| Error::Damaged { key: kv.key, source })?;
-                names.insert(named.id, named.name);
+                names.insert(node.id, node.name);
             }
         }
         Ok(names)
@@ -73,8 +73,8 @@ impl NodeStates {
     /// Marks a replica as not ready if its node is down, whatever that node last reported. Finished
     /// and stopped replicas are left unchanged.
     pub(crate) fn correct(&self, mut status: ReplicaStatus, why: Option<&Reason>) -> ReplicaStatus {
-        let ended = status.state.is_inactive();
-        let Some(verdict) = self.down.get(&status.node_id).filter(|_| !ended) else {
+        let inactive = status.state.is_inactive();
+        let Some(cause) = self.down.get(&status.node_id).filter(|_| !inactive) else {
             return status;
         };
         status.ready = false;
@@ -84,8 +84,8 @@ impl NodeStates {
             Some(why) => Some(why.clone()),
             None => {
                 let mut message = format!("node `{}` is down", self.name(status.node_id));
-                if !verdict.is_empty() {
-                    message = format!("{message}: {verdict}");
+                if !cause.is_empty() {
+                    message = format!("{message}: {cause}");
                 }
                 Some(Reason::new(UNAVAILABLE, message))
             }

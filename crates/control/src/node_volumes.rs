@@ -14,11 +14,11 @@ use crate::{
 
 impl Control {
     /// Stores this node's volume list, preserving forgotten marks. An unchanged list is rewritten
-    /// only to advance its revision when a search is waiting for it (`is_asked`).
+    /// only to advance its revision when a search is waiting for it (`is_awaited`).
     pub async fn put_node_volumes(
         &self,
         mut found: NodeVolumes,
-        is_asked: bool,
+        is_awaited: bool,
     ) -> Result<(), Error> {
         let key = keyspace::volumes(self.node_id());
         for attempt in 0..ATTEMPTS {
@@ -33,9 +33,9 @@ impl Control {
             }
             // Revision 0 is reserved for a list that was never reported.
             found.revision = found.revision.max(stored.revision).max(1);
-            let is_answer = is_asked && found.revision > stored.revision;
+            let must_advance = is_awaited && found.revision > stored.revision;
             let is_same = stored.revision > 0 && stored.volumes == found.volumes;
-            if is_same && !is_answer {
+            if is_same && !must_advance {
                 return Ok(());
             }
             let txn = Txn::new()

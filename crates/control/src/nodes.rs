@@ -108,7 +108,7 @@ impl Control {
 
     /// Permanently removes a node and deletes its records. Its id is never reused. Its certificates
     /// are revoked, as are the local admin certificates it issued, except the one with serial
-    /// `spared`, so that callers do not lock themselves out. The leader then reschedules its
+    /// `keep_serial`, so that callers do not lock themselves out. The leader then reschedules its
     /// replicas and removes it from Raft.
     ///
     /// # Errors
@@ -120,7 +120,7 @@ impl Control {
         force: bool,
         actor: &Actor,
         now: Timestamp,
-        spared: Option<&str>,
+        keep_serial: Option<&str>,
     ) -> Result<RemovedNode, Error> {
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
@@ -136,7 +136,7 @@ impl Control {
                 return Err(ClusterError::NodeReady { name: member.name }.into());
             }
             let (removed, mut ops) = self.removal(&member, actor, now)?;
-            let (revoked, kept) = self.administrators_of(member.id, spared, now)?;
+            let (revoked, kept) = self.administrators_of(member.id, keep_serial, now)?;
             let reason = format!("node `{}` was removed", member.name);
             ops.extend(revoked.iter().map(|record| record.revoke(&actor.name, &reason, now)));
             let mut txn = Txn::new()
@@ -209,7 +209,7 @@ impl Control {
     fn administrators_of(
         &self,
         id: u64,
-        spared: Option<&str>,
+        keep_serial: Option<&str>,
         now: Timestamp,
     ) -> Result<(Vec<CertificateRecord>, Option<CertificateRecord>), Error> {
         let revoked = self.revoked_serials()?;
@@ -217,7 +217,7 @@ impl Control {
         records.retain(|record| {
             record.local == Some(id) && record.not_after >= now && !revoked.contains(&record.serial)
         });
-        let kept = records.iter().position(|record| Some(record.serial.as_str()) == spared);
+        let kept = records.iter().position(|record| Some(record.serial.as_str()) == keep_serial);
         let kept = kept.map(|index| records.remove(index));
         Ok((records, kept))
     }
@@ -239,11 +239,11 @@ impl Control {
         let voters = self.consensus().voters;
         let members: BTreeMap<u64, Member> = self.records_by_id(keyspace::MEMBERS)?;
         let health: BTreeMap<u64, NodeHealth> = self.records_by_id(keyspace::HEALTH)?;
-        let answers = |voter: &u64| {
+        let is_live = |voter: &u64| {
             let down = health.get(voter).is_some_and(|health| health.state == Health::Down);
             members.contains_key(voter) && !down
         };
-        match voters_left(&voters, id, answers) {
+        match voters_left(&voters, id, is_live) {
             Some(left) if left <= voters.len() / 2 => {
                 let (name, voters) = (name.to_owned(), voters.len());
                 Err(ClusterError::VoterNeeded { name, left, voters }.into())
@@ -299,7 +299,7 @@ impl Control {
     fn requested(&self) -> Result<BTreeMap<u64, Requested>, Error> {
         let mut objects: BTreeMap<ObjectKey, (u64, u64)> = BTreeMap::new();
         let mut nodes: BTreeMap<u64, Requested> = BTreeMap::new();
-        let mut held: BTreeSet<(ReplicaKey, u64)> = BTreeSet::new();
+        let mut placed: BTreeSet<(ReplicaKey, u64)> = BTreeSet::new();
         let mut staying: BTreeSet<(ReplicaKey, u64)> = BTreeSet::new();
         let settings: BTreeMap<u64, NodeSettings> = self.records_by_id(keyspace::NODE_SETTINGS)?;
         for kv in &self.scan(RangeQuery::prefix(keyspace::ASSIGNMENTS))?.kvs {
@@ -313,24 +313,24 @@ impl Control {
             let (cpu, memory) = match objects.get(&key) {
                 Some(known) => *known,
                 None => {
-                    let asked = self.asked_for(&key)?;
-                    objects.insert(key, asked);
-                    asked
+                    let reserved = self.asked_for(&key)?;
+                    objects.insert(key, reserved);
+                    reserved
                 }
             };
             let requested = nodes.entry(node).or_default();
             requested.cpu_millis += cpu;
             requested.memory += memory;
-            held.insert((replica, node));
+            placed.insert((replica, node));
         }
         // Also count replicas that were reassigned but still exist here, so that a node is empty
         // only when all are gone.
         let statuses = self.scan(RangeQuery::prefix(keyspace::STATUSES).keys_only())?;
-        held.extend(statuses.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key)));
+        placed.extend(statuses.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key)));
         let is_drained = |node: &u64| {
             settings.get(node).is_some_and(|it| it.availability == Availability::Drain)
         };
-        for (replica, node) in held {
+        for (replica, node) in placed {
             // Finished replicas do not block a drain.
             if is_drained(&node) && self.has_ended_on(&replica, node)? {
                 continue;
@@ -438,31 +438,31 @@ fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error>
 
 /// Validates labels by the same rules as `node.labels` in the configuration.
 fn check_labels(patch: &NodePatch) -> Result<(), Error> {
-    let refused = |value: &str, allowed: &str| {
+    let invalid = |value: &str, allowed: &str| {
         let (value, allowed) = (value.chars().take(80).collect(), allowed.to_owned());
         Err(Error::Parameter { name: "labels", value, allowed })
     };
     for (name, value) in &patch.labels {
-        let fits = (1..=63).contains(&name.len())
+        let is_valid = (1..=63).contains(&name.len())
             && name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
-        if !fits {
-            return refused(
+        if !is_valid {
+            return invalid(
                 name,
                 "names of 1 to 63 letters, digits, `.`, `_`, `-` or `/`, starting with a letter \
                  or digit",
             );
         }
         if value.len() > 253 {
-            return refused(value, "values of at most 253 characters");
+            return invalid(value, "values of at most 253 characters");
         }
     }
     Ok(())
 }
 
 /// Counts the live voters other than `id`. Returns `None` if `id` is not a voter.
-fn voters_left(voters: &[u64], id: u64, answers: impl Fn(&u64) -> bool) -> Option<usize> {
-    voters.contains(&id).then(|| voters.iter().filter(|it| **it != id && answers(it)).count())
+fn voters_left(voters: &[u64], id: u64, is_live: impl Fn(&u64) -> bool) -> Option<usize> {
+    voters.contains(&id).then(|| voters.iter().filter(|it| **it != id && is_live(it)).count())
 }
 
 #[cfg(test)]

@@ -54,17 +54,17 @@ impl Origin {
     pub(crate) fn decide(
         definition: &Definition,
         stored: u64,
-        site: ApplyOptions<'_>,
-        here: u64,
+        options: ApplyOptions<'_>,
+        this_node: u64,
         nodes: &BTreeMap<u64, String>,
     ) -> Self {
         let Spec::Containers(spec, _) = &definition.spec else { return Self::Here };
-        let first = nodes.keys().next().copied().unwrap_or(here);
+        let first = nodes.keys().next().copied().unwrap_or(this_node);
         let stored = if stored == 0 { first } else { stored };
         let is_lost = !nodes.contains_key(&stored);
-        if stored == here || is_lost || !smr_scheduler::runs_where_applied(spec) {
+        if stored == this_node || is_lost || !smr_scheduler::runs_where_applied(spec) {
             Self::Here
-        } else if site.here {
+        } else if options.here {
             Self::MovesHere
         } else {
             Self::StaysOn(stored)
@@ -76,13 +76,13 @@ impl Origin {
     pub(crate) fn check(
         self,
         definition: &Definition,
-        site: ApplyOptions<'_>,
+        options: ApplyOptions<'_>,
         nodes: &BTreeMap<u64, String>,
     ) -> Result<(), Error> {
         let (Self::StaysOn(node), Spec::Containers(spec, _)) = (self, &definition.spec) else {
             return Ok(());
         };
-        let Some((index, path)) = first_directory(spec).filter(|_| site.mounts_here) else {
+        let Some((index, path)) = first_directory(spec).filter(|_| options.mounts_here) else {
             return Ok(());
         };
         let message = format!(
@@ -97,10 +97,10 @@ impl Origin {
 
 /// Returns the first bind mount that pins replicas to their host.
 fn first_directory(spec: &ContainersSpec) -> Option<(usize, &str)> {
-    let is_it =
+    let is_pinning =
         |volume: &smr_model::spec::Volume| volume.kind == VolumeType::Bind && !volume.movable;
     let mut volumes = spec.volumes.iter().enumerate();
-    volumes.find(|(_, it)| is_it(it)).map(|(index, it)| (index, it.host_path.as_str()))
+    volumes.find(|(_, it)| is_pinning(it)).map(|(index, it)| (index, it.host_path.as_str()))
 }
 
 /// Returns the warning that an updated object stays on its node.

@@ -10,10 +10,10 @@ use crate::Error;
 pub(crate) fn check_owner(
     key: &ObjectKey,
     stored: Option<&Owner>,
-    asking: Option<&Owner>,
+    requester: Option<&Owner>,
 ) -> Result<(), Error> {
-    match (stored, asking) {
-        (Some(owner), Some(asking)) if owner != asking => {
+    match (stored, requester) {
+        (Some(owner), Some(requester)) if owner != requester => {
             Err(Error::Owned { key: Box::new(key.clone()), owner: Box::new(owner.clone()) })
         }
         _ => Ok(()),

@@ -27,14 +27,14 @@ impl Control {
         let path = keyspace::project(group);
         for _ in 0..ATTEMPTS {
             let (known, seen) = self.record::<BTreeSet<ObjectKey>>(&path)?.unwrap_or_default();
-            let mut left = BTreeSet::new();
+            let mut orphans = BTreeSet::new();
             for key in known.iter().filter(|key| !applied.contains(key)) {
                 if self.inner.store.get(&keyspace::object(key))?.is_some() {
-                    left.insert(key.clone());
+                    orphans.insert(key.clone());
                 }
             }
             let all: BTreeSet<ObjectKey> =
-                applied.iter().map(|key| (*key).clone()).chain(left.iter().cloned()).collect();
+                applied.iter().map(|key| (*key).clone()).chain(orphans.iter().cloned()).collect();
             if !dry_run && all != known {
                 let txn = Txn::new()
                     .when(unchanged(path.clone(), seen))
@@ -45,8 +45,8 @@ impl Control {
                 }
             }
             // Do not suggest removing volumes, which would delete their data.
-            left.retain(|key| key.kind != Kind::Volume);
-            return Ok(left.into_iter().collect());
+            orphans.retain(|key| key.kind != Kind::Volume);
+            return Ok(orphans.into_iter().collect());
         }
         Err(Error::Contended { key: path })
     }

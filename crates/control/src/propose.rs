@@ -40,9 +40,9 @@ pub(crate) enum HomePolicy<'a> {
 
 impl HomePolicy<'_> {
     fn is_compose_service(self, key: &ObjectKey) -> bool {
-        let is_it = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
+        let is_match = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
         match self {
-            Self::Applied(it) => it.is_project || it.compose_services.split(',').any(is_it),
+            Self::Applied(it) => it.is_project || it.compose_services.split(',').any(is_match),
             Self::Kept => false,
             Self::KeptForProject => true,
         }
@@ -129,7 +129,7 @@ impl Control {
         let mut written = None;
         let mut contended = None;
         let mut owned = BTreeMap::new();
-        let mut staying = BTreeMap::new();
+        let mut home_warnings = BTreeMap::new();
         for _ in 0..ATTEMPTS {
             if dry_run {
                 self.barrier().await?
@@ -138,40 +138,40 @@ impl Control {
             }
             self.check_new_fields(&definitions)?;
             let names = self.engine_names(&definitions)?;
-            let survey = self.survey(&definitions)?;
-            let mut looked = Vec::new();
+            let conflicts = self.survey(&definitions)?;
+            let mut comparisons = Vec::new();
             for (index, definition) in definitions.iter().enumerate() {
                 if results[index].is_none() {
                     let it = self.load_stored(definition, owner)?;
-                    if let (None, Some(present)) = (owner, &it.wanted.meta.owner) {
-                        owned.insert(definition.key(), present.clone());
+                    if let (None, Some(existing)) = (owner, &it.wanted.meta.owner) {
+                        owned.insert(definition.key(), existing.clone());
                     }
-                    looked.push((index, it));
+                    comparisons.push((index, it));
                 }
             }
-            let changed = changed(&looked);
-            let concerned = self.affected_by(&changed).await?;
+            let changed = changed(&comparisons);
+            let affected = self.affected_by(&changed).await?;
             let nodes = OnceLock::new();
-            let asked = definitions.len();
+            let count = definitions.len();
             let digests = &digests;
             let mut request =
-                Request { asked, home, actor, names, digests, changed, concerned, survey, nodes };
-            for (_, it) in &looked {
+                Request { asked: count, home, actor, names, digests, changed, concerned: affected, survey: conflicts, nodes };
+            for (_, it) in &comparisons {
                 if let Some(Origin::StaysOn(node)) = self.origin(it, &request)? {
                     let key = it.wanted.key();
-                    staying.insert(
+                    home_warnings.insert(
                         key.clone(),
                         origin::stays(&key, node, self.names_of_nodes(&request)?),
                     );
                 }
             }
-            let (mut planned, steps) = self.plan_all(&looked, definitions.len(), &request)?;
+            let (mut planned, steps) = self.plan_all(&comparisons, definitions.len(), &request)?;
             let mut steps = match joined(steps) {
                 Some(steps) => steps,
                 None => {
                     request.pin_new_versions();
-                    let (again, steps) = self.plan_all(&looked, definitions.len(), &request)?;
-                    planned = again;
+                    let (replanned, steps) = self.plan_all(&comparisons, definitions.len(), &request)?;
+                    planned = replanned;
                     order_pins_first(steps)
                 }
             };
@@ -181,14 +181,14 @@ impl Control {
             let order: Vec<Vec<usize>> = steps.iter().map(|step| step.indexes.clone()).collect();
             let committed = self.commit(steps, None).await?;
             written = committed.revision.or(written);
-            let open: BTreeSet<usize> =
+            let uncommitted: BTreeSet<usize> =
                 order[committed.steps..].iter().flatten().copied().collect();
             for (index, result) in planned {
-                if open.contains(&index) {
+                if uncommitted.contains(&index) {
                     continue;
                 }
                 match results.get_mut(index) {
-                    Some(place) => *place = Some(result),
+                    Some(slot) => *slot = Some(result),
                     None => {
                         followers.retain(|known: &ApplyResult| known.key != result.key);
                         followers.push(result);
@@ -202,7 +202,7 @@ impl Control {
                 let changed = results.iter().filter(|it| it.action != ApplyAction::Unchanged);
                 let warnings = changed.flat_map(|it| {
                     let owner = owned.get(&it.key).map(|owner| belongs(&it.key, owner));
-                    owner.into_iter().chain(staying.remove(&it.key))
+                    owner.into_iter().chain(home_warnings.remove(&it.key))
                 });
                 let mut warnings: Vec<Warning> = warnings.collect();
                 for (definition, result) in definitions.iter().zip(&results) {
@@ -239,9 +239,9 @@ impl Control {
                 let Some(kv) = self.inner.store.get(&path)? else { continue };
                 // An unreadable object can still be deleted.
                 if let Ok(stored) = self.decode(&kv) {
-                    let present = self.present_owner(&stored)?;
-                    check_owner(key, present.as_ref(), owner)?;
-                    owned.extend(present.map(|owner| (key.clone(), owner)));
+                    let live_owner = self.present_owner(&stored)?;
+                    check_owner(key, live_owner.as_ref(), owner)?;
+                    owned.extend(live_owner.map(|owner| (key.clone(), owner)));
                 }
                 steps.push(self.plan_delete(key, path, kv.mod_revision, actor)?);
             }
@@ -261,10 +261,10 @@ impl Control {
             contended = committed.conflict;
             if contended.is_none() {
                 // An owner that is deleted too will not recreate anything.
-                let stays =
+                let survives =
                     |it: &Owner| !keys.contains(&ObjectKey::new(it.kind, &it.group, &it.name));
-                let again = owned.iter().filter(|(_, it)| owner.is_none() && stays(it));
-                result.warnings = again.map(|(key, it)| made_again(key, it)).collect();
+                let recreated = owned.iter().filter(|(_, it)| owner.is_none() && survives(it));
+                result.warnings = recreated.map(|(key, it)| made_again(key, it)).collect();
                 let deleted: BTreeSet<&ObjectKey> = result.deleted.iter().collect();
                 let missing = |key: &ObjectKey| !deleted.contains(key);
                 result.missing = keys.into_iter().filter(missing).collect();
@@ -322,12 +322,12 @@ impl Control {
         let path = keyspace::object(&key);
         let kv = self.inner.store.get(&path)?;
         let stored = kv.as_ref().map(|kv| self.decode(kv)).transpose()?;
-        let present =
+        let live_owner =
             stored.as_ref().map(|stored| self.present_owner(stored)).transpose()?.flatten();
-        check_owner(&key, present.as_ref(), owner)?;
+        check_owner(&key, live_owner.as_ref(), owner)?;
         let mut wanted = definition.clone();
         if owner.is_none() {
-            wanted.meta.owner = present;
+            wanted.meta.owner = live_owner;
         }
         if key.kind.is_confidential() || wanted.is_masked() {
             let mut value = to_value(&wanted);
@@ -346,26 +346,26 @@ impl Control {
         }
         self.normalize(&mut wanted, stored.as_ref().map(|it| &it.definition))?;
         let is_new = stored.is_none() && is_looked_up(key.kind);
-        let former = if is_new { self.last_version(&key)? } else { None };
-        Ok(Comparison { kv, stored, former, wanted })
+        let deleted = if is_new { self.last_version(&key)? } else { None };
+        Ok(Comparison { kv, stored, former: deleted, wanted })
     }
 
     /// Plans all definitions and the objects they affect. Results are indexed by position in the
     /// request; affected objects are numbered from `count`.
     fn plan_all(
         &self,
-        looked: &[(usize, Comparison)],
+        comparisons: &[(usize, Comparison)],
         count: usize,
         request: &Request<'_>,
     ) -> Result<(Planned, Vec<Step>), Error> {
         let (mut planned, mut steps) = (Vec::new(), Vec::new());
-        for (index, it) in looked {
+        for (index, it) in comparisons {
             let (result, step) = self.plan_one(*index, it, request)?;
             planned.push((*index, result));
             steps.extend(step);
         }
-        let asked: BTreeSet<ObjectKey> = looked.iter().map(|(_, it)| it.wanted.key()).collect();
-        let others = request.concerned.keys().filter(|key| !asked.contains(key));
+        let requested: BTreeSet<ObjectKey> = comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
+        let others = request.concerned.keys().filter(|key| !requested.contains(key));
         for (index, key) in others.enumerate() {
             let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { continue };
             let stored = self.decode(&kv)?;
@@ -382,14 +382,14 @@ impl Control {
 
     /// The node that a stored object counts as applied at after this apply.
     fn origin(&self, it: &Comparison, request: &Request<'_>) -> Result<Option<Origin>, Error> {
-        let (Some(stored), HomePolicy::Applied(site)) = (&it.stored, request.home) else {
+        let (Some(stored), HomePolicy::Applied(options)) = (&it.stored, request.home) else {
             return Ok(None);
         };
         if stored.home == self.node_id() {
             return Ok(Some(Origin::Here));
         }
         let nodes = self.names_of_nodes(request)?;
-        Ok(Some(Origin::decide(&it.wanted, stored.home, site, self.node_id(), nodes)))
+        Ok(Some(Origin::decide(&it.wanted, stored.home, options, self.node_id(), nodes)))
     }
 
     fn names_of_nodes<'r>(
@@ -410,14 +410,14 @@ impl Control {
         it: &Comparison,
         request: &Request<'_>,
     ) -> Result<(ApplyResult, Option<Step>), Error> {
-        let Comparison { kv, stored, former, wanted } = it;
+        let Comparison { kv, stored, former: deleted, wanted } = it;
         let key = wanted.key();
-        let concern = request.concerned.get(&key);
-        let found = request.digests.get(&key);
+        let impact = request.concerned.get(&key);
+        let resolved = request.digests.get(&key);
         let mut result = ApplyResult {
             key: key.clone(),
             action: ApplyAction::Created,
-            generation: former.as_ref().map_or(1, |former| former.generation + 1),
+            generation: deleted.as_ref().map_or(1, |deleted| deleted.generation + 1),
             changes: Vec::new(),
         };
         let Some(stored) = stored else {
@@ -432,41 +432,41 @@ impl Control {
             self.check_overlay_network(wanted)?;
             request.survey.check(wanted, None)?;
             let mut object = self.new_object(wanted, result.generation, request.actor);
-            object.mark.images = found.cloned().unwrap_or_default();
+            object.mark.images = resolved.cloned().unwrap_or_default();
             let event = self.event("applied", key, "applied", request.actor);
             let step = self.step(index, &object, None, Some(event), request)?;
             return Ok((result, Some(step)));
         };
         let is_equal = stored.definition == *wanted;
         result.generation = stored.generation;
-        let moved = found.map(|found| images::changes(&stored.mark.images, found));
-        let moved = moved.unwrap_or_default();
-        let is_asked = index < request.asked;
-        let origin = if is_asked { self.origin(it, request)? } else { None };
-        let renews = concern.is_some_and(|concern| concern.renews)
+        let new_images = resolved.map(|resolved| images::changes(&stored.mark.images, resolved));
+        let new_images = new_images.unwrap_or_default();
+        let is_requested = index < request.asked;
+        let origin = if is_requested { self.origin(it, request)? } else { None };
+        let renews = impact.is_some_and(|impact| impact.renews)
             || origin == Some(Origin::MovesHere)
-            || (!moved.is_empty() && !self.runs_already(stored, &moved)?);
+            || (!new_images.is_empty() && !self.runs_already(stored, &new_images)?);
         if is_equal && !renews {
             result.action = ApplyAction::Unchanged;
-            let Some(mark) = stored.mark.updated_in_place(concern, found) else {
+            let Some(inputs) = stored.mark.updated_in_place(impact, resolved) else {
                 return Ok((result, None));
             };
             // Update only the mark, without a new generation: either only replicas on previous
             // generations use the changed lookup, or all replicas already run the resolved image.
-            let object = DecryptedObject { mark, ..stored.clone() };
+            let object = DecryptedObject { mark: inputs, ..stored.clone() };
             let step = self.step(index, &object, kv.as_ref(), None, request)?;
             return Ok((result, Some(step)));
         }
         result.action = ApplyAction::Updated;
         result.generation += 1;
         result.changes = diff::changes(&stored.definition, wanted);
-        if let Some(concern) = concern {
-            result.changes.extend(concern.changes(&request.changed));
+        if let Some(impact) = impact {
+            result.changes.extend(impact.changes(&request.changed));
         }
-        result.changes.extend(moved);
-        if let (Some(origin), HomePolicy::Applied(site)) = (origin, request.home) {
+        result.changes.extend(new_images);
+        if let (Some(origin), HomePolicy::Applied(options)) = (origin, request.home) {
             let nodes = self.names_of_nodes(request)?;
-            origin.check(wanted, site, nodes)?;
+            origin.check(wanted, options, nodes)?;
             if origin == Origin::MovesHere {
                 let name = |node| nodes.get(&node).map(|name| name.as_str().into());
                 let (old, new) = (name(stored.home), name(self.node_id()));
@@ -497,7 +497,7 @@ impl Control {
                 _ => stored.home,
             },
             by: request.actor.name.clone(),
-            mark: stored.mark.next(result.generation, (&stored.definition, wanted), concern, found),
+            mark: stored.mark.next(result.generation, (&stored.definition, wanted), impact, resolved),
             ..stored.clone()
         };
         let event = self.event("changed", key, &verb, request.actor);
@@ -567,8 +567,8 @@ impl Control {
             }
             step.links.insert(key.clone());
         }
-        if let Some(concern) = request.concerned.get(&key) {
-            step.links.extend(concern.until.keys().filter_map(|path| keyspace::parse_object(path)));
+        if let Some(impact) = request.concerned.get(&key) {
+            step.links.extend(impact.until.keys().filter_map(|path| keyspace::parse_object(path)));
         }
         if step.bytes > BYTES {
             return Err(Error::TooLarge { key: key.to_string(), bytes: step.bytes, limit: BYTES });
@@ -661,8 +661,8 @@ fn engine_name(key: &ObjectKey) -> Option<(Kind, String)> {
 }
 
 /// Returns the looked-up objects whose content changes.
-fn changed(looked: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupChange> {
-    let of = |it: &Comparison| {
+fn changed(comparisons: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupChange> {
+    let lookup_change = |it: &Comparison| {
         let before = it.stored.as_ref().or(it.former.as_ref())?;
         let key = it.wanted.key();
         let differs = is_looked_up(key.kind) && before.definition.spec != it.wanted.spec;
@@ -674,7 +674,7 @@ fn changed(looked: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupChange> 
         };
         differs.then_some((key, changed))
     };
-    looked.iter().filter_map(|(_, it)| of(it)).collect()
+    comparisons.iter().filter_map(|(_, it)| lookup_change(it)).collect()
 }
 
 /// Orders steps that do not fit in one transaction: first the generations that pin new versions,
@@ -690,10 +690,10 @@ impl Request<'_> {
     /// stored.
     fn pin_new_versions(&mut self) {
         let changed = &self.changed;
-        for concern in self.concerned.values_mut().filter(|concern| concern.renews) {
+        for impact in self.concerned.values_mut().filter(|impact| impact.renews) {
             let to = |key: &ObjectKey| changed.get(key).map(|changed| changed.to);
             let pin = |path: &String| Some((path.clone(), to(&keyspace::parse_object(path)?)?));
-            concern.pins = concern.until.keys().filter_map(pin).collect();
+            impact.pins = impact.until.keys().filter_map(pin).collect();
         }
     }
 }

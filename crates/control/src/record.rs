@@ -171,11 +171,11 @@ impl StoredRecord {
     fn encrypt(&mut self, key: &ObjectKey, data_key: &DataKey) -> Result<(), Error> {
         let mut secrets = Map::new();
         if key.kind == Kind::Containers {
-            let open = self.definition.clone();
+            let unmasked = self.definition.clone();
             mask_for_viewers(&mut self.definition, key.kind);
             let credentials = confidential(key.kind).iter().map(|&pointer| pointer.to_owned());
             for pointer in credentials.chain(variable_fields()) {
-                if let Some(value) = open.pointer(&pointer)
+                if let Some(value) = unmasked.pointer(&pointer)
                     && self.definition.pointer(&pointer) != Some(value)
                 {
                     secrets.insert(pointer, value.clone());
@@ -191,8 +191,8 @@ impl StoredRecord {
         }
         if !secrets.is_empty() {
             let key = keyspace::object(key);
-            let sealed = data_key.encrypt(&key, Value::Object(secrets).to_string().as_bytes());
-            self.sealed = Some(sealed.map_err(|source| Error::Sealed { key, source })?);
+            let encrypted = data_key.encrypt(&key, Value::Object(secrets).to_string().as_bytes());
+            self.sealed = Some(encrypted.map_err(|source| Error::Sealed { key, source })?);
         }
         Ok(())
     }
@@ -210,14 +210,14 @@ impl StoredRecord {
             #[serde(default)]
             masked: bool,
         }
-        let is_masked = |brief: Brief| brief.masked;
+        let is_masked = |flag: Brief| flag.masked;
         if key.kind != Kind::Containers || serde_json::from_slice(&kv.value).is_ok_and(is_masked) {
             return Ok(None);
         }
         let mut record = Self::decode(kv)?;
-        let mut shown = record.definition.clone();
-        mask_variables(&mut shown);
-        if shown == record.definition {
+        let mut redacted = record.definition.clone();
+        mask_variables(&mut redacted);
+        if redacted == record.definition {
             return Ok(None);
         }
         record.decrypt(&keyspace::object(key), data_key)?;
@@ -236,9 +236,9 @@ impl StoredRecord {
 
     /// Decrypts the values bound to `path` and restores them in the definition.
     fn decrypt(&mut self, path: &str, data_key: &DataKey) -> Result<(), Error> {
-        let Some(sealed) = self.sealed.take() else { return Ok(()) };
+        let Some(encrypted) = self.sealed.take() else { return Ok(()) };
         let plain = data_key
-            .decrypt(path, &sealed)
+            .decrypt(path, &encrypted)
             .map_err(|source| Error::Sealed { key: path.to_owned(), source })?;
         let secrets: Map<String, Value> = serde_json::from_slice(plain.expose_secret())
             .map_err(|source| Error::Damaged { key: path.to_owned(), source })?;
@@ -321,12 +321,12 @@ pub(crate) fn unmask(new: &mut Value, old: Option<&Value>, kind: Kind) -> Option
 /// Unmasks the credentials in a repository URL. The rest of the URL must be unchanged, so that they
 /// are never sent to another server.
 fn unmask_address(new: &mut Value, old: Option<&Value>) -> Option<String> {
-    let place = "/spec/repoURL";
-    let shown = new.pointer(place).and_then(Value::as_str).map(str::to_owned);
-    let before = old.and_then(|old| old.pointer(place)?.as_str());
+    let url_path = "/spec/repoURL";
+    let submitted = new.pointer(url_path).and_then(Value::as_str).map(str::to_owned);
+    let before = old.and_then(|old| old.pointer(url_path)?.as_str());
     match before {
-        Some(before) if hide_login(before) == shown => {
-            *new.pointer_mut(place)? = Value::from(before);
+        Some(before) if hide_login(before) == submitted => {
+            *new.pointer_mut(url_path)? = Value::from(before);
             None
         }
         _ => Some("spec.repoURL".to_owned()),

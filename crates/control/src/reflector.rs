@@ -93,24 +93,24 @@ impl Reflector {
                     self.watch(Some(revision + 1));
                     continue;
                 }
-                let pause = match self.asked {
-                    Some((at, pause)) if at.elapsed() < LONGEST_PAUSE => {
-                        tokio::time::sleep_until(at + pause).await;
-                        (pause * 2).min(LONGEST_PAUSE)
+                let delay = match self.asked {
+                    Some((at, delay)) if at.elapsed() < LONGEST_PAUSE => {
+                        tokio::time::sleep_until(at + delay).await;
+                        (delay * 2).min(LONGEST_PAUSE)
                     }
                     _ => PAUSE,
                 };
-                self.asked = Some((Instant::now(), pause));
+                self.asked = Some((Instant::now(), delay));
                 if self.watch(None) {
                     return Change::Everything;
                 }
                 continue;
             }
-            let news = match self.watches.as_mut_slice() {
+            let received = match self.watches.as_mut_slice() {
                 [watch] => watch.next().await,
                 watches => select_all(watches.iter_mut().map(|it| Box::pin(it.next()))).await.0,
             };
-            match news {
+            match received {
                 Some(Ok(batch)) => return Change::One(batch),
                 Some(Err(error)) => {
                     tracing::warn!(%error, "watch interrupted, reloading");

@@ -23,9 +23,9 @@ impl Control {
             rolls_restarts: bool,
         }
         let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
-        let able =
+        let is_supported =
             |kv: &KeyValue| serde_json::from_slice(&kv.value).map(|it: Able| it.rolls_restarts);
-        Ok(nodes.kvs.iter().all(|kv| able(kv).unwrap_or(false)))
+        Ok(nodes.kvs.iter().all(|kv| is_supported(kv).unwrap_or(false)))
     }
 
     /// Starts a generation that restarts the replicas of an object.
@@ -38,9 +38,9 @@ impl Control {
         let pushed = self.pushed_images()?;
         let restart = |stored: &DecryptedObject| {
             let generation = stored.generation + 1;
-            let mut mark = stored.mark.restarted(generation);
-            mark.images.extend(pushed_of(&stored.definition, &pushed));
-            Ok(DecryptedObject { generation, mark, ..stored.clone() })
+            let mut inputs = stored.mark.restarted(generation);
+            inputs.images.extend(pushed_of(&stored.definition, &pushed));
+            Ok(DecryptedObject { generation, mark: inputs, ..stored.clone() })
         };
         let (revision, generation) =
             self.next_generation(key, "restart", "restart requested", actor, restart).await?;
@@ -85,37 +85,37 @@ impl Control {
         to: Option<u64>,
         actor: &Actor,
     ) -> Result<RolloutResponse, Error> {
-        let back = |stored: &DecryptedObject| {
+        let roll_back = |stored: &DecryptedObject| {
             let kept = self.generations(key)?;
-            let former = match to {
-                Some(to) => kept.iter().find(|former| former.generation == to),
-                None => kept.iter().rev().find(|former| former.generation < stored.generation),
+            let target = match to {
+                Some(to) => kept.iter().find(|target| target.generation == to),
+                None => kept.iter().rev().find(|target| target.generation < stored.generation),
             };
-            let Some(former) = former else {
-                let kept = kept.iter().map(|former| former.generation).collect();
+            let Some(target) = target else {
+                let kept = kept.iter().map(|target| target.generation).collect();
                 let generation = to.unwrap_or(0);
                 return Err(Error::NoGeneration { key: key.clone(), generation, kept });
             };
             let generation = stored.generation + 1;
-            let mark =
-                stored.mark.rolled_back_to(generation, &former.mark, self.versions_kept(former)?);
-            let is_same = former.definition == stored.definition && mark.turn != generation;
-            if is_same || former.generation == stored.generation {
-                let generation = former.generation;
+            let inputs =
+                stored.mark.rolled_back_to(generation, &target.mark, self.versions_kept(target)?);
+            let is_same = target.definition == stored.definition && inputs.turn != generation;
+            if is_same || target.generation == stored.generation {
+                let generation = target.generation;
                 return Err(Error::SameDefinition { key: key.clone(), generation });
             }
-            self.check_overlay_network(&former.definition)?;
-            let mut definition = former.definition.clone();
+            self.check_overlay_network(&target.definition)?;
+            let mut definition = target.definition.clone();
             definition.meta.owner.clone_from(&stored.definition.meta.owner);
-            Ok(DecryptedObject { definition, generation, mark, ..stored.clone() })
+            Ok(DecryptedObject { definition, generation, mark: inputs, ..stored.clone() })
         };
         let (revision, generation) =
-            self.next_generation(key, "changed", "changed", actor, back).await?;
+            self.next_generation(key, "changed", "changed", actor, roll_back).await?;
         let stored = self.stored_rollout(key)?.map(|(rollout, _)| rollout);
         // A new definition clears a pause caused by failures, but not one requested by a user.
-        let is_held =
+        let is_user_paused =
             |rollout: &Rollout| rollout.state == RolloutState::Paused && rollout.failed.is_empty();
-        Ok(RolloutResponse { revision, generation, rollout: stored.filter(is_held) })
+        Ok(RolloutResponse { revision, generation, rollout: stored.filter(is_user_paused) })
     }
 
     /// Returns a generation's lookup versions that are still in the history and differ from the
@@ -124,9 +124,9 @@ impl Control {
         let mut kept = crate::mark::Versions::new();
         for (path, version) in self.versions_at(object)? {
             let Some(key) = keyspace::parse_object(&path) else { continue };
-            let Some(former) = self.version(&key, version)? else { continue };
-            let present = self.inner.store.get(&path)?.map(|kv| self.decode(&kv)).transpose()?;
-            if present.is_none_or(|present| present.definition.spec != former.definition.spec) {
+            let Some(previous) = self.version(&key, version)? else { continue };
+            let current = self.inner.store.get(&path)?.map(|kv| self.decode(&kv)).transpose()?;
+            if current.is_none_or(|current| current.definition.spec != previous.definition.spec) {
                 kept.insert(path, version);
             }
         }

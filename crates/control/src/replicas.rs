@@ -162,7 +162,7 @@ impl Control {
         let found = self.replica_records(group, name, revision)?;
         let nodes = self.node_states()?;
         let mut views: Vec<ReplicaView> =
-            found.iter().filter_map(|(key, parts)| parts.merge(key, &nodes)).collect();
+            found.iter().filter_map(|(key, records)| records.merge(key, &nodes)).collect();
         views.sort_by(|a, b| natural(&a.status.key, &b.status.key));
         Ok((revision, views))
     }
@@ -235,9 +235,9 @@ impl ReplicaRecords {
         let Some((replica, node)) = keyspace::parse_status(&kv.key) else { return Ok(None) };
         let status = serde_json::from_slice(&kv.value)
             .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
-        let parts = known.entry(replica.clone()).or_default();
-        parts.statuses.insert(node, status);
-        Ok(Some((replica, parts.shows(node))))
+        let records = known.entry(replica.clone()).or_default();
+        records.statuses.insert(node, status);
+        Ok(Some((replica, records.shows(node))))
     }
 
     /// Applies a delete. Returns the same as [`ReplicaRecords::put`].
@@ -249,15 +249,15 @@ impl ReplicaRecords {
             Some(replica) => (replica, None),
             None => keyspace::parse_status(path).map(|(replica, node)| (replica, Some(node)))?,
         };
-        let parts = known.entry(replica.clone()).or_default();
+        let records = known.entry(replica.clone()).or_default();
         let visible = match node {
             Some(node) => {
-                parts.statuses.remove(&node);
-                parts.shows(node)
+                records.statuses.remove(&node);
+                records.shows(node)
             }
-            None => parts.assignment.take().is_some(),
+            None => records.assignment.take().is_some(),
         };
-        if parts.statuses.is_empty() && parts.assignment.is_none() {
+        if records.statuses.is_empty() && records.assignment.is_none() {
             known.remove(&replica);
         }
         Some((replica, visible))

@@ -135,7 +135,7 @@ fn turn(
     rollout: &mut Rollout,
     key: &ObjectKey,
     action: RolloutAction,
-    by: &str,
+    user: &str,
 ) -> Result<bool, Error> {
     use RolloutState as S;
     let (action, changed) = match (action, rollout.state) {
@@ -143,14 +143,14 @@ fn turn(
         | (RolloutAction::Resume, S::Updating | S::RollingBack) => return Ok(false),
         (RolloutAction::Pause, S::Updating | S::Canary) => {
             rollout.state = S::Paused;
-            rollout.message = format!("paused by {by}");
+            rollout.message = format!("paused by {user}");
             ("pause", true)
         }
         (RolloutAction::Resume, S::Paused) => {
             rollout.state = S::Updating;
             // Resuming acknowledges the failures so far.
             rollout.failed.clear();
-            rollout.message = format!("resumed by {by}");
+            rollout.message = format!("resumed by {user}");
             ("resume", true)
         }
         (RolloutAction::Promote, S::Canary | S::Updating | S::Paused) => {
@@ -160,7 +160,7 @@ fn turn(
             rollout.promoted = true;
             rollout.state = S::Updating;
             rollout.failed.clear();
-            rollout.message = format!("promoted by {by}");
+            rollout.message = format!("promoted by {user}");
             ("promote", true)
         }
         (RolloutAction::Pause, _) => ("pause", false),

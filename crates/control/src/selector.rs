@@ -52,8 +52,8 @@ impl Selector {
 fn condition(part: &str) -> Option<Condition> {
     let label = |text: &str| {
         let text = text.trim();
-        let fits = !text.is_empty() && !text.contains(['=', '!', ' ']);
-        fits.then(|| text.to_owned())
+        let is_valid = !text.is_empty() && !text.contains(['=', '!', ' ']);
+        is_valid.then(|| text.to_owned())
     };
     let value = |text: &str| text.trim().to_owned();
     if let Some((name, wanted)) = part.split_once("!=") {

@@ -61,21 +61,21 @@ fn patched(old: &ClusterSettings, patch: &ClusterSettingsPatch) -> ClusterSettin
 }
 
 fn check(patch: &ClusterSettingsPatch) -> Result<(), Error> {
-    let refused = |name, value: String, allowed: &str| {
+    let invalid = |name, value: String, allowed: &str| {
         Err(Error::Parameter { name, value, allowed: allowed.to_owned() })
     };
     match patch {
         ClusterSettingsPatch { voters: Some(n), .. } if !(1..=9).contains(n) || n % 2 == 0 => {
-            refused("voters", n.to_string(), "1, 3, 5, 7 or 9")
+            invalid("voters", n.to_string(), "1, 3, 5, 7 or 9")
         }
         ClusterSettingsPatch { moves_per_minute: Some(n), .. } if !(1..=1000).contains(n) => {
-            refused("movesPerMinute", n.to_string(), "1 to 1000")
+            invalid("movesPerMinute", n.to_string(), "1 to 1000")
         }
         ClusterSettingsPatch { down_after_millis: Some(n), .. }
             if *n != 0 && !(1000..=600_000).contains(n) =>
         {
             let allowed = "1000 to 600000 (10 minutes), or 0 to remove the override";
-            refused("downAfterMillis", n.to_string(), allowed)
+            invalid("downAfterMillis", n.to_string(), allowed)
         }
         _ => Ok(()),
     }

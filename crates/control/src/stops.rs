@@ -22,8 +22,8 @@ impl Control {
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let replica = self.find_replica(group, name).await.map(|status| status.key);
-            let named = ObjectKey::new(Kind::Containers, group, name);
-            let key = replica.as_ref().map_or_else(|_| named.clone(), |replica| replica.object());
+            let requested = ObjectKey::new(Kind::Containers, group, name);
+            let key = replica.as_ref().map_or_else(|_| requested.clone(), |replica| replica.object());
             let object_path = keyspace::object(&key);
             let Some(object) = self.inner.store.get(&object_path)? else {
                 return Err(replica.err().unwrap_or(Error::NoObject { key }));
@@ -50,7 +50,7 @@ impl Control {
             let verb = if is_stopped { "stop" } else { "start" };
             let event = self.event(
                 &format!("{verb}_requested"),
-                named,
+                requested,
                 &format!("{verb} requested"),
                 actor,
             );

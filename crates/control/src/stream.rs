@@ -55,10 +55,10 @@ struct State<T> {
     ended: bool,
 }
 
-/// Streams `past`, followed by the translated changes of `range` from revision `from`.
+/// Streams `initial`, followed by the translated changes of `range` from revision `from`.
 pub(crate) fn follow(
     store: &Store,
-    past: Vec<StreamItem>,
+    initial: Vec<StreamItem>,
     range: KeyRange,
     from: Revision,
     translate: impl Translate,
@@ -66,7 +66,7 @@ pub(crate) fn follow(
     let state = State {
         watch: store.watch(range, Some(from))?,
         store: store.clone(),
-        ready: past.into(),
+        ready: initial.into(),
         look: translate.looks().then(|| Instant::now() + LOOK),
         translate,
         quiet: None,
@@ -87,8 +87,8 @@ async fn next<T: Translate>(mut state: State<T>) -> Option<(StreamItem, State<T>
         let now = Instant::now();
         if state.look.is_some_and(|due| due <= now) {
             state.look = Some(now + LOOK);
-            let seen = state.translate.look();
-            state.take(seen);
+            let polled = state.translate.look();
+            state.take(polled);
             continue;
         }
         // If the watch stays idle for the whole interval, everything up to this revision has been
@@ -105,17 +105,17 @@ async fn next<T: Translate>(mut state: State<T>) -> Option<(StreamItem, State<T>
             Ok(None) => return None,
             Ok(Some(batch)) => {
                 state.quiet = None;
-                let said =
+                let items =
                     batch.map_err(Error::from).and_then(|batch| state.translate.change(batch));
-                state.take(said);
+                state.take(items);
             }
         }
     }
 }
 
 impl<T> State<T> {
-    fn take(&mut self, said: Result<Vec<StreamItem>, Error>) {
-        match said {
+    fn take(&mut self, result: Result<Vec<StreamItem>, Error>) {
+        match result {
             Ok(items) => self.ready.extend(items),
             Err(error) => {
                 self.ended = true;

@@ -85,31 +85,31 @@ impl Control {
     /// invalid addresses.
     pub async fn create_token(
         &self,
-        wanted: &TokenCreate,
+        request: &TokenCreate,
         actor: &Actor,
         now: Timestamp,
     ) -> Result<TokenCreated, Error> {
-        check(wanted)?;
+        check(request)?;
         self.linearizable().await?;
-        let apis = if wanted.endpoints.is_empty() {
+        let apis = if request.endpoints.is_empty() {
             self.api_endpoints()?
         } else {
-            wanted.endpoints.clone()
+            request.endpoints.clone()
         };
         let (set, _) = self.authority_set()?;
-        let lifetime = Duration::from_secs(wanted.ttl_seconds);
+        let lifetime = Duration::from_secs(request.ttl_seconds);
         let token = set.join_token(&apis, lifetime, now)?;
         let identity = token.credentials().identity();
         let record = TokenRecord {
             id: token.id().to_owned(),
             serial: identity.serial.clone(),
-            role: wanted.role,
-            uses: wanted.uses,
+            role: request.role,
+            uses: request.uses,
             joined: Vec::new(),
             created_by: actor.name.clone(),
             created: now,
             expires: identity.not_after,
-            description: wanted.description.clone(),
+            description: request.description.clone(),
         };
         let path = keyspace::token(&record.id);
         let txn = Txn::new()
@@ -206,28 +206,28 @@ impl Control {
     }
 }
 
-/// Returns the operation that deletes a token if it expired before `before`.
-pub(crate) fn forget(record: &TokenRecord, before: Timestamp) -> Option<Op> {
-    (record.expires < before).then(|| Op::delete(keyspace::token(&record.id)))
+/// Returns the operation that deletes a token if it expired before `cutoff`.
+pub(crate) fn forget(record: &TokenRecord, cutoff: Timestamp) -> Option<Op> {
+    (record.expires < cutoff).then(|| Op::delete(keyspace::token(&record.id)))
 }
 
 /// How long expired records remain listed.
 pub(crate) const SHOWN: SignedDuration = SignedDuration::from_hours(24);
 
-fn check(wanted: &TokenCreate) -> Result<(), Error> {
-    let refused =
+fn check(request: &TokenCreate) -> Result<(), Error> {
+    let invalid =
         |name, value: String, allowed: String| Err(Error::Parameter { name, value, allowed });
-    if !(1..=USES).contains(&wanted.uses) {
-        return refused("uses", wanted.uses.to_string(), format!("1 to {USES}"));
+    if !(1..=USES).contains(&request.uses) {
+        return invalid("uses", request.uses.to_string(), format!("1 to {USES}"));
     }
-    if !TTL.contains(&wanted.ttl_seconds) {
+    if !TTL.contains(&request.ttl_seconds) {
         let allowed =
             format!("{} to {} seconds ({} days)", TTL.start(), TTL.end(), TTL.end() / 86_400);
-        return refused("ttlSeconds", wanted.ttl_seconds.to_string(), allowed);
+        return invalid("ttlSeconds", request.ttl_seconds.to_string(), allowed);
     }
-    if wanted.description.len() > 200 {
-        let shown: String = wanted.description.chars().take(20).collect();
-        return refused("description", format!("{shown} ..."), "at most 200 bytes".to_owned());
+    if request.description.len() > 200 {
+        let excerpt: String = request.description.chars().take(20).collect();
+        return invalid("description", format!("{excerpt} ..."), "at most 200 bytes".to_owned());
     }
     Ok(())
 }

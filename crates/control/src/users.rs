@@ -14,10 +14,10 @@ impl Control {
     /// Rejects deleting networks or volumes that remaining containers use. Returns a compare that
     /// fails if any object is written after this check, or `None` if no network or volume is being
     /// deleted.
-    pub(crate) fn check_unused(&self, going: &[ObjectKey]) -> Result<Option<Compare>, Error> {
+    pub(crate) fn check_unused(&self, deleting: &[ObjectKey]) -> Result<Option<Compare>, Error> {
         let is_needed = |key: &&ObjectKey| matches!(key.kind, Kind::Network | Kind::Volume);
         let mut users: BTreeMap<&ObjectKey, Vec<ObjectKey>> =
-            going.iter().filter(is_needed).map(|key| (key, Vec::new())).collect();
+            deleting.iter().filter(is_needed).map(|key| (key, Vec::new())).collect();
         if users.is_empty() {
             return Ok(None);
         }
@@ -26,7 +26,7 @@ impl Control {
             found.kvs.iter().filter_map(|kv| keyspace::parse_object(&kv.key)).collect();
         for kv in &found.kvs {
             let Some(key) = keyspace::parse_object(&kv.key) else { continue };
-            if key.kind != Kind::Containers || going.contains(&key) {
+            if key.kind != Kind::Containers || deleting.contains(&key) {
                 continue;
             }
             // The agent ignores unreadable objects too.

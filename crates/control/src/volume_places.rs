@@ -97,18 +97,18 @@ impl Control {
         let is_lost = |it: &LocatedVolume| it.source == volume && !members.contains(&it.node);
         let lost = known.values().flat_map(|it| &it.volumes).filter(|it| is_lost(it));
         let lost: BTreeSet<u64> = lost.map(|it| it.node).collect();
-        let mut former = BTreeSet::new();
+        let mut same_name = BTreeSet::new();
         for id in &lost {
             if self.removed(*id)?.is_some_and(|it| it.name == member.name) {
-                former.insert(*id);
+                same_name.insert(*id);
             }
         }
         // If several removed nodes had such a volume, prefer those with this node's name.
-        let meant = if lost.len() > 1 && !former.is_empty() { former } else { lost };
+        let old_nodes = if lost.len() > 1 && !same_name.is_empty() { same_name } else { lost };
         for (replica, volumes) in &known {
             let mut volumes = volumes.clone();
             let of_volume = volumes.volumes.iter_mut();
-            let found = of_volume.filter(|it| it.source == volume && meant.contains(&it.node));
+            let found = of_volume.filter(|it| it.source == volume && old_nodes.contains(&it.node));
             let mut placed = None;
             for it in found {
                 (it.node, it.since) = (member.id, now());
@@ -133,9 +133,9 @@ impl Control {
         known: &BTreeMap<ReplicaKey, ReplicaVolumes>,
     ) -> Result<Vec<Change>, Error> {
         let objects = self.objects().await?.objects;
-        let named = objects.iter().filter(|object| object.key().kind == Kind::Volume);
-        let named: BTreeMap<ObjectKey, smr_model::Definition> =
-            named.map(|object| (object.key(), object.definition.clone())).collect();
+        let definitions = objects.iter().filter(|object| object.key().kind == Kind::Volume);
+        let definitions: BTreeMap<ObjectKey, smr_model::Definition> =
+            definitions.map(|object| (object.key(), object.definition.clone())).collect();
         let (_, assignments) = self.assignments().await?;
         let mut found = Vec::new();
         for (replica, (assignment, _)) in &assignments {
@@ -149,7 +149,7 @@ impl Control {
             if volumes.volumes.iter().any(|it| it.source == volume) {
                 continue;
             }
-            let all = named_volumes(replica, &object.definition, &named);
+            let all = named_volumes(replica, &object.definition, &definitions);
             let Some(it) = all.into_iter().find(|it| it.source == volume) else { continue };
             let placed = LocatedVolume {
                 kind: VolumeOrigin::Volume,
@@ -168,11 +168,11 @@ impl Control {
     /// Fails if the node has reported its volumes and this one is not among them.
     fn check_has_volume(&self, volume: &str, member: &Member) -> Result<(), Error> {
         let lists = self.node_volumes()?;
-        let has = |id: &u64| lists.get(id).is_some_and(|it| it.volumes.contains_key(volume));
-        if has(&member.id) || lists.get(&member.id).is_none_or(|it| it.revision == 0) {
+        let has_volume = |id: &u64| lists.get(id).is_some_and(|it| it.volumes.contains_key(volume));
+        if has_volume(&member.id) || lists.get(&member.id).is_none_or(|it| it.revision == 0) {
             return Ok(());
         }
-        let others = self.members()?.into_iter().filter(|it| has(&it.id));
+        let others = self.members()?.into_iter().filter(|it| has_volume(&it.id));
         let others: Vec<String> = others.map(|it| it.name).collect();
         let allowed = match others.as_slice() {
             [] => format!("a node that has a volume `{volume}` (currently none)"),

@@ -96,7 +96,7 @@ impl Control {
     pub async fn release_volumes(
         &self,
         replica: &ReplicaKey,
-        gone: impl Fn(&LocatedVolume) -> bool,
+        is_removed: impl Fn(&LocatedVolume) -> bool,
         if_gone: bool,
     ) -> Result<bool, Error> {
         let (key, object) = (keyspace::location(replica), keyspace::object(&replica.object()));
@@ -108,7 +108,7 @@ impl Control {
                 return Ok(true);
             };
             let before = known.volumes.len();
-            known.volumes.retain(|volume| volume.node != self.node_id() || !gone(volume));
+            known.volumes.retain(|volume| volume.node != self.node_id() || !is_removed(volume));
             if known.volumes.len() == before {
                 return Ok(true);
             }
@@ -135,10 +135,10 @@ impl Control {
             .flat_map(|(replica, known)| known.volumes.iter().map(|it| view(replica, it, &names)))
             .collect();
         volumes.sort_by(|a, b| {
-            let by = |it: &VolumeView| (it.group.clone(), it.replica.clone());
-            let ((group, replica), (other, of)) = (by(a), by(b));
-            natural_cmp(&group, &other)
-                .then_with(|| natural_cmp(&replica, &of))
+            let sort_key = |it: &VolumeView| (it.group.clone(), it.replica.clone());
+            let ((group, replica), (group_b, replica_b)) = (sort_key(a), sort_key(b));
+            natural_cmp(&group, &group_b)
+                .then_with(|| natural_cmp(&replica, &replica_b))
                 .then_with(|| a.mount_point.cmp(&b.mount_point))
         });
         Ok(VolumeList { revision, stale: self.is_stale(), items: volumes })
@@ -160,7 +160,7 @@ impl Control {
     ) -> Result<VolumeForgotten, Error> {
         self.linearizable().await?;
         let names = self.node_names()?;
-        let is_meant = |volume: &LocatedVolume| {
+        let is_selected = |volume: &LocatedVolume| {
             source.is_none_or(|it| it == volume.source || it == volume.mount_point)
         };
         let known = self.replica_volumes()?;
@@ -169,24 +169,24 @@ impl Control {
         let known_names: Vec<String> = known_names.collect();
         let mut forgotten = Vec::new();
         for replica in known.into_keys() {
-            let is_it = replica.name == name || replica.generated_name() == name;
-            if replica.group != group || !is_it {
+            let is_match = replica.name == name || replica.generated_name() == name;
+            if replica.group != group || !is_match {
                 continue;
             }
             let key = keyspace::location(&replica);
             let mut done = false;
             for _ in 0..ATTEMPTS {
                 let Some((mut known, seen)) = self.record::<ReplicaVolumes>(&key)? else { break };
-                let (gone, kept) = known.volumes.into_iter().partition(is_meant);
+                let (removed, kept) = known.volumes.into_iter().partition(is_selected);
                 known.volumes = kept;
-                let gone: Vec<LocatedVolume> = gone;
-                done = gone.is_empty();
+                let removed: Vec<LocatedVolume> = removed;
+                done = removed.is_empty();
                 if done {
                     break;
                 }
                 let txn = Txn::new().when(unchanged(key.clone(), seen)).then(written(&key, &known));
                 // The node keeps reporting the volumes while they exist, so mark them as forgotten.
-                let txn = self.mark_volumes(txn, &gone, true)?;
+                let txn = self.mark_volumes(txn, &removed, true)?;
                 let object = smr_model::ObjectKey::new(
                     smr_model::Kind::Containers,
                     &replica.group,
@@ -194,7 +194,7 @@ impl Control {
                 );
                 let event = self.event("volume_forgotten", object, "forgotten", actor);
                 if self.change(txn, event).await?.is_some() {
-                    forgotten.extend(gone.iter().map(|volume| view(&replica, volume, &names)));
+                    forgotten.extend(removed.iter().map(|volume| view(&replica, volume, &names)));
                     done = true;
                     break;
                 }

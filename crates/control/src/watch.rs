@@ -64,7 +64,7 @@ impl Control {
         let nodes = scope.shows(Watched::Nodes);
         let nodes = nodes.then(|| query.from.map_or_else(SentNodes::default, SentNodes::resumed));
         let range = scope.range();
-        let mut watching = Watching {
+        let mut state = Watching {
             control: self.clone(),
             known,
             states: self.node_states()?,
@@ -73,11 +73,11 @@ impl Control {
             from,
             revision: before,
         };
-        let past = match query.from {
-            Some(_) => watching.look()?,
-            None => lines(watching.present(head)?),
+        let initial = match query.from {
+            Some(_) => state.look()?,
+            None => lines(state.present(head)?),
         };
-        follow(self.store(), past, range, start, watching)
+        follow(self.store(), initial, range, start, state)
     }
 }
 
@@ -114,9 +114,9 @@ impl Translate for Watching {
 
     fn look(&mut self) -> Result<Vec<StreamItem>, Error> {
         // The client may be resuming from another node that is ahead of this one.
-        let is_there = self.revision + 1 >= self.from;
+        let is_caught_up = self.revision + 1 >= self.from;
         match &mut self.nodes {
-            Some(nodes) if is_there && nodes.is_outdated(&self.control) => {
+            Some(nodes) if is_caught_up && nodes.is_outdated(&self.control) => {
                 Ok(lines(nodes.news(&self.control, self.revision)?))
             }
             _ => Ok(Vec::new()),
@@ -134,8 +134,8 @@ impl Watching {
                 events.extend(self.object(kv)?);
             }
         }
-        let parts = self.known.iter();
-        let views = parts.filter_map(|(key, parts)| parts.merge(key, &self.states));
+        let records = self.known.iter();
+        let views = records.filter_map(|(key, records)| records.merge(key, &self.states));
         events.extend(views.map(|view| self.replica(view.status, revision)));
         if self.scope.shows(Watched::Rollouts) {
             let found = self.control.scan(RangeQuery::prefix(keyspace::ROLLOUTS).at(revision))?;
@@ -154,24 +154,24 @@ impl Watching {
     fn changes(&mut self, batch: &WatchBatch) -> Result<Vec<WatchEvent>, Error> {
         let revision = batch.revision;
         let mut events = Vec::new();
-        let (mut changed, mut judged) = (BTreeSet::new(), false);
+        let (mut changed, mut reload_states) = (BTreeSet::new(), false);
         for Event { kind, kv, .. } in batch.events.iter() {
-            let gone = *kind == EventKind::Delete;
+            let is_delete = *kind == EventKind::Delete;
             let path = &kv.key;
             if path.starts_with(keyspace::OBJECTS) {
-                events.extend(match self.scope.object(path).filter(|_| gone) {
+                events.extend(match self.scope.object(path).filter(|_| is_delete) {
                     Some(key) => Some(self.deleted(Watched::Objects, key, revision)),
-                    None if gone => None,
+                    None if is_delete => None,
                     None => self.object(kv)?,
                 });
             } else if path.starts_with(keyspace::ROLLOUTS) {
-                events.extend(match self.scope.rollout(path).filter(|_| gone) {
+                events.extend(match self.scope.rollout(path).filter(|_| is_delete) {
                     Some(key) => Some(self.deleted(Watched::Rollouts, key, revision)),
-                    None if gone => None,
+                    None if is_delete => None,
                     None => self.rollout(kv)?,
                 });
             } else if self.scope.has_replica(path) {
-                let touched = if gone {
+                let touched = if is_delete {
                     ReplicaRecords::remove(&mut self.known, path)
                 } else {
                     ReplicaRecords::put(&mut self.known, kv)?
@@ -181,25 +181,25 @@ impl Watching {
                 && let Some(node) = keyspace::parse_id(keyspace::HEALTH, path)
             {
                 // The node went down or came back, which changes the views of its replicas.
-                judged = true;
-                let there = self.known.iter().filter(|(_, parts)| parts.is_on(node));
-                changed.extend(there.map(|(key, _)| key.clone()));
+                reload_states = true;
+                let on_node = self.known.iter().filter(|(_, records)| records.is_on(node));
+                changed.extend(on_node.map(|(key, _)| key.clone()));
             } else if let Some(object) = keyspace::parse_stop(path) {
-                let known = self.known.iter().filter(|(_, parts)| parts.has_no_node());
+                let known = self.known.iter().filter(|(_, records)| records.has_no_node());
                 for (key, _) in known.filter(|(key, _)| key.object() == object) {
-                    judged = true;
+                    reload_states = true;
                     changed.insert(key.clone());
                 }
             }
         }
-        let nameless = |key: &ReplicaKey| {
+        let needs_states = |key: &ReplicaKey| {
             self.known.get(key).is_some_and(|it| it.needs_name() || it.has_no_node())
         };
-        if judged || changed.iter().any(nameless) {
+        if reload_states || changed.iter().any(needs_states) {
             self.states = self.control.node_states()?;
         }
         for key in changed {
-            let view = self.known.get(&key).and_then(|parts| parts.merge(&key, &self.states));
+            let view = self.known.get(&key).and_then(|records| records.merge(&key, &self.states));
             events.push(match view {
                 Some(view) => self.replica(view.status, revision),
                 None => self.deleted(Watched::Replicas, replica_object(&key), revision),

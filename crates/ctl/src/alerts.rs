@@ -60,8 +60,8 @@ async fn test(settings: &Settings, output: Output) -> Outcome {
             test.node
         ));
     }
-    let all = !test.answers.is_empty() && test.answers.iter().all(|answer| answer.ok);
-    Ok(if all { DONE } else { exit::REFUSED })
+    let all_ok = !test.answers.is_empty() && test.answers.iter().all(|answer| answer.ok);
+    Ok(if all_ok { DONE } else { exit::REFUSED })
 }
 
 fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
@@ -71,15 +71,15 @@ fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
     }
     let mut table = Table::new(header);
     for alert in alerts {
-        let knows = alert.told.iter().filter(|(_, told)| told.state == ToldState::Begin);
-        let knows: Vec<&str> = knows.map(|(receiver, _)| receiver.as_str()).collect();
+        let notified = alert.told.iter().filter(|(_, told)| told.state == ToldState::Begin);
+        let notified: Vec<&str> = notified.map(|(receiver, _)| receiver.as_str()).collect();
         let dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
         let mut cells = vec![
             (alert.object.clone(), CellColour::Plain),
             (dash(alert.node.clone()), CellColour::Plain),
             (alert.state.clone(), CellColour::Bad),
             (age(alert.since, now), CellColour::Plain),
-            (dash(knows.join(",")), CellColour::Plain),
+            (dash(notified.join(",")), CellColour::Plain),
             (dash(alert.reason.clone()), CellColour::Plain),
         ];
         if wide {
@@ -93,11 +93,11 @@ fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
 fn answers(answers: &[AlertAnswer]) -> Table {
     let mut table = Table::new(["RECEIVER", "TYPE", "ANSWER"]);
     for answer in answers {
-        let paint = if answer.ok { CellColour::Good } else { CellColour::Bad };
+        let colour = if answer.ok { CellColour::Good } else { CellColour::Bad };
         table.row([
             (answer.receiver.clone(), CellColour::Plain),
             (answer.kind.clone(), CellColour::Plain),
-            (answer.message.clone(), paint),
+            (answer.message.clone(), colour),
         ]);
     }
     table

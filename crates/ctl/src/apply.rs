@@ -20,7 +20,7 @@ use crate::{
 
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
-    let given = ApplyInput::read(settings, &args.source).await?;
+    let input = ApplyInput::read(settings, &args.source).await?;
     let client = settings.client()?;
     let query = ApplyQuery {
         dry_run: args.dry_run,
@@ -28,8 +28,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         here: args.here,
         ..ApplyQuery::default()
     };
-    let response = send(settings, &client, &given, query).await?;
-    remove_orphans(settings, &client, &given, &response, &args).await?;
+    let response = send(settings, &client, &input, query).await?;
+    remove_orphans(settings, &client, &input, &response, &args).await?;
     let printer = settings.printer;
     match args.output.output {
         Output::Json => printer.json(&response)?,
@@ -78,7 +78,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
         let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
         ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
-        if given.body.is_project {
+        if input.body.is_project {
             let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
             for line in published(&client, &applied).await? {
                 printer.note(line);
@@ -93,11 +93,11 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
 async fn remove_orphans(
     settings: &Settings,
     client: &Client,
-    given: &ApplyInput,
+    input: &ApplyInput,
     response: &ApplyResponse,
     args: &ApplyArgs,
 ) -> Result<(), Error> {
-    let inactive = given.body.project.as_deref().unwrap_or_default();
+    let inactive = input.body.project.as_deref().unwrap_or_default();
     let is_active =
         |key: &&ObjectKey| key.kind != Kind::Containers || !inactive.contains(&key.name);
     let mut orphans: Vec<&ObjectKey> = response.left.iter().filter(is_active).collect();
@@ -162,9 +162,9 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
 
 /// Runs `diff`, which shows field by field what an apply would change.
 pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
-    let given = ApplyInput::read(settings, &args.source).await?;
+    let input = ApplyInput::read(settings, &args.source).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
-    let response = send(settings, &settings.client()?, &given, query).await?;
+    let response = send(settings, &settings.client()?, &input, query).await?;
     let text = diff_text(&response);
     settings.printer.text(&text)?;
     Ok(if args.exit_code && !text.is_empty() { exit::REFUSED } else { DONE })
@@ -183,37 +183,37 @@ struct ApplyInput {
 
 impl ApplyInput {
     async fn read(settings: &Settings, args: &SourceArgs) -> Result<Self, Error> {
-        let reading = ReadOptions::new(settings, &args.variables)?;
-        let is_local = reading.compose.local;
+        let options = ReadOptions::new(settings, &args.variables)?;
+        let is_local = options.compose.local;
         let (in_registries, others): (Vec<String>, Vec<String>) =
             args.sources.iter().cloned().partition(|name| name.starts_with("oci://"));
         if in_registries.is_empty() {
-            let body = source::read_all(&others, &reading).await?;
-            return Ok(Self { body, packs: Vec::new(), set: reading.set, is_local });
+            let body = source::read_all(&others, &options).await?;
+            return Ok(Self { body, packs: Vec::new(), set: options.set, is_local });
         }
         let (mut packs, mut pieces) = (Vec::new(), Vec::new());
         for name in &in_registries {
             packs.push(pack::bundle(settings, name).await?);
         }
         for group in source::group_by_project(&others) {
-            match source::read(&group, &reading).await? {
+            match source::read(&group, &options).await? {
                 Source::Pieces(more) => pieces.extend(more.pieces),
                 Source::NotAPath => {
                     return Err(Error::NoSuchSource { source_name: group[0].to_owned() });
                 }
             }
         }
-        Ok(Self { body: Body::new(pieces), packs, set: reading.set, is_local })
+        Ok(Self { body: Body::new(pieces), packs, set: options.set, is_local })
     }
 }
 
 async fn send(
     settings: &Settings,
     client: &Client,
-    given: &ApplyInput,
+    input: &ApplyInput,
     query: ApplyQuery,
 ) -> Result<ApplyResponse, Error> {
-    let ApplyInput { body, packs, set, is_local } = given;
+    let ApplyInput { body, packs, set, is_local } = input;
     let mounts_here = body.is_project && *is_local;
     let (source, project) = (Some(body.source.clone()), body.project.is_some());
     let compose_services = if project { String::new() } else { body.compose_services() };

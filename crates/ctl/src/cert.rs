@@ -52,8 +52,8 @@ fn is_expiring(certificate: &CertificateInfo, within: Duration, now: Timestamp) 
 async fn revoke(settings: &Settings, args: &CertRevokeArgs) -> Outcome {
     let client = settings.client()?;
     let request = RevokeRequest { reason: args.reason.clone() };
-    let asked = client.revoke(&args.which, &request);
-    let response = with_progress_note(settings, "revoking", asked).await?;
+    let revoking = client.revoke(&args.which, &request);
+    let response = with_progress_note(settings, "revoking", revoking).await?;
     for certificate in &response.revoked {
         settings
             .printer

@@ -91,8 +91,8 @@ async fn leader(settings: &Settings, output: Output) -> Outcome {
 async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
     let client = settings.client()?;
     let request = TransferRequest { to: args.node.clone() };
-    let asked = client.transfer(&request);
-    let status = with_progress_note(settings, "transferring leadership", asked).await?;
+    let transferring = client.transfer(&request);
+    let status = with_progress_note(settings, "transferring leadership", transferring).await?;
     let leader = find_leader(&status).ok_or(Error::NoLeader)?;
     settings.printer.line(format_args!("{} leads", named(leader)))?;
     Ok(DONE)
@@ -101,7 +101,7 @@ async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
 async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
     let patch = parse(&args.changes)?;
     let client = settings.client()?;
-    let now = match args.changes.is_empty() {
+    let current = match args.changes.is_empty() {
         true => client.settings().await?,
         false => {
             let changing = client.patch_settings(&patch);
@@ -111,12 +111,12 @@ async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
     };
     let printer = settings.printer;
     match args.output.output {
-        Output::Json => printer.json(&now)?,
-        Output::Yaml => printer.yaml(&now)?,
-        Output::Name => printer.lines(rows(&now).map(|[name, _]| name))?,
+        Output::Json => printer.json(&current)?,
+        Output::Yaml => printer.yaml(&current)?,
+        Output::Name => printer.lines(rows(&current).map(|[name, _]| name))?,
         Output::Table | Output::Wide => {
             let mut table = Table::new(["SETTING", "VALUE"]);
-            for row in rows(&now) {
+            for row in rows(&current) {
                 table.plain_row(row);
             }
             printer.table(&table)?;
@@ -170,32 +170,32 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
         let (key, value) = change.split_once('=').ok_or_else(|| {
             Error::usage(format!("`{change}` is not an assignment"), "write `KEY=VALUE`")
         })?;
-        let bad = |allowed: &str| {
+        let invalid = |allowed: &str| {
             Error::usage(format!("invalid value `{value}` for `{key}`"), format!("use {allowed}"))
         };
         let number = || value.parse::<u32>();
         match key.replace('-', "_").as_str() {
             "voters" => {
-                patch.voters = Some(number().map_err(|_| bad("an odd number from 1 to 9"))?);
+                patch.voters = Some(number().map_err(|_| invalid("an odd number from 1 to 9"))?);
             }
             "rebalance" => {
                 patch.rebalance = Some(match value {
                     "off" => Rebalance::Off,
                     "on-join" => Rebalance::OnJoin,
                     "continuous" => Rebalance::Continuous,
-                    _ => return Err(bad("`off`, `on-join` or `continuous`")),
+                    _ => return Err(invalid("`off`, `on-join` or `continuous`")),
                 });
             }
             "moves_per_minute" | "movesPerMinute" => {
                 patch.moves_per_minute =
-                    Some(number().map_err(|_| bad("a number from 1 to 1000"))?);
+                    Some(number().map_err(|_| invalid("a number from 1 to 1000"))?);
             }
             "down_after" | "downAfter" => {
                 let duration = match value {
                     "default" => Duration::ZERO,
                     _ => {
                         let seconds: Seconds =
-                            value.parse().map_err(|_| bad("`5s`, up to `10m`, or `default`"))?;
+                            value.parse().map_err(|_| invalid("`5s`, up to `10m`, or `default`"))?;
                         seconds.0
                     }
                 };

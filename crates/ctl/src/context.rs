@@ -207,9 +207,9 @@ fn keep_key(settings: &Settings, name: &str, exported: &ExportedContext) {
 }
 
 /// Warns if no node certificate covers the exported host, so that other machines would reject it.
-async fn check_name(settings: &Settings, own: &Context, told: &Context) -> Result<(), Error> {
+async fn check_name(settings: &Settings, own: &Context, exported: &Context) -> Result<(), Error> {
     let client = Client::new(own, Options::default())?;
-    let host = told.host();
+    let host = exported.host();
     if client.certificate_covers(host).await != Some(false) {
         return Ok(());
     }
@@ -272,14 +272,14 @@ fn overwrite(settings: &Settings, name: &str) -> Result<(), Error> {
 async fn test(settings: &Settings, context: &Context) -> Result<Vec<NodeView>, Error> {
     let client = Client::new(context, Options::default())?;
     let deadline = Instant::now() + TEST;
-    let mut told = false;
+    let mut notified = false;
     loop {
         match client.connect().await {
             Err(err) if err.is_unreachable() && Instant::now() + TEST_PAUSE < deadline => {
-                if !told {
+                if !notified {
                     let url = client.url();
                     settings.printer.note(format_args!("note: waiting for {url} to respond"));
-                    told = true;
+                    notified = true;
                 }
                 tokio::time::sleep(TEST_PAUSE).await;
             }

@@ -17,24 +17,24 @@ use crate::source::{self, ReadOptions};
 
 /// Prints the definitions, or writes them to files in a directory.
 pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
-    let mut reading = ReadOptions::new(settings, &args.source.variables)?;
-    reading.compose.comments = true;
-    let mut found = LoadedSources::default();
+    let mut options = ReadOptions::new(settings, &args.source.variables)?;
+    options.compose.comments = true;
+    let mut loaded = LoadedSources::default();
     for group in source::group_by_project(&args.source.sources) {
-        let more = source::project(&group, &reading).await?;
-        found.pieces.extend(more.pieces);
-        found.objects.extend(more.objects);
+        let more = source::project(&group, &options).await?;
+        loaded.pieces.extend(more.pieces);
+        loaded.objects.extend(more.objects);
     }
-    for warning in validate(&found.pieces)? {
+    for warning in validate(&loaded.pieces)? {
         settings.printer.note(format_args!("warning: {warning}"));
     }
-    let texts: Vec<String> = found.pieces.iter().map(with_endpoint).collect();
+    let texts: Vec<String> = loaded.pieces.iter().map(with_endpoint).collect();
     let Some(dir) = args.output else {
         settings.printer.text(&texts.join("---\n"))?;
         return Ok(DONE);
     };
     let mut files: BTreeMap<String, String> = BTreeMap::new();
-    for ((kind, name), definition) in found.objects.iter().zip(&texts) {
+    for ((kind, name), definition) in loaded.objects.iter().zip(&texts) {
         let text = files.entry(file_name(kind, name)).or_default();
         if !text.is_empty() {
             text.push_str("---\n");
@@ -50,19 +50,19 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
 
 /// Returns the text of a definition, with `endpoint: vip` added if applying the Compose file would
 /// give the service a virtual address. A plain definition has none by default.
-fn with_endpoint(piece: &SourceText) -> String {
-    let gets_address = piece.parse().documents.iter().any(|document| {
+fn with_endpoint(source: &SourceText) -> String {
+    let gets_address = source.parse().documents.iter().any(|document| {
         matches!(&document.definition.spec, Spec::Containers(spec, _)
             if spec.endpoint.is_none() && spec.suits_virtual_address())
     });
     // `spec` is the last field, written as a block.
-    if gets_address { format!("{}  endpoint: vip\n", piece.text) } else { piece.text.clone() }
+    if gets_address { format!("{}  endpoint: vip\n", source.text) } else { source.text.clone() }
 }
 
 /// Validates the definitions as `apply` would, and returns the warnings.
-fn validate(pieces: &[SourceText]) -> Result<Vec<String>, Error> {
+fn validate(sources: &[SourceText]) -> Result<Vec<String>, Error> {
     let (mut issues, mut warnings) = (Vec::new(), Vec::new());
-    for parsed in pieces.iter().map(SourceText::parse) {
+    for parsed in sources.iter().map(SourceText::parse) {
         issues.extend(parsed.errors().map(ToString::to_string));
         warnings.extend(parsed.warnings().map(ToString::to_string));
     }

@@ -86,16 +86,16 @@ async fn another_link(
 
 /// Binds the requested port, or else the first free one.
 async fn listen(port: Option<u16>) -> Result<TcpListener, Error> {
-    let on = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    let bind_port = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     if let Some(port) = port {
-        return on(port).await.map_err(|source| failed(Some(port), source));
+        return bind_port(port).await.map_err(|source| failed(Some(port), source));
     }
     for port in PORT..PORT + MORE {
-        if let Ok(listener) = on(port).await {
+        if let Ok(listener) = bind_port(port).await {
             return Ok(listener);
         }
     }
-    on(0).await.map_err(|source| failed(None, source))
+    bind_port(0).await.map_err(|source| failed(None, source))
 }
 
 fn failed(port: Option<u16>, source: std::io::Error) -> Error {

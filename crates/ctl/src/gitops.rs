@@ -75,14 +75,14 @@ async fn with_objects(client: &Client, views: &[GitopsView]) -> Result<Vec<Value
         Value::Object(fields) => fields,
         _ => serde_json::Map::new(),
     };
-    let both = |view: &GitopsView| {
+    let merge = |view: &GitopsView| {
         let object = objects.iter().find(|object| object.key == view.key);
         let object = object.and_then(|object| serde_json::to_value(object).ok());
         let mut all = object.map(fields).unwrap_or_default();
         all.extend(serde_json::to_value(view).map(fields).unwrap_or_default());
         Value::Object(all)
     };
-    Ok(views.iter().map(both).collect())
+    Ok(views.iter().map(merge).collect())
 }
 
 async fn repositories(settings: &Settings, output: Output) -> Outcome {
@@ -125,8 +125,8 @@ async fn definitions(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
         output => {
             let wide = output == Output::Wide;
             printer.table(&definitions_table(&view, wide, Timestamp::now()))?;
-            for mistake in &view.status.mistakes {
-                printer.note(mistake);
+            for error in &view.status.mistakes {
+                printer.note(error);
             }
             for note in &view.status.notes {
                 printer.note(format_args!("note: {note}"));
@@ -138,17 +138,17 @@ async fn definitions(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
 
 async fn diff(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
     let view = view(settings, args).await?;
-    let is_other = |object: &&smr_wire::GitopsObject| {
+    let is_drifted = |object: &&smr_wire::GitopsObject| {
         !matches!(object.state, GitopsObjectState::Synced | GitopsObjectState::Kept)
     };
-    let differ: Vec<_> = view.status.objects.iter().filter(is_other).collect();
+    let drifted: Vec<_> = view.status.objects.iter().filter(is_drifted).collect();
     let printer = settings.printer;
     match args.output.output {
-        Output::Json => printer.json(&differ)?,
-        Output::Yaml => printer.yaml(&differ)?,
-        Output::Name => printer.lines(differ.iter().map(|object| &object.key))?,
+        Output::Json => printer.json(&drifted)?,
+        Output::Yaml => printer.yaml(&drifted)?,
+        Output::Name => printer.lines(drifted.iter().map(|object| &object.key))?,
         Output::Table | Output::Wide => {
-            for object in differ {
+            for object in drifted {
                 let sign = match object.state {
                     GitopsObjectState::Missing => '+',
                     GitopsObjectState::Extra => '-',
@@ -204,9 +204,9 @@ async fn wait(
     client: &Client,
     key: &ObjectKey,
     action: GitopsAction,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), Error> {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     loop {
         let view = client.gitops_of(&key.group, &key.name).await?;
         let status = &view.status;
@@ -231,7 +231,7 @@ async fn wait(
             let what = format!("finished with {key}");
             return Err(Error::WaitTimeout {
                 what,
-                seconds: limit.as_secs(),
+                seconds: timeout.as_secs(),
                 missing: vec![missing],
             });
         }

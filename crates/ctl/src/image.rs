@@ -87,15 +87,15 @@ async fn push_one(
     image: &ImageContent,
 ) -> Result<ImagePushed, Error> {
     let ImageContent { id, layers, size, arch } = image.clone();
-    let wanted = ImagePush { image: name.to_owned(), id, layers, size, arch };
-    let plan = client.plan_image_push(&wanted).await?;
+    let request = ImagePush { image: name.to_owned(), id, layers, size, arch };
+    let plan = client.plan_image_push(&request).await?;
     if let Some(warning) = &plan.warning {
         settings.printer.note(format_args!("warning: {warning}"));
     }
     let mut query = ImagePushQuery { image: name.to_owned(), present: None };
     if plan.present {
         settings.printer.note(format_args!("{name}: already present on node `{}`", plan.node));
-        query.present = Some(wanted.id);
+        query.present = Some(request.id);
         return Ok(client.push_image(&query, stream::empty::<io::Result<Bytes>>().boxed()).await?);
     }
     match send(settings, client, docker, &query, image, &plan).await {
@@ -117,22 +117,22 @@ async fn send(
     image: &ImageContent,
     plan: &ImagePushPlan,
 ) -> Result<ImagePushed, smr_client::Error> {
-    let (there, all) = (plan.layers as usize, image.layers.len());
+    let (present, total) = (plan.layers as usize, image.layers.len());
     let name = &query.image;
     settings.printer.note(format_args!(
-        "{name}: sending {} of {all} layers to node `{}`",
-        all.saturating_sub(there),
+        "{name}: sending {} of {total} layers to node `{}`",
+        total.saturating_sub(present),
         plan.node
     ));
     let sent = Arc::new(AtomicU64::new(0));
     let archive: BoxStream<'static, io::Result<Bytes>> =
-        match docker.save_image(&image.id, there).await {
+        match docker.save_image(&image.id, present).await {
             Ok(archive) => {
                 let counter = Arc::clone(&sent);
-                let counted = archive.map(move |piece| {
-                    let piece = piece.map_err(|error| io::Error::other(error.full_message()))?;
-                    counter.fetch_add(piece.len() as u64, Relaxed);
-                    Ok(piece)
+                let counted = archive.map(move |chunk| {
+                    let chunk = chunk.map_err(|error| io::Error::other(error.full_message()))?;
+                    counter.fetch_add(chunk.len() as u64, Relaxed);
+                    Ok(chunk)
                 });
                 counted.boxed()
             }
@@ -140,7 +140,7 @@ async fn send(
         };
     let mut sending = std::pin::pin!(client.push_image(query, archive));
     let is_terminal = stderr_is_terminal();
-    let mut clock = tokio::time::interval(PROGRESS);
+    let mut ticker = tokio::time::interval(PROGRESS);
     loop {
         tokio::select! {
             done = &mut sending => {
@@ -149,7 +149,7 @@ async fn send(
                 }
                 return done;
             }
-            _ = clock.tick(), if is_terminal => {
+            _ = ticker.tick(), if is_terminal => {
                 let line = format!("\r\x1b[K{name}: {} sent", megabytes(sent.load(Relaxed)));
                 settings.printer.error_bytes(line.as_bytes());
             }

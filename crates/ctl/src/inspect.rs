@@ -73,10 +73,10 @@ async fn show(settings: &Settings, client: &Client, args: InspectArgs) -> Outcom
         Err(err @ Error::ResourceNotFound { .. }) if key.kind == Kind::Containers => err,
         object => return print(settings, args.output, &key, &object?),
     };
-    let asked = with_replica(settings, &args.resource, async |client, group, name| {
+    let request = with_replica(settings, &args.resource, async |client, group, name| {
         client.replica(group, name).await
     });
-    match asked.await {
+    match request.await {
         Ok(replica) => print(settings, args.output, &replica.status.key, &replica),
         Err(err) if err.is_not_found() => Err(missing),
         Err(err) => Err(err),

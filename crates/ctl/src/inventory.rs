@@ -186,12 +186,12 @@ pub(super) async fn wait_until_created(
     let started = Instant::now();
     let (mut failing, mut now) = (None, Progress::default());
     loop {
-        let answer = fetch_nodes(client).await?;
-        let is_heard = answer.is_some();
-        if let Some(nodes) = answer {
+        let response = fetch_nodes(client).await?;
+        let responded = response.is_some();
+        if let Some(nodes) = response {
             now = progress(&objects, &nodes);
         }
-        if is_heard && now.missing.is_empty() {
+        if responded && now.missing.is_empty() {
             for line in &now.differ {
                 settings.printer.note(format_args!("warning: {line}"));
             }

@@ -55,10 +55,10 @@ pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
 
 async fn set_stopped(
     settings: &Settings,
-    named: &ReplicaArg,
+    arg: &ReplicaArg,
     is_stopped: bool,
 ) -> Result<StopResponse, Error> {
-    with_replica(settings, &named.replica, async |client, group, replica| {
+    with_replica(settings, &arg.replica, async |client, group, replica| {
         client.set_stopped(group, replica, is_stopped).await
     })
     .await
@@ -167,9 +167,9 @@ async fn until_ready(
     let object = first.object();
     let ready = ReadinessWait::new([(object.clone(), 0)])
         .monitoring([&object], args.monitor.map(|it| it.0));
-    let left = args.timeout.0.saturating_sub(started.elapsed());
-    let waited = waiting::ready(settings, client, ready.only(replicas), &[], left).await;
-    waited.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
+    let remaining = args.timeout.0.saturating_sub(started.elapsed());
+    let result = waiting::ready(settings, client, ready.only(replicas), &[], remaining).await;
+    result.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
     Ok(DONE)
 }
 

@@ -101,14 +101,14 @@ fn summary(status: &NetworkStatus) -> Vec<String> {
 
 /// Describes the age of the WireGuard key and its next rotation.
 fn key_age(status: &NetworkStatus, now: Timestamp) -> String {
-    let Some(made) = status.key_made else { return String::new() };
+    let Some(created_at) = status.key_made else { return String::new() };
     let next = match (status.key_change.as_str(), status.key_due) {
         ("", Some(due)) if due > now => format!(", next rotation in {}", age(now, due)),
         ("", Some(_)) => ", rotation is due".to_owned(),
         ("", None) => String::new(),
         (change, _) => format!("; {change}"),
     };
-    format!(" ({} old{next})", age(made, now))
+    format!(" ({} old{next})", age(created_at, now))
 }
 
 fn lease_table(status: &NetworkStatus) -> Table {
@@ -231,13 +231,13 @@ async fn trace(settings: &Settings, host: &str, output: Output) -> Outcome {
         Output::Table | Output::Wide => {
             let mut table = Table::new(["STEP", "", "WHAT IS KNOWN"]);
             for step in &trace.steps {
-                let mark = match step.ok {
+                let status = match step.ok {
                     true => ("ok".to_owned(), CellColour::Good),
                     false => ("ends here".to_owned(), CellColour::Bad),
                 };
                 table.row([
                     (step.what.clone(), CellColour::Plain),
-                    mark,
+                    status,
                     (step.detail.clone(), CellColour::Plain),
                 ]);
             }

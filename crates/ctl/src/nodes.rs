@@ -122,20 +122,20 @@ async fn label(settings: &Settings, args: &NodeLabelArgs) -> Outcome {
     let change = NodePatch { labels, remove_labels, ..NodePatch::default() };
     let node = patch(settings, &args.node.node, &change).await?;
     let labels = super::pairs(&node.effective_labels);
-    let shown = if labels.is_empty() { "no labels" } else { &labels };
-    settings.printer.line(format_args!("node {}: {shown}", node.status.name))?;
+    let text = if labels.is_empty() { "no labels" } else { &labels };
+    settings.printer.line(format_args!("node {}: {text}", node.status.name))?;
     Ok(DONE)
 }
 
 /// Parses label arguments into labels to set and labels to remove.
 fn label_changes(changes: &[String]) -> Result<(BTreeMap<String, String>, Vec<String>), Error> {
-    let (mut set, mut taken) = (BTreeMap::new(), Vec::new());
+    let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
     for change in changes {
         match (change.split_once('='), change.strip_suffix('-')) {
             (Some((key, value)), _) if !key.is_empty() => {
                 set.insert(key.to_owned(), value.to_owned());
             }
-            (None, Some(key)) if !key.is_empty() => taken.push(key.to_owned()),
+            (None, Some(key)) if !key.is_empty() => removed.push(key.to_owned()),
             _ => {
                 return Err(Error::usage(
                     format!("invalid label change `{change}`"),
@@ -144,11 +144,11 @@ fn label_changes(changes: &[String]) -> Result<(BTreeMap<String, String>, Vec<St
             }
         }
     }
-    match taken.iter().find(|key| set.contains_key(*key)) {
+    match removed.iter().find(|key| set.contains_key(*key)) {
         Some(key) => {
             Err(Error::usage(format!("`{key}` is both set and removed"), "specify each label once"))
         }
-        None => Ok((set, taken)),
+        None => Ok((set, removed)),
     }
 }
 

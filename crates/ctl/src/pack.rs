@@ -124,23 +124,23 @@ async fn verify(settings: &Settings, args: VerifyArgs) -> Outcome {
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
     let checked =
         with_progress_note(settings, "verifying the pack", client.verify(&reference, &trusted));
-    let found = checked.await.map_err(registry_error)?;
+    let verification = checked.await.map_err(registry_error)?;
     let printer = settings.printer;
     match args.output.output {
-        Output::Json => printer.json(&found)?,
-        Output::Yaml => printer.yaml(&found)?,
+        Output::Json => printer.json(&verification)?,
+        Output::Yaml => printer.yaml(&verification)?,
         Output::Name | Output::Table | Output::Wide => {
-            printer.line(verification_message(&found)?)?;
+            printer.line(verification_message(&verification)?)?;
             return Ok(DONE);
         }
     }
-    Ok(if matches!(found.verdict, Verdict::Signed { .. }) { DONE } else { exit::REFUSED })
+    Ok(if matches!(verification.verdict, Verdict::Signed { .. }) { DONE } else { exit::REFUSED })
 }
 
 /// Returns the success message for a pack with a valid trusted signature, and an error for any
 /// other.
-fn verification_message(found: &Verification) -> Result<String, Error> {
-    let Verification { reference, verdict, .. } = found;
+fn verification_message(verification: &Verification) -> Result<String, Error> {
+    let Verification { reference, verdict, .. } = verification;
     let (why, hint) = match verdict {
         Verdict::Signed { by, .. } => return Ok(format!("signed with `{by}`: {reference}")),
         Verdict::Unsigned => (
@@ -161,14 +161,14 @@ fn verification_message(found: &Verification) -> Result<String, Error> {
 
 async fn inspect(settings: &Settings, args: InspectArgs) -> Outcome {
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
-    let found = with_progress_note(settings, "reading the pack", client.inspect(&reference)).await;
-    let found: Inspection = found.map_err(registry_error)?;
+    let inspection = with_progress_note(settings, "reading the pack", client.inspect(&reference)).await;
+    let inspection: Inspection = inspection.map_err(registry_error)?;
     let printer = settings.printer;
     match args.output {
-        ObjectFormat::Json => printer.json(&found)?,
-        ObjectFormat::Yaml => printer.yaml(&found)?,
+        ObjectFormat::Json => printer.json(&inspection)?,
+        ObjectFormat::Yaml => printer.yaml(&inspection)?,
         ObjectFormat::Name => {
-            let version = smr_registry::Version::Digest(found.digest);
+            let version = smr_registry::Version::Digest(inspection.digest);
             printer.line(reference.at(version))?;
         }
     }

@@ -43,7 +43,7 @@ fn text(explanation: &PlacementExplanation) -> String {
     let names = explanation.replicas.iter().map(|replica| replica.name.chars().count());
     let width = names.max().unwrap_or(0);
     for replica in &explanation.replicas {
-        let place = match replica.node_id {
+        let location = match replica.node_id {
             Some(id) => format!("{} ({id})", replica.node),
             None => "no node".to_owned(),
         };
@@ -51,7 +51,7 @@ fn text(explanation: &PlacementExplanation) -> String {
             Some(reason) => format!(": {}", reason.message),
             None => String::new(),
         };
-        let _ = writeln!(text, "    {:width$}  {place}{reason}", replica.name);
+        let _ = writeln!(text, "    {:width$}  {location}{reason}", replica.name);
     }
     let _ = writeln!(text, "\nNODES, for {}:", explanation.about);
     for node in &explanation.nodes {
@@ -81,12 +81,12 @@ fn verdict(node: &NodeVerdict) -> String {
 
 /// Runs `plan`.
 pub(crate) async fn plan(settings: &Settings, args: PlanArgs) -> Outcome {
-    let reading = ReadOptions::new(settings, &args.source.variables)?;
-    let body = source::read_all(&args.source.sources, &reading).await?;
+    let options = ReadOptions::new(settings, &args.source.variables)?;
+    let body = source::read_all(&args.source.sources, &options).await?;
     let client = settings.client()?;
     let query = ApplyQuery { source: Some(body.source.clone()), ..ApplyQuery::default() };
-    let asked = client.plan(&query, body.text.clone());
-    let plan = with_progress_note(settings, "planning", asked).await.map_err(|err| match err {
+    let planning = client.plan(&query, body.text.clone());
+    let plan = with_progress_note(settings, "planning", planning).await.map_err(|err| match err {
         smr_client::Error::Api(err) => Error::from(body.localize(*err)),
         err => err.into(),
     })?;
@@ -127,7 +127,7 @@ fn word(action: PlanAction) -> (&'static str, CellColour) {
 fn plan_table(replicas: &[PlannedReplica]) -> Table {
     let mut table = Table::new(["ACTION", "RESOURCE", "NODE", "FROM"]);
     for replica in replicas {
-        let (action, paint) = word(replica.action);
+        let (action, colour) = word(replica.action);
         let node = match replica.node_id {
             Some(id) => (format!("{} ({id})", replica.node), CellColour::Plain),
             None if replica.action == PlanAction::Remove => ("-".to_owned(), CellColour::Plain),
@@ -135,7 +135,7 @@ fn plan_table(replicas: &[PlannedReplica]) -> Table {
         };
         let from = if replica.from.is_empty() { "-" } else { &replica.from };
         table.row([
-            (action.to_owned(), paint),
+            (action.to_owned(), colour),
             (resource(replica), CellColour::Plain),
             node,
             (from.to_owned(), CellColour::Plain),
@@ -146,11 +146,11 @@ fn plan_table(replicas: &[PlannedReplica]) -> Table {
 
 /// Returns a line for each replica that would be unschedulable.
 fn homeless(replicas: &[PlannedReplica]) -> Vec<String> {
-    let without = |replica: &PlannedReplica| {
+    let pending_line = |replica: &PlannedReplica| {
         let reason = replica.reason.as_ref().filter(|_| replica.node_id.is_none())?;
         Some(format!("{}: pending: {}", resource(replica), reason.message))
     };
-    replicas.iter().filter_map(without).collect()
+    replicas.iter().filter_map(pending_line).collect()
 }
 
 /// Formats a summary such as `nothing was changed; it would create 2, move 1`.

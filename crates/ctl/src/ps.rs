@@ -49,16 +49,16 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaViewArgs) -> Out
         }
         // Redraw every second even without changes, to update the ages.
         let idle = if redraw { Duration::from_secs(1) } else { Duration::MAX };
-        if let Ok(ended) = tokio::time::timeout(idle, changed(&client, &mut stream)).await {
-            ended?;
-            let settled = async {
+        if let Ok(result) = tokio::time::timeout(idle, changed(&client, &mut stream)).await {
+            result?;
+            let debounce = async {
                 loop {
                     changed(&client, &mut stream).await?;
                 }
             };
-            if let Ok(ended) = tokio::time::timeout(SETTLE, settled).await {
-                let ended: Result<(), Error> = ended;
-                ended?;
+            if let Ok(result) = tokio::time::timeout(SETTLE, debounce).await {
+                let result: Result<(), Error> = result;
+                result?;
             }
         }
     }

@@ -50,8 +50,8 @@ async fn login(settings: &Settings, args: RegistryLoginArgs) -> Outcome {
         let options = pack::options(&registry, args.ca.as_deref(), args.plain_http)?;
         let client =
             Client::new(&registry, Some(credential.clone()), &options).map_err(registry_error)?;
-        let asked = with_progress_note(settings, "contacting the registry", client.ping()).await;
-        asked.map_err(registry_error).inspect_err(|_| {
+        let result = with_progress_note(settings, "contacting the registry", client.ping()).await;
+        result.map_err(registry_error).inspect_err(|_| {
             settings
                 .printer
                 .note("if the registry is only reachable from the nodes, use `--no-check`");

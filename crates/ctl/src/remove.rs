@@ -23,11 +23,11 @@ use crate::{
 pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
-    let reading = ReadOptions::new(settings, &args.variables)?;
-    source::check_set(&args.sources, &reading.set);
+    let options = ReadOptions::new(settings, &args.variables)?;
+    source::check_set(&args.sources, &options.set);
     for group in source::group_by_project(&args.sources) {
         let name = group[0];
-        match source::read(&group, &reading).await? {
+        match source::read(&group, &options).await? {
             Source::Pieces(more) => pieces.extend(more.pieces),
             Source::NotAPath => match name.parse::<ObjectRef>() {
                 Ok(resource) => keys.push(object_key(settings, &resource)?),
@@ -53,11 +53,11 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
             kept.is_none()
         });
     }
-    let of_pieces = pieces.iter().flat_map(keys_of).collect::<Vec<_>>();
+    let defined_keys = pieces.iter().flat_map(keys_of).collect::<Vec<_>>();
     let applications: Vec<ObjectKey> =
-        keys.iter().chain(&of_pieces).filter(|key| key.kind == Kind::Gitops).cloned().collect();
+        keys.iter().chain(&defined_keys).filter(|key| key.kind == Kind::Gitops).cloned().collect();
     if args.keep {
-        if applications.len() != keys.len() + of_pieces.len() {
+        if applications.len() != keys.len() + defined_keys.len() {
             return Err(Error::usage(
                 "`--keep` only applies to `gitops` objects, but other objects were also specified",
                 "remove the other objects with a separate command",
@@ -112,8 +112,8 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         let started = Instant::now();
         waiting::gone(settings, &client, RemovalWait::new(deleted.clone()), args.timeout.0).await?;
         let timeout = args.timeout.0.saturating_sub(started.elapsed());
-        let gone = inventory::wait_until_removed(&client, &deleted, revision, timeout).await;
-        gone.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
+        let removed = inventory::wait_until_removed(&client, &deleted, revision, timeout).await;
+        removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;
     }
     Ok(DONE)
 }

@@ -15,15 +15,15 @@ pub(crate) enum ResolvedReplicas<T> {
     Object(Vec<ReplicaKey>),
 }
 
-/// Calls `ask` with the group and name as typed. If that replica does not exist, retries with the
+/// Calls `request` with the group and name as typed. If that replica does not exist, retries with the
 /// one replica that the argument abbreviates.
 pub(crate) async fn with_replica<T>(
     settings: &Settings,
     resource: &ObjectRef,
-    ask: impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
+    request: impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
 ) -> Result<T, Error> {
-    match with_replicas(settings, resource, &ask).await? {
-        ResolvedReplicas::One(answer) => Ok(answer),
+    match with_replicas(settings, resource, &request).await? {
+        ResolvedReplicas::One(response) => Ok(response),
         ResolvedReplicas::Object(replicas) => Err(ambiguous(settings, resource, &replicas)?),
     }
 }
@@ -32,22 +32,22 @@ pub(crate) async fn with_replica<T>(
 pub(crate) async fn with_replicas<T>(
     settings: &Settings,
     resource: &ObjectRef,
-    ask: &impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
+    request: &impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
 ) -> Result<ResolvedReplicas<T>, Error> {
     let (group, name) = replica_name(settings, resource)?;
     let client = settings.client()?;
-    let err = match ask(&client, &group, &name).await {
+    let err = match request(&client, &group, &name).await {
         Err(err) if err.code() == Some(Code::NotFound) => err,
-        answer => return Ok(ResolvedReplicas::One(answer?)),
+        response => return Ok(ResolvedReplicas::One(response?)),
     };
-    let named = resource.group.is_some() || settings.only_group.is_some();
-    let query = ReplicaQuery { group: named.then(|| group.clone()), name: None };
+    let has_group = resource.group.is_some() || settings.only_group.is_some();
+    let query = ReplicaQuery { group: has_group.then(|| group.clone()), name: None };
     let replicas = client.replicas(&query).await?.items;
     let keys: Vec<ReplicaKey> = replicas.into_iter().map(|replica| replica.key).collect();
     match matching_replicas(&keys, &group, &name).as_slice() {
         [] => Err(err.into()),
         [only] => {
-            Ok(ResolvedReplicas::One(ask(&client, &only.group, &only.generated_name()).await?))
+            Ok(ResolvedReplicas::One(request(&client, &only.group, &only.generated_name()).await?))
         }
         several @ [first, ..] => {
             let replicas: Vec<ReplicaKey> = several.iter().copied().cloned().collect();

@@ -84,22 +84,22 @@ async fn wait(
     timeout: Duration,
 ) -> Result<RolloutView, Error> {
     let deadline = Instant::now() + timeout;
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         let view = client.rollout(&key.group, &key.name).await?;
         if is_at_rest(&view) {
             return Ok(view);
         }
         let progress = progress(&view);
-        if told != progress {
+        if reported != progress {
             settings.printer.note(&progress);
-            told = progress;
+            reported = progress;
         }
         if Instant::now() + PAUSE >= deadline {
             return Err(Error::WaitTimeout {
                 what: "rolled out".to_owned(),
                 seconds: timeout.as_secs(),
-                missing: vec![told],
+                missing: vec![reported],
             });
         }
         tokio::time::sleep(PAUSE).await;
@@ -215,21 +215,21 @@ async fn change(
 ) -> Outcome {
     let key = containers(settings, resource)?;
     let client = settings.client()?;
-    let asked = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
-    let done = with_progress_note(settings, "updating the rollout", asked).await?;
+    let request = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
+    let response = with_progress_note(settings, "updating the rollout", request).await?;
     settings.printer.line(match action {
         RolloutAction::Pause => format!("{key}: rollout paused"),
         RolloutAction::Resume => format!("{key}: rollout resumed"),
         RolloutAction::Promote => format!("{key}: rollout promoted to all replicas"),
-        RolloutAction::Undo => format!("{key}: rolling back as generation {}", done.generation),
+        RolloutAction::Undo => format!("{key}: rolling back as generation {}", response.generation),
     })?;
-    if action == RolloutAction::Undo && done.rollout.is_some() {
+    if action == RolloutAction::Undo && response.rollout.is_some() {
         settings.printer.note(format_args!(
             "the rollout is still paused; run `smrctl rollout resume {key}` to continue"
         ));
     }
     if let Some(undo) = undo.filter(|it| it.waiting.wait) {
-        waiting::rolled_out(settings, &client, &key, done.generation, &undo.waiting).await?;
+        waiting::rolled_out(settings, &client, &key, response.generation, &undo.waiting).await?;
     }
     Ok(DONE)
 }

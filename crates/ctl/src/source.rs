@@ -34,30 +34,30 @@ pub(crate) enum Source {
 
 /// Reads one source, or the Compose files of one project. Packs are rendered with their variables
 /// and Compose files are converted to definitions. Anything else is passed through unchanged.
-pub(crate) async fn read(names: &[&str], reading: &ReadOptions) -> Result<Source, Error> {
-    let (name, set, now) = (names[0], reading.set.as_slice(), reading.now);
+pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source, Error> {
+    let (name, set, now) = (names[0], options.set.as_slice(), options.now);
     if name == "-" {
-        return text(smr_pack::read_stdin()?, reading);
+        return text(smr_pack::read_stdin()?, options);
     }
     if name.starts_with("http://") || name.starts_with("https://") {
-        return from_address(name, reading).await;
+        return from_address(name, options).await;
     }
     if name.starts_with("oci://") {
-        return from_registry(name, reading).await;
+        return from_registry(name, options).await;
     }
     let path = Path::new(name);
     if is_archive(name) && path.is_file() {
         let read = |source| Error::Read { path: path.to_owned(), source };
-        return from_archive(&fs::read(path).map_err(read)?, name, reading);
+        return from_archive(&fs::read(path).map_err(read)?, name, options);
     }
-    let as_it_is = |piece| Ok(piece);
+    let no_decrypt = |piece| Ok(piece);
     if path.is_dir() {
-        let found = smr_pack::read_encrypted_dir(path, set, now, &reading.compose, &as_it_is)?;
-        return Ok(pieces(found));
+        let loaded = smr_pack::read_encrypted_dir(path, set, now, &options.compose, &no_decrypt)?;
+        return Ok(pieces(loaded));
     }
     if smr_pack::is_compose_file(path) {
         let paths: Vec<PathBuf> = names.iter().map(PathBuf::from).collect();
-        return Ok(pieces(smr_pack::read_project(&paths, set, &reading.compose, &as_it_is)?));
+        return Ok(pieces(smr_pack::read_project(&paths, set, &options.compose, &no_decrypt)?));
     }
     if path.exists() {
         let piece = smr_pack::read_file(path)?;
@@ -76,21 +76,21 @@ pub(crate) async fn read(names: &[&str], reading: &ReadOptions) -> Result<Source
 }
 
 /// Reads sources that must form a Compose project.
-pub(crate) async fn project(names: &[&str], reading: &ReadOptions) -> Result<LoadedSources, Error> {
+pub(crate) async fn project(names: &[&str], options: &ReadOptions) -> Result<LoadedSources, Error> {
     let path = Path::new(names[0]);
-    let as_it_is = |piece| Ok(piece);
-    let found = if smr_pack::is_compose_file(path) {
+    let no_decrypt = |piece| Ok(piece);
+    let loaded = if smr_pack::is_compose_file(path) {
         let paths: Vec<PathBuf> = names.iter().map(PathBuf::from).collect();
-        smr_pack::read_project(&paths, &reading.set, &reading.compose, &as_it_is)?
+        smr_pack::read_project(&paths, &options.set, &options.compose, &no_decrypt)?
     } else if path.is_dir() && smr_pack::is_project(path) {
-        let (set, now) = (&reading.set, reading.now);
-        smr_pack::read_encrypted_dir(path, set, now, &reading.compose, &as_it_is)?
+        let (set, now) = (&options.set, options.now);
+        smr_pack::read_encrypted_dir(path, set, now, &options.compose, &no_decrypt)?
     } else if names[0] == "-" || names[0].contains("://") {
         let piece = match names[0] {
             "-" => smr_pack::read_stdin()?,
             url => SourceText::new(url.to_owned(), smr_client::fetch_text(url, DOWNLOAD).await?),
         };
-        project_text(piece, reading)?
+        project_text(piece, options)?
     } else {
         let message = format!("`{}` is not a Compose file", names[0]);
         return Err(Error::usage(
@@ -98,8 +98,8 @@ pub(crate) async fn project(names: &[&str], reading: &ReadOptions) -> Result<Loa
             "specify a file with a `services` key, or its directory",
         ));
     };
-    tell(&found);
-    Ok(found)
+    tell(&loaded);
+    Ok(loaded)
 }
 
 /// Groups the sources that are read together: the Compose files of one project, where later files
@@ -129,77 +129,77 @@ pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
 }
 
 /// Reads a standalone text that has no directory.
-fn text(piece: SourceText, reading: &ReadOptions) -> Result<Source, Error> {
+fn text(piece: SourceText, options: &ReadOptions) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
         return Ok(Source::Pieces(LoadedSources {
             pieces: vec![piece],
             ..LoadedSources::default()
         }));
     }
-    Ok(pieces(project_text(piece, reading)?))
+    Ok(pieces(project_text(piece, options)?))
 }
 
 /// Reads a standalone Compose file. For standard input, the current directory provides the project
 /// name.
-fn project_text(piece: SourceText, reading: &ReadOptions) -> Result<LoadedSources, Error> {
-    let mut compose = reading.compose.clone();
+fn project_text(piece: SourceText, options: &ReadOptions) -> Result<LoadedSources, Error> {
+    let mut compose = options.compose.clone();
     if !piece.file.contains("://") {
-        let here = std::env::current_dir().unwrap_or_default();
-        compose.directory_name = here.file_name().map(|name| name.to_string_lossy().into_owned());
+        let cwd = std::env::current_dir().unwrap_or_default();
+        compose.directory_name = cwd.file_name().map(|name| name.to_string_lossy().into_owned());
     }
-    Ok(smr_pack::read_project_text(piece, &reading.set, &compose)?)
+    Ok(smr_pack::read_project_text(piece, &options.set, &compose)?)
 }
 
 /// Prints the warnings and notes, and wraps the result in a `Source`.
-fn pieces(found: LoadedSources) -> Source {
-    tell(&found);
-    Source::Pieces(found)
+fn pieces(loaded: LoadedSources) -> Source {
+    tell(&loaded);
+    Source::Pieces(loaded)
 }
 
-fn tell(found: &LoadedSources) {
-    found.warnings.iter().for_each(warn);
-    for note in &found.notes {
+fn tell(loaded: &LoadedSources) {
+    loaded.warnings.iter().for_each(warn);
+    for note in &loaded.notes {
         smr_cli_runtime::output::write_stderr(&format!("note: {note}\n"));
     }
 }
 
 /// Downloads a text or an archive. Archives are detected by content, not by name.
-async fn from_address(url: &str, reading: &ReadOptions) -> Result<Source, Error> {
+async fn from_address(url: &str, options: &ReadOptions) -> Result<Source, Error> {
     let limit = usize::try_from(smr_registry::PACK_LIMIT).unwrap_or(usize::MAX);
     let is_archive = &smr_registry::is_archive;
     match smr_client::fetch_text_or_archive(url, DOWNLOAD, is_archive, limit).await? {
-        Download::Text(page) => text(SourceText::new(url.to_owned(), page), reading),
+        Download::Text(page) => text(SourceText::new(url.to_owned(), page), options),
         // Strip the query and fragment from the display name: they may contain a token.
         Download::Archive(archive) => {
             let name = url.split(['?', '#']).next().unwrap_or(url);
-            from_archive(&archive, name, reading)
+            from_archive(&archive, name, options)
         }
     }
 }
 
 /// Reads an archive that holds a pack, a project or definitions. Messages call it `name`.
-fn from_archive(archive: &[u8], name: &str, reading: &ReadOptions) -> Result<Source, Error> {
-    let dir = TempDir::new(reading.now)?;
+fn from_archive(archive: &[u8], name: &str, options: &ReadOptions) -> Result<Source, Error> {
+    let dir = TempDir::new(options.now)?;
     pack::unpack(archive, &dir.0)?;
-    from_scratch(&dir, name, reading)
+    from_scratch(&dir, name, options)
 }
 
 /// Reads a pack from a registry, through a temporary directory.
-async fn from_registry(name: &str, reading: &ReadOptions) -> Result<Source, Error> {
-    let dir = TempDir::new(reading.now)?;
-    pack::download(&reading.home, name, &dir.0).await?;
-    from_scratch(&dir, name, reading)
+async fn from_registry(name: &str, options: &ReadOptions) -> Result<Source, Error> {
+    let dir = TempDir::new(options.now)?;
+    pack::download(&options.home, name, &dir.0).await?;
+    from_scratch(&dir, name, options)
 }
 
 /// Reads sources unpacked into a temporary directory. Messages call it `name`.
-fn from_scratch(dir: &TempDir, name: &str, reading: &ReadOptions) -> Result<Source, Error> {
+fn from_scratch(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Source, Error> {
     // Most archives wrap their contents in one top-level directory.
-    let mut inside = fs::read_dir(&dir.0).into_iter().flatten().flatten();
-    let top = match (inside.next(), inside.next()) {
+    let mut entries = fs::read_dir(&dir.0).into_iter().flatten().flatten();
+    let top = match (entries.next(), entries.next()) {
         (Some(only), None) if only.path().is_dir() => only.path(),
         _ => dir.0.clone(),
     };
-    let mut compose = reading.compose.clone();
+    let mut compose = options.compose.clone();
     // The content is untrusted, so it may not read local files, and its own files are only
     // temporary.
     compose.is_untrusted = true;
@@ -207,30 +207,30 @@ fn from_scratch(dir: &TempDir, name: &str, reading: &ReadOptions) -> Result<Sour
         let last = name.rsplit('/').next().unwrap_or(name);
         compose.directory_name = last.split(['.', ':', '@']).next().map(str::to_owned);
     }
-    let as_it_is = |piece| Ok(piece);
-    let (set, now) = (reading.set.as_slice(), reading.now);
-    let found = smr_pack::read_encrypted_dir(&top, set, now, &compose, &as_it_is);
+    let no_decrypt = |piece| Ok(piece);
+    let (set, now) = (options.set.as_slice(), options.now);
+    let loaded = smr_pack::read_encrypted_dir(&top, set, now, &compose, &no_decrypt);
     // Show the archive's name in messages instead of the temporary path.
-    let here = dir.0.display().to_string();
-    let named = |text: &mut String| *text = text.replace(&here, name);
-    let mut found = found.map_err(|error| match error {
+    let temp_path = dir.0.display().to_string();
+    let relabel = |text: &mut String| *text = text.replace(&temp_path, name);
+    let mut loaded = loaded.map_err(|error| match error {
         smr_pack::Error::Compose { mut issues } => {
-            issues.iter_mut().for_each(named);
+            issues.iter_mut().for_each(relabel);
             smr_pack::Error::Compose { issues }
         }
         error => error,
     })?;
-    found.warnings.iter_mut().chain(&mut found.notes).for_each(named);
-    for piece in &mut found.pieces {
-        named(&mut piece.file);
-        piece.line_files.values_mut().for_each(named);
+    loaded.warnings.iter_mut().chain(&mut loaded.notes).for_each(relabel);
+    for piece in &mut loaded.pieces {
+        relabel(&mut piece.file);
+        piece.line_files.values_mut().for_each(relabel);
     }
-    Ok(pieces(found))
+    Ok(pieces(loaded))
 }
 
 fn is_archive(name: &str) -> bool {
     let name = name.to_lowercase();
-    [".tar", ".tar.gz", ".tgz", ".zip"].iter().any(|ending| name.ends_with(ending))
+    [".tar", ".tar.gz", ".tgz", ".zip"].iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// A private temporary directory that is removed on drop.
@@ -242,9 +242,9 @@ impl TempDir {
         let path = std::env::temp_dir().join(name);
         // Never reuse a directory: it could belong to another user, who could then read the
         // contents.
-        let made = fs::create_dir_all(std::env::temp_dir())
+        let created = fs::create_dir_all(std::env::temp_dir())
             .and_then(|()| fs::DirBuilder::new().mode(0o700).create(&path));
-        made.map_err(|source| Error::Write { path: path.clone(), source })?;
+        created.map_err(|source| Error::Write { path: path.clone(), source })?;
         Ok(Self(path))
     }
 }
@@ -256,18 +256,18 @@ impl Drop for TempDir {
 }
 
 /// Reads sources, none of which may be a resource, and combines them into one request body.
-pub(crate) async fn read_all(names: &[String], reading: &ReadOptions) -> Result<Body, Error> {
-    check_set(names, &reading.set);
+pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<Body, Error> {
+    check_set(names, &options.set);
     let (mut pieces, mut project) = (Vec::new(), None);
     let groups = group_by_project(names);
     for group in &groups {
-        match read(group, reading).await? {
-            Source::Pieces(found) => {
+        match read(group, options).await? {
+            Source::Pieces(loaded) => {
                 // Track a project only if it is applied alone. Otherwise the other sources would
                 // later count as its orphans.
-                let is_whole = groups.len() == 1 && !found.objects.is_empty();
-                project = is_whole.then_some(found.inactive);
-                pieces.extend(found.pieces);
+                let is_whole = groups.len() == 1 && !loaded.objects.is_empty();
+                project = is_whole.then_some(loaded.inactive);
+                pieces.extend(loaded.pieces);
             }
             Source::NotAPath => {
                 return Err(Error::NoSuchSource { source_name: group[0].to_owned() });

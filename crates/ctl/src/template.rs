@@ -11,10 +11,10 @@ pub(crate) async fn run(settings: &Settings, args: TemplateArgs) -> Outcome {
     let mut text = String::new();
     let mut issues = Vec::new();
     let mut found = false;
-    let reading = ReadOptions::new(settings, &args.source.variables)?;
-    source::check_set(&args.source.sources, &reading.set);
+    let options = ReadOptions::new(settings, &args.source.variables)?;
+    source::check_set(&args.source.sources, &options.set);
     for group in source::group_by_project(&args.source.sources) {
-        let pieces = match source::read(&group, &reading).await? {
+        let pieces = match source::read(&group, &options).await? {
             Source::Pieces(found) => found.pieces,
             Source::NotAPath => {
                 return Err(Error::NoSuchSource { source_name: group[0].to_owned() });

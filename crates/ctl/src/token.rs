@@ -25,7 +25,7 @@ pub(crate) async fn run(settings: &Settings, command: TokenCommand) -> Outcome {
 }
 
 async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
-    let wanted = TokenCreate {
+    let request = TokenCreate {
         role: args.role.into(),
         uses: args.uses,
         ttl_seconds: args.ttl.0.as_secs(),
@@ -34,9 +34,9 @@ async fn create(settings: &Settings, args: TokenCreateArgs) -> Outcome {
     };
     let client = settings.client()?;
     let created =
-        with_progress_note(settings, "creating the token", client.create_token(&wanted)).await;
+        with_progress_note(settings, "creating the token", client.create_token(&request)).await;
     let flags = [
-        ("ttlSeconds", "--ttl", Some(format!("{}s", wanted.ttl_seconds))),
+        ("ttlSeconds", "--ttl", Some(format!("{}s", request.ttl_seconds))),
         ("uses", "--uses", None),
         ("description", "--description", None),
         ("endpoints", "--endpoint", None),

@@ -15,28 +15,28 @@ use super::{DONE, Outcome, with_progress_note};
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let client = settings.client()?;
     let query = UsageQuery::default();
-    let mut used =
+    let mut report =
         with_progress_note(settings, "collecting usage from the nodes", client.usage(&query))
             .await?;
-    let by = |samples: &[UsageSample]| Reverse(order(samples, args.sort));
-    used.nodes.sort_by_key(|node| by(&node.samples));
-    used.replicas.sort_by_key(|replica| by(&replica.samples));
+    let descending = |samples: &[UsageSample]| Reverse(order(samples, args.sort));
+    report.nodes.sort_by_key(|node| descending(&node.samples));
+    report.replicas.sort_by_key(|replica| descending(&replica.samples));
     if let Some(group) = &settings.only_group {
-        let begin = format!("containers/{group}/");
-        used.replicas.retain(|replica| replica.replica.starts_with(&begin));
+        let prefix = format!("containers/{group}/");
+        report.replicas.retain(|replica| replica.replica.starts_with(&prefix));
     }
     let (printer, is_nodes) = (settings.printer, args.what == TopKind::Nodes);
     match args.output.output {
-        Output::Json if is_nodes => printer.json(&used.nodes)?,
-        Output::Json => printer.json(&used.replicas)?,
-        Output::Yaml if is_nodes => printer.yaml(&used.nodes)?,
-        Output::Yaml => printer.yaml(&used.replicas)?,
-        Output::Name if is_nodes => printer.lines(used.nodes.iter().map(|it| &it.node))?,
-        Output::Name => printer.lines(used.replicas.iter().map(|it| &it.replica))?,
-        Output::Table | Output::Wide if is_nodes => printer.table(&nodes(&used.nodes))?,
-        Output::Table | Output::Wide => printer.table(&replicas(&used.replicas))?,
+        Output::Json if is_nodes => printer.json(&report.nodes)?,
+        Output::Json => printer.json(&report.replicas)?,
+        Output::Yaml if is_nodes => printer.yaml(&report.nodes)?,
+        Output::Yaml => printer.yaml(&report.replicas)?,
+        Output::Name if is_nodes => printer.lines(report.nodes.iter().map(|it| &it.node))?,
+        Output::Name => printer.lines(report.replicas.iter().map(|it| &it.replica))?,
+        Output::Table | Output::Wide if is_nodes => printer.table(&nodes(&report.nodes))?,
+        Output::Table | Output::Wide => printer.table(&replicas(&report.replicas))?,
     }
-    for silent in &used.silent {
+    for silent in &report.silent {
         printer.note(format_args!("no data from node `{}`: {}", silent.node, silent.message));
     }
     Ok(DONE)

@@ -117,17 +117,17 @@ fn image(image: &str) -> Error {
 }
 
 /// Plans the upgrade in order, with the leader last.
-async fn plan(client: &Client, file: &Binary, only: &[String]) -> Result<Vec<Step>, Error> {
+async fn plan(client: &Client, file: &Binary, selected: &[String]) -> Result<Vec<Step>, Error> {
     let mut nodes = client.nodes().await?.items;
-    for wanted in only {
+    for wanted in selected {
         // For an unknown node, this error lists the existing ones.
         client.node(wanted).await?;
     }
-    let is_meant = |node: &NodeView| {
+    let is_selected = |node: &NodeView| {
         let id = node.status.id.to_string();
-        only.is_empty() || only.iter().any(|it| *it == node.status.name || *it == id)
+        selected.is_empty() || selected.iter().any(|it| *it == node.status.name || *it == id)
     };
-    nodes.retain(is_meant);
+    nodes.retain(is_selected);
     nodes.sort_by_key(|node| (node.leader, node.status.id));
     let mut steps = Vec::new();
     for node in nodes {
@@ -201,23 +201,23 @@ async fn roll(
     steps: &mut [Step],
     timeout: Duration,
 ) -> Result<(), Error> {
-    let all = steps.len();
-    for at in 0..all {
-        let step = &mut steps[at];
-        let place = format!("{} ({} of {all})", step.node, at + 1);
+    let total = steps.len();
+    for index in 0..total {
+        let step = &mut steps[index];
+        let label = format!("{} ({} of {total})", step.node, index + 1);
         if step.action == Action::Unchanged {
-            settings.printer.note(format_args!("{place}: {}", step.message));
+            settings.printer.note(format_args!("{label}: {}", step.message));
             continue;
         }
         if !step.message.is_empty() {
-            settings.printer.note(format_args!("{place}: note: {}", step.message));
+            settings.printer.note(format_args!("{label}: note: {}", step.message));
         }
-        let begun = Instant::now();
-        match upgrade(settings, client, file, &step.node, &place, timeout).await {
+        let started = Instant::now();
+        match upgrade(settings, client, file, &step.node, &label, timeout).await {
             Ok((version, kept)) => {
-                let seconds = begun.elapsed().as_secs_f64();
+                let seconds = started.elapsed().as_secs_f64();
                 settings.printer.note(format_args!(
-                    "{place}: v{} -> v{version} in {seconds:.1} s, {} untouched",
+                    "{label}: v{} -> v{version} in {seconds:.1} s, {} untouched",
                     step.before,
                     count(kept, "container"),
                 ));
@@ -225,20 +225,20 @@ async fn roll(
                 step.action = Action::Upgraded;
                 step.seconds = Some((seconds * 10.0).round() / 10.0);
             }
-            Err(trouble) => {
+            Err(failure) => {
                 let names = |action| {
                     let found = steps.iter().filter(move |step| step.action == action);
                     found.map(|step| step.node.clone()).collect::<Vec<_>>()
                 };
                 let (done, mut rest) = (names(Action::Upgraded), names(Action::Upgrade));
-                rest.retain(|name| *name != steps[at].node);
+                rest.retain(|name| *name != steps[index].node);
                 return Err(Error::UpgradeStopped {
-                    node: steps[at].node.clone(),
-                    state: trouble.state,
+                    node: steps[index].node.clone(),
+                    state: failure.state,
                     done,
                     rest,
-                    missing: trouble.missing,
-                    source: trouble.source.map(Box::new),
+                    missing: failure.missing,
+                    source: failure.source.map(Box::new),
                 });
             }
         }
@@ -267,40 +267,40 @@ async fn upgrade(
     client: &Client,
     file: &Binary,
     node: &str,
-    place: &str,
+    label: &str,
     timeout: Duration,
 ) -> Result<(String, usize), UpgradeFailure> {
     let mut before = capture_baseline(client, node).await?;
     if before.cluster.leader == Some(before.node.status.id) && before.cluster.voters.len() > 1 {
-        settings.printer.note(format_args!("{place}: transferring leadership"));
+        settings.printer.note(format_args!("{label}: transferring leadership"));
         transfer_leadership(client, &before).await?;
         before = capture_baseline(client, node).await?;
     }
-    let refused = before.refused();
-    if !refused.is_empty() {
-        return Err(UpgradeFailure { missing: refused, ..Error::Unhealthy.into() });
+    let blockers = before.refused();
+    if !blockers.is_empty() {
+        return Err(UpgradeFailure { missing: blockers, ..Error::Unhealthy.into() });
     }
     let size = file.bytes.len();
-    let shown = format!("{:.1} MiB", size as f64 / 1_048_576.0);
-    settings.printer.note(format_args!("{place}: sending {shown}"));
-    let whole = file.bytes.clone();
-    let pieces = (0..size)
+    let size_text = format!("{:.1} MiB", size as f64 / 1_048_576.0);
+    settings.printer.note(format_args!("{label}: sending {size_text}"));
+    let binary = file.bytes.clone();
+    let chunks = (0..size)
         .step_by(PIECE)
-        .map(move |from| Ok::<_, std::io::Error>(whole.slice(from..size.min(from + PIECE))));
+        .map(move |from| Ok::<_, std::io::Error>(binary.slice(from..size.min(from + PIECE))));
     let query = ProgramQuery {
         sha256: file.sha256.clone(),
         confirm: Some((timeout.as_secs() + GRACE).clamp(10, 3600)),
     };
-    let sending = client.put_program(node, &query, stream::iter(pieces).boxed());
+    let sending = client.put_program(node, &query, stream::iter(chunks).boxed());
     let sent =
         with_progress_note(settings, "waiting for the node to install the binary", sending).await;
     let version =
         sent.map_err(|err| UpgradeFailure { state: left_as(&err), ..err.into() })?.version;
-    settings.printer.note(format_args!("{place}: restarting with v{version}"));
+    settings.printer.note(format_args!("{label}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
         Ok(kept) => Ok((version, kept)),
         Err(missing) => {
-            let state = roll_back(settings, client, node, place, &before, timeout).await;
+            let state = roll_back(settings, client, node, label, &before, timeout).await;
             Err(UpgradeFailure { state, missing, source: None })
         }
     }
@@ -390,11 +390,11 @@ async fn roll_back(
     settings: &Settings,
     client: &Client,
     node: &str,
-    place: &str,
+    label: &str,
     before: &Baseline,
     timeout: Duration,
 ) -> &'static str {
-    settings.printer.note(format_args!("{place}: unhealthy with the new binary; rolling back"));
+    settings.printer.note(format_args!("{label}: unhealthy with the new binary; rolling back"));
     // This fails if the node is rolling back on its own, or already has. That may take its whole
     // trial period.
     let _ = client.end_trial(node, TrialEnd::Undo).await;
@@ -426,7 +426,7 @@ fn print(settings: &Settings, file: &Binary, steps: &[Step], output: Output) -> 
 fn table(steps: &[Step]) -> Table {
     let mut table = Table::new(["NODE", "VERSION", "ACTION", "MESSAGE"]);
     for step in steps {
-        let paint = match step.action {
+        let colour = match step.action {
             Action::Refused => CellColour::Bad,
             Action::Upgraded => CellColour::Good,
             Action::Upgrade | Action::Unchanged => CellColour::Plain,
@@ -442,7 +442,7 @@ fn table(steps: &[Step]) -> Table {
         table.row([
             (step.node.clone(), CellColour::Plain),
             (format!("v{version}"), CellColour::Plain),
-            (action.to_owned(), paint),
+            (action.to_owned(), colour),
             (step.message.clone(), CellColour::Plain),
         ]);
     }

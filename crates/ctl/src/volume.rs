@@ -37,8 +37,8 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
 
 async fn place(settings: &Settings, args: VolumePlaceArgs) -> Outcome {
     let client = settings.client()?;
-    let place = VolumePlace { volume: args.volume, node: args.node };
-    let done = client.place_volume(&place).await?;
+    let request = VolumePlace { volume: args.volume, node: args.node };
+    let done = client.place_volume(&request).await?;
     let printer = settings.printer;
     match args.output.output {
         Output::Json => printer.json(&done)?,

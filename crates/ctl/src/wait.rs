@@ -87,11 +87,11 @@ impl ReadinessWait {
 
     /// Returns the time at which the last running replica will have stayed up long enough.
     pub(crate) fn monitored_until(&self) -> Option<Instant> {
-        let until = |(place, since): (&(String, String), &Instant)| {
-            let replica = self.seen.get(place)?;
+        let until = |(id, since): (&(String, String), &Instant)| {
+            let replica = self.seen.get(id)?;
             let wanted = self.wanted(replica)?;
-            let is_doubtful = wanted.is_changed || replica.is_crash_looping();
-            since.checked_add(wanted.monitor).filter(|_| is_doubtful)
+            let needs_monitoring = wanted.is_changed || replica.is_crash_looping();
+            since.checked_add(wanted.monitor).filter(|_| needs_monitoring)
         };
         self.ready_since.iter().filter_map(until).max()
     }
@@ -141,14 +141,14 @@ impl ReadinessWait {
         if self.only.as_ref().is_some_and(|only| !only.contains(&replica.key)) {
             return None;
         }
-        let place = (replica.key.group.clone(), replica.key.generated_name());
-        let before = self.seen.insert(place.clone(), replica.clone());
+        let id = (replica.key.group.clone(), replica.key.generated_name());
+        let previous = self.seen.insert(id.clone(), replica.clone());
         if !replica.ready {
-            self.ready_since.remove(&place);
-        } else if before.is_none_or(|it| !it.ready || it.container_id != replica.container_id) {
-            self.ready_since.insert(place.clone(), Instant::now());
+            self.ready_since.remove(&id);
+        } else if previous.is_none_or(|it| !it.ready || it.container_id != replica.container_id) {
+            self.ready_since.insert(id.clone(), Instant::now());
         }
-        let told = self.told.entry(place).or_default();
+        let told = self.told.entry(id).or_default();
         if told.generation != replica.generation {
             *told = ReportedStates { generation: replica.generation, ..ReportedStates::default() };
         }
@@ -192,8 +192,8 @@ impl ReadinessWait {
 
     /// Counts the observed replicas of an object.
     fn replica_count(&self, key: &ObjectKey) -> u32 {
-        let of = |r: &&ReplicaStatus| r.key.group == key.group && r.key.name == key.name;
-        self.seen.values().filter(of).count() as u32
+        let belongs = |r: &&ReplicaStatus| r.key.group == key.group && r.key.name == key.name;
+        self.seen.values().filter(belongs).count() as u32
     }
 
     /// Returns the replicas at the wanted generation or later.
@@ -296,13 +296,13 @@ impl RemovalWait {
 }
 
 /// Returns how long the replicas of a definition must stay up.
-fn monitor_time(definition: &Value, given: Option<Duration>) -> Duration {
+fn monitor_time(definition: &Value, explicit: Option<Duration>) -> Duration {
     if definition.pointer("/spec/readiness/0").is_some() {
         return Duration::ZERO;
     }
     let policy = definition.pointer("/spec/update").cloned();
     let policy: Option<UpdatePolicy> = policy.and_then(|it| serde_json::from_value(it).ok());
-    given.unwrap_or_else(|| policy.unwrap_or_default().monitor_time())
+    explicit.unwrap_or_else(|| policy.unwrap_or_default().monitor_time())
 }
 
 /// Returns whether the replica is serving, has completed or is stopped. The state alone is not

@@ -26,10 +26,10 @@ use crate::wait::{Progress, ReadinessWait, RemovalWait, line};
 
 /// Rewrites a timeout error to report the user's total timeout instead of the remainder that
 /// expired.
-pub(crate) fn with_total_timeout(err: Error, all: Duration) -> Error {
+pub(crate) fn with_total_timeout(err: Error, total: Duration) -> Error {
     match err {
         Error::WaitTimeout { what, missing, .. } => {
-            Error::WaitTimeout { what, seconds: all.as_secs(), missing }
+            Error::WaitTimeout { what, seconds: total.as_secs(), missing }
         }
         other => other,
     }
@@ -102,24 +102,24 @@ pub(super) async fn ready(
             }
         }
     };
-    let both = async {
+    let race = async {
         tokio::select! {
-            waited = replicas => waited,
-            waited = rollouts => waited,
+            outcome = replicas => outcome,
+            outcome = rollouts => outcome,
         }
     };
-    let waited = tokio::time::timeout(timeout, both).await;
+    let outcome = tokio::time::timeout(timeout, race).await;
     screen.clear();
-    let waited = waited.map_err(|_| Error::WaitTimeout {
+    let outcome = outcome.map_err(|_| Error::WaitTimeout {
         what: "ready".to_owned(),
         seconds: timeout.as_secs(),
         missing: ready.missing(),
     })??;
-    let took = smr_cli_runtime::output::age(started, Timestamp::now());
-    settings.printer.note(match waited {
-        Waited::Ready(replicas) => format!("{} ready after {took}", count(replicas, "replica")),
+    let elapsed = smr_cli_runtime::output::age(started, Timestamp::now());
+    settings.printer.note(match outcome {
+        Waited::Ready(replicas) => format!("{} ready after {elapsed}", count(replicas, "replica")),
         Waited::Canary(key) => format!(
-            "{key}: canary replicas updated after {took}; run `smrctl rollout promote {key}` to continue or `smrctl \
+            "{key}: canary replicas updated after {elapsed}; run `smrctl rollout promote {key}` to continue or `smrctl \
              rollout undo {key}` to roll back"
         ),
     });
@@ -160,7 +160,7 @@ pub(super) async fn each(
     let lines = |seen: &BTreeMap<String, ReplicaStatus>, result| -> Vec<String> {
         seen.values().filter(|status| check(status) == result).map(line).collect()
     };
-    let waited = tokio::time::timeout(timeout, async {
+    let outcome = tokio::time::timeout(timeout, async {
         let mut watch = Watch::new(client, settings.printer);
         let mut is_synced = false;
         while !is_synced || !lines(&seen, Check::Waiting).is_empty() {
@@ -181,7 +181,7 @@ pub(super) async fn each(
         if failed.is_empty() { Ok(()) } else { Err(Error::ReplicasFailed { failed }) }
     })
     .await;
-    waited.map_err(|_| Error::WaitTimeout {
+    outcome.map_err(|_| Error::WaitTimeout {
         what: what.to_owned(),
         seconds: timeout.as_secs(),
         missing: lines(&seen, Check::Waiting),
@@ -223,33 +223,33 @@ async fn rollouts(client: &Client, changed: &[(ObjectKey, u64)]) -> Stopped {
 pub(super) async fn gone(
     settings: &Settings,
     client: &Client,
-    mut gone: RemovalWait,
+    mut removal: RemovalWait,
     timeout: Duration,
 ) -> Result<(), Error> {
-    if gone.is_empty() {
+    if removal.is_empty() {
         return Ok(());
     }
     let mut screen = Screen::new(settings.printer);
-    let waited = tokio::time::timeout(timeout, async {
+    let outcome = tokio::time::timeout(timeout, async {
         let mut watch = Watch::new(client, settings.printer);
-        while !gone.is_done() {
+        while !removal.is_done() {
             match watch.next().await? {
-                WatchUpdate::Again => gone.restart(),
-                WatchUpdate::Change(event) => gone.see(*event),
+                WatchUpdate::Again => removal.restart(),
+                WatchUpdate::Change(event) => removal.see(*event),
                 WatchUpdate::Nothing => {}
             }
             if screen.redraws {
-                screen.draw(&gone.missing());
+                screen.draw(&removal.missing());
             }
         }
         Ok::<_, Error>(())
     })
     .await;
     screen.clear();
-    waited.map_err(|_| Error::WaitTimeout {
+    outcome.map_err(|_| Error::WaitTimeout {
         what: "gone".to_owned(),
         seconds: timeout.as_secs(),
-        missing: gone.missing(),
+        missing: removal.missing(),
     })?
 }
 
@@ -274,32 +274,32 @@ pub(super) async fn evacuated(
     };
     let progress = async {
         let mut watch = Watch::new(client, settings.printer);
-        let mut told = (0, 0);
+        let mut reported = (0, 0);
         loop {
             if let WatchUpdate::Change(event) = watch.next().await? {
                 evacuation.see(*event);
             }
-            let (gone, all) = evacuation.counts();
-            let progress = format!("{gone} of {} moved", count(all, "replica"));
+            let (moved, total) = evacuation.counts();
+            let progress = format!("{moved} of {} moved", count(total, "replica"));
             if screen.redraws {
                 let mut lines = evacuation.missing();
                 lines.push(progress);
                 screen.draw(&lines);
-            } else if told != (gone, all) {
-                told = (gone, all);
+            } else if reported != (moved, total) {
+                reported = (moved, total);
                 screen.note(&progress);
             }
         }
     };
-    let both = async {
+    let race = async {
         tokio::select! {
-            waited = empty => waited,
+            outcome = empty => outcome,
             failed = progress => failed,
         }
     };
-    let waited: Result<Result<(), Error>, _> = tokio::time::timeout(timeout, both).await;
+    let outcome: Result<Result<(), Error>, _> = tokio::time::timeout(timeout, race).await;
     screen.clear();
-    waited.map_err(|_| Error::WaitTimeout {
+    outcome.map_err(|_| Error::WaitTimeout {
         what: "drained".to_owned(),
         seconds: timeout.as_secs(),
         missing: evacuation.missing(),

@@ -73,7 +73,7 @@ pub(crate) fn respond(path: &str, headers: &HeaderMap) -> Response {
     let below_digest = path.strip_prefix(digest()).and_then(|rest| rest.strip_prefix('/'));
     let name = below_digest.unwrap_or(path);
     let Some(plain) = read(name) else { return StatusCode::NOT_FOUND.into_response() };
-    let keep = match below_digest {
+    let cache_control = match below_digest {
         Some(_) => "max-age=31536000, immutable",
         None => "no-cache",
     };
@@ -83,31 +83,31 @@ pub(crate) fn respond(path: &str, headers: &HeaderMap) -> Response {
         Some("css") => "text/css; charset=utf-8",
         _ => "image/svg+xml",
     };
-    let asks = |name, wanted: &str| {
+    let header_contains = |name, wanted: &str| {
         headers.get(name).and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains(wanted))
     };
-    let answer = Response::builder()
+    let response = Response::builder()
         .header(header::CONTENT_TYPE, kind)
-        .header(header::CACHE_CONTROL, keep)
+        .header(header::CACHE_CONTROL, cache_control)
         .header(header::VARY, "accept-encoding");
-    let answer = match packed(name).filter(|_| asks(header::ACCEPT_ENCODING, "gzip")) {
-        Some(packed) if asks(header::IF_NONE_MATCH, &packed.tag) => {
-            answer.status(StatusCode::NOT_MODIFIED).body(Body::empty())
+    let response = match packed(name).filter(|_| header_contains(header::ACCEPT_ENCODING, "gzip")) {
+        Some(packed) if header_contains(header::IF_NONE_MATCH, &packed.tag) => {
+            response.status(StatusCode::NOT_MODIFIED).body(Body::empty())
         }
-        Some(packed) => answer
+        Some(packed) => response
             .header(header::ETAG, format!("\"{}\"", packed.tag))
             .header(header::CONTENT_ENCODING, "gzip")
             .body(packed.gzip.as_slice().into()),
-        None => answer.body(Body::from(plain.into_owned())),
+        None => response.body(Body::from(plain.into_owned())),
     };
-    answer.expect("all headers are ASCII")
+    response.expect("all headers are ASCII")
 }
 
 fn read(name: &str) -> Option<Cow<'static, [u8]>> {
     let (_, embedded) = FILES.iter().find(|(known, _)| *known == name)?;
     // During development, read from disk so that a reload shows changes.
-    if let Some(folder) = working_copy() {
-        return std::fs::read(std::path::Path::new(&folder).join(name)).ok().map(Cow::Owned);
+    if let Some(dir) = working_copy() {
+        return std::fs::read(std::path::Path::new(&dir).join(name)).ok().map(Cow::Owned);
     }
     Some(sent(name, embedded))
 }

@@ -26,21 +26,21 @@ impl Attempts {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let network = smr_listener::limit_key(from);
         if !known.contains_key(&network) && known.len() >= NETWORKS {
-            known.retain(|_, (begin, _)| now.duration_since(*begin) < WINDOW);
+            known.retain(|_, (window_start, _)| now.duration_since(*window_start) < WINDOW);
         }
-        let refused = || {
+        let rate_limited = || {
             let message = "too many sign-in attempts with invalid links";
             Err(ApiError::new(Code::Unavailable, message).hint("try again in a minute"))
         };
         if known.len() >= NETWORKS && !known.contains_key(&network) {
-            return refused();
+            return rate_limited();
         }
-        let (begin, count) = known.entry(network).or_insert((now, 0));
-        if now.duration_since(*begin) >= WINDOW {
-            (*begin, *count) = (now, 0);
+        let (window_start, count) = known.entry(network).or_insert((now, 0));
+        if now.duration_since(*window_start) >= WINDOW {
+            (*window_start, *count) = (now, 0);
         }
         if *count >= MOST {
-            return refused();
+            return rate_limited();
         }
         *count += 1;
         Ok(())

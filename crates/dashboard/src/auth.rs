@@ -54,17 +54,17 @@ impl LoopbackAuth {
     /// Exchanges a code that no other page has used for the token. `page` is a random id of the
     /// requesting page.
     pub(crate) fn exchange(&self, code: &str, page: &str, now: Instant) -> Result<&str, ApiError> {
-        let refused = |why: &str| ApiError::new(Code::Unauthenticated, why).hint(HINT);
+        let reject = |why: &str| ApiError::new(Code::Unauthenticated, why).hint(HINT);
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
         let found = codes.iter_mut().find(|known| same(&known.text, code));
         let Some(found) = found else {
-            return Err(refused("this link is not valid for the running dashboard"));
+            return Err(reject("this link is not valid for the running dashboard"));
         };
         if found.used_by.as_deref().is_some_and(|user| user.is_empty() || user != page) {
-            return Err(refused("this single-use link has already been used"));
+            return Err(reject("this single-use link has already been used"));
         }
         if now > found.until {
-            return Err(refused("this link expired after 5 minutes"));
+            return Err(reject("this link expired after 5 minutes"));
         }
         found.used_by = Some(page.to_owned());
         Ok(&self.token)
@@ -98,8 +98,8 @@ fn random() -> String {
 }
 
 /// Compares digests, so that timing does not reveal where the strings differ.
-fn same(one: &str, other: &str) -> bool {
-    digest(&SHA256, one.as_bytes()).as_ref() == digest(&SHA256, other.as_bytes()).as_ref()
+fn same(a: &str, b: &str) -> bool {
+    digest(&SHA256, a.as_bytes()).as_ref() == digest(&SHA256, b.as_bytes()).as_ref()
 }
 
 #[cfg(test)]

@@ -22,15 +22,15 @@ pub(crate) struct WatchRevisions {
 }
 
 /// Follows all changes. Never returns.
-pub(crate) async fn follow(relay: &Relay, places: &mut WatchRevisions) {
+pub(crate) async fn follow(relay: &Relay, revisions: &mut WatchRevisions) {
     loop {
-        watch(relay, &Watched::ALL, &mut places.all).await;
+        watch(relay, &Watched::ALL, &mut revisions.all).await;
         // The node is too old for the combined watch. When a fallback stream ends, try again: a
         // different node or version may respond by then.
-        places.all = None;
+        revisions.all = None;
         tokio::select! {
-            () = watch(relay, &[Watched::Objects], &mut places.objects) => {}
-            () = watch(relay, &[Watched::Replicas], &mut places.replicas) => {}
+            () = watch(relay, &[Watched::Objects], &mut revisions.objects) => {}
+            () = watch(relay, &[Watched::Replicas], &mut revisions.replicas) => {}
             () = poll_legacy_node(relay) => {}
         }
     }
@@ -86,7 +86,7 @@ async fn consume_stream(
     // Apply all items that are already available as one update.
     while let Some(first) = stream.next().await {
         let mut next = Some(first);
-        let broken = relay.update(|state| {
+        let failure = relay.update(|state| {
             while let Some(item) = next.take() {
                 match item {
                     Ok(StreamItem::Watch(event)) if event.kind == WatchKind::Synced => {
@@ -100,10 +100,10 @@ async fn consume_stream(
                     }
                     Ok(StreamItem::Watch(event)) => {
                         let revision = event.revision;
-                        let (of, key) = state.take(*event, what[0]);
+                        let (subject, key) = state.take(*event, what[0]);
                         match &mut present {
                             Some(present) => {
-                                present.entry(of).or_insert_with(HashSet::new).insert(key);
+                                present.entry(subject).or_insert_with(HashSet::new).insert(key);
                             }
                             // More events of this revision may follow.
                             None => *from = (*from).max(Some(revision)),
@@ -119,7 +119,7 @@ async fn consume_stream(
             }
             None
         });
-        if let Some(error) = broken {
+        if let Some(error) = failure {
             return error;
         }
     }
@@ -128,11 +128,11 @@ async fn consume_stream(
 
 /// Polls an older node for the data that it cannot watch.
 async fn poll_legacy_node(relay: &Relay) {
-    let mut rounds = tokio::time::interval(POLL_INTERVAL);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut before = BTreeSet::new();
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+    ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut previous = BTreeSet::new();
     loop {
-        rounds.tick().await;
+        ticker.tick().await;
         let nodes = ask(relay, "nodes").await;
         relay.update(|state| match nodes {
             Ok((nodes, problem)) => {
@@ -142,15 +142,15 @@ async fn poll_legacy_node(relay: &Relay) {
             Err(error) => state.link(Source::Nodes, Some(error), false),
         });
         // Poll once more after the last replica is updated, to see the rollout finish.
-        let now = relay.changing();
-        for (group, name) in now.union(&before) {
+        let current = relay.changing();
+        for (group, name) in current.union(&previous) {
             let path = format!("rollouts/{}/{}", escape(group), escape(name));
             let Ok((view, _)) = ask(relay, &path).await else { continue };
             let view = serde_json::json!({"rollout": view["rollout"]});
             let key = format!("{group}/{name}");
             relay.update(|state| state.table.put(List::Rollouts, &key, &view.to_string()));
         }
-        before = now;
+        previous = current;
     }
 }
 
@@ -164,10 +164,10 @@ fn list(what: Watched) -> List {
 }
 
 impl State {
-    /// Applies an event and returns its subject and key. The subject defaults to `alone`.
-    fn take(&mut self, event: WatchEvent, alone: Watched) -> (Watched, String) {
+    /// Applies an event and returns its subject and key. The subject defaults to `default_subject`.
+    fn take(&mut self, event: WatchEvent, default_subject: Watched) -> (Watched, String) {
         let WatchEvent { what, key, object, replica, rollout, id, node, .. } = event;
-        let what = what.unwrap_or(alone);
+        let what = what.unwrap_or(default_subject);
         let key = match (key, id) {
             (_, Some(id)) => id.to_string(),
             (Some(key), None) => format!("{}/{}", key.group, key.name),
@@ -193,8 +193,8 @@ impl State {
 
     /// Removes the entries that no longer exist.
     fn keep_only(&mut self, what: Watched, present: &HashMap<Watched, HashSet<String>>) {
-        let none = HashSet::new();
-        let present = present.get(&what).unwrap_or(&none);
+        let empty = HashSet::new();
+        let present = present.get(&what).unwrap_or(&empty);
         match what {
             Watched::Replicas => self.replicas.retain(|key, _| present.contains(key)),
             Watched::Objects => self

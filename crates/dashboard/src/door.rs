@@ -33,7 +33,7 @@ pub trait ServingNode: Send + Sync + 'static {
     fn names(&self) -> Arc<Names>;
 
     /// Resolves the cluster's name in page URLs. `-` stands for the name that this node uses.
-    fn context(&self, asked: &str) -> Result<String, ApiError>;
+    fn context(&self, requested: &str) -> Result<String, ApiError>;
 
     /// Exchanges the code of a link for a token. No other page can use the code afterwards.
     async fn sign_in(&self, code: &str, page: &str) -> Result<String, ApiError>;
@@ -108,10 +108,10 @@ impl AccessMode {
         if matches!(guest, Principal::Owner) {
             return std::future::pending().await;
         }
-        let mut clock = tokio::time::interval(CHECK);
-        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = tokio::time::interval(CHECK);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            clock.tick().await;
+            ticker.tick().await;
             if let Err(error) = self.guest(Some(authorization)) {
                 return error;
             }
@@ -119,15 +119,15 @@ impl AccessMode {
     }
 
     /// Returns the requested context and all available ones. `-` means the first one.
-    pub(crate) fn contexts(&self, asked: String) -> Result<(String, Vec<String>), ApiError> {
+    pub(crate) fn contexts(&self, requested: String) -> Result<(String, Vec<String>), ApiError> {
         match self {
             Self::Own { contexts, .. } => {
                 let all = contexts.names()?;
                 let first = || all.first().cloned().unwrap_or_default();
-                Ok((if asked == "-" { first() } else { asked }, all))
+                Ok((if requested == "-" { first() } else { requested }, all))
             }
             Self::Node { node, .. } => {
-                let context = node.context(&asked)?;
+                let context = node.context(&requested)?;
                 Ok((context.clone(), vec![context]))
             }
         }
@@ -136,10 +136,10 @@ impl AccessMode {
     /// Opens a cluster with the guest's permissions.
     pub(crate) fn open(
         &self,
-        guest: &Principal,
+        principal: &Principal,
         context: &str,
     ) -> Result<ClusterSession, ApiError> {
-        match (self, guest) {
+        match (self, principal) {
             (Self::Own { contexts, .. }, _) => contexts.open(context),
             (Self::Node { node, .. }, Principal::User(pass)) => {
                 node.context(context)?;
@@ -150,8 +150,8 @@ impl AccessMode {
     }
 
     /// Returns the reason why the guest may not make changes, if any.
-    pub(crate) fn read_only(&self, guest: &Principal) -> Option<&'static str> {
-        match (self, guest) {
+    pub(crate) fn read_only(&self, principal: &Principal) -> Option<&'static str> {
+        match (self, principal) {
             (Self::Own { read_only, .. }, _) => {
                 read_only.then_some("this dashboard was started with `--read-only`")
             }

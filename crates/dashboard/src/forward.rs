@@ -49,10 +49,10 @@ pub(crate) fn check(
     query: Option<&str>,
     read_only: Option<&str>,
 ) -> Result<(), ApiError> {
-    let refused = |what: String| Err(ApiError::new(Code::Forbidden, what));
+    let forbid = |what: String| Err(ApiError::new(Code::Forbidden, what));
     let found = RULES.iter().find(|rule| rule.method == *method && fits(rule.path, path));
     let Some(rule) = found else {
-        return refused(format!(
+        return forbid(format!(
             "`{method} {path}` is not allowed from the dashboard; use `smrctl`"
         ));
     };
@@ -60,7 +60,7 @@ pub(crate) fn check(
     for name in names.map(|pair| pair.split('=').next().unwrap_or_default()) {
         // A percent-encoded name never matches the list.
         if !rule.parameters.contains(&name) {
-            return refused(format!(
+            return forbid(format!(
                 "the parameter `{name}` is not allowed from the dashboard; use `smrctl`"
             ));
         }
@@ -68,7 +68,7 @@ pub(crate) fn check(
     let dry = query.is_some_and(|query| query.split('&').any(|pair| pair == "dry_run=true"));
     let reads = *method == Method::GET || path == "plan" || (path == "apply" && dry);
     match read_only {
-        Some(why) if !reads => refused(why.to_owned()),
+        Some(why) if !reads => forbid(why.to_owned()),
         _ => Ok(()),
     }
 }
@@ -88,9 +88,9 @@ fn fits(rule: &str, path: &str) -> bool {
 
 /// Returns whether a segment is safe to put back into a path. URL parsers resolve dot segments,
 /// even percent-encoded ones.
-fn is_name(part: &str) -> bool {
-    let plain = part.to_ascii_lowercase().replace("%2e", ".");
-    !part.contains(['\\', '?', '#']) && !matches!(plain.as_str(), "" | "." | "..")
+fn is_name(segment: &str) -> bool {
+    let decoded = segment.to_ascii_lowercase().replace("%2e", ".");
+    !segment.contains(['\\', '?', '#']) && !matches!(decoded.as_str(), "" | "." | "..")
 }
 
 #[cfg(test)]

@@ -50,8 +50,8 @@ impl DashboardListener {
         let sockets = smr_listener::bind(listen)?;
         let router = Dashboard::at_node(node, version).router();
         let http = Arc::new(Http::new(PATIENCE));
-        let refused = "smr_dashboard_handshakes_refused_total";
-        Ok(Self(Listener::start(sockets, Some(tls), LIMITS, refused, move |connection| {
+        let refused_metric = "smr_dashboard_handshakes_refused_total";
+        Ok(Self(Listener::start(sockets, Some(tls), LIMITS, refused_metric, move |connection| {
             answer(connection, Arc::clone(&http), router.clone())
         })))
     }
@@ -70,10 +70,10 @@ impl DashboardListener {
 async fn answer(connection: Connection, http: Arc<Http>, router: Router) {
     let from = connection.address.ip();
     let Ok(at) = connection.socket().local_addr() else { return };
-    let visitor = ConnectionInfo { user: None, from, at: at.ip() };
+    let info = ConnectionInfo { user: None, from, at: at.ip() };
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let mut request = request.map(Body::new);
-        request.extensions_mut().insert(ConnectInfo(visitor));
+        request.extensions_mut().insert(ConnectInfo(info));
         router.clone().oneshot(request)
     });
     http.serve(connection, service).await;

@@ -52,23 +52,23 @@ pub(crate) struct Answers(Mutex<HashMap<String, Waiting>>);
 impl Answers {
     /// Looks up the response to a change. For a new change, also returns the sender: the caller
     /// must then run the request.
-    fn find(&self, name: String, now: Instant) -> Result<(Waiting, Option<Making>), ApiError> {
+    fn find(&self, key: String, now: Instant) -> Result<(Waiting, Option<Making>), ApiError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.retain(|_, answer| match &*answer.borrow() {
-            Some(answer) => now.duration_since(answer.given) < KEPT,
+        known.retain(|_, entry| match &*entry.borrow() {
+            Some(entry) => now.duration_since(entry.given) < KEPT,
             // A change in progress still has its sender.
-            None => answer.has_changed().is_ok(),
+            None => entry.has_changed().is_ok(),
         });
-        if let Some(answer) = known.get(&name) {
-            return Ok((answer.clone(), None));
+        if let Some(entry) = known.get(&key) {
+            return Ok((entry.clone(), None));
         }
         if known.len() >= MOST {
             let message = format!("more than {MOST} changes were requested in 30 seconds");
             return Err(ApiError::new(Code::Unavailable, message).hint("try again in a moment"));
         }
-        let (sender, answer) = watch::channel(None);
-        known.insert(name, answer.clone());
-        Ok((answer, Some(sender)))
+        let (sender, entry) = watch::channel(None);
+        known.insert(key, entry.clone());
+        Ok((entry, Some(sender)))
     }
 }
 
@@ -89,7 +89,7 @@ fn is_lost(headers: &HeaderMap, epoch: &str) -> bool {
 /// Runs a change, or returns the response of an earlier or concurrent attempt. `limit` is the
 /// maximum body size.
 pub(crate) async fn answer(
-    answers: &Answers,
+    cache: &Answers,
     epoch: &str,
     limit: usize,
     request: Request,
@@ -104,7 +104,7 @@ pub(crate) async fn answer(
         let message = format!("the request is incomplete or larger than {limit} bytes");
         return Err(ApiError::new(Code::BadRequest, message));
     };
-    let (mut waiting, sender) = answers.find(name, Instant::now())?;
+    let (mut receiver, sender) = cache.find(name, Instant::now())?;
     if let Some(sender) = sender {
         if is_lost(&parts.headers, epoch) {
             let message =
@@ -119,7 +119,7 @@ pub(crate) async fn answer(
             }
         });
     }
-    let answer = waiting.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
+    let answer = receiver.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
     answer
         .map(|Answer { head, body, .. }| Response::from_parts(head, Body::from(body)))
         .ok_or_else(|| unknown("no response was received for the change"))

@@ -124,9 +124,9 @@ impl Shared {
 }
 
 /// Compiles a case-insensitive search. Input that is not a valid regex is matched literally.
-fn pattern(find: &str) -> Regex {
+fn pattern(search: &str) -> Regex {
     let build = |text: &str| RegexBuilder::new(text).case_insensitive(true).build();
-    build(find).or_else(|_| build(&regex::escape(find))).expect("an escaped text is an expression")
+    build(search).or_else(|_| build(&regex::escape(search))).expect("an escaped text is an expression")
 }
 
 /// The reader of one replica's log.
@@ -208,8 +208,8 @@ impl Reader {
         self.relay.replica(&self.wanted.group, &self.name)
     }
 
-    async fn wait(&self, is_it: impl Fn(Option<&ReplicaStatus>) -> bool) {
-        self.relay.wait(&self.wanted.group, &self.name, is_it).await;
+    async fn wait(&self, predicate: impl Fn(Option<&ReplicaStatus>) -> bool) {
+        self.relay.wait(&self.wanted.group, &self.name, predicate).await;
     }
 
     fn query(&self, first: bool, status: Option<&ReplicaStatus>) -> LogQuery {

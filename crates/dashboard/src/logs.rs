@@ -57,10 +57,10 @@ impl PartialLine {
 
 impl Splitter {
     /// Adds a chunk and returns the timestamp and text of each complete line.
-    pub(crate) fn push(&mut self, stderr: bool, piece: &[u8]) -> Vec<(Option<String>, String)> {
+    pub(crate) fn push(&mut self, stderr: bool, chunk: &[u8]) -> Vec<(Option<String>, String)> {
         let rest = &mut self.rest[usize::from(stderr)];
         let mut lines = Vec::new();
-        for segment in piece.split_inclusive(|byte| *byte == b'\n') {
+        for segment in chunk.split_inclusive(|byte| *byte == b'\n') {
             let end_of_line = segment.strip_suffix(b"\n");
             rest.extend(end_of_line.unwrap_or(segment));
             if end_of_line.is_some() {
@@ -105,16 +105,16 @@ pub(crate) struct Merge {
 impl Merge {
     pub(crate) fn push(&mut self, line: Line, now: Instant) {
         self.count += 1;
-        let place = (line.time.clone(), self.count);
-        self.arrived.push_back((now, place.clone()));
-        self.held.insert(place, line);
+        let key = (line.time.clone(), self.count);
+        self.arrived.push_back((now, key.clone()));
+        self.held.insert(key, line);
         if self.held.len() > WAITING {
             self.held.pop_first();
             self.dropped += 1;
         }
         // Dropped lines leave stale entries behind. Prune them to bound the queue.
         if self.arrived.len() > 2 * WAITING {
-            self.arrived.retain(|(_, place)| self.held.contains_key(place));
+            self.arrived.retain(|(_, key)| self.held.contains_key(key));
         }
     }
 
@@ -126,15 +126,15 @@ impl Merge {
     /// Takes the lines that are due, oldest first, and the number dropped before them.
     pub(crate) fn take(&mut self, now: Instant) -> (Vec<Line>, u64) {
         let mut last = None;
-        while let Some((arrived, place)) = self.arrived.front()
+        while let Some((arrived, key)) = self.arrived.front()
             && *arrived + HELD <= now
         {
-            last = last.max(Some(place.clone()));
+            last = last.max(Some(key.clone()));
             self.arrived.pop_front();
         }
         let Some((time, count)) = last else { return (Vec::new(), 0) };
-        let later = self.held.split_off(&(time, count + 1));
-        let lines = std::mem::replace(&mut self.held, later).into_values().collect();
+        let not_due = self.held.split_off(&(time, count + 1));
+        let lines = std::mem::replace(&mut self.held, not_due).into_values().collect();
         (lines, std::mem::take(&mut self.dropped))
     }
 }

@@ -33,13 +33,13 @@ impl Names {
     /// rebinding needs a name.
     pub(crate) fn admit(&self, header: &str, at: IpAddr) -> bool {
         let Some(host) = without_port(header) else { return false };
-        let inside = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        match inside.unwrap_or(host).parse::<IpAddr>() {
-            Ok(ip) if inside.is_some() == ip.is_ipv6() => {
+        let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        match bracketed.unwrap_or(host).parse::<IpAddr>() {
+            Ok(ip) if bracketed.is_some() == ip.is_ipv6() => {
                 ip == at.to_canonical() || self.0.iter().any(|name| name.parse() == Ok(ip))
             }
             Ok(_) => false,
-            Err(_) => inside.is_none() && self.have(host),
+            Err(_) => bracketed.is_none() && self.have(host),
         }
     }
 }

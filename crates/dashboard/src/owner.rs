@@ -23,11 +23,11 @@ fn find(list: &str, client: SocketAddr, server: SocketAddr) -> Option<u32> {
     let (client, server) = (listed(client), listed(server));
     list.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let [_, own, other, _, _, _, _, user, _, inode, ..] = *fields.as_slice() else {
+        let [_, local, remote, _, _, _, _, user, _, inode, ..] = *fields.as_slice() else {
             return None;
         };
-        let is_it = own == client && other == server && inode != "0";
-        is_it.then(|| user.parse().ok())?
+        let is_match = local == client && remote == server && inode != "0";
+        is_match.then(|| user.parse().ok())?
     })
 }
 

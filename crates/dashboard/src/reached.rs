@@ -16,10 +16,10 @@ pub fn to_api_error(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,
         error => {
-            let said = ApiError::new(Code::Unavailable, error.to_string());
+            let unavailable = ApiError::new(Code::Unavailable, error.to_string());
             match error.hint() {
-                Some(hint) => said.hint(hint),
-                None => said,
+                Some(hint) => unavailable.hint(hint),
+                None => unavailable,
             }
         }
     }
@@ -29,9 +29,9 @@ pub fn to_api_error(error: ClientError) -> ApiError {
 impl Cluster for ApiCluster {
     async fn request(&self, request: Request) -> Result<Answer, ApiError> {
         let Request { method, path, content_type, body } = request;
-        let answer = self.0.forward(method, &path, content_type.as_deref(), body).await;
-        let answer = answer.map_err(to_api_error)?;
-        Ok(Answer { status: answer.status, content_type: answer.content_type, body: answer.body })
+        let response = self.0.forward(method, &path, content_type.as_deref(), body).await;
+        let response = response.map_err(to_api_error)?;
+        Ok(Answer { status: response.status, content_type: response.content_type, body: response.body })
     }
 
     async fn watch(&self, query: WatchQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError> {
@@ -69,7 +69,7 @@ impl Cluster for ApiCluster {
         let query = ExecQuery { command, ..ExecQuery::default() };
         let (input, output) =
             self.0.exec(group, replica, &query).await.map_err(to_api_error)?.split();
-        let output = output.map(|said| match said {
+        let output = output.map(|item| match item {
             Ok(ExecOutput::Bytes(source, data)) => {
                 Ok(RunOutput::Chunk(LogChunk { stderr: source == LogSource::Stderr, data }))
             }
@@ -78,7 +78,7 @@ impl Cluster for ApiCluster {
         });
         // Keep the input alive, because dropping it ends the command.
         let held = stream::unfold((output, input), |(mut output, input)| async move {
-            output.next().await.map(|said| (said, (output, input)))
+            output.next().await.map(|item| (item, (output, input)))
         });
         Ok(held.boxed())
     }

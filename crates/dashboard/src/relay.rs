@@ -116,15 +116,15 @@ impl Relay {
         state.replicas.get(&format!("{group}/{name}")).cloned()
     }
 
-    /// Waits until the replica's status satisfies `is_it`.
+    /// Waits until the replica's status satisfies `predicate`.
     pub(crate) async fn wait(
         &self,
         group: &str,
         name: &str,
-        is_it: impl Fn(Option<&ReplicaStatus>) -> bool,
+        predicate: impl Fn(Option<&ReplicaStatus>) -> bool,
     ) {
         let mut version = self.version.subscribe();
-        while !is_it(self.replica(group, name).as_ref()) {
+        while !predicate(self.replica(group, name).as_ref()) {
             if version.changed().await.is_err() {
                 return;
             }

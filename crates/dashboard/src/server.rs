@@ -146,13 +146,13 @@ impl Dashboard {
 
     /// Builds the router. Requests must carry a [`ConnectionInfo`].
     pub(crate) fn router(self: Arc<Self>) -> Router {
-        let once = middleware::from_fn_with_state(Arc::clone(&self), idempotent);
+        let idempotency_layer = middleware::from_fn_with_state(Arc::clone(&self), idempotent);
         Router::new()
             .route("/-/sign-in", post(sign_in).layer(DefaultBodyLimit::max(CODE)))
             .route("/-/session/{context}", get(session))
             .route(guard::STREAM, get(stream))
-            .route("/-/api/{context}/{*path}", any(api).layer(once.clone()))
-            .route("/-/exec/{context}/{group}/{replica}", post(exec).layer(once))
+            .route("/-/api/{context}/{*path}", any(api).layer(idempotency_layer.clone()))
+            .route("/-/exec/{context}/{group}/{replica}", post(exec).layer(idempotency_layer))
             .route("/-/assets/{*path}", get(asset))
             .fallback(get(page))
             .layer(DefaultBodyLimit::max(BODY))
@@ -165,27 +165,27 @@ impl Dashboard {
     }
 
     /// Returns the relay for a context.
-    pub(crate) fn relay(&self, guest: &Principal, context: &str) -> Result<Arc<Relay>, ApiError> {
-        self.opened(guest, context).map(|(_, relay)| relay)
+    pub(crate) fn relay(&self, principal: &Principal, context: &str) -> Result<Arc<Relay>, ApiError> {
+        self.opened(principal, context).map(|(_, relay)| relay)
     }
 
     fn opened(
         &self,
-        guest: &Principal,
+        principal: &Principal,
         context: &str,
     ) -> Result<(ClusterSession, Arc<Relay>), ApiError> {
-        let view = guest.view(context);
+        let key = principal.view(context);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = open.get(&view) {
+        if let Some(known) = open.get(&key) {
             return Ok(known.clone());
         }
-        let opened = self.door.open(guest, context)?;
+        let opened = self.door.open(principal, context)?;
         // Drop relays without open pages. At a node there is one per certificate and role.
         open.retain(|_, (_, relay)| Arc::strong_count(relay) > 1);
         let started = self.started.fetch_add(1, Ordering::Relaxed);
         let epoch = format!("{}-{started}", self.epoch);
         let relay = Relay::start(Arc::clone(&opened.cluster), epoch);
-        open.insert(view, (opened.clone(), Arc::clone(&relay)));
+        open.insert(key, (opened.clone(), Arc::clone(&relay)));
         Ok((opened, relay))
     }
 }
@@ -216,14 +216,14 @@ fn json_response(value: &Value) -> Response {
 /// Checks every request and adds the security headers; see [`guard`].
 async fn guarded(
     State(dashboard): State<Arc<Dashboard>>,
-    ConnectInfo(visitor): ConnectInfo<ConnectionInfo>,
+    ConnectInfo(connection): ConnectInfo<ConnectionInfo>,
     request: HttpRequest,
     next: Next,
 ) -> Response {
-    let site = dashboard.door.site(visitor.at);
+    let site = dashboard.door.site(connection.at);
     let checked = guard::check(&site, request.uri(), request.headers());
     let checked = checked.and_then(|()| match dashboard.door {
-        AccessMode::Own { .. } => check_local_user(visitor.user),
+        AccessMode::Own { .. } => check_local_user(connection.user),
         AccessMode::Node { .. } => Ok(()),
     });
     let host = guard::host(request.uri(), request.headers());
@@ -256,11 +256,11 @@ struct SignIn {
 
 async fn sign_in(
     State(dashboard): State<Arc<Dashboard>>,
-    ConnectInfo(visitor): ConnectInfo<ConnectionInfo>,
+    ConnectInfo(connection): ConnectInfo<ConnectionInfo>,
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
     let SignIn { code, page } = read_json(&body)?;
-    let token = dashboard.door.exchange(&code, &page, visitor.from).await?;
+    let token = dashboard.door.exchange(&code, &page, connection.from).await?;
     Ok(json_response(&json!({"token": token})))
 }
 
@@ -296,22 +296,22 @@ async fn idempotent(
     if dashboard.door.guest(value).is_err() {
         return next.run(request).await;
     }
-    let made = idempotency::answer(&dashboard.answers, &dashboard.epoch, BODY, request, next).await;
-    made.unwrap_or_else(|error| ErrorResponse(error).into_response())
+    let result = idempotency::answer(&dashboard.answers, &dashboard.epoch, BODY, request, next).await;
+    result.unwrap_or_else(|error| ErrorResponse(error).into_response())
 }
 
 /// Returns the user's identity in a cluster, and the available contexts. `-` means the first
 /// context.
 async fn session(
     State(dashboard): State<Arc<Dashboard>>,
-    SignedIn(guest): SignedIn,
+    SignedIn(principal): SignedIn,
     Path(context): Path<String>,
 ) -> Result<Response, ErrorResponse> {
     let (context, contexts) = dashboard.door.contexts(context)?;
-    let (opened, relay) = dashboard.opened(&guest, &context)?;
+    let (opened, relay) = dashboard.opened(&principal, &context)?;
     relay.expect_page();
     // Pages with the same permissions share a cluster, but each session has its own expiry.
-    let expires = match &guest {
+    let expires = match &principal {
         Principal::Owner => opened.expires,
         Principal::User(pass) => pass.until,
     };
@@ -322,7 +322,7 @@ async fn session(
         "user": opened.user,
         "role": opened.role,
         "expires": expires,
-        "readOnly": dashboard.door.read_only(&guest).is_some(),
+        "readOnly": dashboard.door.read_only(&principal).is_some(),
         "version": dashboard.version,
         "epoch": dashboard.epoch,
     })))
@@ -336,7 +336,7 @@ async fn stream(State(dashboard): State<Arc<Dashboard>>, upgrade: WebSocketUpgra
 /// Forwards a request to the cluster.
 async fn api(
     State(dashboard): State<Arc<Dashboard>>,
-    SignedIn(guest): SignedIn,
+    SignedIn(principal): SignedIn,
     Path((context, _)): Path<(String, String)>,
     method: Method,
     uri: Uri,
@@ -345,8 +345,8 @@ async fn api(
 ) -> Result<Response, ErrorResponse> {
     // Use the raw path, so that names stay percent-encoded.
     let path = uri.path().splitn(5, '/').nth(4).unwrap_or_default();
-    forward::check(&method, path, uri.query(), dashboard.door.read_only(&guest))?;
-    let (opened, _) = dashboard.opened(&guest, &context)?;
+    forward::check(&method, path, uri.query(), dashboard.door.read_only(&principal))?;
+    let (opened, _) = dashboard.opened(&principal, &context)?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let as_yaml = text(header::ACCEPT).as_deref() == Some("application/yaml");
@@ -356,20 +356,20 @@ async fn api(
         content_type: text(header::CONTENT_TYPE),
         body,
     };
-    let mut answer = opened.cluster.request(request).await?;
-    if as_yaml && answer.status == 200 {
-        let object: Value = read_json(&answer.body)?;
-        answer.body = smr_model::value_to_yaml(&object["definition"]).into();
-        answer.content_type = "application/yaml".to_owned();
+    let mut response = opened.cluster.request(request).await?;
+    if as_yaml && response.status == 200 {
+        let object: Value = read_json(&response.body)?;
+        response.body = smr_model::value_to_yaml(&object["definition"]).into();
+        response.content_type = "application/yaml".to_owned();
     }
-    let kind = HeaderValue::from_str(&answer.content_type)
+    let kind = HeaderValue::from_str(&response.content_type)
         .unwrap_or_else(|_| HeaderValue::from_static("application/octet-stream"));
-    let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
+    let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::BAD_GATEWAY);
     let headers = [
         (header::CONTENT_TYPE, kind),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
     ];
-    Ok((status, headers, Body::from(answer.body)).into_response())
+    Ok((status, headers, Body::from(response.body)).into_response())
 }
 
 #[derive(Deserialize)]
@@ -380,26 +380,26 @@ struct Run {
 /// Runs a command in a container and responds with its output.
 async fn exec(
     State(dashboard): State<Arc<Dashboard>>,
-    SignedIn(guest): SignedIn,
+    SignedIn(principal): SignedIn,
     Path((context, group, replica)): Path<(String, String, String)>,
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
-    if let Some(why) = dashboard.door.read_only(&guest) {
+    if let Some(why) = dashboard.door.read_only(&principal) {
         return Err(ApiError::new(Code::Forbidden, why).into());
     }
     let Run { command } = read_json(&body)?;
-    let (opened, _) = dashboard.opened(&guest, &context)?;
+    let (opened, _) = dashboard.opened(&principal, &context)?;
     let mut output = opened.cluster.exec(&group, &replica, command).await?;
-    let (mut said, mut exit, mut cut) = (Vec::new(), None, None);
+    let (mut captured, mut exit, mut truncated) = (Vec::new(), None, None);
     let reading = async {
-        while let Some(piece) = output.next().await {
-            match piece? {
-                RunOutput::Chunk(chunk) => said.extend_from_slice(&chunk.data),
+        while let Some(item) = output.next().await {
+            match item? {
+                RunOutput::Chunk(chunk) => captured.extend_from_slice(&chunk.data),
                 RunOutput::Exit(code) => exit = Some(code),
             }
-            if said.len() > OUTPUT {
-                said.truncate(OUTPUT);
-                cut = Some("the output exceeds 256 KiB; use `smrctl exec`");
+            if captured.len() > OUTPUT {
+                captured.truncate(OUTPUT);
+                truncated = Some("the output exceeds 256 KiB; use `smrctl exec`");
                 break;
             }
         }
@@ -407,10 +407,10 @@ async fn exec(
     };
     match tokio::time::timeout(COMMAND, reading).await {
         Ok(result) => result?,
-        Err(_) => cut = Some("the command did not exit within a minute; use `smrctl exec`"),
+        Err(_) => truncated = Some("the command did not exit within a minute; use `smrctl exec`"),
     }
-    let said = String::from_utf8_lossy(&said);
-    Ok(json_response(&json!({"output": said, "exit": exit, "cut": cut})))
+    let captured = String::from_utf8_lossy(&captured);
+    Ok(json_response(&json!({"output": captured, "exit": exit, "cut": truncated})))
 }
 
 async fn asset(Path(path): Path<String>, headers: HeaderMap) -> Response {

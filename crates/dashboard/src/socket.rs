@@ -86,18 +86,18 @@ async fn talk(
     mut socket: WebSocket,
     hello: &Hello,
     relay: &Arc<Relay>,
-    ended: impl Future<Output = ApiError>,
+    session_end: impl Future<Output = ApiError>,
 ) -> Result<(), axum::Error> {
-    let mut ended = std::pin::pin!(ended);
+    let mut session_end = std::pin::pin!(session_end);
     let mut page = relay.open(&hello.epoch, hello.version);
-    let mut alive = tokio::time::interval(ALIVE);
+    let mut keepalive = tokio::time::interval(ALIVE);
     let mut logs: Option<(u64, LogFeed)> = None;
-    let (mut is_new, mut next) = (false, Instant::now());
+    let (mut has_changes, mut next) = (false, Instant::now());
     loop {
         tokio::select! {
-            () = page.changed(), if !is_new => is_new = true,
-            () = tokio::time::sleep_until(next), if is_new => {
-                is_new = false;
+            () = page.changed(), if !has_changes => has_changes = true,
+            () = tokio::time::sleep_until(next), if has_changes => {
+                has_changes = false;
                 if let Some(news) = page.take_changes() {
                     socket.send(Message::text(news)).await?;
                 }
@@ -118,10 +118,10 @@ async fn talk(
                 Some(Ok(Message::Close(_)) | Err(_)) | None => return Ok(()),
                 Some(Ok(_)) => {}
             },
-            error = &mut ended => {
+            error = &mut session_end => {
                 return socket.send(Message::text(json!({"refused": error}).to_string())).await;
             }
-            _ = alive.tick() => socket.send(Message::text("{}")).await?,
+            _ = keepalive.tick() => socket.send(Message::text("{}")).await?,
         }
     }
 }

@@ -101,8 +101,8 @@ impl Table {
 
     /// Deletes all entries of a list except `keys`.
     pub(crate) fn retain(&mut self, list: List, keys: &HashSet<String>) {
-        let here = self.entries.iter().filter(|((of, _), entry)| *of == list && !entry.gone);
-        let extra: Vec<Arc<str>> = here
+        let live = self.entries.iter().filter(|((entry_list, _), entry)| *entry_list == list && !entry.gone);
+        let extra: Vec<Arc<str>> = live
             .filter(|((_, key), _)| !keys.contains(&**key))
             .map(|((_, key), _)| Arc::clone(key))
             .collect();
@@ -142,11 +142,11 @@ impl Table {
     fn forget_gone(&mut self) {
         let entries = &mut self.entries;
         self.order.retain(|_, key| {
-            let gone = entries.get(key).is_some_and(|entry| entry.gone);
-            if gone {
+            let is_deleted = entries.get(key).is_some_and(|entry| entry.gone);
+            if is_deleted {
                 entries.remove(key);
             }
-            !gone
+            !is_deleted
         });
         self.gone = 0;
         self.floor = self.version;

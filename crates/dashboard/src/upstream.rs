@@ -25,14 +25,14 @@ const EVENTS: usize = 300;
 
 /// Follows the cluster whenever pages are open. Returns when the relay is dropped.
 pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
-    let (mut places, mut from) = (WatchRevisions::default(), None);
+    let (mut revisions, mut from) = (WatchRevisions::default(), None);
     while pages.wait_for(|pages| *pages > 0).await.is_ok() {
         let Some(relay) = relay.upgrade() else { return };
         tokio::select! {
             () = wait_until_idle(&mut pages) => {}
             ((), (), ()) = async {
                 tokio::join!(
-                    changes::follow(&relay, &mut places),
+                    changes::follow(&relay, &mut revisions),
                     events(&relay, &mut from),
                     repositories(&relay),
                 )
@@ -47,8 +47,8 @@ async fn wait_until_idle(pages: &mut watch::Receiver<usize>) {
         if pages.wait_for(|pages| *pages == 0).await.is_err() {
             return;
         }
-        let back = tokio::time::timeout(LINGER, pages.wait_for(|pages| *pages > 0)).await.is_ok();
-        if !back {
+        let reopened = tokio::time::timeout(LINGER, pages.wait_for(|pages| *pages > 0)).await.is_ok();
+        if !reopened {
             return;
         }
     }
@@ -93,12 +93,12 @@ async fn events(relay: &Relay, from: &mut Option<u64>) {
 
 /// Polls the repositories, which cannot be watched.
 async fn repositories(relay: &Relay) {
-    let mut rounds = tokio::time::interval(POLL_INTERVAL);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        rounds.tick().await;
-        let answer = ask(relay, "gitops").await;
-        relay.update(|state| match answer {
+        ticker.tick().await;
+        let response = ask(relay, "gitops").await;
+        relay.update(|state| match response {
             Ok((gitops, problem)) => {
                 state.replace(List::Gitops, &gitops, |view| {
                     let key = &view["key"];
@@ -122,19 +122,19 @@ pub(crate) async fn ask(relay: &Relay, path: &str) -> Result<(Value, Option<ApiE
         Err(error) if matches!(error.code, Code::NoQuorum | Code::NoLeader) => {
             Ok((get(relay, &format!("{path}?stale=true")).await?, Some(error)))
         }
-        answer => answer.map(|value| (value, None)),
+        result => result.map(|value| (value, None)),
     }
 }
 
 async fn get(relay: &Relay, path: &str) -> Result<Value, ApiError> {
-    let answer = relay.cluster().request(Request::get(format!("/api/v1/{path}"))).await?;
-    let strange =
+    let response = relay.cluster().request(Request::get(format!("/api/v1/{path}"))).await?;
+    let invalid_json =
         || ApiError::new(Code::Internal, format!("the response for `{path}` is not valid JSON"));
-    if answer.status != 200 {
-        let body = serde_json::from_slice::<ErrorBody>(&answer.body);
-        return Err(body.map_or_else(|_| strange(), |body| body.error));
+    if response.status != 200 {
+        let body = serde_json::from_slice::<ErrorBody>(&response.body);
+        return Err(body.map_or_else(|_| invalid_json(), |body| body.error));
     }
-    serde_json::from_slice(&answer.body).map_err(|_| strange())
+    serde_json::from_slice(&response.body).map_err(|_| invalid_json())
 }
 
 /// Percent-encodes a name as a path segment.
@@ -154,11 +154,11 @@ impl crate::relay::State {
     pub(crate) fn replace(
         &mut self,
         list: List,
-        answer: &Value,
+        response: &Value,
         key: impl Fn(&Value) -> Option<String>,
     ) {
         let mut present = HashSet::new();
-        for item in answer["items"].as_array().into_iter().flatten() {
+        for item in response["items"].as_array().into_iter().flatten() {
             if let Some(key) = key(item) {
                 self.table.put(list, &key, &item.to_string());
                 present.insert(key);

@@ -32,7 +32,7 @@ pub fn complete_backup(
     cluster: String,
     lock: Option<&KeyLock>,
 ) -> anyhow::Result<()> {
-    let mut note = BackupOrigin {
+    let mut origin = BackupOrigin {
         cluster,
         node: record.id,
         name: record.name.clone(),
@@ -40,9 +40,9 @@ pub fn complete_backup(
         key: None,
     };
     if let Some(lock) = lock {
-        note.seal(lock, data_key)?;
+        origin.seal(lock, data_key)?;
     }
-    finish(path, &note, data_key)
+    finish(path, &origin, data_key)
 }
 
 /// Returns whether a backup contains the encrypted data key, so that a passphrase applies. Reads
@@ -51,7 +51,7 @@ pub fn complete_backup(
 /// # Errors
 /// Fails if the file is unreadable or its trailer is corrupt.
 pub fn backup_has_data_key(file: &Path) -> anyhow::Result<bool> {
-    Ok(file::peek_note(file)?.is_some_and(|note| note.key.is_some()))
+    Ok(file::peek_note(file)?.is_some_and(|origin| origin.key.is_some()))
 }
 
 /// Reads and verifies a whole backup. Tampering can be detected only with the passphrase, or with
@@ -66,22 +66,22 @@ pub fn verify_backup(
     data: Option<&Path>,
     passphrase: Option<&SecretString>,
 ) -> anyhow::Result<BackupInfo> {
-    let complete = file::read(file, &mut io::sink())?;
-    let proved = authenticate(&complete, data, passphrase)?;
+    let backup = file::read(file, &mut io::sink())?;
+    let key = authenticate(&backup, data, passphrase)?;
     let store = smr_store::verify_backup(file)?;
-    Ok(backup_info(&store, &complete, proved.is_some()))
+    Ok(backup_info(&store, &backup, key.is_some()))
 }
 
 /// Authenticates the file and returns its data key, or `None` if that key is not available.
 fn authenticate(
-    complete: &file::CheckedBackup,
+    backup: &file::CheckedBackup,
     data: Option<&Path>,
     passphrase: Option<&SecretString>,
 ) -> anyhow::Result<Option<DataKey>> {
-    let Some(note) = &complete.note else { return Ok(None) };
+    let Some(origin) = &backup.note else { return Ok(None) };
     if let Some(passphrase) = passphrase {
-        match note.open(passphrase)? {
-            Some(key) if complete.is_proved_by(&key) => return Ok(Some(key)),
+        match origin.open(passphrase)? {
+            Some(key) if backup.is_proved_by(&key) => return Ok(Some(key)),
             Some(_) => bail!("the backup was modified after it was created; use another copy"),
             None => {}
         }
@@ -96,16 +96,16 @@ fn authenticate(
         loaded => loaded?,
     };
     let Some(key) = key else { return Ok(None) };
-    if complete.is_proved_by(&key) {
+    if backup.is_proved_by(&key) {
         return Ok(Some(key));
     }
     let own = read_damaged(data).map(|record| record.cluster);
-    if own.is_some_and(|own| own == note.cluster) {
+    if own.is_some_and(|own| own == origin.cluster) {
         bail!(
             "the backup was modified after it was created, or `{}` is no longer the key of cluster `{}`; use another \
              copy",
             path.display(),
-            note.cluster
+            origin.cluster
         );
     }
     Ok(None)
@@ -122,18 +122,18 @@ pub(crate) fn refuse_a_running_node(dir: &Path) -> anyhow::Result<()> {
 
 fn backup_info(
     store: &smr_store::BackupInfo,
-    complete: &file::CheckedBackup,
+    backup: &file::CheckedBackup,
     authentic: bool,
 ) -> BackupInfo {
-    let note = complete.note.as_ref();
+    let origin = backup.note.as_ref();
     BackupInfo {
         revision: store.revision,
         keys: store.keys,
         bytes: store.file_bytes,
         created: store.created_unix_seconds,
-        cluster: note.map(|note| note.cluster.clone()).unwrap_or_default(),
-        node: note.map(|note| note.name.clone()).unwrap_or_default(),
-        has_key: note.is_some_and(|note| note.key.is_some()),
+        cluster: origin.map(|origin| origin.cluster.clone()).unwrap_or_default(),
+        node: origin.map(|origin| origin.name.clone()).unwrap_or_default(),
+        has_key: origin.is_some_and(|origin| origin.key.is_some()),
         authentic,
     }
 }

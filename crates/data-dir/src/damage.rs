@@ -41,8 +41,8 @@ fn known(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -
     let mut members: Vec<MemberAddress> =
         logged.into_iter().map(|it| MemberAddress { id: it.id, address: it.address }).collect();
     if members.is_empty() {
-        let noted = record.map(|it| it.members).unwrap_or_default();
-        members = noted.into_iter().map(|(id, address)| MemberAddress { id, address }).collect();
+        let recorded = record.map(|it| it.members).unwrap_or_default();
+        members = recorded.into_iter().map(|(id, address)| MemberAddress { id, address }).collect();
     }
     let voters = match &log {
         Some(log) => log.voters.clone(),
@@ -71,9 +71,9 @@ fn known(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -
 /// Returns advice for repairing a data directory, phrased to end a sentence.
 pub fn repair_advice(data: &Path) -> String {
     let record = read_damaged(data);
-    let noted = record.as_ref().is_some_and(|it| it.members.keys().any(|id| *id != it.id));
-    let logged = smr_store::inspect(&data.join("store")).is_ok_and(|it| it.members.len() > 1);
-    if !noted && !logged {
+    let peers_in_record = record.as_ref().is_some_and(|it| it.members.keys().any(|id| *id != it.id));
+    let peers_in_log = smr_store::inspect(&data.join("store")).is_ok_and(|it| it.members.len() > 1);
+    if !peers_in_record && !peers_in_log {
         return "restore a backup with `smr backup restore FILE --force`".to_owned();
     }
     let name = record.map_or_else(|| "NODE".to_owned(), |it| it.name);

@@ -111,8 +111,8 @@ fn keep(store: &Path, to: &Path) -> io::Result<()> {
     smr_pki::ensure_private_dir(to).map_err(io::Error::other)?;
     fs::copy(store.join("format"), to.join("format"))?;
     fs::File::create(to.join("lock"))?;
-    for part in ["wal", "snapshots"] {
-        let (from, to) = (store.join(part), to.join(part));
+    for subdir in ["wal", "snapshots"] {
+        let (from, to) = (store.join(subdir), to.join(subdir));
         fs::create_dir(&to)?;
         for entry in fs::read_dir(from)? {
             let entry = entry?;

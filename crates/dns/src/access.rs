@@ -20,10 +20,10 @@ impl Access {
     /// host.
     pub(crate) fn may_be_container(&self, source: IpAddr) -> bool {
         let source = source.to_canonical();
-        let mut around =
+        let mut matching =
             self.networks.iter().filter(|network| network.contains(&source)).peekable();
-        around.peek().is_some()
-            && around.all(|network| network.prefix_len() < network.max_prefix_len())
+        matching.peek().is_some()
+            && matching.all(|network| network.prefix_len() < network.max_prefix_len())
     }
 
     pub(crate) fn admits(&self, source: IpAddr) -> bool {

@@ -6,14 +6,14 @@ use crate::{
     zone::{ClientContainer, NameLookup, Node, RrSet, Zone},
 };
 
-/// Writes the zone's response to a query, at most `limit` bytes long. `turn` rotates the records.
+/// Writes the zone's response to a query, at most `limit` bytes long. `rotation` rotates the records.
 /// Returns `false` and writes nothing if the name is outside the zone.
 pub(crate) fn answer(
     out: &mut Vec<u8>,
     packet: &[u8],
     query: &Query,
     zone: &Zone,
-    turn: usize,
+    rotation: usize,
     limit: usize,
 ) -> bool {
     let (node, apex) = match zone.find(query.name()) {
@@ -25,7 +25,7 @@ pub(crate) fn answer(
         NameLookup::Node { node, apex } => (Some(node), apex),
         NameLookup::Missing { apex } => (None, apex),
     };
-    write(out, packet, query, zone, (node, apex), turn, limit);
+    write(out, packet, query, zone, (node, apex), rotation, limit);
     true
 }
 
@@ -35,13 +35,13 @@ pub(crate) fn answer_short(
     out: &mut Vec<u8>,
     packet: &[u8],
     query: &Query,
-    (zone, asker): (&Zone, &ClientContainer),
-    turn: usize,
+    (zone, client): (&Zone, &ClientContainer),
+    rotation: usize,
     limit: usize,
 ) -> bool {
-    let Some(node) = zone.find_short(query.name(), asker) else { return false };
+    let Some(node) = zone.find_short(query.name(), client) else { return false };
     // Treat the name as its own zone, so that the response implies nothing about other names.
-    write(out, packet, query, zone, (Some(node), 0), turn, limit);
+    write(out, packet, query, zone, (Some(node), 0), rotation, limit);
     true
 }
 
@@ -52,7 +52,7 @@ fn write(
     query: &Query,
     zone: &Zone,
     (node, apex): (Option<&Node>, usize),
-    turn: usize,
+    rotation: usize,
     limit: usize,
 ) {
     let set = node.and_then(|node| match query.kind {
@@ -65,7 +65,7 @@ fn write(
     let mut counts = [0; 3];
     if let Some(set) = set {
         let wanted = if set.one { 1 } else { set.ends.len() };
-        counts[0] = push_rotated(out, set, wanted, turn, budget);
+        counts[0] = push_rotated(out, set, wanted, rotation, budget);
         if usize::from(counts[0]) < wanted {
             out[2] |= (flag::TC >> 8) as u8;
         } else {
@@ -79,14 +79,14 @@ fn write(
     wire::set_counts(out, counts);
 }
 
-/// Appends `wanted` records of a set, starting at one chosen by `turn`. Returns how many fit.
-fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, turn: usize, budget: usize) -> u16 {
+/// Appends `wanted` records of a set, starting at one chosen by `rotation`. Returns how many fit.
+fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, rotation: usize, budget: usize) -> u16 {
     let count = set.ends.len();
-    let first = pick(turn, count);
-    let cut = if first == 0 { 0 } else { set.ends[first - 1] as usize };
+    let first = pick(rotation, count);
+    let offset = if first == 0 { 0 } else { set.ends[first - 1] as usize };
     if wanted == count && out.len() + set.bytes.len() <= budget {
-        out.extend_from_slice(&set.bytes[cut..]);
-        out.extend_from_slice(&set.bytes[..cut]);
+        out.extend_from_slice(&set.bytes[offset..]);
+        out.extend_from_slice(&set.bytes[..offset]);
         return count as u16;
     }
     let mut pushed = 0;
@@ -105,10 +105,10 @@ fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, turn: usize, budg
 /// Picks an index below `count`. The distribution is even over consecutive turns and also over
 /// every second or third turn, because clients query A and AAAA, or several names, in a fixed
 /// order.
-fn pick(turn: usize, count: usize) -> usize {
+fn pick(rotation: usize, count: usize) -> usize {
     // 2^64 divided by the golden ratio.
-    let even = (turn as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    ((u128::from(even) * count as u128) >> 64) as usize
+    let hash = (rotation as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    ((u128::from(hash) * count as u128) >> 64) as usize
 }
 
 fn push_all(out: &mut Vec<u8>, bytes: &[u8], ends: &[u32], budget: usize) -> u16 {
@@ -152,12 +152,12 @@ impl Zone {
         &self,
         name: &str,
         kind: u16,
-        asker: &ClientContainer,
+        client: &ClientContainer,
     ) -> Result<Option<Vec<u8>>, NameError> {
         let (packet, query) = question(name, kind)?;
         let mut out = Vec::new();
         let found = self.may_be_short(query.name())
-            && answer_short(&mut out, &packet, &query, (self, asker), 0, wire::TCP_SIZE);
+            && answer_short(&mut out, &packet, &query, (self, client), 0, wire::TCP_SIZE);
         Ok(found.then_some(out))
     }
 }

@@ -44,11 +44,11 @@ impl Cache {
     /// Caches a reply for its TTL, capped by the options. Returns the entry even if it is not
     /// cacheable, for the clients waiting for it.
     pub(crate) fn keep(&self, key: &[u8], reply: Reply, now: u64) -> Arc<Entry> {
-        let most = if reply.negative { self.options.negative } else { self.options.longest };
-        let seconds = u64::from(reply.lifetime).min(most.as_secs());
+        let max_ttl = if reply.negative { self.options.negative } else { self.options.longest };
+        let seconds = u64::from(reply.lifetime).min(max_ttl.as_secs());
         let expires = now + seconds * 1000;
         let stale = if seconds == 0 { 0 } else { self.options.stale.as_millis() as u64 };
-        let keep = seconds > 0 && reply.size() <= LARGEST && self.options.bytes > 0;
+        let is_cacheable = seconds > 0 && reply.size() <= LARGEST && self.options.bytes > 0;
         let entry = Arc::new(Entry {
             reply,
             stored: now,
@@ -56,7 +56,7 @@ impl Cache {
             stale_until: expires + stale,
             retry_at: AtomicU64::new(0),
         });
-        if keep {
+        if is_cacheable {
             self.store.insert(key.into(), Arc::clone(&entry));
         }
         entry

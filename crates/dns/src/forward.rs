@@ -138,7 +138,7 @@ impl Forwarder {
 
     /// Returns whether a query is one of our probes that looped back, and records it if so.
     pub(crate) fn is_own_probe(&self, query: &Query) -> bool {
-        lock(&self.probes).get_mut(query.name()).map(|came_back| *came_back = true).is_some()
+        lock(&self.probes).get_mut(query.name()).map(|looped| *looped = true).is_some()
     }
 
     /// Resolves a query that is not cached or has expired. Returns `None` for SERVFAIL.
@@ -151,20 +151,20 @@ impl Forwarder {
             return Some(Arc::clone(entry));
         }
         let wait = if stale.is_some() { self.options.stale_after } else { self.options.deadline };
-        let asked = match self.join(query) {
+        let state = match self.join(query) {
             Some(mut receiver) => {
-                let done = receiver.wait_for(|asked| !matches!(asked, ForwardState::Pending));
+                let done = receiver.wait_for(|state| !matches!(state, ForwardState::Pending));
                 match timeout(wait, done).await {
-                    Ok(Ok(asked)) => asked.clone(),
+                    Ok(Ok(state)) => state.clone(),
                     _ => ForwardState::Failed,
                 }
             }
             None => ForwardState::Failed,
         };
-        if let ForwardState::Answered(entry) = asked {
+        if let ForwardState::Answered(entry) = state {
             // Prefer an expired response to an upstream error.
-            let useless = matches!(entry.reply.rcode, rcode::SERVFAIL | rcode::REFUSED);
-            if !useless || stale.is_none() {
+            let is_error = matches!(entry.reply.rcode, rcode::SERVFAIL | rcode::REFUSED);
+            if !is_error || stale.is_none() {
                 return Some(entry);
             }
         }
@@ -193,12 +193,12 @@ impl Forwarder {
         drop(in_flight);
         let (this, query) = (Arc::clone(self), query.clone());
         self.tasks.spawn(async move {
-            let asked = tokio::select! {
-                asked = this.fetch(&query) => asked,
+            let state = tokio::select! {
+                state = this.fetch(&query) => state,
                 () = this.stop.cancelled() => ForwardState::Failed,
             };
             lock(&this.in_flight).remove(query.key());
-            sender.send_replace(asked);
+            sender.send_replace(state);
             drop(permit);
         });
         Some(receiver)
@@ -228,7 +228,7 @@ impl Forwarder {
         let mut running = FuturesUnordered::new();
         // The upstreams that have not responded yet, and when each was queried.
         let mut pending: BTreeMap<SocketAddr, (Arc<Upstream>, Instant)> = BTreeMap::new();
-        let mut refusal = None;
+        let mut error_reply = None;
         let mut next_at = Instant::now();
         while !(running.is_empty() && queue.is_empty()) {
             tokio::select! {
@@ -247,7 +247,7 @@ impl Forwarder {
                             // The upstream responded with an error, so retrying it is pointless.
                             Ok(reply) => {
                                 queue.retain(|it| it.address != upstream.address);
-                                refusal = Some(reply);
+                                error_reply = Some(reply);
                             }
                             Err(error) => {
                                 let address = upstream.address;
@@ -275,14 +275,14 @@ impl Forwarder {
         for (slow, _) in pending.values() {
             self.missed(slow);
         }
-        refusal
+        error_reply
     }
 
     /// Returns the upstreams in query order, healthy ones first.
     fn queue(&self) -> VecDeque<Arc<Upstream>> {
         let all = self.all();
-        let fit = |it: &&Arc<Upstream>| !it.is_looping() && !self.is_own(&it.address);
-        let (down, up): (Vec<_>, Vec<_>) = all.iter().filter(fit).partition(|it| it.is_down());
+        let is_usable = |it: &&Arc<Upstream>| !it.is_looping() && !self.is_own(&it.address);
+        let (down, up): (Vec<_>, Vec<_>) = all.iter().filter(is_usable).partition(|it| it.is_down());
         let round: Vec<_> = up.into_iter().chain(down).cloned().collect();
         (0..ROUNDS).flat_map(|_| round.iter().cloned()).collect()
     }
@@ -296,29 +296,29 @@ impl Forwarder {
     /// Probes upstreams: new ones immediately, failing or looping ones until they recover, and all
     /// of them periodically.
     pub(crate) async fn probe_upstreams(self: Arc<Self>) {
-        let mut pause = self.options.probe;
-        let mut everyone = false;
+        let mut interval = self.options.probe;
+        let mut probe_all = false;
         loop {
             // Add jitter. If two servers that forward to each other probed at the same time, each
             // would conclude that the loop is gone.
-            let scatter = self.options.probe.mul_f64(rand::random::<f64>() / 8.0);
+            let jitter = self.options.probe.mul_f64(rand::random::<f64>() / 8.0);
             tokio::select! {
                 () = self.stop.cancelled() => return,
-                () = sleep(scatter) => {}
+                () = sleep(jitter) => {}
             }
             let all = self.all();
-            let due = all.iter().filter(|it| everyone || it.is_suspect());
+            let due = all.iter().filter(|it| probe_all || it.is_suspect());
             join_all(due.map(|upstream| self.probe(upstream))).await;
-            let sick = all.iter().any(|it| it.is_suspect());
+            let any_suspect = all.iter().any(|it| it.is_suspect());
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = self.sick.notified() => {
-                    pause = self.options.probe;
-                    everyone = false;
+                    interval = self.options.probe;
+                    probe_all = false;
                 }
-                () = sleep(if sick { pause } else { REGULAR }) => {
-                    pause = (pause * 2).min(self.options.probe * SLOWEST);
-                    everyone = !sick;
+                () = sleep(if any_suspect { interval } else { REGULAR }) => {
+                    interval = (interval * 2).min(self.options.probe * SLOWEST);
+                    probe_all = !any_suspect;
                 }
             }
         }
@@ -334,13 +334,13 @@ impl Forwarder {
         let Ok(name) = name::absolute(&text) else { return };
         let query = Query::ask(0, &name, kind::TXT);
         lock(&self.probes).insert(name.clone(), false);
-        let asked = tokio::select! {
-            asked = upstream.exchange(&query, self.options.probe_timeout) => asked,
+        let result = tokio::select! {
+            result = upstream.exchange(&query, self.options.probe_timeout) => result,
             () = self.stop.cancelled() => return,
         };
-        let came_back = lock(&self.probes).remove(&name).unwrap_or_default();
-        upstream.probed(asked.is_ok(), came_back);
-        if asked.is_err() && !came_back {
+        let looped = lock(&self.probes).remove(&name).unwrap_or_default();
+        upstream.probed(result.is_ok(), looped);
+        if result.is_err() && !looped {
             upstream.missed();
         }
     }

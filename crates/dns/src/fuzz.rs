@@ -37,13 +37,13 @@ fn answering() -> QueryHandler {
         });
     }
     let (zone, access) = (builder.build(), Access::new(&[]));
-    let asker = Arc::new(crate::ClientContainer::new("g", ["c"]).unwrap());
-    let askers = [(std::net::IpAddr::from([127, 0, 0, 1]), asker)].into();
+    let client = Arc::new(crate::ClientContainer::new("g", ["c"]).unwrap());
+    let clients = [(std::net::IpAddr::from([127, 0, 0, 1]), client)].into();
     let view = ServerState {
         zone,
         access,
         elsewhere: std::collections::HashSet::new(),
-        askers,
+        askers: clients,
         search: Arc::default(),
     };
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
@@ -78,15 +78,15 @@ fn query() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Corrupts messages by changing, truncating or inserting bytes.
-fn damaged(whole: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
+fn damaged(valid: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changes = proptest::collection::vec((any::<u16>(), any::<u8>(), 0..4_u8), 0..6);
-    (whole, changes).prop_map(|(mut bytes, changes)| {
-        for (at, value, how) in changes {
+    (valid, changes).prop_map(|(mut bytes, changes)| {
+        for (at, value, mutation) in changes {
             if bytes.is_empty() {
                 break;
             }
             let at = usize::from(at) % bytes.len();
-            match how {
+            match mutation {
                 0 => bytes.truncate(at),
                 1 => bytes.insert(at, value),
                 2 => bytes[at] ^= 1 << (value & 7),
@@ -98,12 +98,12 @@ fn damaged(whole: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
 }
 
 /// Runs a message through all paths that need no upstream.
-fn feed(answering: &QueryHandler, packet: &[u8], transport: Transport) {
+fn feed(handler: &QueryHandler, packet: &[u8], transport: Transport) {
     let source: SocketAddr = "127.0.0.1:1000".parse().unwrap();
     let mut out = Vec::new();
-    let view = answering.view();
+    let view = handler.view();
     let counters = Counters::default();
-    let fast = answering.fast(&view, &counters, packet, source, transport, (0, 0), &mut out);
+    let fast = handler.fast(&view, &counters, packet, source, transport, (0, 0), &mut out);
     if fast == FastOutcome::Later {
         if !matches!(wire::scan(packet), Scan::Odd) {
             return;

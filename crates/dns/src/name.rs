@@ -16,7 +16,7 @@ pub struct NameError {
 /// Encodes dotted text as lowercase labels, without the root label. A trailing dot is allowed, and
 /// empty text is the root.
 pub(crate) fn labels(text: &str) -> Result<Vec<u8>, NameError> {
-    let wrong = || NameError { text: text.to_owned() };
+    let invalid = || NameError { text: text.to_owned() };
     let trimmed = text.strip_suffix('.').unwrap_or(text);
     let mut out = Vec::with_capacity(trimmed.len() + 1);
     if trimmed.is_empty() {
@@ -24,12 +24,12 @@ pub(crate) fn labels(text: &str) -> Result<Vec<u8>, NameError> {
     }
     for label in trimmed.split('.') {
         if !(1..=63).contains(&label.len()) {
-            return Err(wrong());
+            return Err(invalid());
         }
         out.push(label.len() as u8);
         out.extend(label.bytes().map(|byte| byte.to_ascii_lowercase()));
     }
-    if out.len() + 1 > LONGEST { Err(wrong()) } else { Ok(out) }
+    if out.len() + 1 > LONGEST { Err(invalid()) } else { Ok(out) }
 }
 
 /// Encodes an absolute name: the labels followed by the root label.

@@ -60,13 +60,13 @@ impl Reply {
             return Ok(Self::without_records(code));
         }
         let end = query.question_end();
-        let asked = packet.get(HEADER..end).ok_or(Mismatch::Foreign)?;
-        let (name, tail) = asked.split_at(query.name().len());
-        let same = u16_at(packet, 4) == Some(1)
+        let question = packet.get(HEADER..end).ok_or(Mismatch::Foreign)?;
+        let (name, tail) = question.split_at(query.name().len());
+        let is_match = u16_at(packet, 4) == Some(1)
             && name.eq_ignore_ascii_case(query.name())
             && tail[..2] == query.kind.to_be_bytes()
             && tail[2..] == wire::CLASS_IN.to_be_bytes();
-        if !same {
+        if !is_match {
             return Err(Mismatch::Foreign);
         }
         match Records::walk(packet, end).ok_or(Mismatch::Malformed)? {
@@ -90,7 +90,7 @@ impl Reply {
             wire[10..12].copy_from_slice(&additional.to_be_bytes());
         }
         let rcode = (flags & 15) | u16::from(records.high) << 4;
-        let kept = match rcode {
+        let ttl = match rcode {
             rcode::OK | rcode::NXDOMAIN => records.lifetime(rcode),
             // Cache a failure briefly (RFC 9520).
             _ => 1,
@@ -102,7 +102,7 @@ impl Reply {
             rcode,
             negative: rcode != rcode::OK || !records.answers,
             truncated,
-            lifetime: if truncated { 0 } else { kept },
+            lifetime: if truncated { 0 } else { ttl },
         }
     }
 
@@ -147,8 +147,8 @@ impl Entry {
         let stale = reply.lifetime > 0 && now >= self.expires;
         for at in reply.ttls.iter().map(|at| usize::from(*at)) {
             let ttl = u32_at(out, at).unwrap_or_default();
-            let left = if stale { STALE_TTL } else { ttl.saturating_sub(age) };
-            out[at..at + 4].copy_from_slice(&left.to_be_bytes());
+            let remaining = if stale { STALE_TTL } else { ttl.saturating_sub(age) };
+            out[at..at + 4].copy_from_slice(&remaining.to_be_bytes());
         }
         let counts = [6, 8, 10].map(|at| u16_at(&reply.wire, at).unwrap_or_default());
         let opt = wire::push_opt(out, query.edns, (reply.rcode >> 4) as u8);
@@ -184,7 +184,7 @@ struct Records {
 
 impl Records {
     fn walk(packet: &[u8], mut at: usize) -> Option<Self> {
-        let mut found = Self::default();
+        let mut summary = Self::default();
         for section in 0..3 {
             for _ in 0..u16_at(packet, 6 + 2 * section)? {
                 let start = at;
@@ -193,36 +193,36 @@ impl Records {
                 let end = at + 10 + usize::from(u16_at(packet, at + 8)?);
                 packet.get(at..end)?;
                 if kind == kind::OPT {
-                    if section != 2 || found.opt.replace((start, end)).is_some() {
+                    if section != 2 || summary.opt.replace((start, end)).is_some() {
                         return None;
                     }
-                    found.high = packet[at + 4];
+                    summary.high = packet[at + 4];
                 } else {
                     // A TTL above 31 bits counts as zero (RFC 2181, section 8).
                     let ttl = if ttl > i32::MAX as u32 { 0 } else { ttl };
-                    found.ttls.push(u16::try_from(at + 4).ok()?);
-                    found.answers |= section == 0;
+                    summary.ttls.push(u16::try_from(at + 4).ok()?);
+                    summary.answers |= section == 0;
                     if section < 2 {
-                        found.least = Some(found.least.map_or(ttl, |least| least.min(ttl)));
+                        summary.least = Some(summary.least.map_or(ttl, |min_ttl| min_ttl.min(ttl)));
                     }
                     if section == 1 && kind == kind::SOA {
-                        found.negative = Some(ttl.min(u32_at(packet, end.checked_sub(4)?)?));
+                        summary.negative = Some(ttl.min(u32_at(packet, end.checked_sub(4)?)?));
                     }
                 }
                 at = end;
             }
         }
-        (at == packet.len()).then_some(found)
+        (at == packet.len()).then_some(summary)
     }
 
     fn lifetime(&self, code: u16) -> u32 {
-        let least = self.least.unwrap_or_default();
+        let min_ttl = self.least.unwrap_or_default();
         match self.negative {
-            Some(negative) if code == rcode::NXDOMAIN || !self.answers => negative.min(least),
-            Some(_) => least,
+            Some(negative) if code == rcode::NXDOMAIN || !self.answers => negative.min(min_ttl),
+            Some(_) => min_ttl,
             // A negative response without an SOA record has no TTL and is not cached.
             None if code == rcode::NXDOMAIN || !self.answers => 0,
-            None => least,
+            None => min_ttl,
         }
     }
 }

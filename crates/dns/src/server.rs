@@ -79,9 +79,9 @@ impl Server {
             askers: HashMap::new(),
             search: Arc::default(),
         };
-        let answering = Arc::new(QueryHandler::new(view, forwarder, options.forward, options.tcp));
+        let handler = Arc::new(QueryHandler::new(view, forwarder, options.forward, options.tcp));
         let mut server = Self {
-            answering,
+            answering: handler,
             workers: Vec::new(),
             listeners: Mutex::default(),
             runtime,
@@ -99,9 +99,9 @@ impl Server {
     /// Replaces the zone. Blocks, usually for microseconds, until responses in progress are sent.
     /// After this returns, no ordinary UDP query is answered from the previous zone.
     pub fn set_zone(&self, zone: Zone) {
-        let former = self.answering.change(|view| std::mem::replace(&mut view.zone, zone));
+        let previous = self.answering.change(|view| std::mem::replace(&mut view.zone, zone));
         // Drop the old zone outside the lock; freeing it is too slow to block queries for.
-        drop(former);
+        drop(previous);
     }
 
     /// Modifies the zone in place, with the same guarantee as `zone`. Queries are blocked
@@ -123,9 +123,9 @@ impl Server {
     }
 
     /// Replaces the containers that may use short names, by address.
-    pub fn set_askers(&self, askers: HashMap<IpAddr, Arc<ClientContainer>>) {
-        let former = self.answering.change(|view| std::mem::replace(&mut view.askers, askers));
-        drop(former);
+    pub fn set_askers(&self, clients: HashMap<IpAddr, Arc<ClientContainer>>) {
+        let previous = self.answering.change(|view| std::mem::replace(&mut view.askers, clients));
+        drop(previous);
         self.answering.askers_changed.send_replace(());
     }
 
@@ -151,9 +151,9 @@ impl Server {
     /// address does not affect the others; call again to retry it.
     pub fn listen(&self, addresses: &BTreeSet<SocketAddr>) -> Vec<ListenError> {
         let mut listeners = self.listeners();
-        let gone: Vec<SocketAddr> =
+        let removed: Vec<SocketAddr> =
             listeners.keys().filter(|it| !addresses.contains(it)).copied().collect();
-        for address in gone {
+        for address in removed {
             if let Some(listener) = listeners.remove(&address) {
                 self.close(&listener);
                 tracing::info!(%address, "stopped serving DNS on `{address}`");
@@ -216,12 +216,12 @@ impl Server {
         self.tasks.wait().await;
     }
 
-    fn open(&self, asked: SocketAddr) -> Result<Listener, ListenError> {
-        let failed = |source| ListenError::new(asked, source);
-        if asked.ip().is_unspecified() {
-            return Err(ListenError::Wildcard { address: asked });
+    fn open(&self, requested: SocketAddr) -> Result<Listener, ListenError> {
+        let failed = |source| ListenError::new(requested, source);
+        if requested.ip().is_unspecified() {
+            return Err(ListenError::Wildcard { address: requested });
         }
-        let bound = sockets::bind(asked, self.workers.len()).map_err(failed)?;
+        let bound = sockets::bind(requested, self.workers.len()).map_err(failed)?;
         let stop = self.stop.child_token();
         let entered = self.runtime.enter();
         let tcp = tokio::net::TcpListener::from_std(bound.tcp).map_err(failed)?;

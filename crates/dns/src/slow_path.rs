@@ -43,16 +43,16 @@ pub(crate) fn normalize(packet: &[u8]) -> SlowPathOutcome {
     if question.query_class() != DNSClass::IN || matches!(wanted, kind::AXFR | kind::IXFR) {
         return refuse(packet, rcode::REFUSED, edns);
     }
-    let mut plain = Message::new(message.metadata.id, MessageType::Query, OpCode::Query);
-    plain.metadata.recursion_desired = message.metadata.recursion_desired;
-    plain.metadata.checking_disabled = message.metadata.checking_disabled;
-    plain.add_query(question.clone());
+    let mut normalized = Message::new(message.metadata.id, MessageType::Query, OpCode::Query);
+    normalized.metadata.recursion_desired = message.metadata.recursion_desired;
+    normalized.metadata.checking_disabled = message.metadata.checking_disabled;
+    normalized.add_query(question.clone());
     if let Some(edns) = edns {
         let mut copy = hickory_proto::op::Edns::new();
         copy.set_max_payload(edns.size).set_dnssec_ok(edns.dnssec);
-        plain.set_edns(copy);
+        normalized.set_edns(copy);
     }
-    match plain.to_vec() {
+    match normalized.to_vec() {
         // A query for an unsupported type is still odd after normalizing.
         Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => SlowPathOutcome::Plain(bytes),
         _ => refuse(packet, rcode::FORMERR, edns),
@@ -62,8 +62,8 @@ pub(crate) fn normalize(packet: &[u8]) -> SlowPathOutcome {
 /// Builds an error response, echoing the question if it can be parsed.
 fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> SlowPathOutcome {
     let mut out = packet[..2].to_vec();
-    let came = u16_at(packet, 2).unwrap_or_default();
-    let flags = flag::QR | flag::RA | (came & (flag::OPCODE | flag::RD | flag::CD)) | (code & 15);
+    let query_flags = u16_at(packet, 2).unwrap_or_default();
+    let flags = flag::QR | flag::RA | (query_flags & (flag::OPCODE | flag::RD | flag::CD)) | (code & 15);
     out.extend_from_slice(&flags.to_be_bytes());
     out.extend_from_slice(&[0; 8]);
     if let Some(question) = question(packet) {

@@ -198,9 +198,9 @@ fn question(packet: &[u8], id: u16, flags: u16) -> Option<Query> {
 /// Parses a version 0 OPT record that fills `rest`. Options are checked for well-formedness and
 /// ignored.
 fn edns(rest: &[u8]) -> Option<Edns> {
-    let well = *rest.first()? == 0 && u16_at(rest, 1)? == kind::OPT && *rest.get(6)? == 0;
+    let is_valid = *rest.first()? == 0 && u16_at(rest, 1)? == kind::OPT && *rest.get(6)? == 0;
     let options = rest.get(OPT_LENGTH..)?;
-    if !well || usize::from(u16_at(rest, 9)?) != options.len() {
+    if !is_valid || usize::from(u16_at(rest, 9)?) != options.len() {
         return None;
     }
     let mut at = 0;

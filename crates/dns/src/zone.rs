@@ -109,14 +109,14 @@ impl Zone {
             soa.extend_from_slice(&number.to_be_bytes());
         }
         self.soa = record(kind::SOA, self.ttl, &soa).into();
-        let top = Records {
+        let apex_records = Records {
             soa: Some(soa),
             servers: [[b"\x04node", apex].concat()].into(),
             texts: [format!("revision={revision}")].into(),
             ..Records::default()
         };
-        let top = top.encode(self.ttl, apex);
-        self.names.exchange(&Arc::from(""), vec![(Box::default(), top)]);
+        let apex_records = apex_records.encode(self.ttl, apex);
+        self.names.exchange(&Arc::from(""), vec![(Box::default(), apex_records)]);
     }
 
     /// Returns the revision of the cluster state that the zone reflects.

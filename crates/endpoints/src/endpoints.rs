@@ -207,19 +207,19 @@ impl Endpoints {
         }
     }
 
-    fn node_leases(&mut self, key: &str, said: Option<(u64, IpAddr)>) {
-        let before = match said {
-            Some(said) => self.leased.insert(key.to_owned(), said),
+    fn node_leases(&mut self, key: &str, lease: Option<(u64, IpAddr)>) {
+        let previous = match lease {
+            Some(lease) => self.leased.insert(key.to_owned(), lease),
             None => self.leased.remove(key),
         };
-        self.changed.members |= before != said;
+        self.changed.members |= previous != lease;
     }
 
     fn set_node_down(&mut self, node: u64, down: bool) {
         let changed = if down { self.down.insert(node) } else { self.down.remove(&node) };
         if changed {
-            let there = self.statuses.keys().filter(|(_, at)| *at == node);
-            self.changed.replicas.extend(there.map(|(key, _)| key.clone()));
+            let on_node = self.statuses.keys().filter(|(_, at)| *at == node);
+            self.changed.replicas.extend(on_node.map(|(key, _)| key.clone()));
         }
     }
 
@@ -264,11 +264,11 @@ impl Endpoints {
         local: impl Iterator<Item = (&'a ReplicaKey, &'a BTreeMap<String, String>)>,
         statuses: impl Iterator<Item = (&'a (ReplicaKey, u64), &'a Status)>,
     ) -> impl Iterator<Item = Endpoint<'a>> {
-        let mine = local.map(|(key, serving)| (key, self.me, serving));
+        let own = local.map(|(key, serving)| (key, self.me, serving));
         let others = statuses
             .filter(|((_, node), _)| *node != self.me && !self.down.contains(node))
             .map(|((key, node), status)| (key, *node, &status.serving));
-        mine.chain(others).flat_map(move |(replica, node, serving)| {
+        own.chain(others).flat_map(move |(replica, node, serving)| {
             serving
                 .iter()
                 .filter_map(move |(network, address)| {
@@ -332,24 +332,24 @@ impl Endpoints {
         if self.with_dns.is_empty() {
             return HashSet::new();
         }
-        let (mut with, mut without) = (HashSet::new(), HashSet::new());
+        let (mut custom_dns, mut default_dns) = (HashSet::new(), HashSet::new());
         for ((key, _), status) in self.statuses.iter().filter(|((_, node), _)| *node == self.me) {
             let object = (key.group.clone(), key.name.clone());
-            let set = if self.with_dns.contains(&object) { &mut with } else { &mut without };
+            let set = if self.with_dns.contains(&object) { &mut custom_dns } else { &mut default_dns };
             set.extend(status.addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()));
         }
         // The address of an exited container may have been reused.
-        with.retain(|address| !without.contains(address));
-        with
+        custom_dns.retain(|address| !default_dns.contains(address));
+        custom_dns
     }
 
     /// Returns the name of each node and the address at which others reach it.
     pub fn nodes(&self) -> impl Iterator<Item = (&str, Option<IpAddr>)> {
         // Other nodes cannot reach a loopback address.
-        let is_of_node = |address: &IpAddr| !address.is_loopback() && !address.is_unspecified();
+        let is_routable = |address: &IpAddr| !address.is_loopback() && !address.is_unspecified();
         self.members.iter().map(move |(id, (name, address))| {
             let leased = || self.leased.values().find(|(node, _)| node == id).map(|(_, at)| *at);
-            let address = address.filter(is_of_node).or_else(leased).filter(is_of_node);
+            let address = address.filter(is_routable).or_else(leased).filter(is_routable);
             (name.as_str(), address)
         })
     }

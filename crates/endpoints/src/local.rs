@@ -16,12 +16,12 @@ pub struct LocalEndpoints {
 }
 
 impl LocalEndpoints {
-    /// Returns the replicas whose addresses differ from those in `former`.
-    pub fn differing<'o>(&'o self, former: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
-        let pairs = [(former, self), (self, former)];
-        let differ = |(one, other): (&'o Self, &'o Self)| {
-            one.replicas.iter().filter(|(key, serving)| other.replicas.get(*key) != Some(*serving))
+    /// Returns the replicas whose addresses differ from those in `previous`.
+    pub fn differing<'o>(&'o self, previous: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
+        let pairs = [(previous, self), (self, previous)];
+        let changed = |(this, other): (&'o Self, &'o Self)| {
+            this.replicas.iter().filter(|(key, serving)| other.replicas.get(*key) != Some(*serving))
         };
-        pairs.into_iter().flat_map(differ).map(|(key, _)| key)
+        pairs.into_iter().flat_map(changed).map(|(key, _)| key)
     }
 }

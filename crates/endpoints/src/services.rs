@@ -180,13 +180,13 @@ impl Services {
 
     /// Returns the objects that should have virtual addresses, each with its networks.
     fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
-        let is_known = self.nodes.values().all(|version| *version >= SERVICE_ADDRESSES.into());
-        let has = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
+        let is_supported = self.nodes.values().all(|version| *version >= SERVICE_ADDRESSES.into());
+        let needs_vip = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
             "dns" => false,
-            "vip" if is_known => true,
+            "vip" if is_supported => true,
             _ => self.present.contains_key(service),
         };
-        let objects = self.objects.iter().filter(|(service, object)| has(service, object));
+        let objects = self.objects.iter().filter(|(service, object)| needs_vip(service, object));
         objects.map(|(service, object)| (service.clone(), self.networks(object))).collect()
     }
 
@@ -232,25 +232,25 @@ impl Services {
         let mut records = Vec::new();
         for (service, networks) in &services {
             let addresses = addresses.remove(service).unwrap_or_default();
-            let lacks = networks.iter().any(|name| !addresses.contains_key(name));
-            let problem = if lacks { problem.clone() } else { String::new() };
+            let is_incomplete = networks.iter().any(|name| !addresses.contains_key(name));
+            let problem = if is_incomplete { problem.clone() } else { String::new() };
             records.extend(self.store_txn(service, ServiceAddresses { addresses, problem }, now));
         }
-        let gone = self.present.keys().filter(|service| !services.contains_key(*service));
-        records.extend(gone.map(|service| self.release_txn(service, now)));
+        let removed = self.present.keys().filter(|service| !services.contains_key(*service));
+        records.extend(removed.map(|service| self.release_txn(service, now)));
         changes.count = records.len();
         if records.is_empty() {
-            records.extend(self.former.iter().filter_map(|(service, (former, seen))| {
+            records.extend(self.former.iter().filter_map(|(service, (former, revision))| {
                 let key = keyspace::former_service_addresses(&service.0, &service.1);
-                let is_over = age(former.since) >= KEPT;
-                is_over.then(|| Txn::new().when(unchanged(&key, *seen)).then(Op::delete(key)))
+                let is_expired = age(former.since) >= KEPT;
+                is_expired.then(|| Txn::new().when(unchanged(&key, *revision)).then(Op::delete(key)))
             }));
         }
         changes.txns.extend(records.chunks(RECORDS).map(|chunk| {
-            chunk.iter().cloned().fold(Txn::new(), |mut all, one| {
-                all.compares.extend(one.compares);
-                all.then.extend(one.then);
-                all
+            chunk.iter().cloned().fold(Txn::new(), |mut merged, txn| {
+                merged.compares.extend(txn.compares);
+                merged.then.extend(txn.then);
+                merged
             })
         }));
         changes.txns.extend((!release.is_empty()).then(|| released(&release)));
@@ -265,26 +265,26 @@ impl Services {
         record: ServiceAddresses,
         now: Timestamp,
     ) -> Option<Txn> {
-        let (before, seen) = match self.present.get(service) {
-            Some((before, _)) if *before == record => return None,
-            Some((before, seen)) => (before.addresses.clone(), *seen),
+        let (previous, revision) = match self.present.get(service) {
+            Some((previous, _)) if *previous == record => return None,
+            Some((previous, revision)) => (previous.addresses.clone(), *revision),
             None => (Addresses::new(), 0),
         };
         let key = keyspace::service_addresses(&service.0, &service.1);
         let txn = Txn::new()
-            .when(unchanged(&key, seen))
+            .when(unchanged(&key, revision))
             .when(Compare::exists(self.objects.get(service)?.key.clone()))
             .then(Op::put(key, encode(&record)));
-        Some(self.reserve_former(txn, service, before, &record.addresses, now))
+        Some(self.reserve_former(txn, service, previous, &record.addresses, now))
     }
 
     /// Returns the transaction that removes the record of an object that no longer has virtual
     /// addresses.
     fn release_txn(&self, service: &Service, now: Timestamp) -> Txn {
         let key = keyspace::service_addresses(&service.0, &service.1);
-        let (before, seen) = self.present.get(service).cloned().unwrap_or_default();
-        let txn = Txn::new().when(unchanged(&key, seen)).then(Op::delete(key));
-        self.reserve_former(txn, service, before.addresses, &Addresses::new(), now)
+        let (previous, revision) = self.present.get(service).cloned().unwrap_or_default();
+        let txn = Txn::new().when(unchanged(&key, revision)).then(Op::delete(key));
+        self.reserve_former(txn, service, previous.addresses, &Addresses::new(), now)
     }
 
     /// Extends a transaction to reserve the addresses that an object loses, so that it can get them
@@ -297,35 +297,35 @@ impl Services {
         after: &Addresses,
         now: Timestamp,
     ) -> Txn {
-        let (known, seen) = match self.former.get(service) {
-            Some((former, seen)) => (former.addresses.clone(), *seen),
+        let (existing, revision) = match self.former.get(service) {
+            Some((former, revision)) => (former.addresses.clone(), *revision),
             None => (Addresses::new(), 0),
         };
-        let mut left = known.clone();
-        left.extend(before);
-        left.retain(|network, _| !after.contains_key(network));
-        if left == known {
+        let mut reserved = existing.clone();
+        reserved.extend(before);
+        reserved.retain(|network, _| !after.contains_key(network));
+        if reserved == existing {
             return txn;
         }
         let key = keyspace::former_service_addresses(&service.0, &service.1);
-        let txn = txn.when(unchanged(&key, seen));
-        if left.is_empty() {
+        let txn = txn.when(unchanged(&key, revision));
+        if reserved.is_empty() {
             return txn.then(Op::delete(key));
         }
-        let record = FormerServiceAddresses { addresses: left, since: now };
+        let record = FormerServiceAddresses { addresses: reserved, since: now };
         txn.then(Op::put(key, encode(&record)))
     }
 }
 
 impl ObjectInfo {
     fn new(key: String, spec: Spec) -> Self {
-        let (is_plain, endpoint) = (spec.is_plain(), spec.endpoint.clone());
-        Self { key, networks: spec.networks(), is_plain, endpoint }
+        let (is_default_mode, endpoint) = (spec.is_plain(), spec.endpoint.clone());
+        Self { key, networks: spec.networks(), is_plain: is_default_mode, endpoint }
     }
 }
 
-fn unchanged(key: &str, seen: Revision) -> Compare {
-    Compare::mod_revision(key, CmpOp::Equal, seen)
+fn unchanged(key: &str, revision: Revision) -> Compare {
+    Compare::mod_revision(key, CmpOp::Equal, revision)
 }
 
 fn encode(record: &impl serde::Serialize) -> Vec<u8> {

@@ -108,8 +108,8 @@ impl DockerEngine {
         self
     }
 
-    fn classify(&self, task: &OperationContext, error: ApiError) -> Error {
-        classify(&self.connection.endpoint, task, error)
+    fn classify(&self, context: &OperationContext, error: ApiError) -> Error {
+        classify(&self.connection.endpoint, context, error)
     }
 
     /// Returns the error for a stream that ended prematurely.
@@ -126,16 +126,16 @@ impl DockerEngine {
         HashMap::from([("label", labels.iter().map(|(k, v)| format!("{k}={v}")).collect())])
     }
 
-    fn with_known<T>(&self, act: impl FnOnce(&mut HashMap<String, CachedInspection>) -> T) -> T {
-        act(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_known<T>(&self, f: impl FnOnce(&mut HashMap<String, CachedInspection>) -> T) -> T {
+        f(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn with_file_volumes<T>(&self, act: impl FnOnce(&mut FileVolumes) -> T) -> T {
-        act(&mut self.file_volumes.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_file_volumes<T>(&self, f: impl FnOnce(&mut FileVolumes) -> T) -> T {
+        f(&mut self.file_volumes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn with_owned<T>(&self, act: impl FnOnce(&mut HashSet<String>) -> T) -> T {
-        act(&mut self.owned.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_owned<T>(&self, f: impl FnOnce(&mut HashSet<String>) -> T) -> T {
+        f(&mut self.owned.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -146,10 +146,10 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn info(&self) -> Result<EngineInfo, Error> {
-        let task = OperationContext::engine("get system information");
+        let context = OperationContext::engine("get system information");
         let (info, api) = self
             .connection
-            .call(&task, self.connection.limits.read, |api| async move {
+            .call(&context, self.connection.limits.read, |api| async move {
                 Ok((api.docker.info().await?, api.version))
             })
             .await?;
@@ -210,8 +210,8 @@ impl ContainerEngine for DockerEngine {
         self.ask_registry(reference, auth).await
     }
 
-    async fn create(&self, spec: &EngineSpec, own: &Ownership) -> Result<String, Error> {
-        self.create_container(spec, own).await
+    async fn create(&self, spec: &EngineSpec, ownership: &Ownership) -> Result<String, Error> {
+        self.create_container(spec, ownership).await
     }
 
     fn take_warnings(&self, id: &str) -> Vec<String> {
@@ -265,10 +265,10 @@ impl ContainerEngine for DockerEngine {
         id: &str,
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<Chunk, Error>>, Error> {
-        let task = OperationContext::container("read the logs of", id);
+        let context = OperationContext::container("read the logs of", id);
         // Check first, because the logs request does not respond until there is a line.
         let Some(container) = self.inspect_container(id).await? else {
-            return Err(task.not_found());
+            return Err(context.not_found());
         };
         let tail = request.tail.map_or_else(|| "all".to_owned(), |lines| lines.to_string());
         let mut options = LogsOptionsBuilder::new()
@@ -288,7 +288,7 @@ impl ContainerEngine for DockerEngine {
         let chunks = api.docker.logs(&container.id, Some(options.build()));
         let endpoint = self.connection.endpoint.clone();
         let chunks = chunks
-            .map(move |item| item.map(exec::chunk).map_err(|e| classify(&endpoint, &task, e)));
+            .map(move |item| item.map(exec::chunk).map_err(|e| classify(&endpoint, &context, e)));
         Ok(chunks.boxed())
     }
 

@@ -89,7 +89,7 @@ pub trait ContainerEngine: ImageStore {
     /// fails, the container is removed again.
     ///
     /// With network mode `host` or `none`, [`EngineSpec::networks`] is ignored.
-    async fn create(&self, spec: &EngineSpec, own: &Ownership) -> Result<String, Error>;
+    async fn create(&self, spec: &EngineSpec, ownership: &Ownership) -> Result<String, Error>;
 
     /// Takes the warnings that the engine returned when it created this container.
     fn take_warnings(&self, _id: &str) -> Vec<String> {

@@ -34,9 +34,9 @@ pub trait ImageStore: Send + Sync {
     /// engines that accept only complete archives.
     async fn layers_present(&self, layers: &[String]) -> Result<usize, Error>;
 
-    /// Exports the image with this id, without its tags and its lowest `without` layers. Layers
+    /// Exports the image with this id, without its tags and its lowest `skip_layers` layers. Layers
     /// that the engine cannot omit are included.
-    async fn save_image(&self, id: &str, without: usize) -> Result<Archive<Error>, Error>;
+    async fn save_image(&self, id: &str, skip_layers: usize) -> Result<Archive<Error>, Error>;
 
     /// Imports the single image in an archive and returns its id. Fails if a layer is neither in
     /// the archive nor on the engine.

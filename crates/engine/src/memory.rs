@@ -121,7 +121,7 @@ impl MemoryEngine {
         if !is_ours(volume) {
             return Err(Error::NotOurs { what });
         }
-        let mut mounts = world.containers.values().flat_map(|cell| &cell.spec.mounts);
+        let mut mounts = world.containers.values().flat_map(|simulated| &simulated.spec.mounts);
         if mounts.any(|m| m.kind == smr_model::MountKind::Volume && m.source == name) {
             return Err(Error::Conflict {
                 operation: format!("remove {what}"),
@@ -214,11 +214,11 @@ impl ContainerEngine for MemoryEngine {
     async fn list(&self) -> Result<Vec<Container>, Error> {
         self.enter(Operation::List, "").await?;
         let world = self.world();
-        let ours = world.containers.values().map(|cell| &cell.container);
-        let mut ours: Vec<Container> =
-            ours.filter(|container| self.owner.owns(&container.labels)).cloned().collect();
-        ours.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(ours)
+        let owned = world.containers.values().map(|simulated| &simulated.container);
+        let mut owned: Vec<Container> =
+            owned.filter(|container| self.owner.owns(&container.labels)).cloned().collect();
+        owned.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(owned)
     }
 
     async fn inspect(&self, id_or_name: &str) -> Result<Option<Container>, Error> {
@@ -280,9 +280,9 @@ impl ContainerEngine for MemoryEngine {
         }
     }
 
-    async fn create(&self, spec: &EngineSpec, own: &Ownership) -> Result<String, Error> {
+    async fn create(&self, spec: &EngineSpec, ownership: &Ownership) -> Result<String, Error> {
         self.enter(Operation::Create, &spec.name).await?;
-        self.create_container(spec, own)
+        self.create_container(spec, ownership)
     }
 
     fn take_warnings(&self, id: &str) -> Vec<String> {
@@ -399,7 +399,7 @@ impl ContainerEngine for MemoryEngine {
         if !self.owner.owns(&network.labels) {
             return Err(Error::NotOurs { what });
         }
-        if world.containers.values().any(|cell| cell.container.addresses.contains_key(name)) {
+        if world.containers.values().any(|simulated| simulated.container.addresses.contains_key(name)) {
             return Err(Error::Conflict {
                 operation: format!("remove {what}"),
                 conflict: Conflict::InUse(what),
@@ -413,7 +413,7 @@ impl ContainerEngine for MemoryEngine {
     async fn remove_foreign_network(&self, name: &str) -> Result<Vec<String>, Error> {
         self.enter(Operation::RemoveNetwork, name).await?;
         let mut world = self.world();
-        let containers = world.containers.values().map(|cell| &cell.container);
+        let containers = world.containers.values().map(|simulated| &simulated.container);
         let users = containers.filter(|it| it.addresses.contains_key(name));
         let users: Vec<String> = users.map(|it| it.name.clone()).collect();
         if users.is_empty() {
@@ -426,8 +426,8 @@ impl ContainerEngine for MemoryEngine {
     async fn list_networks(&self) -> Result<Vec<Network>, Error> {
         self.enter(Operation::ListNetworks, "").await?;
         let world = self.world();
-        let ours = world.networks.values().filter(|network| self.owner.owns(&network.labels));
-        Ok(ours.cloned().collect())
+        let owned = world.networks.values().filter(|network| self.owner.owns(&network.labels));
+        Ok(owned.cloned().collect())
     }
 
     async fn external_networks(&self) -> Result<Vec<Network>, Error> {
@@ -532,8 +532,8 @@ impl ContainerEngine for MemoryEngine {
     async fn list_volumes(&self) -> Result<Vec<Volume>, Error> {
         self.enter(Operation::ListVolumes, "").await?;
         let world = self.world();
-        let ours = world.volumes.values().filter(|volume| self.owner.owns(&volume.labels));
-        Ok(ours.cloned().collect())
+        let owned = world.volumes.values().filter(|volume| self.owner.owns(&volume.labels));
+        Ok(owned.cloned().collect())
     }
 
     async fn events(

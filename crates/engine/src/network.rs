@@ -5,42 +5,42 @@ use std::{collections::BTreeMap, net::IpAddr};
 use crate::types::{Network, NetworkRequest, Volume, VolumeRequest};
 
 /// Returns one message per difference between a network and the request.
-pub(crate) fn differences(request: &NetworkRequest, have: &Network) -> Vec<String> {
+pub(crate) fn differences(request: &NetworkRequest, existing: &Network) -> Vec<String> {
     let mut found = Vec::new();
     let driver = if request.driver.is_empty() { "bridge" } else { &request.driver };
-    if have.driver != driver {
-        found.push(format!("driver is `{}`, not `{driver}`", have.driver));
+    if existing.driver != driver {
+        found.push(format!("driver is `{}`, not `{driver}`", existing.driver));
     }
     let wanted = &request.subnet;
-    if !wanted.is_empty() && !have.subnets.iter().any(|subnet| same_range(subnet, wanted)) {
-        found.push(format!("address range is `{}`, not `{wanted}`", have.subnets.join(", ")));
+    if !wanted.is_empty() && !existing.subnets.iter().any(|subnet| same_range(subnet, wanted)) {
+        found.push(format!("address range is `{}`, not `{wanted}`", existing.subnets.join(", ")));
     }
-    if have.internal != request.internal {
-        let text = if have.internal { "it is internal" } else { "it is not internal" };
+    if existing.internal != request.internal {
+        let text = if existing.internal { "it is internal" } else { "it is not internal" };
         found.push(text.to_owned());
     }
-    found.extend(option_differences(&request.options, &have.options));
+    found.extend(option_differences(&request.options, &existing.options));
     found
 }
 
 /// Returns one message per difference between a volume and the request.
-pub(crate) fn volume_differences(request: &VolumeRequest, have: &Volume) -> Vec<String> {
+pub(crate) fn volume_differences(request: &VolumeRequest, existing: &Volume) -> Vec<String> {
     let mut found = Vec::new();
     let driver = if request.driver.is_empty() { "local" } else { &request.driver };
-    if have.driver != driver {
-        found.push(format!("driver is `{}`, not `{driver}`", have.driver));
+    if existing.driver != driver {
+        found.push(format!("driver is `{}`, not `{driver}`", existing.driver));
     }
-    found.extend(option_differences(&request.options, &have.options));
+    found.extend(option_differences(&request.options, &existing.options));
     found
 }
 
 /// Lists the differing options without their values, because volume options may contain passwords.
 fn option_differences<'a>(
     wanted: &'a BTreeMap<String, String>,
-    have: &'a BTreeMap<String, String>,
+    existing: &'a BTreeMap<String, String>,
 ) -> impl Iterator<Item = String> + 'a {
     // Ignore extra options, which the engine may have added.
-    let differing = wanted.iter().filter(|(key, value)| have.get(*key) != Some(value));
+    let differing = wanted.iter().filter(|(key, value)| existing.get(*key) != Some(value));
     differing.map(|(key, _)| format!("option `{key}` differs"))
 }
 
@@ -80,17 +80,17 @@ mod tests {
             subnet: "10.10.23.7/24".into(),
             ..Default::default()
         };
-        let mut have = Network {
+        let mut existing = Network {
             driver: "bridge".into(),
             subnets: vec!["10.10.23.0/24".into()],
             options: BTreeMap::from([("added.by.engine".into(), "true".into())]),
             ..Default::default()
         };
-        assert_eq!(differences(&request, &have), Vec::<String>::new());
-        have.subnets = vec!["10.10.24.0/24".into()];
-        have.internal = true;
+        assert_eq!(differences(&request, &existing), Vec::<String>::new());
+        existing.subnets = vec!["10.10.24.0/24".into()];
+        existing.internal = true;
         assert_eq!(
-            differences(&request, &have),
+            differences(&request, &existing),
             ["address range is `10.10.24.0/24`, not `10.10.23.7/24`", "it is internal"]
         );
     }

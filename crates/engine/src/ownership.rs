@@ -58,8 +58,8 @@ pub struct Owner {
 impl Owner {
     /// Returns whether the labels identify this cluster and node as the creator.
     pub fn owns(&self, labels: &BTreeMap<String, String>) -> bool {
-        let is = |key: &str, value: &str| labels.get(key).is_some_and(|have| have == value);
-        is(MANAGED.0, MANAGED.1) && is(CLUSTER, &self.cluster) && is(NODE, &self.node)
+        let has_label = |key: &str, value: &str| labels.get(key).is_some_and(|actual| actual == value);
+        has_label(MANAGED.0, MANAGED.1) && has_label(CLUSTER, &self.cluster) && has_label(NODE, &self.node)
     }
 
     /// Returns the labels for every resource of this node.

@@ -113,9 +113,9 @@ fn parse_view(key: &str) -> Option<ObjectKey> {
     }
     let mut object = ObjectKey::new(Kind::Custom, parts.next()?, parts.next()?);
     object.prefix = format!("{prefix}/{version}");
-    let whole = parts.next().is_none()
+    let is_valid = parts.next().is_none()
         && [prefix, version, &object.group, &object.name].iter().all(|part| !part.is_empty());
-    (whole && is_shown(&object)).then_some(object)
+    (is_valid && is_shown(&object)).then_some(object)
 }
 
 /// Returns the visible key of an object, unless it is hidden.

@@ -42,9 +42,9 @@ pub(crate) fn delete(request: &DeleteRangeRequest) -> Result<(), Status> {
 
 /// Validates a transaction and its nested ones. Each level may use the operations that the outer
 /// levels leave of the limit.
-pub(crate) fn txn(request: &TxnRequest, most: usize) -> Result<(), Status> {
-    let parts = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let Some(left) = most.checked_sub(parts) else { return Err(status::too_many_ops()) };
+pub(crate) fn txn(request: &TxnRequest, max_ops: usize) -> Result<(), Status> {
+    let count = request.compare.len().max(request.success.len()).max(request.failure.len());
+    let Some(left) = max_ops.checked_sub(count) else { return Err(status::too_many_ops()) };
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(status::empty_key());
     }

@@ -34,29 +34,29 @@ pub(crate) struct Connection {
 /// Returns a stream of accepted connections. At the limit, new ones wait in the listen backlog.
 pub(crate) fn connections(
     listener: TcpListener,
-    most: usize,
+    limit: usize,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    let places = Arc::new(Semaphore::new(most));
-    futures_util::stream::unfold((listener, places), |(listener, places)| async move {
-        let place = Arc::clone(&places).acquire_owned().await.ok()?;
+    let permits = Arc::new(Semaphore::new(limit));
+    futures_util::stream::unfold((listener, permits), |(listener, permits)| async move {
+        let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
         let (stream, _) = smr_listener::accept(&listener).await;
-        Some((Ok(Connection { stream, _place: place, _other: None }), (listener, places)))
+        Some((Ok(Connection { stream, _place: permit, _other: None }), (listener, permits)))
     })
 }
 
 /// Splits local connections into two streams: those of root and this process's user, and all
-/// others. The second is limited to `others` connections and closes the excess, so that other users
+/// others. The second is limited to `max_untrusted` connections and closes the excess, so that other users
 /// cannot lock root out.
 ///
 /// The returned future drives both streams and ends when the first is dropped.
 pub(crate) fn by_user(
     connections: impl Stream<Item = io::Result<Connection>>,
-    others: usize,
+    max_untrusted: usize,
 ) -> (impl Future<Output = ()>, [BoxStream<'static, io::Result<Connection>>; 2]) {
-    let (trusted, of_trusted) = mpsc::channel(1);
-    let (other, of_others) = mpsc::channel(1);
-    let places = Arc::new(Semaphore::new(others));
-    let parting = async move {
+    let (trusted, trusted_rx) = mpsc::channel(1);
+    let (other, other_rx) = mpsc::channel(1);
+    let permits = Arc::new(Semaphore::new(max_untrusted));
+    let dispatch = async move {
         let mut connections = std::pin::pin!(connections);
         loop {
             let next = tokio::select! {
@@ -64,8 +64,8 @@ pub(crate) fn by_user(
                 () = trusted.closed() => return,
             };
             let Some(Ok(mut connection)) = next else { return };
-            let ends = (connection.stream.peer_addr(), connection.stream.local_addr());
-            let (Ok(client), Ok(server)) = ends else { continue };
+            let addresses = (connection.stream.peer_addr(), connection.stream.local_addr());
+            let (Ok(client), Ok(server)) = addresses else { continue };
             let user = user(client, server)
                 .inspect_err(
                     |error| tracing::warn!(%error, "cannot determine the user of an etcd client"),
@@ -76,8 +76,8 @@ pub(crate) fn by_user(
             let to = if is_trusted {
                 &trusted
             } else {
-                let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
-                connection = Connection { _other: Some(place), ..connection };
+                let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
+                connection = Connection { _other: Some(permit), ..connection };
                 &other
             };
             if to.send(Ok(connection)).await.is_err() {
@@ -85,13 +85,13 @@ pub(crate) fn by_user(
             }
         }
     };
-    let parts = [of_trusted, of_others].map(|receiver| {
+    let streams = [trusted_rx, other_rx].map(|receiver| {
         let next = |mut receiver: mpsc::Receiver<_>| async move {
             receiver.recv().await.map(|connection| (connection, receiver))
         };
         futures_util::stream::unfold(receiver, next).boxed()
     });
-    (parting, parts)
+    (dispatch, streams)
 }
 
 fn own_user() -> u32 {
@@ -120,7 +120,7 @@ fn socket(from: SocketAddr, to: SocketAddr) -> io::Result<Option<InetResponseHea
     let (source, destination) = (from.ip().to_canonical(), to.ip().to_canonical());
     let mut header = NetlinkHeader::default();
     header.flags = NLM_F_REQUEST;
-    let question = SockDiagMessage::InetRequest(InetRequest {
+    let request = SockDiagMessage::InetRequest(InetRequest {
         family: if source.is_ipv4() { AF_INET } else { AF_INET6 },
         protocol: IPPROTO_TCP,
         extensions: ExtensionFlags::empty(),
@@ -135,10 +135,10 @@ fn socket(from: SocketAddr, to: SocketAddr) -> io::Result<Option<InetResponseHea
             cookie: [0xff; 8],
         },
     });
-    let mut question = NetlinkMessage::new(header, question.into());
-    question.finalize();
-    let mut bytes = vec![0; question.buffer_len()];
-    question.serialize(&mut bytes);
+    let mut request = NetlinkMessage::new(header, request.into());
+    request.finalize();
+    let mut bytes = vec![0; request.buffer_len()];
+    request.serialize(&mut bytes);
     // The kernel answers before `send` returns.
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;

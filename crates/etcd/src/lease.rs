@@ -37,9 +37,9 @@ impl LeaseClock {
     fn renewed(&self, shared: &Shared, lease: &Stored) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.len() >= TIDY_AT
-            && let Ok(living) = shared.store().leases()
+            && let Ok(active) = shared.store().leases()
         {
-            seen.retain(|id, _| living.binary_search_by_key(id, |lease| lease.id).is_ok());
+            seen.retain(|id, _| active.binary_search_by_key(id, |lease| lease.id).is_ok());
         }
         seen.insert(lease.id, (lease.renewals, Instant::now()));
     }
@@ -136,12 +136,12 @@ impl Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         self.0.require_write_access()?;
         self.0.require_leader(&request)?;
-        let place = self.0.stream_permit()?;
-        let start = Some((self.clone(), request.into_inner(), place));
+        let permit = self.0.stream_permit()?;
+        let start = Some((self.clone(), request.into_inner(), permit));
         // Handle one request at a time, which applies backpressure to a client that does not read
         // its responses.
-        let answers = stream::unfold(start, |state| async move {
-            let (service, mut requests, place) = state?;
+        let responses = stream::unfold(start, |state| async move {
+            let (service, mut requests, permit) = state?;
             let stop = service.0.stop.clone();
             let request = tokio::select! {
                 request = requests.message() => request,
@@ -149,14 +149,14 @@ impl Lease for LeaseService {
             };
             match request {
                 Ok(Some(request)) => match service.keep_alive(request.id).await {
-                    Ok(answer) => Some((Ok(answer), Some((service, requests, place)))),
+                    Ok(response) => Some((Ok(response), Some((service, requests, permit)))),
                     Err(error) => Some((Err(error), None)),
                 },
                 Ok(None) => None,
                 Err(error) => Some((Err(error), None)),
             }
         });
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn lease_time_to_live(
@@ -197,8 +197,8 @@ impl Lease for LeaseService {
         self.0.require_read_access()?;
         self.0.require_leader(&request)?;
         self.0.barrier().await?;
-        let living = self.0.store().leases().map_err(status::from_store_error)?;
-        let leases = living
+        let active = self.0.store().leases().map_err(status::from_store_error)?;
+        let leases = active
             .into_iter()
             .map(|lease| lease.id as i64)
             .filter(|id| self.keys(*id).is_ok())

@@ -75,12 +75,12 @@ impl Etcd {
     ///
     /// [`Error::NotLoopback`] for full access on a non-loopback address, and [`Error::Listen`].
     pub async fn start(options: Options) -> Result<Self, Error> {
-        let wanted = options.listen;
-        if options.access == Access::Full && !wanted.ip().is_loopback() {
-            return Err(Error::NotLoopback { address: wanted });
+        let requested = options.listen;
+        if options.access == Access::Full && !requested.ip().is_loopback() {
+            return Err(Error::NotLoopback { address: requested });
         }
-        let failed = |source| Error::Listen { address: wanted, source };
-        let listener = TcpListener::bind(wanted).await.map_err(failed)?;
+        let failed = |source| Error::Listen { address: requested, source };
+        let listener = TcpListener::bind(requested).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let (limits, access) = (options.limits, options.access);
         let stop = CancellationToken::new();

@@ -63,7 +63,7 @@ impl Shared {
     fn with(inner: Arc<Inner>, access: Access) -> Self {
         let limits = inner.options.limits;
         let [streams, watches] =
-            [limits.streams, limits.watches].map(|places| Arc::new(Semaphore::new(places)));
+            [limits.streams, limits.watches].map(|permits| Arc::new(Semaphore::new(permits)));
         Self { inner, access, streams, watches }
     }
 

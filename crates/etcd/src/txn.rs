@@ -166,9 +166,9 @@ fn number(op: CmpOp, wanted: i64, target: fn(u64) -> Target) -> (CmpOp, Target) 
 pub(crate) fn response(shared: &Shared, request: &TxnRequest, outcome: TxnOutcome) -> TxnResponse {
     let end = outcome.revision;
     // The keyspace reports only the final revision; etcd reports the revision as of each operation.
-    let begin = if changes(&outcome) { end - 1 } else { end };
+    let base_revision = if changes(&outcome) { end - 1 } else { end };
     let mut changed = false;
-    let responses = parts(request, outcome.succeeded, outcome.responses, begin, &mut changed);
+    let responses = parts(request, outcome.succeeded, outcome.responses, base_revision, &mut changed);
     TxnResponse { header: shared.header(end), succeeded: outcome.succeeded, responses }
 }
 
@@ -177,7 +177,7 @@ fn changes(outcome: &TxnOutcome) -> bool {
         OpResponse::Put { .. } => true,
         OpResponse::DeleteRange { deleted, .. } => *deleted > 0,
         OpResponse::Range(_) => false,
-        OpResponse::Txn(inside) => changes(inside),
+        OpResponse::Txn(nested) => changes(nested),
     })
 }
 
@@ -185,42 +185,42 @@ fn parts(
     request: &TxnRequest,
     succeeded: bool,
     responses: Vec<OpResponse>,
-    begin: Revision,
+    base: Revision,
     changed: &mut bool,
 ) -> Vec<ResponseOp> {
     let ops = if succeeded { &request.success } else { &request.failure };
-    let part = |(op, response): (&RequestOp, OpResponse)| {
+    let convert = |(op, response): (&RequestOp, OpResponse)| {
         let response = match (&op.request, response) {
             (_, OpResponse::Put { prev }) => {
                 *changed = true;
                 let mut put = put_response(prev);
-                put.header = plain_header(begin + 1);
+                put.header = plain_header(base + 1);
                 Response::ResponsePut(put)
             }
             (_, OpResponse::DeleteRange { deleted, prev }) => {
                 *changed |= deleted > 0;
                 let mut delete = delete_response(deleted, prev);
-                delete.header = plain_header(begin + u64::from(*changed));
+                delete.header = plain_header(base + u64::from(*changed));
                 Response::ResponseDeleteRange(delete)
             }
             (Some(Request::RequestRange(request)), OpResponse::Range(outcome)) => {
-                let header = plain_header(begin + u64::from(*changed));
+                let header = plain_header(base + u64::from(*changed));
                 Response::ResponseRange(RangeResponse {
                     header,
                     ..range::response(request, outcome)
                 })
             }
             (Some(Request::RequestRange(request)), OpResponse::Txn(areas)) => {
-                let outcome = range::gather(request, areas.responses, begin);
-                let header = plain_header(begin + u64::from(*changed));
+                let outcome = range::gather(request, areas.responses, base);
+                let header = plain_header(base + u64::from(*changed));
                 Response::ResponseRange(RangeResponse {
                     header,
                     ..range::response(request, outcome)
                 })
             }
-            (Some(Request::RequestTxn(request)), OpResponse::Txn(inside)) => {
-                let succeeded = inside.succeeded;
-                let responses = parts(request, succeeded, inside.responses, begin, changed);
+            (Some(Request::RequestTxn(request)), OpResponse::Txn(nested)) => {
+                let succeeded = nested.succeeded;
+                let responses = parts(request, succeeded, nested.responses, base, changed);
                 let header = plain_header(0);
                 Response::ResponseTxn(TxnResponse { header, succeeded, responses })
             }
@@ -229,7 +229,7 @@ fn parts(
         };
         ResponseOp { response: Some(response) }
     };
-    ops.iter().zip(responses).map(part).collect()
+    ops.iter().zip(responses).map(convert).collect()
 }
 
 /// Returns the header of an operation's response, which has only a revision.

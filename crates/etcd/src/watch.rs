@@ -32,17 +32,17 @@ impl Watch for WatchService {
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         self.0.require_leader(&request)?;
-        let place = self.0.stream_permit()?;
-        let led = wants_leader(&request);
-        let (answers, waiting) = mpsc::channel(WAITING);
-        let stream = WatchStream::new(self.0.clone(), request.into_inner(), answers, led);
+        let permit = self.0.stream_permit()?;
+        let needs_leader = wants_leader(&request);
+        let (responses, receiver) = mpsc::channel(WAITING);
+        let stream = WatchStream::new(self.0.clone(), request.into_inner(), responses, needs_leader);
         tokio::spawn(async move {
             stream.run().await;
-            drop(place);
+            drop(permit);
         });
-        let answers = streams::unfold(waiting, |mut waiting| async move {
-            waiting.recv().await.map(|answer| (answer, waiting))
+        let responses = streams::unfold(receiver, |mut receiver| async move {
+            receiver.recv().await.map(|response| (response, receiver))
         });
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(responses.boxed()))
     }
 }

@@ -102,12 +102,12 @@ impl RepoUrl {
             return Ok(Self::file(&decode(path)));
         }
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (login, place) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (login, host_port) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = match login.split_once(':') {
             Some((user, password)) => (user, Some(SecretString::from(decode(password)))),
             None => (login, None),
         };
-        let (host, port) = host_and_port(place)?;
+        let (host, port) = host_and_port(host_port)?;
         let path = path.trim_end_matches('/');
         if path.is_empty() {
             return Err(AddressError::NoPath);
@@ -135,11 +135,11 @@ impl RepoUrl {
     /// Parses the scp-style form `user@host:path`.
     fn like_scp(text: &str) -> Result<Self, AddressError> {
         let no_scheme = || AddressError::NoScheme(text.to_owned());
-        let (place, path) = text.split_once(':').ok_or_else(no_scheme)?;
-        if place.contains('/') {
+        let (authority, path) = text.split_once(':').ok_or_else(no_scheme)?;
+        if authority.contains('/') {
             return Err(no_scheme());
         }
-        let (user, host) = place.rsplit_once('@').unwrap_or(("", place));
+        let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         if host.is_empty() {
             return Err(AddressError::NoHost);
         }
@@ -214,12 +214,12 @@ impl PartialEq for RepoUrl {
     }
 }
 
-fn host_and_port(place: &str) -> Result<(String, Option<u16>), AddressError> {
-    let (host, port) = match place.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+fn host_and_port(text: &str) -> Result<(String, Option<u16>), AddressError> {
+    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, rest)) => (host, rest.strip_prefix(':')),
-        None => match place.split_once(':') {
+        None => match text.split_once(':') {
             Some((host, port)) => (host, Some(port)),
-            None => (place, None),
+            None => (text, None),
         },
     };
     if host.is_empty() {

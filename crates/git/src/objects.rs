@@ -52,8 +52,8 @@ impl<'r> Objects<'r> {
 
     /// Loads a tree.
     pub(crate) fn tree(&self, id: Oid) -> Result<git2::Tree<'r>, Error> {
-        let wrong = |_| Error::Git(format!("object {id} is not a directory"));
-        self.find(id)?.into_tree().map_err(wrong)
+        let wrong_type = |_| Error::Git(format!("object {id} is not a directory"));
+        self.find(id)?.into_tree().map_err(wrong_type)
     }
 
     /// Loads a commit, peeling tags.
@@ -64,8 +64,8 @@ impl<'r> Objects<'r> {
             match object.as_tag() {
                 Some(tag) => next = tag.target_id(),
                 None => {
-                    let wrong = |_| Error::Git(format!("object {id} is not a commit"));
-                    return object.into_commit().map_err(wrong);
+                    let wrong_type = |_| Error::Git(format!("object {id} is not a commit"));
+                    return object.into_commit().map_err(wrong_type);
                 }
             }
         }
@@ -73,8 +73,8 @@ impl<'r> Objects<'r> {
     }
 
     /// Loads the commit with this ID prefix, which must be unambiguous.
-    pub(crate) fn commit_by_prefix(&self, begin: &str) -> Result<git2::Commit<'r>, Error> {
-        let id = self.odb.exists_prefix(Oid::from_str(begin)?, begin.len())?;
+    pub(crate) fn commit_by_prefix(&self, prefix: &str) -> Result<git2::Commit<'r>, Error> {
+        let id = self.odb.exists_prefix(Oid::from_str(prefix)?, prefix.len())?;
         self.commit(id)
     }
 }

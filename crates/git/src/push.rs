@@ -59,10 +59,10 @@ impl Repository {
         match self.push_over(&connection, source, branch, &local) {
             Ok(()) => self.commit(&id.to_string()),
             // The rejection reason is free text, so check whether the branch has moved.
-            Err(Error::Rejected { address, said }) => {
+            Err(Error::Rejected { address, said: reason }) => {
                 let now = self.fetch(source, &format!("refs/heads/{branch}"))?.commit.id;
                 if now == base {
-                    return Err(Error::Rejected { address, said });
+                    return Err(Error::Rejected { address, said: reason });
                 }
                 Err(Error::BranchMoved { branch: branch.to_owned() })
             }
@@ -78,25 +78,25 @@ impl Repository {
         local: &str,
     ) -> Result<(), Error> {
         let mut remote = self.inner.remote_anonymous(&connection.url())?;
-        let refused = RefCell::new(None);
+        let rejection = RefCell::new(None);
         let mut callbacks = RemoteCallbacks::new();
-        callbacks.push_update_reference(|_, said| {
-            if let Some(said) = said {
-                *refused.borrow_mut() = Some(said.to_owned());
+        callbacks.push_update_reference(|_, reason| {
+            if let Some(reason) = reason {
+                *rejection.borrow_mut() = Some(reason.to_owned());
             }
             Ok(())
         });
         let mut options = PushOptions::new();
         options.remote_callbacks(callbacks);
-        let pushed = remote.push(&[format!("{local}:refs/heads/{branch}")], Some(&mut options));
+        let result = remote.push(&[format!("{local}:refs/heads/{branch}")], Some(&mut options));
         drop(options);
-        match (pushed, refused.into_inner()) {
+        match (result, rejection.into_inner()) {
             (Err(error), _) if error.code() == ErrorCode::NotFastForward => {
                 Err(Error::BranchMoved { branch: branch.to_owned() })
             }
             (Err(error), _) => Err(error.into()),
-            (Ok(()), Some(said)) => {
-                Err(Error::Rejected { address: source.address.to_string(), said })
+            (Ok(()), Some(reason)) => {
+                Err(Error::Rejected { address: source.address.to_string(), said: reason })
             }
             (Ok(()), None) => Ok(()),
         }

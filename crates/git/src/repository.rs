@@ -89,11 +89,11 @@ impl Repository {
         Ok(Self { inner, dir: dir.to_owned(), ending: CancellationToken::new() })
     }
 
-    /// Makes all operations on this clone fail with [`Error::Cancelled`] soon after `ending` is
+    /// Makes all operations on this clone fail with [`Error::Cancelled`] soon after `cancel` is
     /// cancelled.
     #[must_use]
-    pub fn with_cancellation(self, ending: CancellationToken) -> Self {
-        Self { ending, ..self }
+    pub fn with_cancellation(self, cancel: CancellationToken) -> Self {
+        Self { ending: cancel, ..self }
     }
 
     pub(crate) fn ending(&self) -> &CancellationToken {
@@ -127,7 +127,7 @@ impl Repository {
         // Skip other refs: code hosts keep one for every pull request.
         let is_meant = |name: &str| {
             matches!(name, "HEAD")
-                || ["refs/heads/", "refs/tags/"].iter().any(|begin| name.starts_with(begin))
+                || ["refs/heads/", "refs/tags/"].iter().any(|prefix| name.starts_with(prefix))
                 || name == revision.trim()
         };
         let heads: Vec<AdvertisedRef> = remote
@@ -150,8 +150,8 @@ impl Repository {
             }
         };
         if !self.has(&id) {
-            let place = name.strip_prefix("refs/").unwrap_or(&name);
-            download(connection, &mut remote, &[format!("+{name}:refs/smr/{place}")], depth)?;
+            let suffix = name.strip_prefix("refs/").unwrap_or(&name);
+            download(connection, &mut remote, &[format!("+{name}:refs/smr/{suffix}")], depth)?;
         }
         Ok((self.objects()?.commit(oid(&id)?)?.id().to_string(), branch))
     }
@@ -218,9 +218,9 @@ pub(crate) fn oid(id: &str) -> Result<Oid, Error> {
     Ok(Oid::from_str(id)?)
 }
 
-/// Truncates `text` after `longest` characters and marks the cut with an ellipsis.
-fn shorten(text: &str, longest: usize) -> String {
-    match text.char_indices().nth(longest) {
+/// Truncates `text` after `max_chars` characters and marks the cut with an ellipsis.
+fn shorten(text: &str, max_chars: usize) -> String {
+    match text.char_indices().nth(max_chars) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.to_owned(),
     }
@@ -229,7 +229,7 @@ fn shorten(text: &str, longest: usize) -> String {
 fn download(
     connection: &Connection,
     remote: &mut git2::Remote<'_>,
-    what: &[String],
+    refspecs: &[String],
     depth: i32,
 ) -> Result<(), Error> {
     let mut callbacks = RemoteCallbacks::new();
@@ -241,11 +241,11 @@ fn download(
     if depth > 0 {
         options.depth(depth);
     }
-    let Err(error) = remote.fetch(what, Some(&mut options), None) else { return Ok(()) };
+    let Err(error) = remote.fetch(refspecs, Some(&mut options), None) else { return Ok(()) };
     match error.class() {
         // The server lacks the `shallow` capability. Fetch the full history under the same limits.
         ErrorClass::Net if error.code() == ErrorCode::Invalid && depth > 0 => {
-            download(connection, remote, what, 0)
+            download(connection, remote, refspecs, 0)
         }
         ErrorClass::Indexer | ErrorClass::Invalid | ErrorClass::Zlib => {
             Err(connection.refused_pack(error.message()))

@@ -34,16 +34,16 @@ pub(crate) fn resolve(
     }
     let revision = revision.trim();
     let find = |name: &str| heads.iter().find(|head| head.name == name);
-    let named = |head: &AdvertisedRef| {
+    let to_target = |head: &AdvertisedRef| {
         let target = head.target.as_deref().unwrap_or(&head.name);
         let branch = target.strip_prefix("refs/heads/").map(str::to_owned);
         // Older servers do not advertise the target of `HEAD`: pick a branch with the same commit.
-        let same = || {
-            let alike =
+        let matching_branch = || {
+            let has_same_commit =
                 |it: &&AdvertisedRef| it.id == head.id && it.name.starts_with("refs/heads/");
-            heads.iter().find(alike).map(|it| it.name["refs/heads/".len()..].to_owned())
+            heads.iter().find(has_same_commit).map(|it| it.name["refs/heads/".len()..].to_owned())
         };
-        let branch = branch.or_else(|| (head.name == "HEAD").then(same).flatten());
+        let branch = branch.or_else(|| (head.name == "HEAD").then(matching_branch).flatten());
         FetchTarget::Named { name: head.name.clone(), id: head.id.clone(), branch }
     };
     let is_own = revision.is_empty() || revision == "HEAD";
@@ -55,7 +55,7 @@ pub(crate) fn resolve(
         vec![format!("refs/heads/{revision}"), format!("refs/tags/{revision}")]
     };
     if let Some(head) = names.iter().find_map(|name| find(name)) {
-        return Ok(named(head));
+        return Ok(to_target(head));
     }
     let is_id =
         (7..=40).contains(&revision.len()) && revision.chars().all(|c| c.is_ascii_hexdigit());

@@ -43,28 +43,28 @@ impl Repository {
         commit: &str,
         trusted: &[String],
     ) -> Result<String, SignatureError> {
-        let short = || commit.get(..7).unwrap_or(commit).to_owned();
+        let short_id = || commit.get(..7).unwrap_or(commit).to_owned();
         let read = |line: &String| {
             PublicKey::from_openssh(line.trim()).map_err(|_| SignatureError::Key(line.clone()))
         };
         let trusted = trusted.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        let id = oid(commit).map_err(|_| SignatureError::Missing(short()))?;
+        let id = oid(commit).map_err(|_| SignatureError::Missing(short_id()))?;
         // Check the commit's size before `extract_signature` inflates it.
         let found = self.objects().and_then(|objects| objects.commit(id).map(|it| it.id()));
-        let id = found.map_err(|_| SignatureError::Missing(short()))?;
+        let id = found.map_err(|_| SignatureError::Missing(short_id()))?;
         let (signature, content) = self
             .inner
             .extract_signature(&id, None)
-            .map_err(|_| SignatureError::Missing(short()))?;
+            .map_err(|_| SignatureError::Missing(short_id()))?;
         let signature =
-            SshSig::from_pem(&signature[..]).map_err(|_| SignatureError::Kind(short()))?;
+            SshSig::from_pem(&signature[..]).map_err(|_| SignatureError::Kind(short_id()))?;
         let found = PublicKey::from(signature.public_key().clone());
         let key = found.fingerprint(HashAlg::Sha256).to_string();
         if !trusted.iter().any(|it| it.key_data() == found.key_data()) {
-            return Err(SignatureError::UntrustedKey { commit: short(), key });
+            return Err(SignatureError::UntrustedKey { commit: short_id(), key });
         }
         let verified = found.verify(NAMESPACE, &content, &signature);
-        verified.map_err(|_| SignatureError::Altered(short()))?;
+        verified.map_err(|_| SignatureError::Altered(short_id()))?;
         Ok(key)
     }
 }

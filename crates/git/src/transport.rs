@@ -115,13 +115,13 @@ fn limit_objects(bytes: u64) {
 }
 
 impl Connection {
-    pub(crate) fn new(source: &Source, ending: &CancellationToken) -> Self {
+    pub(crate) fn new(source: &Source, cancel: &CancellationToken) -> Self {
         limit_objects(source.limits.bytes.max(OBJECT));
         let session = Arc::new(Session {
             source: source.clone(),
             runtime: Handle::current(),
             deadline: Instant::now() + source.limits.time,
-            ending: ending.clone(),
+            ending: cancel.clone(),
             left: AtomicU64::new(source.limits.bytes),
             names_left: AtomicU64::new(MAX_REF_BYTES),
             is_listing: AtomicBool::new(true),
@@ -171,8 +171,8 @@ impl Connection {
 
     /// Returns whether to continue. Records an error if cancelled or past the deadline.
     pub(crate) fn may_continue(&self) -> bool {
-        let Session { ending, deadline, .. } = &*self.session;
-        if ending.is_cancelled() {
+        let Session { ending: cancel, deadline, .. } = &*self.session;
+        if cancel.is_cancelled() {
             self.session.fail(Error::Cancelled);
         } else if Instant::now() >= *deadline {
             self.session.fail(self.session.timed_out());

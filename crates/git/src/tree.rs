@@ -128,9 +128,9 @@ impl Reader<'_> {
             }
             match entry.kind() {
                 Some(ObjectType::Tree) => {
-                    let inside = format!("{path}/");
-                    if wanted(&inside) {
-                        self.walk(entry.id(), &inside, depth + 1, wanted)?;
+                    let dir_prefix = format!("{path}/");
+                    if wanted(&dir_prefix) {
+                        self.walk(entry.id(), &dir_prefix, depth + 1, wanted)?;
                     }
                 }
                 Some(ObjectType::Blob) if wanted(&path) => {
@@ -157,8 +157,8 @@ impl Reader<'_> {
         }
         let target = String::from_utf8_lossy(&self.objects.file(link)?).into_owned();
         let from = format!("{}/{prefix}", self.base);
-        let place = join(&from, &target).filter(|_| !target.starts_with('/'));
-        let entry = place.map(|place| self.find(&place)).transpose()?.flatten();
+        let resolved = join(&from, &target).filter(|_| !target.starts_with('/'));
+        let entry = resolved.map(|resolved| self.find(&resolved)).transpose()?.flatten();
         match entry.filter(|entry| entry.mode != LINK) {
             None => Err(Error::SymlinkEscapes { path, target }),
             Some(Entry { id, kind: Some(ObjectType::Blob), mode }) => self.take(path, id, mode),

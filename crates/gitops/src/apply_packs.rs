@@ -27,14 +27,14 @@ impl Gitops {
     /// Fails if a pack violates the cluster's signature policy or a definition is invalid.
     pub async fn apply_packs(
         &self,
-        asked: PackApply,
+        request: PackApply,
         query: &ApplyQuery,
         actor: &Actor,
     ) -> Result<ApplyResponse, ApiError> {
         let control = self.control();
         let policy = self.signature_policy().await.map_err(Failure::into_api_error)?;
         let source = query.source.as_deref().unwrap_or(UNNAMED);
-        let (definitions, mut warnings) = read_definitions(&asked.documents, source)?;
+        let (definitions, mut warnings) = read_definitions(&request.documents, source)?;
         let of_source = |definition: Definition| SourcedDefinition {
             definition: definition.into(),
             file: source.to_owned(),
@@ -42,12 +42,12 @@ impl Gitops {
             is_from_compose: false,
         };
         let mut wanted: Vec<SourcedDefinition> = definitions.into_iter().map(of_source).collect();
-        for pack in asked.packs {
+        for pack in request.packs {
             let bundle: Bundle = serde_json::from_value(pack).map_err(|error| {
                 ApiError::new(Code::BadRequest, format!("invalid pack: {error}"))
             })?;
             policy.check(&bundle).map_err(Failure::into_api_error)?;
-            let inputs = Inputs { set: asked.set.clone(), ..Inputs::default() };
+            let inputs = Inputs { set: request.set.clone(), ..Inputs::default() };
             let work = move |scratch: &std::path::Path, inputs: &Inputs| {
                 // Prefix file names in messages with the pack reference.
                 let tree = Tree { directory: bundle.reference.clone(), ..tree(&bundle, "")? };
@@ -58,9 +58,9 @@ impl Gitops {
             wanted.extend(read.wanted);
             warnings.extend(read.warnings);
         }
-        let mistakes = duplicate_errors(&wanted);
-        if !mistakes.is_empty() {
-            return Err(Failure::invalid(&mistakes).into_api_error());
+        let errors = duplicate_errors(&wanted);
+        if !errors.is_empty() {
+            return Err(Failure::invalid(&errors).into_api_error());
         }
         if wanted.is_empty() {
             return Err(ApiError::new(Code::BadRequest, "there are no definitions in the pack"));

@@ -33,10 +33,10 @@ impl Gitops {
         &self,
         group: &str,
         name: &str,
-        asked: &GitopsCommit,
+        request: &GitopsCommit,
         actor: &Actor,
     ) -> Result<GitopsCommitted, ApiError> {
-        if asked.patch.as_object().is_none_or(serde_json::Map::is_empty) {
+        if request.patch.as_object().is_none_or(serde_json::Map::is_empty) {
             let hint = "specify the fields to change, for example `spec: {tag: \"1.36\"}`";
             return Err(ApiError::new(Code::BadRequest, "patch spec can't be empty").hint(hint));
         }
@@ -60,15 +60,15 @@ impl Gitops {
         let inputs = self.inputs(&spec).await.map_err(Failure::into_api_error)?;
         let (address, revision) = (source.address.clone(), spec.revision.clone());
         let scratch = self.scratch();
-        let asked = asked.clone();
-        let by = actor.name.clone();
+        let request = request.clone();
+        let requester = actor.name.clone();
         let work = move |clone: &crate::gitops::LocalClone| {
             let inputs = Inputs { ending: clone.ending.clone(), ..inputs };
             let author = Author { name: BOT.0.to_owned(), email: BOT.1.to_owned() };
-            let message = if asked.message.is_empty() {
-                format!("applied patch on the definition {}\n\nAsked for by {by}.", asked.object)
+            let message = if request.message.is_empty() {
+                format!("applied patch on the definition {}\n\nAsked for by {requester}.", request.object)
             } else {
-                asked.message.clone()
+                request.message.clone()
             };
             for _ in 0..ATTEMPTS {
                 let fetched = clone.repository.fetch(&source, &spec.revision)?;
@@ -79,7 +79,7 @@ impl Gitops {
                 let base = fetched.commit.id;
                 let tree = files(&clone.repository, &base, &spec.directory_path)?;
                 let before = read(&tree, &scratch, &inputs)?.wanted;
-                let (file, definition) = find(&before, &asked.object)?;
+                let (file, definition) = find(&before, &request.object)?;
                 let top = if tree.directory.is_empty() {
                     String::new()
                 } else {
@@ -87,23 +87,23 @@ impl Gitops {
                 };
                 let mut changed = tree.clone();
                 let path = file.strip_prefix(&top).unwrap_or(&file).to_owned();
-                let place = changed.files.iter_mut().find(|it| it.path == path);
-                let place = place.ok_or_else(|| no_definition(&asked.object))?;
-                let text = String::from_utf8(place.bytes.clone()).map_err(|_| {
+                let edited_file = changed.files.iter_mut().find(|it| it.path == path);
+                let edited_file = edited_file.ok_or_else(|| no_definition(&request.object))?;
+                let text = String::from_utf8(edited_file.bytes.clone()).map_err(|_| {
                     Failure::definitions(
                         "Encoding",
                         format!("`{file}` is not UTF-8; edit it manually"),
                         Vec::new(),
                     )
                 })?;
-                place.bytes = edit(&text, &asked.object, &asked.patch)
+                edited_file.bytes = edit(&text, &request.object, &request.patch)
                     .map_err(|why| {
                         Failure::definitions("Edit", format!("`{file}`: {why}"), Vec::new())
                     })?
                     .into_bytes();
-                let bytes = place.bytes.clone();
+                let bytes = edited_file.bytes.clone();
                 let after = read(&changed, &scratch, &inputs)?.wanted;
-                check(&before, &after, definition, &asked, &file)?;
+                check(&before, &after, definition, &request, &file)?;
                 let changes = [Change { path: file.clone(), bytes }];
                 match clone.repository.push(&source, &branch, &base, &changes, &author, &message) {
                     Ok(pushed) => return Ok((commit(pushed), file)),
@@ -139,18 +139,18 @@ fn check(
     before: &[SourcedDefinition],
     after: &[SourcedDefinition],
     definition: &Definition,
-    asked: &GitopsCommit,
+    request: &GitopsCommit,
     file: &str,
 ) -> Result<(), Failure> {
     let value = |definition: &Definition| serde_json::to_value(definition).unwrap_or_default();
     let mut expected = value(definition);
-    json_patch::merge(&mut expected, &asked.patch);
+    json_patch::merge(&mut expected, &request.patch);
     let by_key = |wanted: &[SourcedDefinition]| -> BTreeMap<ObjectKey, Definition> {
         wanted.iter().map(|it| (it.definition.key(), (*it.definition).clone())).collect()
     };
     let (mut before, mut after) = (by_key(before), by_key(after));
-    before.remove(&asked.object);
-    let changed = after.remove(&asked.object);
+    before.remove(&request.object);
+    let changed = after.remove(&request.object);
     // Compare parsed definitions, so that `1.50` equals `1.5` and explicit defaults do not matter.
     let parsed = smr_model::parse_value(&expected, &"patch".into());
     let wanted = parsed.documents.first().map(|document| &document.definition);

@@ -23,8 +23,8 @@ fn short(change: FieldChange) -> FieldChange {
         if text.len() <= VALUE {
             return Some(value);
         }
-        let begin: String = text.chars().take(VALUE / 2).collect();
-        Some(Value::from(format!("{begin}... ({} bytes)", text.len())))
+        let head: String = text.chars().take(VALUE / 2).collect();
+        Some(Value::from(format!("{head}... ({} bytes)", text.len())))
     };
     FieldChange { old: value(change.old), new: value(change.new), ..change }
 }
@@ -78,8 +78,8 @@ pub(crate) fn compare(
                         object.state = State::Drifted;
                         let paths: Vec<&str> = changes.iter().map(|it| it.path.as_str()).collect();
                         object.message = paths[..paths.len().min(3)].join(", ");
-                        let shown = if *is_secret { masked } else { short };
-                        object.changes = changes.into_iter().take(CHANGES).map(shown).collect();
+                        let for_status = if *is_secret { masked } else { short };
+                        object.changes = changes.into_iter().take(CHANGES).map(for_status).collect();
                     }
                 }
                 ApplyAction::Unchanged => {}
@@ -89,8 +89,8 @@ pub(crate) fn compare(
     }
     let defined: BTreeSet<ObjectKey> = wanted.iter().map(|it| it.definition.key()).collect();
     let is_mine = |stored: &ObjectMetadata| me.is_some() && stored.owner.as_ref() == me;
-    let mine = stored.iter().filter(|(_, stored)| is_mine(stored));
-    for (key, stored) in mine.filter(|(key, _)| !defined.contains(key)) {
+    let owned = stored.iter().filter(|(_, stored)| is_mine(stored));
+    for (key, stored) in owned.filter(|(key, _)| !defined.contains(key)) {
         let why = match (key.kind, stored.is_protected) {
             (_, true) => format!("protected by its label `{PRUNE_LABEL}`"),
             (Kind::Volume, _) => {

@@ -108,13 +108,13 @@ impl Gitops {
                     continue;
                 }
                 entry.due = None;
-                let ending = CancellationToken::new();
-                let (gitops, name) = (self.until(ending.clone()), name.clone());
+                let cancel = CancellationToken::new();
+                let (gitops, name) = (self.until(cancel.clone()), name.clone());
                 let task = running.spawn(async move {
                     let reconciled = gitops.reconcile(term, &name.0, &name.1).await;
                     (name, reconciled)
                 });
-                entry.running = Some(Running { task: task.id(), begun: Instant::now(), ending });
+                entry.running = Some(Running { task: task.id(), begun: Instant::now(), ending: cancel });
                 *(if entry.is_slow { &mut load.slow } else { &mut load.quick }) += 1;
             }
             let waiting = entries.values().filter(|entry| entry.running.is_none());
@@ -124,8 +124,8 @@ impl Gitops {
                 Duration::try_from(next.duration_since(now)).unwrap_or_default().min(LONGEST)
             });
             // Wake up when a reconciliation becomes slow, which frees its slot.
-            let begun = entries.values().filter_map(|entry| entry.running.as_ref());
-            let until_slow = begun.filter_map(|it| LONG.checked_sub(it.begun.elapsed())).min();
+            let in_progress = entries.values().filter_map(|entry| entry.running.as_ref());
+            let until_slow = in_progress.filter_map(|it| LONG.checked_sub(it.begun.elapsed())).min();
             let pause = until_slow.map_or(pause, |until_slow| pause.min(until_slow));
             tokio::select! {
                 change = changes.next() => match change {
@@ -159,11 +159,11 @@ impl Gitops {
         let now = Timestamp::now();
         let objects = store.range(&RangeQuery::prefix(keyspace::OBJECTS).keys_only())?;
         let objects = objects.kvs.iter().filter_map(|kv| keyspace::parse_object(&kv.key));
-        let present =
+        let existing =
             objects.filter(|key| key.kind == Kind::Gitops).map(|key| (key.group, key.name));
         let known = store.range(&RangeQuery::prefix(keyspace::GITOPS).keys_only())?;
         let known = known.kvs.iter().filter_map(|kv| keyspace::parse_gitops(&kv.key));
-        for name in present.chain(known) {
+        for name in existing.chain(known) {
             entries.entry(name).or_default().schedule(now);
         }
         Ok(())

@@ -56,11 +56,11 @@ impl LoadedDefinitions {
     /// Returns the first warnings and notes, truncated for storage in the status.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let all = self.warnings.iter().map(|warning| &warning.message).chain(&self.notes);
-        let short = |text: &String| match text.char_indices().nth(REMARK) {
+        let truncate = |text: &String| match text.char_indices().nth(REMARK) {
             Some((end, _)) => format!("{}...", &text[..end]),
             None => text.clone(),
         };
-        let mut remarks: Vec<String> = all.clone().take(REMARKS).map(short).collect();
+        let mut remarks: Vec<String> = all.clone().take(REMARKS).map(truncate).collect();
         let more = all.count() - remarks.len();
         if more > 0 {
             remarks.push(format!("{more} more not shown; `smrctl template` lists all"));
@@ -115,12 +115,12 @@ pub(crate) fn read(
 ) -> Result<LoadedDefinitions, Failure> {
     let read = read_all(tree, scratch, inputs)?;
     if read.wanted.is_empty() {
-        let place = match tree.directory.as_str() {
+        let location = match tree.directory.as_str() {
             "" => "in the repository root".to_owned(),
             directory => format!("in `{directory}`"),
         };
         let message = format!(
-            "no definitions found {place} or in its `definitions` subdirectory; set `directoryPath` to the directory \
+            "no definitions found {location} or in its `definitions` subdirectory; set `directoryPath` to the directory \
              that contains them; to remove all synced objects, remove the `gitops` object"
         );
         return Err(Failure::definitions("NoDefinitions", message, Vec::new()));
@@ -150,21 +150,21 @@ pub(crate) fn read_all(
     let top =
         if tree.directory.is_empty() { String::new() } else { format!("{}/", tree.directory) };
     let decryptor = Decryptor::new(&inputs.age_key);
-    let named = if tree.directory.is_empty() { &inputs.repository } else { &tree.directory };
-    let named = named.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
+    let dir_name = if tree.directory.is_empty() { &inputs.repository } else { &tree.directory };
+    let dir_name = dir_name.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
     let compose = ComposeOptions {
-        directory_name: Some(named.trim_end_matches(".git").to_owned()),
+        directory_name: Some(dir_name.trim_end_matches(".git").to_owned()),
         is_untrusted: true,
         ..ComposeOptions::default()
     };
     let set = &inputs.set;
     // Called for each file, so it doubles as the cancellation point.
-    let decrypt = |piece: SourceText| {
+    let decrypt = |source: SourceText| {
         if inputs.ending.is_cancelled() {
             let why = "reading was cancelled".to_owned();
-            return Err(PackError::Encrypted { file: piece.file, why });
+            return Err(PackError::Encrypted { file: source.file, why });
         }
-        decryptor.decrypt(piece)
+        decryptor.decrypt(source)
     };
     let files = tree.files.iter().map(|file| (file.path.as_str(), file.bytes.as_slice()));
     let found = match smr_pack::read_plain_files(scratch, files, &decrypt).transpose() {
@@ -182,38 +182,38 @@ pub(crate) fn read_all(
         }
     };
     // Rewrite paths in messages to be relative to the repository.
-    let here = format!("{}/", scratch.display());
-    let place = if tree.directory.is_empty() { "." } else { &tree.directory };
+    let scratch_prefix = format!("{}/", scratch.display());
+    let display_dir = if tree.directory.is_empty() { "." } else { &tree.directory };
     let found = found.map_err(|error| {
         let code = if matches!(error, PackError::Encrypted { .. }) { "Encrypted" } else { "Pack" };
-        let message = describe(&error).replace(&here, &top);
-        let message = decryptor.redact(message.replace(&here[..here.len() - 1], place));
+        let message = describe(&error).replace(&scratch_prefix, &top);
+        let message = decryptor.redact(message.replace(&scratch_prefix[..scratch_prefix.len() - 1], display_dir));
         Failure::definitions(code, message.clone(), vec![message])
     })?;
-    let told = |message: String| decryptor.redact(message.replace(&here, &top));
-    let files: BTreeSet<&str> = found.pieces.iter().map(|piece| piece.file.as_str()).collect();
+    let sanitize = |message: String| decryptor.redact(message.replace(&scratch_prefix, &top));
+    let files: BTreeSet<&str> = found.pieces.iter().map(|source| source.file.as_str()).collect();
     let mut read = LoadedDefinitions {
         wanted: Vec::new(),
-        warnings: found.warnings.into_iter().map(|it| Warning { message: told(it) }).collect(),
-        notes: found.notes.into_iter().map(told).collect(),
+        warnings: found.warnings.into_iter().map(|it| Warning { message: sanitize(it) }).collect(),
+        notes: found.notes.into_iter().map(sanitize).collect(),
     };
-    let (mut mistakes, mut size) = (Vec::new(), 0);
+    let (mut errors, mut size) = (Vec::new(), 0);
     let is_from_compose = !found.objects.is_empty();
-    let mut turn = inputs.files.turn();
-    for piece in &found.pieces {
+    let mut pass = inputs.files.turn();
+    for source in &found.pieces {
         if inputs.ending.is_cancelled() {
             return Err(Failure::cancelled());
         }
-        let file = piece.file.replace(&here, &top);
-        let is_secret = decryptor.may_contain_secrets(&piece.file, &files);
-        match turn.read(&piece.text, &file) {
+        let file = source.file.replace(&scratch_prefix, &top);
+        let is_secret = decryptor.may_contain_secrets(&source.file, &files);
+        match pass.read(&source.text, &file) {
             Ok(Parsed { definitions, warnings, size: more }) => {
                 size += more;
                 if size > LARGEST {
                     return Err(too_much(&file));
                 }
                 read.warnings
-                    .extend(warnings.into_iter().map(|it| Warning { message: told(it.message) }));
+                    .extend(warnings.into_iter().map(|it| Warning { message: sanitize(it.message) }));
                 let with_file = |definition| SourcedDefinition {
                     definition,
                     file: file.clone(),
@@ -223,20 +223,20 @@ pub(crate) fn read_all(
                 read.wanted.extend(definitions.into_iter().map(with_file));
             }
             Err(ControlError::Invalid { details }) => {
-                mistakes.extend(details.into_iter().map(|detail| {
-                    let hint = detail.hint.clone().map(told);
+                errors.extend(details.into_iter().map(|detail| {
+                    let hint = detail.hint.clone().map(sanitize);
                     map_to_source(
-                        ErrorDetail { message: told(detail.message.clone()), hint, ..detail },
-                        piece,
+                        ErrorDetail { message: sanitize(detail.message.clone()), hint, ..detail },
+                        source,
                     )
                 }));
             }
             Err(error) => return Err(error.into()),
         }
     }
-    mistakes.extend(duplicate_errors(&read.wanted));
-    if !mistakes.is_empty() {
-        return Err(Failure::invalid(&mistakes));
+    errors.extend(duplicate_errors(&read.wanted));
+    if !errors.is_empty() {
+        return Err(Failure::invalid(&errors));
     }
     Ok(read)
 }
@@ -274,8 +274,8 @@ fn clear(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Maps an error's location from the rendered text back to the source file.
-fn map_to_source(detail: ErrorDetail, piece: &SourceText) -> ErrorDetail {
-    let (_, line, column) = piece.source_position(detail.line as usize, detail.column as usize);
+fn map_to_source(detail: ErrorDetail, source: &SourceText) -> ErrorDetail {
+    let (_, line, column) = source.source_position(detail.line as usize, detail.column as usize);
     let number = |it: usize| u32::try_from(it).unwrap_or_default();
     ErrorDetail { line: number(line), column: number(column), ..detail }
 }
@@ -283,13 +283,13 @@ fn map_to_source(detail: ErrorDetail, piece: &SourceText) -> ErrorDetail {
 /// Returns an error for each duplicate definition of an object.
 pub(crate) fn duplicate_errors(wanted: &[SourcedDefinition]) -> Vec<ErrorDetail> {
     let mut files: BTreeMap<ObjectKey, &str> = BTreeMap::new();
-    let mut mistakes = Vec::new();
+    let mut errors = Vec::new();
     for it in wanted {
         let key = it.definition.key();
         if let Some(first) = files.get(&key) {
             let message = format!("`{key}` is already defined in `{first}`");
             let hint = Some("keep one of the two, or give them different names".to_owned());
-            mistakes.push(ErrorDetail {
+            errors.push(ErrorDetail {
                 file: it.file.clone(),
                 message,
                 hint,
@@ -299,7 +299,7 @@ pub(crate) fn duplicate_errors(wanted: &[SourcedDefinition]) -> Vec<ErrorDetail>
             files.insert(key, &it.file);
         }
     }
-    mistakes
+    errors
 }
 
 #[cfg(test)]

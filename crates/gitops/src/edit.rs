@@ -19,12 +19,12 @@ pub(crate) fn edit(text: &str, key: &ObjectKey, patch: &Value) -> Result<String,
     let file = parsed.tree();
     let documents: Vec<Mapping> = file.documents().filter_map(|it| it.as_mapping()).collect();
     let is_it = |document: &&Mapping| {
-        let has = |path: &[&str], wanted: &str| {
+        let field_equals = |path: &[&str], wanted: &str| {
             scalar(document, path).is_some_and(|found| found.eq_ignore_ascii_case(wanted))
         };
-        has(&["kind"], key.kind.as_str())
-            && has(&["meta", "group"], &key.group)
-            && has(&["meta", "name"], &key.name)
+        field_equals(&["kind"], key.kind.as_str())
+            && field_equals(&["meta", "group"], &key.group)
+            && field_equals(&["meta", "name"], &key.name)
     };
     let document = match (documents.iter().find(is_it), documents.as_slice()) {
         (Some(document), _) | (None, [document]) => document,

@@ -36,42 +36,42 @@ impl<'k> Decryptor<'k> {
     }
 
     /// Decrypts a SOPS file, or returns any other file unchanged.
-    pub(crate) fn decrypt(&self, piece: SourceText) -> Result<SourceText, Error> {
-        let failed = |why: String| Error::Encrypted { file: piece.file.clone(), why };
+    pub(crate) fn decrypt(&self, source: SourceText) -> Result<SourceText, Error> {
+        let failed = |why: String| Error::Encrypted { file: source.file.clone(), why };
         // Reject leftover ciphertext, which would otherwise become a container's password.
         let check = |text: &str| {
             let is_left = smr_sops::has_encrypted_value(text);
             if is_left { Err(failed(STILL_ENCRYPTED.to_owned())) } else { Ok(()) }
         };
-        if !smr_sops::is_encrypted(&piece.text) {
-            check(&piece.text)?;
-            return Ok(piece);
+        if !smr_sops::is_encrypted(&source.text) {
+            check(&source.text)?;
+            return Ok(source);
         }
         if self.age_key.trim().is_empty() {
             let why = "is encrypted; store the age key in a `certkey` object and reference it in `ageKeyRef`";
             return Err(failed(why.to_owned()));
         }
         let keys = Keys::parse(self.age_key).map_err(|error| failed(describe(&error)))?;
-        let (text, values) = smr_sops::decrypt_file(&piece.file, &piece.text, &keys)
+        let (text, values) = smr_sops::decrypt_file(&source.file, &source.text, &keys)
             .map_err(|error| failed(describe(&error)))?;
         check(&text)?;
-        self.opened.borrow_mut().add(&piece.file, &values);
-        Ok(SourceText { text: text.to_string(), ..piece })
+        self.opened.borrow_mut().add(&source.file, &values);
+        Ok(SourceText { text: text.to_string(), ..source })
     }
 
     /// Returns whether the definitions from `file` may contain decrypted data. `definitions` lists
     /// all definition files; any other encrypted file, such as variables, may affect all of them.
     pub(crate) fn may_contain_secrets(&self, file: &str, definitions: &BTreeSet<&str>) -> bool {
-        let opened = self.opened.borrow();
-        opened.files.contains(file)
-            || opened.files.iter().any(|file| !definitions.contains(file.as_str()))
+        let decrypted = self.opened.borrow();
+        decrypted.files.contains(file)
+            || decrypted.files.iter().any(|file| !definitions.contains(file.as_str()))
     }
 
     /// Redacts the decrypted values from a message.
     pub(crate) fn redact(&self, text: String) -> String {
-        let opened = self.opened.borrow();
+        let decrypted = self.opened.borrow();
         let hide = |text: String, value: &Zeroizing<String>| text.replace(value.as_str(), MASK);
-        opened.values.iter().fold(text, hide)
+        decrypted.values.iter().fold(text, hide)
     }
 }
 
@@ -80,8 +80,8 @@ impl Opened {
         self.files.insert(file.to_owned());
         // Redact line by line: a message may quote one line of a multi-line value.
         let lines = values.iter().flat_map(|value| value.lines()).map(str::trim);
-        let long = lines.filter(|line| line.len() >= SHORTEST);
-        self.values.extend(long.map(|line| Zeroizing::new(line.to_owned())));
+        let redactable = lines.filter(|line| line.len() >= SHORTEST);
+        self.values.extend(redactable.map(|line| Zeroizing::new(line.to_owned())));
         self.values.sort_by_key(|value| std::cmp::Reverse(value.len()));
     }
 }

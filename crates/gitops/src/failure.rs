@@ -30,11 +30,11 @@ impl Failure {
     pub(crate) fn git(code: &str, message: impl Into<String>) -> Self {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::GitInvalid;
-        let (mistakes, details) = (Vec::new(), Vec::new());
+        let (errors, details) = (Vec::new(), Vec::new());
         Self {
             state,
             reason,
-            mistakes,
+            mistakes: errors,
             details,
             is_transient: false,
             is_costly: false,
@@ -46,7 +46,7 @@ impl Failure {
     pub(crate) fn definitions(
         code: &str,
         message: impl Into<String>,
-        mistakes: Vec<String>,
+        errors: Vec<String>,
     ) -> Self {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::DefinitionsInvalid;
@@ -54,7 +54,7 @@ impl Failure {
         Self {
             state,
             reason,
-            mistakes,
+            mistakes: errors,
             details,
             is_transient: false,
             is_costly: false,
@@ -165,14 +165,14 @@ impl From<ControlError> for Failure {
 impl Failure {
     /// Creates a failure from validation errors.
     pub(crate) fn invalid(details: &[ErrorDetail]) -> Self {
-        let mistakes: Vec<String> =
+        let errors: Vec<String> =
             details.iter().filter(|it| it.is_error()).map(ToString::to_string).collect();
-        let message = match mistakes.as_slice() {
+        let message = match errors.as_slice() {
             [only] => only.clone(),
             [first, more @ ..] => format!("{first} (and {} more)", more.len()),
             [] => "the definitions are not valid".to_owned(),
         };
-        Self { details: details.to_vec(), ..Self::definitions("Invalid", message, mistakes) }
+        Self { details: details.to_vec(), ..Self::definitions("Invalid", message, errors) }
     }
 
     /// Converts the failure to an API error.

@@ -73,9 +73,9 @@ impl Gitops {
         }
     }
 
-    /// Returns a handle whose work stops when `ending` is cancelled.
-    pub(crate) fn until(&self, ending: CancellationToken) -> Self {
-        Self { ending, ..self.clone() }
+    /// Returns a handle whose work stops when `cancel` is cancelled.
+    pub(crate) fn until(&self, cancel: CancellationToken) -> Self {
+        Self { ending: cancel, ..self.clone() }
     }
 
     /// Returns a unique scratch directory path.
@@ -95,8 +95,8 @@ impl Gitops {
         read: impl FnOnce(&Path, &Inputs) -> Result<LoadedDefinitions, Failure> + Send + 'static,
     ) -> Result<LoadedDefinitions, Failure> {
         let scratch = self.scratch();
-        let work = move |ending: &CancellationToken| {
-            let done = read(&scratch, &Inputs { ending: ending.clone(), ..inputs });
+        let work = move |cancel: &CancellationToken| {
+            let done = read(&scratch, &Inputs { ending: cancel.clone(), ..inputs });
             // After a panic, the directory remains until the node's next start.
             let _ = std::fs::remove_dir_all(&scratch);
             done
@@ -113,9 +113,9 @@ impl Gitops {
         work: impl FnOnce(&LocalClone) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let folder = copy_of(address, revision);
-        let with_clone = move |dir: &Path, ending: &CancellationToken| {
-            let repository = Repository::open(&dir.join("copy"))?.with_cancellation(ending.clone());
-            work(&LocalClone { repository, ending: ending.clone() })
+        let with_clone = move |dir: &Path, cancel: &CancellationToken| {
+            let repository = Repository::open(&dir.join("copy"))?.with_cancellation(cancel.clone());
+            work(&LocalClone { repository, ending: cancel.clone() })
         };
         self.in_folder(&folder, with_clone).await
     }
@@ -127,18 +127,18 @@ impl Gitops {
         work: impl FnOnce(&Path, &CancellationToken) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let dir = self.options.dir.join(folder);
-        let turn = {
-            let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(turns.entry(dir.clone()).or_default())
+        let dir_lock = {
+            let mut locks = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(locks.entry(dir.clone()).or_default())
         };
-        let turn = tokio::select! {
-            turn = turn.lock_owned() => turn,
+        let dir_lock = tokio::select! {
+            dir_lock = dir_lock.lock_owned() => dir_lock,
             () = self.ending.cancelled() => return Err(Failure::cancelled()),
         };
-        let work = move |ending: &CancellationToken| {
+        let work = move |cancel: &CancellationToken| {
             // Hold the lock until the work ends, even if the caller stops waiting.
-            let _turn = turn;
-            work(&dir, ending)
+            let _turn = dir_lock;
+            work(&dir, cancel)
         };
         // Double the limit, so that the fetch's own timeout fires first with a better message.
         guarded_work::run(self.options.limits.time * 2, &self.ending, work).await
@@ -180,9 +180,9 @@ fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> Option<String> {
 
 /// Returns the directory name of the clone for a repository and revision.
 fn copy_of(address: &RepoUrl, revision: &str) -> String {
-    let place = address.to_string();
-    let place = if revision.is_empty() { place } else { format!("{place} {revision}") };
-    folder(address.name(), &place)
+    let identity = address.to_string();
+    let identity = if revision.is_empty() { identity } else { format!("{identity} {revision}") };
+    folder(address.name(), &identity)
 }
 
 /// Builds a directory name from a readable name and a hash of the address.

@@ -18,33 +18,33 @@ use crate::failure::Failure;
 /// The thread's stack size in bytes. Only the used part takes memory.
 const STACK: usize = 64 << 20;
 
-/// Runs `work` for at most `limit`. The token passed to it is cancelled on timeout, when `ending`
+/// Runs `work` for at most `limit`. The token passed to it is cancelled on timeout, when `cancel`
 /// is cancelled, or when this future is dropped.
 pub(crate) async fn run<T: Send + 'static>(
     limit: Duration,
-    ending: &CancellationToken,
+    cancel: &CancellationToken,
     work: impl FnOnce(&CancellationToken) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    let token = ending.child_token();
+    let token = cancel.child_token();
     let _when_dropped = token.clone().drop_guard();
     let (sender, receiver) = oneshot::channel();
-    let (runtime, of_work) = (Handle::current(), token.clone());
+    let (runtime, work_token) = (Handle::current(), token.clone());
     let body = move || {
         let _runtime = runtime.enter();
         // The caller may have stopped waiting.
-        let _ = sender.send(catch_unwind(AssertUnwindSafe(|| work(&of_work))));
+        let _ = sender.send(catch_unwind(AssertUnwindSafe(|| work(&work_token))));
     };
     let started = thread::Builder::new().name("gitops".to_owned()).stack_size(STACK).spawn(body);
     started.map_err(|error| Failure::internal(&format!("cannot start a thread: {error}")))?;
     tokio::select! {
         done = receiver => match done {
             // After cancellation, the result says nothing about the repository.
-            _ if ending.is_cancelled() => Err(Failure::cancelled()),
+            _ if cancel.is_cancelled() => Err(Failure::cancelled()),
             Ok(Ok(done)) => done,
             Ok(Err(_)) | Err(_) => Err(Failure::panicked()),
         },
         () = tokio::time::sleep(limit) => Err(Failure::too_long(limit)),
-        () = ending.cancelled() => Err(Failure::cancelled()),
+        () = cancel.cancelled() => Err(Failure::cancelled()),
     }
 }
 
@@ -58,8 +58,8 @@ mod tests {
 
     /// Returns work that runs until cancelled and then signals `ended`.
     fn endless(ended: mpsc::Sender<()>) -> impl FnOnce(&CancellationToken) -> Result<(), Failure> {
-        move |ending| {
-            while !ending.is_cancelled() {
+        move |cancel| {
+            while !cancel.is_cancelled() {
                 thread::yield_now();
             }
             ended.send(()).unwrap();

@@ -26,8 +26,8 @@ impl ObjectMetadata {
     pub(crate) fn from_object(object: &DecryptedObject) -> Self {
         let meta = &object.definition.meta;
         let is_protected = meta.labels.get(PRUNE_LABEL).is_some_and(|it| it == "false");
-        let (revision, by) = (object.revision, object.by.clone());
-        Self { owner: meta.owner.clone(), is_protected, revision, by }
+        let (revision, changed_by) = (object.revision, object.by.clone());
+        Self { owner: meta.owner.clone(), is_protected, revision, by: changed_by }
     }
 }
 

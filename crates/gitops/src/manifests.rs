@@ -117,14 +117,14 @@ impl Manifests {
         Ok(is_complete)
     }
 
-    /// Atomically applies the differences of one file. `before` holds the definitions of earlier
+    /// Atomically applies the differences of one file. `earlier` holds the definitions of earlier
     /// files.
     async fn apply_file(
         &mut self,
         path: &Path,
         text: &str,
         inventory: &Inventory,
-        before: &mut BTreeMap<ObjectKey, SourcedDefinition>,
+        earlier: &mut BTreeMap<ObjectKey, SourcedDefinition>,
     ) -> Result<(), Failure> {
         let file = path.display().to_string();
         let (definitions, warnings) = read_definitions(text, &file)?;
@@ -141,34 +141,34 @@ impl Manifests {
         self.defined.extend(wanted.iter().map(|it| it.definition.key()));
         // Identical duplicates are harmless; conflicting ones would overwrite each other forever.
         let differs = |it: &&SourcedDefinition| {
-            let other = before.get(&it.definition.key());
+            let other = earlier.get(&it.definition.key());
             other.is_some_and(|other| other.definition != it.definition)
         };
-        let others = wanted.iter().filter(differs).map(|it| &before[&it.definition.key()]);
-        let both: Vec<SourcedDefinition> = others.chain(&wanted).cloned().collect();
-        let mistakes = duplicate_errors(&both);
-        if !mistakes.is_empty() {
-            return Err(Failure::invalid(&mistakes));
+        let others = wanted.iter().filter(differs).map(|it| &earlier[&it.definition.key()]);
+        let combined: Vec<SourcedDefinition> = others.chain(&wanted).cloned().collect();
+        let errors = duplicate_errors(&combined);
+        if !errors.is_empty() {
+            return Err(Failure::invalid(&errors));
         }
-        before.extend(wanted.iter().map(|it| (it.definition.key(), it.clone())));
-        let same = InSyncDefinitions::default();
-        let place =
-            PlanContext { control: &self.control, owner: None, actor: &self.actor, same: &same };
-        let objects = place.plan(&wanted, inventory).await?;
+        earlier.extend(wanted.iter().map(|it| (it.definition.key(), it.clone())));
+        let in_sync = InSyncDefinitions::default();
+        let context =
+            PlanContext { control: &self.control, owner: None, actor: &self.actor, same: &in_sync };
+        let objects = context.plan(&wanted, inventory).await?;
         check_owners(&objects)?;
-        let differ = objects.into_iter().filter(|it| it.state != GitopsObjectState::Synced);
-        let differ: BTreeSet<ObjectKey> = differ.map(|it| it.key).collect();
-        if differ.is_empty() {
+        let out_of_sync = objects.into_iter().filter(|it| it.state != GitopsObjectState::Synced);
+        let out_of_sync: BTreeSet<ObjectKey> = out_of_sync.map(|it| it.key).collect();
+        if out_of_sync.is_empty() {
             return Ok(());
         }
-        let changed = wanted.iter().filter(|it| differ.contains(&it.definition.key()));
+        let changed = wanted.iter().filter(|it| out_of_sync.contains(&it.definition.key()));
         let changed = changed.map(|it| (*it.definition).clone()).collect();
         // Apply as if through this node, so that replicas without placement rules run here.
         let done = self
             .control
             .apply_read(changed, Vec::new(), ApplyOptions::default(), false, &self.actor)
             .await?;
-        tracing::info!(file, objects = differ.len(), "manifest applied");
+        tracing::info!(file, objects = out_of_sync.len(), "manifest applied");
         for warning in done.warnings {
             self.said.warning(path, &warning.message);
         }
@@ -213,7 +213,7 @@ impl LogDeduplicator {
 
 /// Reads the definition files under `dir` in path order, skipping pack metadata. Unreadable and
 /// apparently misnamed files are logged and skipped.
-fn read(dir: &Path, said: &mut LogDeduplicator) -> Result<BTreeMap<PathBuf, String>, Failure> {
+fn read(dir: &Path, log: &mut LogDeduplicator) -> Result<BTreeMap<PathBuf, String>, Failure> {
     let unreadable = |error: io::Error| {
         Failure::internal(&format!("cannot read directory `{}`: {error}", dir.display()))
     };
@@ -224,7 +224,7 @@ fn read(dir: &Path, said: &mut LogDeduplicator) -> Result<BTreeMap<PathBuf, Stri
             match entries(&path) {
                 Ok(more) => open.extend(more),
                 Err(error) => {
-                    said.warning(&path, &format!("skipped: cannot read directory: {error}"))
+                    log.warning(&path, &format!("skipped: cannot read directory: {error}"))
                 }
             }
             continue;
@@ -234,12 +234,12 @@ fn read(dir: &Path, said: &mut LogDeduplicator) -> Result<BTreeMap<PathBuf, Stri
             FileName::Definitions if matches!(name, "Pack.yaml" | "variables.yaml") => {}
             FileName::Definitions => match text(&path) {
                 Ok(text) => drop(files.insert(path, text)),
-                Err(error) => said.warning(&path, &format!("manifest skipped: {error}")),
+                Err(error) => log.warning(&path, &format!("manifest skipped: {error}")),
             },
             FileName::Disguised => {
                 let doubt =
                     "skipped: the file name does not end in `.yaml`, `.yml` or `.json`; rename it";
-                said.warning(&path, doubt);
+                log.warning(&path, doubt);
             }
             FileName::Other => {}
         }

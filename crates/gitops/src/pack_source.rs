@@ -49,8 +49,8 @@ impl Gitops {
         let policy = self.signature_policy().await?;
         let client = self.registry(spec, &reference.registry).await?;
         let fetched = |commit| Fetched { commit, branch: String::new(), host_key: String::new() };
-        let former = status.commit.clone().filter(|_| status.repository == spec.repo_url);
-        let meant = match &reference.version {
+        let previous = status.commit.clone().filter(|_| status.repository == spec.repo_url);
+        let resolved = match &reference.version {
             Some(Version::Digest(digest)) => Some(digest.clone()),
             Some(version) => match client.manifest_digest(&reference.repository, version).await {
                 Err(error) if error.is_unreachable() => return Err(error.into()),
@@ -60,20 +60,20 @@ impl Gitops {
             None => None,
         };
         let folder = folder_of(key, spec);
-        if let (Some(digest), Some(former)) = (meant, &former)
-            && digest.as_str().strip_prefix(SHA256) == Some(&former.id)
-            && let Some(kept) = self.kept_pack(&folder, &former.id).await?
+        if let (Some(digest), Some(previous)) = (resolved, &previous)
+            && digest.as_str().strip_prefix(SHA256) == Some(&previous.id)
+            && let Some(cached) = self.kept_pack(&folder, &previous.id).await?
             // Otherwise pull again: the pack may have been signed since it was cached.
-            && policy.check(&kept).is_ok()
+            && policy.check(&cached).is_ok()
         {
-            return Ok(fetched(former.clone()));
+            return Ok(fetched(previous.clone()));
         }
         let bundle = client.bundle(&reference).await?;
         policy.check(&bundle)?;
         let digest = bundle.digest();
         let id = digest.as_str().trim_start_matches(SHA256).to_owned();
-        let commit = match former.filter(|former| former.id == id) {
-            Some(former) => former,
+        let commit = match previous.filter(|previous| previous.id == id) {
+            Some(previous) => previous,
             None => GitCommit {
                 id,
                 author: String::new(),
@@ -82,9 +82,9 @@ impl Gitops {
             },
         };
         let synced = status.synced.as_ref().map(|synced| synced.commit.id.clone());
-        let kept = [commit.id.clone(), synced.unwrap_or_default()];
+        let cached = [commit.id.clone(), synced.unwrap_or_default()];
         let keep = move |dir: &Path, _: &CancellationToken| {
-            save(&dir.join("packs"), &kept, &bundle)
+            save(&dir.join("packs"), &cached, &bundle)
                 .map_err(|error| Failure::internal(&format!("failed to cache the pack: {error}")))
         };
         self.in_folder(&folder, keep).await?;
@@ -140,9 +140,9 @@ impl Gitops {
             pack_limit: limits.bytes,
             ..Options::default()
         };
-        let ours = smr_git::system_ca_bundle().filter(|_| !is_loopback(registry));
+        let ca_bundle = smr_git::system_ca_bundle().filter(|_| !is_loopback(registry));
         let trusting =
-            Options { authorities: ours.and_then(|it| fs::read(it).ok()), ..options.clone() };
+            Options { authorities: ca_bundle.and_then(|it| fs::read(it).ok()), ..options.clone() };
         // One unusable certificate invalidates the whole bundle: fall back to the built-in CAs.
         let client = Client::new(registry, credential.clone(), &trusting)
             .or_else(|_| Client::new(registry, credential, &options));
@@ -152,13 +152,13 @@ impl Gitops {
 
 /// Returns the reference to an object's pack at `revision`.
 fn reference(spec: &GitopsSpec, revision: &str) -> Result<Reference, Failure> {
-    let wrong =
+    let invalid =
         |error: ReferenceError| Failure::git("Address", format!("{error}; {}", error.hint()));
     let version = match revision.parse::<Digest>() {
         Ok(digest) => format!("@{digest}"),
         Err(_) => format!(":{revision}"),
     };
-    format!("{}{version}", spec.repo_url).parse().map_err(wrong)
+    format!("{}{version}", spec.repo_url).parse().map_err(invalid)
 }
 
 /// Returns the files in a directory of a pack that may hold definitions.
@@ -174,10 +174,10 @@ pub(crate) fn tree(bundle: &Bundle, directory: &str) -> Result<Tree, Failure> {
         None => is_wanted(path),
     };
     let files = bundle.files(&|path| below(path).is_some_and(|path| can_define(&path)))?;
-    let named = |(path, bytes): (String, Vec<u8>)| {
+    let to_file = |(path, bytes): (String, Vec<u8>)| {
         Some(File { path: below(&path)?, bytes, executable: false })
     };
-    let files = files.into_iter().filter_map(named).collect();
+    let files = files.into_iter().filter_map(to_file).collect();
     Ok(Tree { directory: directory.to_owned(), files })
 }
 

@@ -73,12 +73,12 @@ pub(crate) struct ParsePass<'f> {
 
 impl ParsePass<'_> {
     pub(crate) fn read(&mut self, text: &str, file: &str) -> Result<Parsed, Error> {
-        let place = (file.to_owned(), Digest::compute(text.as_bytes()));
-        let parsed = match self.before.get(&place) {
+        let key = (file.to_owned(), Digest::compute(text.as_bytes()));
+        let parsed = match self.before.get(&key) {
             Some(parsed) => parsed.clone(),
             None => Parsed::read(text, file)?,
         };
-        self.now.insert(place, parsed.clone());
+        self.now.insert(key, parsed.clone());
         Ok(parsed)
     }
 }

@@ -50,11 +50,11 @@ impl PlanContext<'_> {
 
 /// Fails if any of the objects has another owner.
 pub(crate) fn check_owners(objects: &[GitopsObject]) -> Result<(), Failure> {
-    let taken = objects.iter().filter(|it| it.state == GitopsObjectState::NotOwner);
-    let taken: Vec<String> =
-        taken.map(|it| format!("{}: `{}`: {}", it.file, it.key, it.message)).collect();
-    match taken.first() {
-        Some(first) => Err(Failure::definitions("NotOwner", first.clone(), taken.clone())),
+    let conflicts = objects.iter().filter(|it| it.state == GitopsObjectState::NotOwner);
+    let conflicts: Vec<String> =
+        conflicts.map(|it| format!("{}: `{}`: {}", it.file, it.key, it.message)).collect();
+    match conflicts.first() {
+        Some(first) => Err(Failure::definitions("NotOwner", first.clone(), conflicts.clone())),
         None => Ok(()),
     }
 }

@@ -77,7 +77,7 @@ impl Gitops {
             // The release marker belongs to a previous object with this name.
             control.forget_release(term, group, name).await?;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let before = before.unwrap_or_default();
         let mut round = Round {
             gitops: self,
@@ -93,7 +93,7 @@ impl Gitops {
         };
         let outcome = round.reconcile().await;
         let reconciled = round.finish(outcome).await;
-        metrics::histogram!("smr_gitops_reconcile_seconds").record(begun.elapsed());
+        metrics::histogram!("smr_gitops_reconcile_seconds").record(started.elapsed());
         reconciled
     }
 
@@ -140,13 +140,13 @@ impl Round<'_> {
 
     async fn reconcile(&mut self) -> Result<(), Failure> {
         let now = Timestamp::now();
-        let is_asked = !self.requests.is_empty();
-        let trouble = if is_asked || is_due(now, &self.status, self.generation) {
+        let is_requested = !self.requests.is_empty();
+        let fetch_failure = if is_requested || is_due(now, &self.status, self.generation) {
             self.fetch().await.err()
         } else {
             self.remembered()
         };
-        if let Some(failure) = trouble {
+        if let Some(failure) = fetch_failure {
             // Keep correcting drift from the last synced commit while the server is unavailable.
             if let Some(synced) = self.synced_commit() {
                 self.heal(&synced).await?;
@@ -162,8 +162,8 @@ impl Round<'_> {
             return Ok(());
         }
         self.gitops.settled.set(&self.key, None);
-        let by = self.requests.iter().find(|(action, ..)| *action == GitopsAction::Sync);
-        let by = by.map(|(_, request, _)| request.by.clone());
+        let requester = self.requests.iter().find(|(action, ..)| *action == GitopsAction::Sync);
+        let requester = requester.map(|(_, request, _)| request.by.clone());
         let read = self.read(&commit).await;
         self.status.notes = read.as_ref().map(LoadedDefinitions::remarks).unwrap_or_default();
         let wanted = match read {
@@ -176,10 +176,10 @@ impl Round<'_> {
             }
         };
         let is_new = self.synced_commit().is_none_or(|synced| synced != commit);
-        self.compare(&wanted, by.is_some(), is_new).await?;
-        let is_wanted = by.is_some() || (self.spec.automatic_sync && self.may_start()?);
-        if is_wanted && (is_new || !is_same(&self.status.objects) || by.is_some()) {
-            self.sync(&commit, &wanted, by.unwrap_or_default()).await?;
+        self.compare(&wanted, requester.is_some(), is_new).await?;
+        let is_wanted = requester.is_some() || (self.spec.automatic_sync && self.may_start()?);
+        if is_wanted && (is_new || !is_same(&self.status.objects) || requester.is_some()) {
+            self.sync(&commit, &wanted, requester.unwrap_or_default()).await?;
         }
         // Record the state as of the comparison. If an object changed between the comparison and
         // the apply, the watch triggers another round, which must not be skipped.
@@ -230,9 +230,9 @@ impl Round<'_> {
         let now = Timestamp::now();
         self.status.generation = self.generation;
         self.status.polled = Some(now);
-        let begun = Instant::now();
+        let started = Instant::now();
         let fetched = self.gitops.fetch(&self.key, &self.spec, &self.status).await;
-        metrics::histogram!("smr_gitops_fetch_seconds").record(begun.elapsed());
+        metrics::histogram!("smr_gitops_fetch_seconds").record(started.elapsed());
         let fetched = fetched?;
         self.status.repository = redacted_url(&self.spec);
         self.status.host_key = fetched.host_key;
@@ -249,8 +249,8 @@ impl Round<'_> {
 
     /// Reads the definitions of a fetched commit.
     async fn read(&self, commit: &GitCommit) -> Result<LoadedDefinitions, Failure> {
-        let settled = &self.gitops.settled;
-        let known = settled.costly(&self.key, &commit.id, self.generation);
+        let cache = &self.gitops.settled;
+        let known = cache.costly(&self.key, &commit.id, self.generation);
         if let Some(failure) = known.filter(|_| self.requests.is_empty()) {
             return Err(failure);
         }
@@ -259,7 +259,7 @@ impl Round<'_> {
         if let Err(failure) = &read
             && failure.is_costly
         {
-            settled.set_costly(&self.key, &commit.id, self.generation, failure.clone());
+            cache.set_costly(&self.key, &commit.id, self.generation, failure.clone());
         }
         read
     }
@@ -268,24 +268,24 @@ impl Round<'_> {
     async fn compare(
         &mut self,
         wanted: &[SourcedDefinition],
-        is_asked: bool,
+        is_requested: bool,
         is_new: bool,
     ) -> Result<(), Failure> {
         let actor = actor(&self.me);
         self.compared = Some(ObjectsFingerprint::read(self.control())?);
-        let same = self.gitops.settled.in_sync_definitions(&self.key);
-        let place = PlanContext {
+        let in_sync = self.gitops.settled.in_sync_definitions(&self.key);
+        let context = PlanContext {
             control: self.control(),
             owner: Some(&self.me),
             actor: &actor,
-            same: &same,
+            same: &in_sync,
         };
-        let inventory = Inventory::read(place.control).await?;
-        let mut objects = place.plan(wanted, &inventory).await?;
+        let inventory = Inventory::read(context.control).await?;
+        let mut objects = context.plan(wanted, &inventory).await?;
         // Record this before `reread::suppress_translation_drift` hides differences: a requested sync must apply them.
-        let same = InSyncDefinitions::from_comparison(&self.me, wanted, &objects, &inventory);
-        self.gitops.settled.set_same(&self.key, same);
-        if !is_asked && !is_new && self.is_applied_as_defined() {
+        let in_sync = InSyncDefinitions::from_comparison(&self.me, wanted, &objects, &inventory);
+        self.gitops.settled.set_same(&self.key, in_sync);
+        if !is_requested && !is_new && self.is_applied_as_defined() {
             reread::suppress_translation_drift(
                 &mut objects,
                 &self.before.objects,
@@ -294,7 +294,7 @@ impl Round<'_> {
             );
         }
         let owned = check_owners(&objects);
-        if !is_asked {
+        if !is_requested {
             // Manually applied objects are taken over only by a requested sync.
             for object in objects.iter_mut().filter(|it| it.state == GitopsObjectState::Drifted) {
                 if inventory.is_unowned(&object.key) {
@@ -326,7 +326,7 @@ impl Round<'_> {
         &mut self,
         commit: &GitCommit,
         wanted: &[SourcedDefinition],
-        by: String,
+        requester: String,
     ) -> Result<(), Failure> {
         let control = self.control().clone();
         let (me, key) = (self.me.clone(), self.key.clone());
@@ -342,9 +342,9 @@ impl Round<'_> {
             control.report_gitops(self.term, &key, Some(&status), events).await?;
         }
         // Apply the definitions that differ or that the repository does not own yet.
-        let same = self.gitops.settled.in_sync_definitions(&key);
-        let differ = wanted.iter().filter(|it| !same.has(it));
-        let definitions = differ.map(|it| (*it.definition).clone()).collect();
+        let in_sync = self.gitops.settled.in_sync_definitions(&key);
+        let out_of_sync = wanted.iter().filter(|it| !in_sync.has(it));
+        let definitions = out_of_sync.map(|it| (*it.definition).clone()).collect();
         let applied = if wanted.iter().any(|it| it.is_from_compose) {
             control.apply_project(definitions, &me, &actor(&me)).await?
         } else {
@@ -365,7 +365,7 @@ impl Round<'_> {
         let sync = GitopsSync {
             commit: commit.clone(),
             time: Timestamp::now(),
-            by,
+            by: requester,
             created: count(ApplyAction::Created),
             changed: count(ApplyAction::Updated),
             removed: u32::try_from(removed).unwrap_or(u32::MAX),
@@ -373,8 +373,8 @@ impl Round<'_> {
         };
         tracing::info!(gitops = %key, commit = commit.short(), created = sync.created,
             changed = sync.changed, removed, "{key} is synced");
-        if let Some(former) = self.status.synced.replace(sync) {
-            self.status.history.insert(0, former);
+        if let Some(previous) = self.status.synced.replace(sync) {
+            self.status.history.insert(0, previous);
             self.status.history.truncate(HISTORY);
         }
         self.compare(wanted, true, false).await
@@ -383,7 +383,7 @@ impl Round<'_> {
     /// Persists the outcome in the status.
     async fn finish(mut self, outcome: Result<(), Failure>) -> Result<Reconciled, Failure> {
         let now = Timestamp::now();
-        let (state, reason, mistakes) = match outcome {
+        let (state, reason, errors) = match outcome {
             Ok(()) => {
                 let is_synced = self.status.synced.is_some() && is_same(&self.status.objects);
                 (
@@ -408,7 +408,7 @@ impl Round<'_> {
         }
         self.status.state = state;
         self.status.reason = reason;
-        self.status.mistakes = mistakes;
+        self.status.mistakes = errors;
         let control = self.control().clone();
         if self.status != self.before {
             let mut events = Vec::new();

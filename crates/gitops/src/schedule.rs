@@ -42,8 +42,8 @@ pub(crate) fn next_retry(
     later(now, backoff.min(interval.unwrap_or(INTERVAL)).max(requested))
 }
 
-fn later(now: Timestamp, pause: Duration) -> Timestamp {
-    now + SignedDuration::try_from(pause).unwrap_or(SignedDuration::from_secs(360))
+fn later(now: Timestamp, delay: Duration) -> Timestamp {
+    now + SignedDuration::try_from(delay).unwrap_or(SignedDuration::from_secs(360))
 }
 
 #[cfg(test)]

@@ -54,10 +54,10 @@ impl InSyncDefinitions {
     ) -> Self {
         let found = wanted.iter().zip(objects).filter_map(|(wanted, object)| {
             let stored = inventory.0.get(&object.key)?;
-            let is_same =
+            let is_in_sync =
                 object.state == GitopsObjectState::Synced && stored.owner.as_ref() == Some(me);
-            let same = (Arc::clone(&wanted.definition), stored.revision);
-            is_same.then(|| (object.key.clone(), same))
+            let matched = (Arc::clone(&wanted.definition), stored.revision);
+            is_in_sync.then(|| (object.key.clone(), matched))
         });
         Self(found.collect())
     }
@@ -132,8 +132,8 @@ impl ComparisonCache {
         self.with(|all| all.get(key).map(|it| Arc::clone(&it.same)).unwrap_or_default())
     }
 
-    pub(crate) fn set_same(&self, key: &ObjectKey, same: InSyncDefinitions) {
-        self.with(|all| all.entry(key.clone()).or_default().same = Arc::new(same));
+    pub(crate) fn set_same(&self, key: &ObjectKey, in_sync: InSyncDefinitions) {
+        self.with(|all| all.entry(key.clone()).or_default().same = Arc::new(in_sync));
     }
 
     pub(crate) fn files(&self, key: &ObjectKey) -> ParsedFiles {

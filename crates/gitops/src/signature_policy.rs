@@ -26,14 +26,14 @@ impl Gitops {
 
 impl SignaturePolicy {
     fn new(nodes: impl Iterator<Item = (String, Vec<String>)>) -> Self {
-        let asking = nodes.filter(|(_, keys)| !keys.is_empty());
+        let enforcing = nodes.filter(|(_, keys)| !keys.is_empty());
         let trusted = |(node, keys): (String, Vec<String>)| {
             // Skipping an invalid key fails closed: fewer packs are accepted.
             let keys = keys.iter().filter_map(|pem| PublicKey::from_pem(pem).ok());
             let keys = keys.map(|key| TrustedKey { name: key.fingerprint(), key }).collect();
             (node, keys)
         };
-        Self(asking.map(trusted).collect())
+        Self(enforcing.map(trusted).collect())
     }
 
     /// Rejects a pack unless it satisfies every node's policy.

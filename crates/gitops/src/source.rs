@@ -10,12 +10,12 @@ use smr_model::{
 
 use crate::failure::Failure;
 
-/// Builds the connection settings of an object. `known` is the host key recorded on first use.
+/// Builds the connection settings of an object. `known_host_key` is the host key recorded on first use.
 pub(crate) async fn source(
     control: &Control,
     spec: &GitopsSpec,
     limits: Limits,
-    known: &str,
+    known_host_key: &str,
 ) -> Result<Source, Failure> {
     let address = RepoUrl::parse(&spec.repo_url)
         .map_err(|error| Failure::git("Address", error.to_string()))?;
@@ -34,7 +34,7 @@ pub(crate) async fn source(
             passphrase: (!passphrase.is_empty()).then(|| passphrase.into()),
         };
     }
-    let host_key = [spec.host_key.as_str(), known].into_iter().find(|key| !key.is_empty());
+    let host_key = [spec.host_key.as_str(), known_host_key].into_iter().find(|key| !key.is_empty());
     Ok(Source { address, credentials, host_key: host_key.map(str::to_owned), limits })
 }
 

@@ -21,18 +21,18 @@ pub(crate) async fn transfer_if_disk_full(term: &Term) {
         let is_fresh = member.last_contact.is_some_and(|age| age < FRESH);
         member.id != me && member.voter && is_fresh && term.can_write(member.id)
     };
-    let mut heirs: Vec<MemberStatus> =
+    let mut candidates: Vec<MemberStatus> =
         store.members_status().into_iter().filter(could_lead).collect();
-    heirs.sort_by_key(|member| std::cmp::Reverse(member.matched));
-    if heirs.is_empty() {
+    candidates.sort_by_key(|member| std::cmp::Reverse(member.matched));
+    if candidates.is_empty() {
         tracing::error!(
             "disk is full: writes are rejected and no other voter can take over as leader; free up disk space"
         );
     }
-    for heir in heirs {
-        let name = term.name_of(heir.id);
+    for candidate in candidates {
+        let name = term.name_of(candidate.id);
         tracing::warn!(to = %name, "disk is full, transferring leadership");
-        match store.transfer(heir.id).await {
+        match store.transfer(candidate.id).await {
             Ok(()) => return,
             Err(error) => tracing::warn!(to = %name, %error, "failed to transfer leadership"),
         }

@@ -29,28 +29,28 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
         recorded.retain(|id| drained.contains_key(id));
         for (id, name) in &drained {
             if !recorded.contains(id)
-                && let Some(staying) = evacuated(&term, *id, &known.settings(*id))?
+                && let Some(remaining) = evacuated(&term, *id, &known.settings(*id))?
             {
                 if !was_recorded(&term, *id, name).await? {
-                    term.record_event(DRAINED, name, message(&staying)).await;
+                    term.record_event(DRAINED, name, message(&remaining)).await;
                 }
                 recorded.insert(*id);
             }
         }
-        let waits = recorded.len() < drained.len();
+        let is_draining = recorded.len() < drained.len();
         tokio::select! {
             changed = nodes.changed() => if changed.is_err() { return Ok(()) },
-            () = tokio::time::sleep(CHECK_EVERY), if waits => {}
+            () = tokio::time::sleep(CHECK_EVERY), if is_draining => {}
         }
     }
 }
 
-fn message(staying: &BTreeSet<ReplicaKey>) -> String {
-    if staying.is_empty() {
+fn message(remaining: &BTreeSet<ReplicaKey>) -> String {
+    if remaining.is_empty() {
         return "no replicas remain on the node".to_owned();
     }
-    let names: Vec<String> = staying.iter().take(NAMED).map(ReplicaKey::generated_name).collect();
-    let more = if staying.len() > NAMED { ", ..." } else { "" };
+    let names: Vec<String> = remaining.iter().take(NAMED).map(ReplicaKey::generated_name).collect();
+    let more = if remaining.len() > NAMED { ", ..." } else { "" };
     format!("only replicas that cannot run on another node remain: {}{more}", names.join(", "))
 }
 
@@ -62,19 +62,19 @@ fn evacuated(
     settings: &NodeSettings,
 ) -> Result<Option<BTreeSet<ReplicaKey>>, Failure> {
     let assignments = term.store().range(&RangeQuery::prefix(keyspace::ASSIGNMENTS))?;
-    let (mut staying, mut assigned) = (BTreeSet::new(), BTreeSet::new());
+    let (mut remaining, mut assigned) = (BTreeSet::new(), BTreeSet::new());
     for kv in &assignments.kvs {
         let Some(assignment) = parse::<Assignment>(kv).filter(|it| it.node == Some(id)) else {
             continue;
         };
         let replica = keyspace::parse_assignment(&kv.key);
         let stays = assignment.stays_on_drained(settings);
-        (if stays { &mut staying } else { &mut assigned }).extend(replica);
+        (if stays { &mut remaining } else { &mut assigned }).extend(replica);
     }
     let statuses = term.store().range(&RangeQuery::prefix(keyspace::STATUSES).keys_only())?;
-    let there = statuses.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key));
-    for (replica, _) in there.filter(|(_, node)| *node == id) {
-        if staying.contains(&replica) {
+    let reported = statuses.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key));
+    for (replica, _) in reported.filter(|(_, node)| *node == id) {
+        if remaining.contains(&replica) {
             continue;
         }
         if !term.control().has_ended_on(&replica, id)? {
@@ -82,7 +82,7 @@ fn evacuated(
         }
         assigned.remove(&replica);
     }
-    Ok(assigned.is_empty().then_some(staying))
+    Ok(assigned.is_empty().then_some(remaining))
 }
 
 /// Returns whether a previous leader already emitted the event since the node's settings last

@@ -123,10 +123,10 @@ impl HealthLoop {
         Ok(())
     }
 
-    fn ask(&mut self, Request { id: request, question }: Request) {
+    fn ask(&mut self, Request { id: request, question: check }: Request) {
         let term = self.term.clone();
         self.under_way.spawn(async move {
-            let answer = ask(&term, question).await;
+            let answer = ask(&term, check).await;
             Outcome::Answered { request, answer }
         });
     }
@@ -173,10 +173,10 @@ impl HealthLoop {
     }
 }
 
-async fn ask(term: &Term, question: Check) -> CheckResult {
+async fn ask(term: &Term, check: Check) -> CheckResult {
     let settings = &term.options.settings;
     let pings: &dyn PeerProbe = &*term.options.pings;
-    match question {
+    match check {
         Check::Ping(node) => {
             let answer = timeout(settings.ping_timeout, pings.ping(node)).await.ok();
             let status = answer.and_then(Result::ok);

@@ -52,23 +52,23 @@ impl Drop for Leader {
 async fn follow(options: Options, stop: CancellationToken) {
     let mut leadership = options.control.store().leadership();
     loop {
-        let now = *leadership.borrow_and_update();
-        if now.is_me && now.ready {
-            tracing::info!(term = now.term, "this node is now the leader");
-            let term = Term::new(options.clone(), now.term);
-            let over = async {
+        let current = *leadership.borrow_and_update();
+        if current.is_me && current.ready {
+            tracing::info!(term = current.term, "this node is now the leader");
+            let term = Term::new(options.clone(), current.term);
+            let term_ended = async {
                 leadership
-                    .wait_for(|it| !it.is_me || !it.ready || it.term != now.term)
+                    .wait_for(|it| !it.is_me || !it.ready || it.term != current.term)
                     .await
                     .is_ok()
             };
-            let ended = tokio::select! {
+            let outcome = tokio::select! {
                 () = stop.cancelled() => return,
-                goes_on = over => Some(goes_on),
+                goes_on = term_ended => Some(goes_on),
                 () = run_controllers(term) => None,
             };
-            match ended {
-                Some(true) => tracing::info!(term = now.term, "this node is no longer the leader"),
+            match outcome {
+                Some(true) => tracing::info!(term = current.term, "this node is no longer the leader"),
                 Some(false) => return,
                 None => tokio::select! {
                     () = stop.cancelled() => return,
@@ -99,9 +99,9 @@ async fn run_controllers(term: Term) {
     controllers.spawn(named("encryption", encryption::run(term.clone())));
     controllers.spawn(named("services", service_addresses::run(term.clone())));
     for (name, controller) in &term.options.controllers {
-        let work = controller(term.number);
+        let future = controller(term.number);
         controllers.spawn(named(name, async move {
-            work.await;
+            future.await;
             Ok(())
         }));
     }

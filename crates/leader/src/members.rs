@@ -26,8 +26,8 @@ enum Task {
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), Failure> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
-    let every = term.options.settings.voters_every;
-    let mut tick = tokio::time::interval(every);
+    let period = term.options.settings.voters_every;
+    let mut tick = tokio::time::interval(period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // A previous leader may have left a membership change half done; setting the same voters again
     // completes it.
@@ -38,7 +38,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
             tracing::debug!(%error, "failed to confirm the voters");
         }
     }
-    let mut pause = every;
+    let mut delay = period;
     loop {
         tokio::select! {
             changed = nodes.changed() => {
@@ -52,13 +52,13 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
             let known = nodes.borrow_and_update().clone();
             let Some(task) = next(&term, &known) else { break };
             match execute(&term, &task, &known).await {
-                Ok(()) => pause = every,
+                Ok(()) => delay = period,
                 Err(Error::Stopped) => return Ok(()),
                 Err(error) => {
                     tracing::warn!(?task, %error, "failed to change Raft membership");
                     // Retry immediately if the records change.
-                    let _ = tokio::time::timeout(pause, nodes.changed()).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    let _ = tokio::time::timeout(delay, nodes.changed()).await;
+                    delay = (delay * 2).min(LONGEST_PAUSE);
                 }
             }
         }
@@ -67,24 +67,24 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
 
 fn next(term: &Term, nodes: &Nodes) -> Option<Task> {
     let known = term.store().members_status();
-    let is_other = |status: &&MemberStatus| {
+    let address_changed = |status: &&MemberStatus| {
         nodes
             .members
             .get(&status.id)
             .is_some_and(|member| !member.peer.is_empty() && member.peer != status.address)
     };
-    if let Some(status) = known.iter().find(is_other) {
+    if let Some(status) = known.iter().find(address_changed) {
         let address = nodes.members[&status.id].peer.clone();
         return Some(Task::Address(Member { id: status.id, address }));
     }
-    let mut copies = RaftMembers::default();
+    let mut raft = RaftMembers::default();
     for status in known {
-        if status.voter { &mut copies.voters } else { &mut copies.learners }.insert(status.id);
+        if status.voter { &mut raft.voters } else { &mut raft.learners }.insert(status.id);
         if status.matched.is_some() && status.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG) {
-            copies.caught_up.insert(status.id);
+            raft.caught_up.insert(status.id);
         }
     }
-    let it = nodes.electorate(term.control().node_id(), copies)?;
+    let it = nodes.electorate(term.control().node_id(), raft)?;
     let settings = term.options.settings.membership_of(nodes);
     voters(Timestamp::now(), &settings, &it).map(Task::Change)
 }

@@ -53,12 +53,12 @@ async fn follow(term: &Term) -> Result<Infallible, Failure> {
             sleep(term.options.settings.debounce).await;
             let written = allocate(term, &services).await?;
             // Wait until the cache has the new allocations, so that they are not handed out twice.
-            let returned = async {
+            let caught_up = async {
                 while services.revision() < written {
                     changes.update(&mut services).await;
                 }
             };
-            timeout(ECHO, returned).await.map_err(|_| Failure::Behind)?;
+            timeout(ECHO, caught_up).await.map_err(|_| Failure::Behind)?;
         }
         is_due = tokio::select! {
             () = changes.update(&mut services) => false,

@@ -35,11 +35,11 @@ impl Term {
 
     /// Records whether a node's disk would allow it to act as leader.
     pub(crate) fn set_can_write(&self, node: u64, can_write: bool) {
-        let mut unable = self.unable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unwritable = self.unable.lock().unwrap_or_else(PoisonError::into_inner);
         if can_write {
-            unable.remove(&node);
+            unwritable.remove(&node);
         } else {
-            unable.insert(node);
+            unwritable.insert(node);
         }
     }
 

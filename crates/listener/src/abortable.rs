@@ -18,10 +18,10 @@ pub struct Abortable<S> {
 }
 
 impl<S> Abortable<S> {
-    /// Wraps `inner` so that it fails when `cut` is cancelled.
-    pub fn new(inner: S, cut: CancellationToken) -> Self {
-        let wake = Box::pin(cut.clone().cancelled_owned());
-        Self { inner, cut, wake }
+    /// Wraps `inner` so that it fails when `abort` is cancelled.
+    pub fn new(inner: S, abort: CancellationToken) -> Self {
+        let wake = Box::pin(abort.clone().cancelled_owned());
+        Self { inner, cut: abort, wake }
     }
 
     fn check(&self) -> io::Result<()> {
@@ -64,10 +64,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Abortable<S> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.check()?;
-        Pin::new(&mut self.inner).poll_write_vectored(context, pieces)
+        Pin::new(&mut self.inner).poll_write_vectored(context, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -23,9 +23,9 @@ pub struct FirstByteTimeout<S> {
 }
 
 impl<S> FirstByteTimeout<S> {
-    /// Wraps `inner`, whose first byte must arrive within `patience`.
-    pub fn new(inner: S, patience: Duration) -> Self {
-        Self { inner, patience: Some(Box::pin(tokio::time::sleep(patience))) }
+    /// Wraps `inner`, whose first byte must arrive within `timeout`.
+    pub fn new(inner: S, timeout: Duration) -> Self {
+        Self { inner, patience: Some(Box::pin(tokio::time::sleep(timeout))) }
     }
 }
 
@@ -39,8 +39,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for FirstByteTimeout<S> {
             self.patience = None;
             return Poll::Ready(read);
         }
-        let Some(patience) = &mut self.patience else { return Poll::Pending };
-        ready!(patience.as_mut().poll(context));
+        let Some(deadline) = &mut self.patience else { return Poll::Pending };
+        ready!(deadline.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -65,9 +65,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FirstByteTimeout<S> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(context, pieces)
+        Pin::new(&mut self.inner).poll_write_vectored(context, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -49,8 +49,8 @@ impl HandshakeLimit {
             return None;
         }
         entry.count += 1;
-        let turns = Arc::clone(&entry.turns);
-        Some(HandshakeSlot { network, turns, table: Arc::clone(&self.table) })
+        let permits = Arc::clone(&entry.turns);
+        Some(HandshakeSlot { network, turns: permits, table: Arc::clone(&self.table) })
     }
 }
 

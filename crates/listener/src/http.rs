@@ -73,13 +73,13 @@ impl Http {
         B::Error: Into<BoxError>,
     {
         let Some(_place) = connection.admit().await else { return };
-        let Connection { stream, ending, .. } = connection;
-        self.serve_stream(stream, ending, service).await;
+        let Connection { stream, ending: signals, .. } = connection;
+        self.serve_stream(stream, signals, service).await;
     }
 
     /// Serves requests on a stream until it ends. The stream must be already admitted or
     /// in-process.
-    pub async fn serve_stream<I, S, B>(&self, stream: I, ending: ShutdownSignals, service: S)
+    pub async fn serve_stream<I, S, B>(&self, stream: I, signals: ShutdownSignals, service: S)
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         S: Service<Request<Incoming>, Response = Response<B>> + Send + 'static,
@@ -92,15 +92,15 @@ impl Http {
         let stream = TokioIo::new(FirstByteTimeout::new(stream, self.header_timeout));
         if self.is_for_one {
             // With upgrades enabled, hyper would accept HTTP/2 as well.
-            return run(self.builder.serve_connection(stream, service), ending).await;
+            return run(self.builder.serve_connection(stream, service), signals).await;
         }
         let served = self.builder.serve_connection_with_upgrades(stream, service);
-        run(served, ending).await;
+        run(served, signals).await;
     }
 }
 
 /// Drives a connection to completion, honouring the shutdown signals.
-pub async fn run<C>(connection: C, ending: ShutdownSignals)
+pub async fn run<C>(connection: C, signals: ShutdownSignals)
 where
     C: GracefulConnection,
     C::Error: Display,
@@ -115,12 +115,12 @@ where
                 }
                 return;
             }
-            () = ending.closed.cancelled(), if !closing => {
+            () = signals.closed.cancelled(), if !closing => {
                 // Finish the requests in progress and accept no new ones.
                 closing = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = ending.abort.cancelled() => return,
+            () = signals.abort.cancelled() => return,
         }
     }
 }

@@ -61,13 +61,13 @@ struct Shared {
 }
 
 impl Listener {
-    /// Accepts on `sockets` and serves each connection in its own task. The metric `refused` counts
+    /// Accepts on `sockets` and serves each connection in its own task. The metric `refused_metric` counts
     /// failed handshakes.
     pub fn start<F, S>(
         sockets: Vec<TcpListener>,
         tls: Option<Tls>,
         limits: Limits,
-        refused: &'static str,
+        refused_metric: &'static str,
         serve: F,
     ) -> Self
     where
@@ -77,7 +77,7 @@ impl Listener {
         let shared = Arc::new(Shared {
             tls,
             limits,
-            refused,
+            refused: refused_metric,
             pending: Arc::new(Semaphore::new(limits.pending)),
             handshakes: Semaphore::new(limits.handshakes),
             by_address: HandshakeLimit::new(
@@ -109,14 +109,14 @@ impl Listener {
     /// Stops accepting, lets requests in progress finish, and aborts the remaining connections
     /// after `grace`. Returns how many were aborted.
     pub async fn shutdown(&self, grace: Duration) -> usize {
-        let Shared { ending, tasks, .. } = &*self.shared;
-        ending.closed.cancel();
+        let Shared { ending: signals, tasks, .. } = &*self.shared;
+        signals.closed.cancel();
         tasks.close();
         let left = match tokio::time::timeout(grace, tasks.wait()).await {
             Ok(()) => 0,
             Err(_) => tasks.len(),
         };
-        ending.abort.cancel();
+        signals.abort.cancel();
         tasks.wait().await;
         left
     }
@@ -167,24 +167,24 @@ async fn connect(
     pending: OwnedSemaphorePermit,
     shared: &Shared,
 ) -> Result<Connection, String> {
-    let (stream, place) = match &shared.tls {
+    let (stream, slot) = match &shared.tls {
         None => (Either::Left(stream), None),
         Some(tls) => {
-            let place = shared.by_address.enter(address.ip());
-            let place = place.ok_or("too many pending handshakes from this address")?;
-            let handshake = handshake(stream, tls, &place, shared);
+            let slot = shared.by_address.enter(address.ip());
+            let slot = slot.ok_or("too many pending handshakes from this address")?;
+            let handshake = handshake(stream, tls, &slot, shared);
             let stream = tokio::time::timeout(shared.limits.handshake_timeout, handshake)
                 .await
                 .map_err(|_| "timed out")?
                 .map_err(|error| error.to_string())?;
-            (Either::Right(stream), Some(place))
+            (Either::Right(stream), Some(slot))
         }
     };
     Ok(Connection {
         stream,
         address,
         ending: shared.ending.clone(),
-        stranger: Some(UnauthenticatedPermits { _pending: pending, _place: place }),
+        stranger: Some(UnauthenticatedPermits { _pending: pending, _place: slot }),
         serving_permits: Arc::clone(&shared.places),
     })
 }
@@ -192,10 +192,10 @@ async fn connect(
 async fn handshake(
     stream: TcpStream,
     tls: &Tls,
-    place: &HandshakeSlot,
+    slot: &HandshakeSlot,
     shared: &Shared,
 ) -> std::io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
-    let _turn = place.turn().await;
+    let _turn = slot.turn().await;
     let _one_of_all = shared.handshakes.acquire().await;
     TlsAcceptor::from(tls()).accept(stream).await
 }

@@ -30,12 +30,12 @@ impl PortHolder {
         Self::find(Path::new("/proc"), port, &LISTS)
     }
 
-    fn find(proc: &Path, port: u16, lists: &[&str]) -> Option<Self> {
-        let links: Vec<PathBuf> = lists
+    fn find(proc: &Path, port: u16, tables: &[&str]) -> Option<Self> {
+        let links: Vec<PathBuf> = tables
             .iter()
-            .filter_map(|list| {
-                let text = fs::read_to_string(proc.join("net").join(list)).ok()?;
-                Some((text, list.starts_with("tcp")))
+            .filter_map(|table| {
+                let text = fs::read_to_string(proc.join("net").join(table)).ok()?;
+                Some((text, table.starts_with("tcp")))
             })
             .flat_map(|(text, is_tcp)| inodes(&text, port, is_tcp))
             .map(|inode| PathBuf::from(format!("socket:[{inode}]")))
@@ -45,8 +45,8 @@ impl PortHolder {
         }
         let processes = fs::read_dir(proc).ok()?.flatten();
         let names = processes.filter_map(|entry| entry.file_name().into_string().ok());
-        let mut numbers = names.filter_map(|name| name.parse().ok());
-        let holds = |process: &u32| {
+        let mut pids = names.filter_map(|name| name.parse().ok());
+        let owns_socket = |process: &u32| {
             let descriptors = fs::read_dir(proc.join(process.to_string()).join("fd"));
             descriptors
                 .into_iter()
@@ -55,7 +55,7 @@ impl PortHolder {
                 .filter_map(|descriptor| fs::read_link(descriptor.path()).ok())
                 .any(|link| links.contains(&link))
         };
-        let process = numbers.find(holds)?;
+        let process = pids.find(owns_socket)?;
         let name = fs::read_to_string(proc.join(process.to_string()).join("comm")).ok()?;
         Some(Self { name: name.trim().to_owned(), process })
     }

@@ -20,19 +20,19 @@ const BACKLOG: i32 = 1024;
 /// If an address cannot be bound. No socket stays open in that case.
 pub fn bind(addresses: &[SocketAddr]) -> Result<Vec<TcpListener>, Error> {
     let mut listeners = Vec::with_capacity(addresses.len());
-    let mut left_out = None;
+    let mut skipped = None;
     for address in addresses {
         match listen(*address) {
             Ok(listener) => listeners.push(listener),
             Err(source) if address.ip() == Ipv6Addr::UNSPECIFIED && is_no_ipv6(&source) => {
                 tracing::info!(%address, "this machine has no IPv6, listening without it");
-                left_out = Some(failure(*address, source));
+                skipped = Some(failure(*address, source));
             }
             Err(source) => return Err(failure(*address, source)),
         }
     }
     if listeners.is_empty() {
-        return Err(left_out.unwrap_or(Error::NoAddress));
+        return Err(skipped.unwrap_or(Error::NoAddress));
     }
     Ok(listeners)
 }

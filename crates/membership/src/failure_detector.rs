@@ -108,14 +108,14 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    fn ask(&mut self, question: Check, purpose: Purpose) -> Request {
+    fn ask(&mut self, check: Check, purpose: Purpose) -> Request {
         self.last += 1;
         self.open.insert(self.last, purpose);
-        Request { id: self.last, question }
+        Request { id: self.last, question: check }
     }
 
-    pub(crate) fn ask_for_handoff(&mut self, question: Check, it: handoff::Purpose) -> Step {
-        Step::Ask(self.ask(question, Purpose::Handoff(it)))
+    pub(crate) fn ask_for_handoff(&mut self, check: Check, it: handoff::Purpose) -> Step {
+        Step::Ask(self.ask(check, Purpose::Handoff(it)))
     }
 
     /// Drops all pending handoff requests, so that their responses are ignored.
@@ -159,12 +159,12 @@ impl FailureDetector {
     /// Sets the members, including the leader, and their stored state.
     pub fn set_members(&mut self, now: Duration, members: &BTreeMap<u64, MemberState>) {
         self.seen.nodes.retain(|id, _| members.contains_key(id));
-        for (id, standing) in members {
+        for (id, state) in members {
             let observation = self.seen.nodes.entry(*id).or_default();
-            observation.verdict = standing.verdict;
-            observation.down_by_engine = standing.down_by_engine;
+            observation.verdict = state.verdict;
+            observation.down_by_engine = state.down_by_engine;
             observation.engine_away =
-                standing.engine_away.then(|| observation.engine_away.unwrap_or(now));
+                state.engine_away.then(|| observation.engine_away.unwrap_or(now));
         }
     }
 
@@ -232,8 +232,8 @@ impl FailureDetector {
                     if let Some(observation) = self.seen.nodes.get_mut(&target) {
                         observation.record_indirect_ping(now, via);
                     }
-                    let question = Check::IndirectPing { via, target };
-                    Step::Ask(self.requests.ask(question, Purpose::Verdict { via, target }))
+                    let check = Check::IndirectPing { via, target };
+                    Step::Ask(self.requests.ask(check, Purpose::Verdict { via, target }))
                 }
                 Action::Down { node, cause, message } => Step::Down { node, cause, message },
                 Action::Ready { node } => Step::Ready { node },
@@ -252,13 +252,13 @@ impl FailureDetector {
         could_lead: impl Fn(u64) -> bool,
         steps: &mut Vec<Step>,
     ) {
-        let is_soon = |at: Duration| now.saturating_sub(at) < settings.down_after * 2;
-        if self.handoff.is_none() && !self.compared.is_some_and(is_soon) {
-            let rivals = leader_candidates(now, settings, &self.seen);
-            if !rivals.is_empty() {
-                let mut others = responsive_nodes(now, settings, &self.seen);
-                others.insert(self.seen.me);
-                self.handoff = Some(Handoff::new(rivals, others));
+        let is_recent = |at: Duration| now.saturating_sub(at) < settings.down_after * 2;
+        if self.handoff.is_none() && !self.compared.is_some_and(is_recent) {
+            let candidates = leader_candidates(now, settings, &self.seen);
+            if !candidates.is_empty() {
+                let mut reachable = responsive_nodes(now, settings, &self.seen);
+                reachable.insert(self.seen.me);
+                self.handoff = Some(Handoff::new(candidates, reachable));
             }
         }
         if let Some(handoff) = &mut self.handoff
@@ -271,9 +271,9 @@ impl FailureDetector {
 
     /// Records that a node's health was stored, so that the action is not repeated before the watch
     /// delivers the write.
-    pub fn written(&mut self, node: u64, verdict: Health, cause: Option<DownCause>) {
+    pub fn written(&mut self, node: u64, health: Health, cause: Option<DownCause>) {
         if let Some(observation) = self.seen.nodes.get_mut(&node) {
-            observation.verdict = Some(verdict);
+            observation.verdict = Some(health);
             observation.down_by_engine = cause == Some(DownCause::Engine);
         }
     }

@@ -65,8 +65,8 @@ struct Comparison {
 }
 
 impl Handoff {
-    pub(crate) fn new(rivals: BTreeMap<u64, BTreeSet<u64>>, others: BTreeSet<u64>) -> Self {
-        Self { rivals, others, trial: None }
+    pub(crate) fn new(candidates: BTreeMap<u64, BTreeSet<u64>>, reachable: BTreeSet<u64>) -> Self {
+        Self { rivals: candidates, others: reachable, trial: None }
     }
 
     /// Starts testing the next candidate unless a test is in progress. Returns `false` if no
@@ -78,17 +78,17 @@ impl Handoff {
         steps: &mut Vec<Step>,
     ) -> bool {
         while self.trial.is_none() {
-            let Some((rival, unheard)) = self.rivals.pop_first() else { return false };
-            if could_lead(rival) {
-                let others = self.others.iter().copied().filter(|it| *it != rival);
-                let asked = others.map(|target| {
-                    let question = Check::IndirectPing { via: rival, target };
+            let Some((candidate, unreachable)) = self.rivals.pop_first() else { return false };
+            if could_lead(candidate) {
+                let peers = self.others.iter().copied().filter(|it| *it != candidate);
+                let pings = peers.map(|target| {
+                    let question = Check::IndirectPing { via: candidate, target };
                     requests.ask_for_handoff(question, Purpose::Same)
                 });
                 let before = steps.len();
-                steps.extend(asked);
-                let stage = Stage::Same { missing: steps.len() - before, unheard };
-                self.trial = Some(Trial { candidate: rival, stage });
+                steps.extend(pings);
+                let stage = Stage::Same { missing: steps.len() - before, unheard: unreachable };
+                self.trial = Some(Trial { candidate, stage });
             }
         }
         true
@@ -127,24 +127,24 @@ impl Trial {
         let via = self.candidate;
         match (&mut self.stage, purpose) {
             (Stage::Same { .. }, Purpose::Same) if !is_reached => self.stage = Stage::Failed,
-            (Stage::Same { missing, unheard }, Purpose::Same) => {
+            (Stage::Same { missing, unheard: unreachable }, Purpose::Same) => {
                 *missing -= 1;
                 if *missing > 0 {
                     return;
                 }
-                let unheard = std::mem::take(unheard);
-                for node in unheard.iter().copied() {
+                let unreachable = std::mem::take(unreachable);
+                for node in unreachable.iter().copied() {
                     let probe = Check::IndirectPing { via, target: node };
                     steps.push(requests.ask_for_handoff(Check::Reach(node), Purpose::Own(node)));
                     steps.push(requests.ask_for_handoff(probe, Purpose::More(node)));
                 }
-                let asked = unheard.into_iter().map(|node| (node, Comparison::default()));
-                self.stage = Stage::More(asked.collect());
+                let comparisons = unreachable.into_iter().map(|node| (node, Comparison::default()));
+                self.stage = Stage::More(comparisons.collect());
             }
             (Stage::More(nodes), Purpose::More(node) | Purpose::Own(node)) => {
-                let is_own = matches!(purpose, Purpose::Own(_));
+                let is_leader = matches!(purpose, Purpose::Own(_));
                 let Some(comparison) = nodes.get_mut(&node) else { return };
-                if is_own == is_reached {
+                if is_leader == is_reached {
                     // The leader reaches this node after all, or the candidate does not.
                     nodes.remove(&node);
                     if nodes.is_empty() {
@@ -152,7 +152,7 @@ impl Trial {
                     }
                     return;
                 }
-                if is_own {
+                if is_leader {
                     comparison.is_unreached = true;
                 } else {
                     comparison.times += 1;

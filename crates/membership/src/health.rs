@@ -130,23 +130,23 @@ pub enum Action {
 /// whose disk has been stalled for `down_after` is marked down because it cannot receive updates.
 /// Both are marked ready again when they recover.
 #[must_use]
-pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Action> {
+pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -> Vec<Action> {
     let mut actions = Vec::new();
-    let view = View { now, settings, seen };
-    if let Some(me) = seen.nodes.get(&seen.me) {
-        match (me.verdict, view.engine_away(seen.me, me)) {
+    let view = View { now, settings, seen: observations };
+    if let Some(me) = observations.nodes.get(&observations.me) {
+        match (me.verdict, view.engine_away(observations.me, me)) {
             (Some(Health::Ready), Some(message)) => {
-                actions.push(Action::Down { node: seen.me, cause: DownCause::Engine, message });
+                actions.push(Action::Down { node: observations.me, cause: DownCause::Engine, message });
             }
             (Some(Health::Ready), None) => {}
             (Some(Health::Down), _) if me.down_by_engine && me.engine_away.is_some() => {}
-            (Some(Health::Down) | None, _) => actions.push(Action::Ready { node: seen.me }),
+            (Some(Health::Down) | None, _) => actions.push(Action::Ready { node: observations.me }),
         }
     }
-    if now < seen.leading_since + settings.down_after - head_start(settings) {
+    if now < observations.leading_since + settings.down_after - head_start(settings) {
         return actions;
     }
-    for (&node, observation) in seen.nodes.iter().filter(|(node, _)| **node != seen.me) {
+    for (&node, observation) in observations.nodes.iter().filter(|(node, _)| **node != observations.me) {
         let stalled = observation.disk_stalled;
         match observation.verdict {
             Some(Health::Down) if !stalled.is_zero() => {}
@@ -192,34 +192,34 @@ pub fn decide(now: Duration, settings: &Settings, seen: &Observations) -> Vec<Ac
 pub fn leader_candidates(
     now: Duration,
     settings: &Settings,
-    seen: &Observations,
+    observations: &Observations,
 ) -> BTreeMap<u64, BTreeSet<u64>> {
-    let view = View { now, settings, seen };
-    let unheard = seen
+    let view = View { now, settings, seen: observations };
+    let unresponsive = observations
         .nodes
         .iter()
-        .filter(|(node, it)| **node != seen.me && view.silence(it) >= settings.down_after);
-    let mut rivals: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
-    for (node, it) in unheard {
+        .filter(|(node, it)| **node != observations.me && view.silence(it) >= settings.down_after);
+    let mut candidates: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+    for (node, it) in unresponsive {
         let reached = it.probes.iter().filter(|(_, probe)| {
             let is_fresh = now.saturating_sub(probe.at) < settings.down_after;
             is_fresh && probe.result == Some(ProbeResult::Reached)
         });
         for (via, _) in reached {
-            rivals.entry(*via).or_default().insert(*node);
+            candidates.entry(*via).or_default().insert(*node);
         }
     }
-    rivals
+    candidates
 }
 
 /// Returns the nodes that respond to the leader. A better leader must reach all of them.
 #[must_use]
-pub fn responsive_nodes(now: Duration, settings: &Settings, seen: &Observations) -> BTreeSet<u64> {
-    let view = View { now, settings, seen };
-    let is_heard = |it: &Observation| it.heard.is_some() && view.silence(it) < settings.down_after;
-    seen.nodes
+pub fn responsive_nodes(now: Duration, settings: &Settings, observations: &Observations) -> BTreeSet<u64> {
+    let view = View { now, settings, seen: observations };
+    let is_responsive = |it: &Observation| it.heard.is_some() && view.silence(it) < settings.down_after;
+    observations.nodes
         .iter()
-        .filter(|(node, it)| **node != seen.me && is_heard(it))
+        .filter(|(node, it)| **node != observations.me && is_responsive(it))
         .map(|(node, _)| *node)
         .collect()
 }
@@ -240,17 +240,17 @@ impl View<'_> {
     /// Returns the message for marking a node down because of its engine, or `None` if the outage
     /// is too short or no other node has a working engine.
     fn engine_away(&self, node: u64, observation: &Observation) -> Option<String> {
-        let away = self.now.saturating_sub(observation.engine_away?);
-        let works = |(other, it): (&u64, &Observation)| {
-            let answers = *other == self.seen.me || it.consecutive_pongs > 0;
+        let downtime = self.now.saturating_sub(observation.engine_away?);
+        let has_engine = |(other, it): (&u64, &Observation)| {
+            let responds = *other == self.seen.me || it.consecutive_pongs > 0;
             *other != node
-                && answers
+                && responds
                 && it.engine_away.is_none()
                 && it.verdict == Some(Health::Ready)
         };
-        let is_long = away >= self.settings.engine_down_after.max(self.settings.down_after);
-        (is_long && self.seen.nodes.iter().any(works))
-            .then(|| format!("{} {} s", NodeHealth::ENGINE_AWAY, away.as_secs()))
+        let is_long = downtime >= self.settings.engine_down_after.max(self.settings.down_after);
+        (is_long && self.seen.nodes.iter().any(has_engine))
+            .then(|| format!("{} {} s", NodeHealth::ENGINE_AWAY, downtime.as_secs()))
     }
 
     /// Sends indirect pings for an unresponsive node, or marks it down.
@@ -271,8 +271,8 @@ impl View<'_> {
             }
             return;
         }
-        let mut against = None;
-        let mut asked = 0;
+        let mut confirmed_by = None;
+        let mut sent = 0;
         for (&via, probe) in &observation.probes {
             if self.now.saturating_sub(probe.at) >= self.settings.down_after {
                 continue;
@@ -281,15 +281,15 @@ impl View<'_> {
                 // The node is alive. This counts like a direct response until it becomes stale.
                 Some(ProbeResult::Reached) => return,
                 Some(ProbeResult::Unreachable) => {
-                    against = Some(via);
-                    asked += 1;
+                    confirmed_by = Some(via);
+                    sent += 1;
                 }
-                None => asked += 1,
+                None => sent += 1,
                 Some(ProbeResult::NoAnswer) => {}
             }
         }
         if silence >= self.settings.down_after
-            && let Some(via) = against
+            && let Some(via) = confirmed_by
         {
             let message = format!(
                 "no response for {} s; node {via} cannot reach it either",
@@ -300,19 +300,19 @@ impl View<'_> {
         }
         let wanted = self.settings.probes.max(1);
         for via in others.into_iter().filter(|via| self.may_ask(observation, *via)) {
-            if asked >= wanted {
+            if sent >= wanted {
                 break;
             }
             actions.push(Action::ProbeVia { target: node, via });
-            asked += 1;
+            sent += 1;
         }
     }
 
     /// Returns how long a node has been unresponsive, counted from the start of the term if it has
     /// not responded since.
     fn silence(&self, observation: &Observation) -> Duration {
-        match observation.heard.filter(|heard| *heard >= self.seen.leading_since) {
-            Some(heard) => self.now.saturating_sub(heard),
+        match observation.heard.filter(|last_pong| *last_pong >= self.seen.leading_since) {
+            Some(last_pong) => self.now.saturating_sub(last_pong),
             None => self.now.saturating_sub(self.seen.leading_since) + head_start(self.settings),
         }
     }
@@ -320,14 +320,14 @@ impl View<'_> {
     /// Returns the responsive nodes that can ping `target`. The list starts after `target`'s id to
     /// spread the load.
     fn others(&self, target: u64) -> Vec<u64> {
-        let answers = |(&node, observation): (&u64, &Observation)| {
-            let known = node != target && node != self.seen.me;
-            let heard = observation.heard.is_some_and(|heard| heard >= self.seen.leading_since)
+        let eligible = |(&node, observation): (&u64, &Observation)| {
+            let is_third_node = node != target && node != self.seen.me;
+            let is_responsive = observation.heard.is_some_and(|is_responsive| is_responsive >= self.seen.leading_since)
                 && self.silence(observation) < self.settings.down_after / 2;
-            (known && heard).then_some(node)
+            (is_third_node && is_responsive).then_some(node)
         };
         let (after, before) = (self.seen.nodes.range(target..), self.seen.nodes.range(..target));
-        after.chain(before).filter_map(answers).collect()
+        after.chain(before).filter_map(eligible).collect()
     }
 
     /// Returns whether a new indirect ping through `via` is due, because the previous one is
@@ -335,8 +335,8 @@ impl View<'_> {
     fn may_ask(&self, observation: &Observation, via: u64) -> bool {
         observation.probes.get(&via).is_none_or(|probe| {
             let age = self.now.saturating_sub(probe.at);
-            let useless = probe.result == Some(ProbeResult::NoAnswer);
-            age >= self.settings.down_after || (useless && age >= self.settings.down_after / 5)
+            let inconclusive = probe.result == Some(ProbeResult::NoAnswer);
+            age >= self.settings.down_after || (inconclusive && age >= self.settings.down_after / 5)
         })
     }
 }

@@ -50,32 +50,32 @@ pub enum Change {
 /// while another member is eligible. No change leaves the voters without a ready majority if they
 /// had one before.
 #[must_use]
-pub fn voters(now: Timestamp, settings: &Settings, it: &MembershipState) -> Option<Change> {
-    let known = |id: &u64| it.is_member(*id);
-    if let Some(id) = it.learners.iter().find(|id| !known(id)) {
+pub fn voters(now: Timestamp, settings: &Settings, state: &MembershipState) -> Option<Change> {
+    let known = |id: &u64| state.is_member(*id);
+    if let Some(id) = state.learners.iter().find(|id| !known(id)) {
         return Some(Change::Remove(*id));
     }
     let new = |id: &&u64| {
-        known(id) && !it.voters.contains(id) && !it.learners.contains(id) && !it.is_down(**id)
+        known(id) && !state.voters.contains(id) && !state.learners.contains(id) && !state.is_down(**id)
     };
-    if let Some(id) = it.members.keys().find(new) {
+    if let Some(id) = state.members.keys().find(new) {
         return Some(Change::AddLearner(*id));
     }
-    let wanted = it.wanted(now, settings);
-    if wanted == it.voters || wanted.is_empty() {
+    let desired = state.wanted(now, settings);
+    if desired == state.voters || desired.is_empty() {
         return None;
     }
-    if wanted.contains(&it.leader) {
-        return it.is_safe(&wanted).then_some(Change::SetVoters(wanted));
+    if desired.contains(&state.leader) {
+        return state.is_safe(&desired).then_some(Change::SetVoters(desired));
     }
     // The leader is demoted last, and only once another voter can take over.
-    let heir = wanted.iter().copied().find(|id| it.voters.contains(id) && !it.is_down(*id));
-    if let Some(heir) = heir {
-        return Some(Change::Transfer(heir));
+    let successor = desired.iter().copied().find(|id| state.voters.contains(id) && !state.is_down(*id));
+    if let Some(successor) = successor {
+        return Some(Change::Transfer(successor));
     }
-    let mut together = wanted;
-    together.insert(it.leader);
-    (together != it.voters && it.is_safe(&together)).then_some(Change::SetVoters(together))
+    let mut with_leader = desired;
+    with_leader.insert(state.leader);
+    (with_leader != state.voters && state.is_safe(&with_leader)).then_some(Change::SetVoters(with_leader))
 }
 
 impl MembershipState {
@@ -90,8 +90,8 @@ impl MembershipState {
     fn is_long_dead(&self, id: u64, now: Timestamp, settings: &Settings) -> bool {
         self.is_down(id)
             && self.health.get(&id).is_some_and(|it| {
-                let silent = now.as_nanosecond() - it.since.as_nanosecond();
-                silent >= settings.replace_dead_voter_after.as_nanos() as i128
+                let downtime = now.as_nanosecond() - it.since.as_nanosecond();
+                downtime >= settings.replace_dead_voter_after.as_nanos() as i128
             })
     }
 

@@ -140,10 +140,10 @@ impl NetworkConfig {
 
     /// Validates the configuration. The error names the invalid field.
     pub fn check(&self) -> Result<(), ParseError> {
-        let wrong = |field, reason: String| Err(ParseError::field(CONFIG_KEY, field, reason));
+        let invalid = |field, reason: String| Err(ParseError::field(CONFIG_KEY, field, reason));
         let network = self.network.trunc();
         if self.network.prefix_len() > 28 {
-            return wrong(
+            return invalid(
                 "Network",
                 format!("is too small to lease from: `{network}` should be /28 or larger"),
             );
@@ -151,7 +151,7 @@ impl NetworkConfig {
         let len = self.subnet_len();
         if len <= network.prefix_len() || len > 30 {
             let from = network.prefix_len() + 1;
-            return wrong(
+            return invalid(
                 "SubnetLen",
                 format!("is {len}, but must be between {from} and 30 for `{network}`"),
             );
@@ -160,34 +160,34 @@ impl NetworkConfig {
         for (field, bound) in [("SubnetMin", self.subnet_min), ("SubnetMax", self.subnet_max)] {
             let Some(bound) = bound else { continue };
             if !network.contains(&bound) {
-                return wrong(field, format!("is `{bound}`, which is not in `{network}`"));
+                return invalid(field, format!("is `{bound}`, which is not in `{network}`"));
             }
             if u32::from(bound) % size != 0 {
-                return wrong(
+                return invalid(
                     field,
                     format!("is `{bound}`, which is not the start of a /{len} subnet"),
                 );
             }
         }
         if self.first() > self.last() {
-            return wrong(
+            return invalid(
                 "SubnetMax",
                 format!("is below the first subnet `{}`", Ipv4Addr::from(self.first())),
             );
         }
         if self.enable_ipv6 {
             let Some(network) = self.ipv6_network else {
-                return wrong("IPv6Network", "is missing, although EnableIPv6 is true".to_owned());
+                return invalid("IPv6Network", "is missing, although EnableIPv6 is true".to_owned());
             };
             let len = self.ipv6_subnet_len();
             if len <= network.prefix_len() || len > 126 {
-                return wrong(
+                return invalid(
                     "IPv6SubnetLen",
                     format!("is {len}, but must be longer than the prefix of `{network}`"),
                 );
             }
             if u64::from(self.count()) > 1_u64 << (len - network.prefix_len()).min(63) {
-                return wrong(
+                return invalid(
                     "IPv6Network",
                     format!("`{network}` has fewer subnets than `{}`", self.network),
                 );

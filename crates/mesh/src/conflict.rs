@@ -52,33 +52,33 @@ pub struct Conflict {
 
 /// Returns the conflicts between the overlay's range and the host's networks, most severe first.
 ///
-/// `ours` are the interfaces that smr created, which never conflict. Default routes and loopback,
+/// `own_interfaces` are the interfaces that smr created, which never conflict. Default routes and loopback,
 /// link-local and multicast networks are ignored.
-pub fn conflicts(cidr: IpNet, routes: &[HostRoute], ours: &[&str]) -> Vec<Conflict> {
+pub fn conflicts(cidr: IpNet, routes: &[HostRoute], own_interfaces: &[&str]) -> Vec<Conflict> {
     let foreign = routes.iter().filter(|route| {
         let own =
-            route.interface.as_deref().is_some_and(|name| ours.contains(&name) || name == "lo");
+            route.interface.as_deref().is_some_and(|name| own_interfaces.contains(&name) || name == "lo");
         !own && route.network.prefix_len() > 0 && !is_special(route.network.network())
     });
     let mut found: Vec<Conflict> = foreign
         .filter(|route| overlap(route.network, cidr))
         .map(|route| {
-            let inside = cidr.contains(&route.network) || route.origin == Origin::Address;
-            let severity = if inside { Severity::Blocks } else { Severity::Shadows };
+            let is_blocking = cidr.contains(&route.network) || route.origin == Origin::Address;
+            let severity = if is_blocking { Severity::Blocks } else { Severity::Shadows };
             Conflict { cidr, with: route.clone(), severity }
         })
         .collect();
-    found.sort_by(|one, two| two.severity.cmp(&one.severity).then_with(|| one.with.cmp(&two.with)));
+    found.sort_by(|conflict, next| next.severity.cmp(&conflict.severity).then_with(|| conflict.with.cmp(&next.with)));
     // An interface address implies a route: report only the address.
     let addresses: Vec<HostRoute> = found
         .iter()
-        .map(|one| one.with.clone())
-        .filter(|with| with.origin == Origin::Address)
+        .map(|conflict| conflict.with.clone())
+        .filter(|other| other.origin == Origin::Address)
         .collect();
-    found.retain(|one| {
-        one.with.origin == Origin::Address
-            || !addresses.iter().any(|with| {
-                with.interface == one.with.interface && with.network == one.with.network
+    found.retain(|conflict| {
+        conflict.with.origin == Origin::Address
+            || !addresses.iter().any(|other| {
+                other.interface == conflict.with.interface && other.network == conflict.with.network
             })
     });
     found
@@ -95,19 +95,19 @@ fn is_special(address: IpAddr) -> bool {
 
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cidr, with, severity } = self;
-        match with.origin {
+        let Self { cidr, with: route, severity } = self;
+        match route.origin {
             Origin::Address => {
-                write!(f, "interface {} has an address in `{}`", name(with), with.network)?
+                write!(f, "interface {} has an address in `{}`", name(route), route.network)?
             }
             Origin::Route => {
-                write!(f, "there is a route to `{}` ", with.network)?;
-                match (with.gateway, &with.interface) {
+                write!(f, "there is a route to `{}` ", route.network)?;
+                match (route.gateway, &route.interface) {
                     (Some(gateway), Some(interface)) => {
                         write!(f, "via `{gateway}` on interface `{interface}`")?
                     }
                     (Some(gateway), None) => write!(f, "via `{gateway}`")?,
-                    (None, _) => write!(f, "on interface {}", name(with))?,
+                    (None, _) => write!(f, "on interface {}", name(route))?,
                 }
             }
         }
@@ -116,7 +116,7 @@ impl fmt::Display for Conflict {
                 f,
                 ", which overlaps the overlay range `{cidr}`: set `overlay.cidr` to a range that no host uses, or \
                  remove that {}",
-                if with.origin == Origin::Address { "address" } else { "route" }
+                if route.origin == Origin::Address { "address" } else { "route" }
             ),
             Severity::Shadows => write!(
                 f,

@@ -40,48 +40,48 @@ pub struct RangeConflict {
     pub by: Vec<EssentialAddress>,
 }
 
-/// Returns the `landmarks` that a container network with this range would make unreachable, if any.
+/// Returns the `essential` that a container network with this range would make unreachable, if any.
 ///
 /// `routes` are the host's routes: an address covered by a more specific route stays reachable. If
 /// `routes` is empty, every address in the range counts.
 pub fn occupied(
     range: IpNet,
-    landmarks: &[EssentialAddress],
+    essential: &[EssentialAddress],
     routes: &[IpNet],
 ) -> Option<RangeConflict> {
-    let keeps_its_way = |address: IpAddr| {
-        let leads = |route: &&IpNet| {
+    let stays_reachable = |address: IpAddr| {
+        let is_more_specific = |route: &&IpNet| {
             route.prefix_len() > range.prefix_len()
                 && route.contains(&address)
                 // A host route, such as the one to the host itself, says nothing about neighbouring
                 // addresses.
                 && route.prefix_len() < route.max_prefix_len()
         };
-        routes.iter().any(|route| leads(&route))
+        routes.iter().any(|route| is_more_specific(&route))
     };
-    let mut by: Vec<EssentialAddress> = landmarks
+    let mut addresses: Vec<EssentialAddress> = essential
         .iter()
-        .filter(|it| range.contains(&it.address) && !keeps_its_way(it.address))
+        .filter(|it| range.contains(&it.address) && !stays_reachable(it.address))
         .cloned()
         .collect();
-    by.sort();
-    by.dedup();
-    (!by.is_empty()).then_some(RangeConflict { range, by })
+    addresses.sort();
+    addresses.dedup();
+    (!addresses.is_empty()).then_some(RangeConflict { range, by: addresses })
 }
 
 /// Returns whether two ranges overlap.
-pub fn overlaps(one: IpNet, two: IpNet) -> bool {
-    overlap(one, two)
+pub fn overlaps(a: IpNet, b: IpNet) -> bool {
+    overlap(a, b)
 }
 
 impl fmt::Display for RangeConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}` contains addresses that nodes need: ", self.range)?;
-        for (index, landmark) in self.by.iter().take(NAMED).enumerate() {
+        for (index, address) in self.by.iter().take(NAMED).enumerate() {
             if index > 0 {
                 f.write_str(", ")?;
             }
-            write!(f, "{landmark}")?;
+            write!(f, "{address}")?;
         }
         match self.by.len().saturating_sub(NAMED) {
             0 => Ok(()),

@@ -155,8 +155,8 @@ fn holder(lease: &Lease) -> String {
 pub fn reserved(leases: &Leases, pools: &Pools, except: Option<&str>) -> Leases {
     let mut taken = leases.clone();
     for (_, pool) in pools.iter().filter(|(name, _)| Some(name.as_str()) != except) {
-        let nobody = Lease::host_gw(0, std::net::Ipv4Addr::UNSPECIFIED.into());
-        taken.entry(SubnetKey::new(*pool)).or_insert(nobody);
+        let placeholder = Lease::host_gw(0, std::net::Ipv4Addr::UNSPECIFIED.into());
+        taken.entry(SubnetKey::new(*pool)).or_insert(placeholder);
     }
     taken
 }

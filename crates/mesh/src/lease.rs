@@ -139,16 +139,16 @@ impl Lease {
     pub fn parse(key: &str, json: &[u8]) -> Result<Self, ParseError> {
         let lease: Self = serde_json::from_slice(json)
             .map_err(|source| ParseError::Json { key: key.to_owned(), source })?;
-        let wrong = |field, reason: &str| Err(ParseError::field(key, field, reason));
+        let invalid = |field, reason: &str| Err(ParseError::field(key, field, reason));
         if lease.address().is_unspecified() {
-            return wrong("PublicIP", "is missing: other nodes need it to reach this peer");
+            return invalid("PublicIP", "is missing: other nodes need it to reach this peer");
         }
         match lease.backend_type.as_str() {
-            "wireguard" if lease.backend_data.public_key.is_none() => wrong(
+            "wireguard" if lease.backend_data.public_key.is_none() => invalid(
                 "BackendData.PublicKey",
                 "is missing: a wireguard lease requires the node's public key in base64",
             ),
-            "vxlan" if lease.backend_data.vtep_address().is_none() => wrong(
+            "vxlan" if lease.backend_data.vtep_address().is_none() => invalid(
                 "BackendData.VtepMAC",
                 "is missing or invalid: a vxlan lease requires a MAC address such as `0e:1f:22:33:44:55`",
             ),

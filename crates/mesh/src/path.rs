@@ -31,12 +31,12 @@ impl Blocked {
         Self(pairs.collect())
     }
 
-    pub(crate) fn contains(&self, one: u64, two: u64) -> bool {
-        self.0.contains(&(one.min(two), one.max(two)))
+    pub(crate) fn contains(&self, a: u64, b: u64) -> bool {
+        self.0.contains(&(a.min(b), a.max(b)))
     }
 
     pub(crate) fn concerns(&self, node: u64) -> bool {
-        self.0.iter().any(|(one, two)| *one == node || *two == node)
+        self.0.iter().any(|(a, b)| *a == node || *b == node)
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn next_hops(
         return nodes.iter().filter(|node| **node != me).map(|node| (*node, *node)).collect();
     }
     let all: Vec<u64> = nodes.iter().copied().filter(|node| *node != me).collect();
-    let mut open: Vec<(u64, u64, u64)> = all // node, distance, first hop
+    let mut unvisited: Vec<(u64, u64, u64)> = all // node, distance, first hop
         .iter()
         .map(|node| {
             if blocked.contains(me, *node) {
@@ -64,8 +64,8 @@ pub(crate) fn next_hops(
         })
         .collect();
     let mut hops = BTreeMap::new();
-    while let Some(nearest) = (0..open.len()).min_by_key(|index| (open[*index].1, open[*index].0)) {
-        let (node, distance, via) = open.swap_remove(nearest);
+    while let Some(nearest) = (0..unvisited.len()).min_by_key(|index| (unvisited[*index].1, unvisited[*index].0)) {
+        let (node, distance, via) = unvisited.swap_remove(nearest);
         if distance == u64::MAX {
             break;
         }
@@ -73,13 +73,13 @@ pub(crate) fn next_hops(
         if !relays.contains(&node) {
             continue;
         }
-        for (other, reached, first) in &mut open {
+        for (other, best_distance, first_hop) in &mut unvisited {
             if blocked.contains(node, *other) {
                 continue;
             }
-            let through = distance + length(node, *other);
-            if through < *reached {
-                (*reached, *first) = (through, via);
+            let new_distance = distance + length(node, *other);
+            if new_distance < *best_distance {
+                (*best_distance, *first_hop) = (new_distance, via);
             }
         }
     }
@@ -87,8 +87,8 @@ pub(crate) fn next_hops(
 }
 
 /// Returns the weight of the link between two nodes.
-fn length(one: u64, two: u64) -> u64 {
-    let (low, high) = (one.min(two), one.max(two));
+fn length(a: u64, b: u64) -> u64 {
+    let (low, high) = (a.min(b), a.max(b));
     LINK + (mix(mix(low).wrapping_add(high)) >> 24)
 }
 

@@ -105,16 +105,16 @@ fn usable<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem
     let mut used: Vec<(SubnetKey, &Lease)> = Vec::new();
     let mut problems = Vec::new();
     for (subnet, lease) in view.leases.iter().filter(|(_, lease)| !lease.is_service_lease()) {
-        let inside =
+        let is_in_range =
             subnet.networks().all(|net| networks.iter().any(|network| network.contains(&net)));
         // Leases are sorted by IPv4 address, so an IPv4 subnet can overlap only its predecessor; an
         // IPv6 subnet can overlap any.
-        let rival = match subnet.v6 {
+        let overlapping = match subnet.v6 {
             None => used.last().filter(|(other, _)| other.overlaps(subnet)),
             Some(_) => used.iter().find(|(other, _)| other.overlaps(subnet)),
         };
-        match rival {
-            _ if !inside => problems.push(Problem::Outside(*subnet)),
+        match overlapping {
+            _ if !is_in_range => problems.push(Problem::Outside(*subnet)),
             Some((other, _)) => problems.push(Problem::Overlap(*subnet, *other)),
             None => used.push((*subnet, lease)),
         }
@@ -154,7 +154,7 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
     let mut peers: BTreeMap<PublicKey, (SubnetKey, Peer)> = BTreeMap::new();
     let mut by_node: BTreeMap<u64, PublicKey> = BTreeMap::new();
     let mut subnets: Vec<(SubnetKey, u64)> = Vec::new();
-    let mine: BTreeSet<PublicKey> = leases
+    let own_keys: BTreeSet<PublicKey> = leases
         .iter()
         .filter(|(_, lease)| lease.node() == Some(view.me))
         .filter_map(|(_, lease)| lease.backend_data.public_key)
@@ -170,7 +170,7 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
             }
             continue;
         };
-        if mine.contains(&key) {
+        if own_keys.contains(&key) {
             let own = view
                 .leases
                 .iter()
@@ -207,19 +207,19 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
     }
     let nodes: BTreeSet<u64> = by_node.keys().copied().chain([view.me]).collect();
     let hops = hops(view, view.me, &nodes);
-    let mut lost = BTreeSet::new();
+    let mut unreachable = BTreeSet::new();
     for (subnet, node) in subnets {
         let via = hops.get(&node).copied().unwrap_or_else(|| {
             // No path is known. Keep the direct route, so that traffic resumes as soon as the link
             // recovers.
-            lost.insert(node);
+            unreachable.insert(node);
             node
         });
         if let Some((_, peer)) = by_node.get(&via).and_then(|key| peers.get_mut(key)) {
             peer.allowed_ips.extend(subnet.networks());
         }
     }
-    problems.extend(lost.into_iter().map(Problem::Unreachable));
+    problems.extend(unreachable.into_iter().map(Problem::Unreachable));
     problems.sort();
     let mut peers: BTreeMap<PublicKey, Peer> =
         peers.into_iter().map(|(key, (_, peer))| (key, peer)).collect();
@@ -259,28 +259,28 @@ pub fn trace(view: &PlanInput<'_>, to: u64) -> Option<Vec<u64>> {
 /// endpoint, unless it is down or cannot reach the peer. If this node cannot reach the peer, the
 /// leased endpoint is only a last resort.
 fn endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr {
-    let said = lease.endpoint(view.config);
-    let Some(node) = lease.node() else { return said };
+    let leased = lease.endpoint(view.config);
+    let Some(node) = lease.node() else { return leased };
     let own = view.reports.get(&view.me);
-    if let Some(seen) = own.and_then(|report| report.endpoints.get(&node)) {
-        return *seen;
+    if let Some(observed) = own.and_then(|report| report.endpoints.get(&node)) {
+        return *observed;
     }
     let mut votes: BTreeMap<SocketAddr, usize> = BTreeMap::new();
     for from in nodes.iter().filter(|it| **it != node && **it != view.me) {
         let report = view.reports.get(from);
-        let seen = report.and_then(|report| report.endpoints.get(&node)).copied();
-        let fails = report.is_some_and(|report| report.unreachable.contains(&node));
-        if let Some(vote) = seen.or((!fails && !view.down.contains(from)).then_some(said)) {
+        let observed = report.and_then(|report| report.endpoints.get(&node)).copied();
+        let is_unreachable = report.is_some_and(|report| report.unreachable.contains(&node));
+        if let Some(vote) = observed.or((!is_unreachable && !view.down.contains(from)).then_some(leased)) {
             *votes.entry(vote).or_default() += 1;
         }
     }
     if own.is_some_and(|report| report.unreachable.contains(&node)) {
-        votes.remove(&said);
+        votes.remove(&leased);
     }
     // On a tie, prefer an observed endpoint to the leased one, then the lowest, so that all nodes
     // decide alike.
-    let best = votes.into_iter().max_by_key(|(at, count)| (*count, *at != said, Reverse(*at)));
-    best.map_or(said, |(at, _)| at)
+    let best = votes.into_iter().max_by_key(|(at, count)| (*count, *at != leased, Reverse(*at)));
+    best.map_or(leased, |(at, _)| at)
 }
 
 /// Returns the other nodes' leases for this backend, and a problem for each lease of another
@@ -288,10 +288,10 @@ fn endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> Socke
 fn others<'a>(view: &PlanInput<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     let (leases, mut problems) = usable(view);
     let others = leases.into_iter().filter(|(_, lease)| lease.node() != Some(view.me));
-    let (isolated, open): (Vec<_>, Vec<_>) =
+    let (isolated, shared): (Vec<_>, Vec<_>) =
         others.partition(|(_, lease)| lease.network().is_some());
     let (mut used, foreign): (Vec<_>, Vec<_>) =
-        open.into_iter().partition(|(_, lease)| family(&lease.backend_type) == backend);
+        shared.into_iter().partition(|(_, lease)| family(&lease.backend_type) == backend);
     let nodes: BTreeSet<Option<u64>> = used.iter().map(|(_, lease)| lease.node()).collect();
     used.extend(isolated.into_iter().filter(|(_, lease)| nodes.contains(&lease.node())));
     let foreign = foreign.into_iter();
@@ -308,8 +308,8 @@ pub fn gateways(view: &PlanInput<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
     let (leases, problems) = others(view, "host-gw");
     let gateways = leases.into_iter().flat_map(|(subnet, lease)| {
         let address = lease.address();
-        let same = move |net: &IpNet| net.addr().is_ipv4() == address.is_ipv4();
-        subnet.networks().filter(same).map(move |net| (net, address)).collect::<Vec<_>>()
+        let is_same_family = move |net: &IpNet| net.addr().is_ipv4() == address.is_ipv4();
+        subnet.networks().filter(is_same_family).map(move |net| (net, address)).collect::<Vec<_>>()
     });
     (gateways.collect(), problems)
 }

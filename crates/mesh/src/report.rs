@@ -43,21 +43,21 @@ impl LinkReport {
     /// previous entry is kept for a node whose state is not known yet. An endpoint is reported only
     /// if it differs from the lease.
     pub fn observe(view: &PlanInput<'_>, seen: &BTreeMap<u64, Observation>) -> Self {
-        let before = view.reports.get(&view.me);
+        let previous = view.reports.get(&view.me);
         let mut report = Self::default();
         for lease in view.leases.values() {
             let Some(node) = lease.node().filter(|node| *node != view.me) else { continue };
             let observed = seen.get(&node).copied().unwrap_or_default();
-            let said = before.is_some_and(|before| before.unreachable.contains(&node));
-            if !view.down.contains(&node) && observed.alive.map_or(said, |alive| !alive) {
+            let was_unreachable = previous.is_some_and(|previous| previous.unreachable.contains(&node));
+            if !view.down.contains(&node) && observed.alive.map_or(was_unreachable, |alive| !alive) {
                 report.unreachable.insert(node);
             }
-            let elsewhere = |endpoint: &SocketAddr| *endpoint != lease.endpoint(view.config);
+            let differs_from_lease = |endpoint: &SocketAddr| *endpoint != lease.endpoint(view.config);
             let endpoint = match observed.alive {
                 Some(true) => observed.endpoint,
-                _ => before.and_then(|before| before.endpoints.get(&node).copied()),
+                _ => previous.and_then(|previous| previous.endpoints.get(&node).copied()),
             };
-            if let Some(endpoint) = endpoint.filter(elsewhere) {
+            if let Some(endpoint) = endpoint.filter(differs_from_lease) {
                 report.endpoints.insert(node, endpoint);
             }
         }

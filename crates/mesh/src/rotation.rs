@@ -127,7 +127,7 @@ pub enum Step {
 
 /// Returns the next step for these keys on disk and this lease. `due` means that the key has
 /// reached its lifetime or that a rotation was requested.
-pub fn step(keys: &OwnKeys, lease: &AnnouncedKeys, due: bool, audience: &PeerProgress) -> Step {
+pub fn step(keys: &OwnKeys, lease: &AnnouncedKeys, due: bool, progress: &PeerProgress) -> Step {
     let first = keys.first;
     // No rotation is in progress: repair the lease if needed, or start one when it is due.
     let Some(second) = keys.second else {
@@ -137,28 +137,28 @@ pub fn step(keys: &OwnKeys, lease: &AnnouncedKeys, due: bool, audience: &PeerPro
             true => Step::Wait,
         };
     };
-    let after = |least: Duration, announced| {
-        let heard = audience.behind == 0 && audience.waited >= least;
-        if heard || audience.waited >= STEP_TIMEOUT {
+    let announce_after = |min_wait: Duration, announced| {
+        let is_applied = progress.behind == 0 && progress.waited >= min_wait;
+        if is_applied || progress.waited >= STEP_TIMEOUT {
             Step::Announce(announced)
         } else {
             Step::Wait
         }
     };
-    let both = AnnouncedKeys { in_use: first, next: Some(second), previous: None };
-    let changed = AnnouncedKeys { in_use: second, next: None, previous: Some(first) };
+    let next_announced = AnnouncedKeys { in_use: first, next: Some(second), previous: None };
+    let switched = AnnouncedKeys { in_use: second, next: None, previous: Some(first) };
     // Advance from the state in the lease; the last two branches repair any other state.
     if *lease == AnnouncedKeys::only(second) {
         Step::Finish
-    } else if *lease == changed {
-        let linger = if audience.foreign { LINGER_FOREIGN } else { LINGER };
-        after(linger, AnnouncedKeys::only(second))
-    } else if *lease == both {
-        after(Duration::ZERO, changed)
+    } else if *lease == switched {
+        let grace = if progress.foreign { LINGER_FOREIGN } else { LINGER };
+        announce_after(grace, AnnouncedKeys::only(second))
+    } else if *lease == next_announced {
+        announce_after(Duration::ZERO, switched)
     } else if lease.in_use == second {
-        Step::Announce(changed)
+        Step::Announce(switched)
     } else {
-        Step::Announce(both)
+        Step::Announce(next_announced)
     }
 }
 
@@ -175,13 +175,13 @@ pub fn lifetime(interval: Duration, key: &PublicKey) -> Duration {
 /// Maps each next or previous key of another node to that node's current key. A key that is already
 /// some lease's current key is skipped.
 pub fn secondary_keys(leases: &Leases, me: u64) -> BTreeMap<PublicKey, PublicKey> {
-    let taken: BTreeSet<PublicKey> =
+    let current_keys: BTreeSet<PublicKey> =
         leases.values().filter_map(|lease| lease.backend_data.public_key).collect();
     let mut found = BTreeMap::new();
     let others = leases.values().filter(|lease| lease.node().is_some_and(|node| node != me));
     for keys in others.filter_map(AnnouncedKeys::from_lease) {
         for other in keys.next.into_iter().chain(keys.previous) {
-            if !taken.contains(&other) {
+            if !current_keys.contains(&other) {
                 found.entry(other).or_insert(keys.in_use);
             }
         }

@@ -101,17 +101,17 @@ pub fn allocate_addresses(view: &ServiceView<'_>) -> ServicePlan {
     }));
     for (service, network, address, is_old) in left {
         if subnets.hold(address) && space.take(network, address) {
-            let of_network = space.left.entry(network.clone()).or_default();
-            of_network.push((service.clone(), address, is_old));
+            let released = space.left.entry(network.clone()).or_default();
+            released.push((service.clone(), address, is_old));
         }
     }
     for subnet in &subnets.leased {
         space.add(subnet.v4);
     }
     for (service, networks) in view.services {
-        let given = plan.addresses.entry(service.clone()).or_default();
+        let assigned = plan.addresses.entry(service.clone()).or_default();
         for network in networks {
-            if given.contains_key(network) {
+            if assigned.contains_key(network) {
                 continue;
             }
             let address = space.next(service, network).or_else(|| space.oldest(network));
@@ -120,15 +120,15 @@ pub fn allocate_addresses(view: &ServiceView<'_>) -> ServicePlan {
                 space.next(service, network)
             });
             plan.is_full |= address.is_none();
-            given.extend(address.map(|address| (network.clone(), address)));
+            assigned.extend(address.map(|address| (network.clone(), address)));
         }
     }
-    let of_services = view.leases.iter().filter(|(_, lease)| lease.is_service_lease());
+    let service_leases = view.leases.iter().filter(|(_, lease)| lease.is_service_lease());
     let is_used = |subnet: &SubnetKey| {
         subnets.leased.contains(subnet)
             && space.blocks.keys().any(|block| subnet.v4.contains(block))
     };
-    let unused = of_services.map(|(subnet, _)| *subnet).filter(|subnet| !is_used(subnet));
+    let unused = service_leases.map(|(subnet, _)| *subnet).filter(|subnet| !is_used(subnet));
     plan.release = unused.collect();
     plan.lease = subnets.new;
     plan
@@ -156,9 +156,9 @@ impl<'a> Subnets<'a> {
 
     fn has(&self, address: Ipv4Addr) -> bool {
         let len = self.view.config.subnet_len();
-        let around = Ipv4Net::new_assert(address, len).trunc();
-        let from = SubnetKey::new(around);
-        self.leased.range(from..).next().is_some_and(|subnet| subnet.v4 == around)
+        let containing = Ipv4Net::new_assert(address, len).trunc();
+        let from = SubnetKey::new(containing);
+        self.leased.range(from..).next().is_some_and(|subnet| subnet.v4 == containing)
     }
 
     /// Returns whether the address can be kept. If its lease is gone, leases the subnet again if it
@@ -255,10 +255,10 @@ impl<'a> AddressSpace<'a> {
 
     /// Allocates an address for a service on a network, preferring the one it had before.
     fn next(&mut self, service: &Service, network: &str) -> Option<Ipv4Addr> {
-        if let Some(left) = self.left.get_mut(network)
-            && let Some(own) = left.iter().position(|(former, ..)| former == service)
+        if let Some(released) = self.left.get_mut(network)
+            && let Some(index) = released.iter().position(|(owner, ..)| owner == service)
         {
-            return Some(left.swap_remove(own).1);
+            return Some(released.swap_remove(index).1);
         }
         if let Some(address) = self.free.get_mut(network).and_then(BTreeSet::pop_first) {
             return Some(address);
@@ -272,8 +272,8 @@ impl<'a> AddressSpace<'a> {
 
     /// Takes an address that another service released long enough ago.
     fn oldest(&mut self, network: &str) -> Option<Ipv4Addr> {
-        let left = self.left.get_mut(network)?;
-        let old = left.iter().position(|(_, _, is_old)| *is_old)?;
-        Some(left.swap_remove(old).1)
+        let released = self.left.get_mut(network)?;
+        let old = released.iter().position(|(_, _, is_old)| *is_old)?;
+        Some(released.swap_remove(old).1)
     }
 }

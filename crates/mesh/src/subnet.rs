@@ -94,8 +94,8 @@ impl SubnetKey {
 }
 
 /// Returns whether two networks overlap.
-pub(crate) fn overlap(one: IpNet, two: IpNet) -> bool {
-    one.contains(&two) || two.contains(&one)
+pub(crate) fn overlap(a: IpNet, b: IpNet) -> bool {
+    a.contains(&b) || b.contains(&a)
 }
 
 fn read(text: &str) -> Option<SubnetKey> {
@@ -215,7 +215,7 @@ fn occupied(taken: &Leases) -> Vec<(u32, u32)> {
 /// Returns the end of the leased range that overlaps `first..=last`, if any.
 fn blocked_until(occupied: &[(u32, u32)], first: u32, last: u32) -> Option<u32> {
     let index = occupied.partition_point(|(_, end)| *end < first);
-    occupied.get(index).filter(|(begin, _)| *begin <= last).map(|(_, end)| *end)
+    occupied.get(index).filter(|(start, _)| *start <= last).map(|(_, end)| *end)
 }
 
 #[cfg(test)]

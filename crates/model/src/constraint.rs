@@ -200,7 +200,7 @@ fn read_value(
     attribute: &Attribute,
     operator: Operator,
 ) -> Result<Value, ConstraintError> {
-    let bad = |allowed: &str| ConstraintError::Value {
+    let invalid = |allowed: &str| ConstraintError::Value {
         column,
         value: text.to_owned(),
         allowed: allowed.to_owned(),
@@ -212,20 +212,20 @@ fn read_value(
         Attribute::Cpus => {
             let cpus: Cpus = text
                 .parse()
-                .map_err(|_| bad("expected a number of CPUs, such as `0.5`, `2` or `500m`"))?;
+                .map_err(|_| invalid("expected a number of CPUs, such as `0.5`, `2` or `500m`"))?;
             return Ok(Value::Number(cpus.0));
         }
         Attribute::Memory => {
             let bytes: Bytes =
-                text.parse().map_err(|_| bad("expected a size, such as `512MiB` or `64g`"))?;
+                text.parse().map_err(|_| invalid("expected a size, such as `512MiB` or `64g`"))?;
             return Ok(Value::Number(bytes.0));
         }
         Attribute::Id if operator.is_ordered() => {
-            return text.parse().map(Value::Number).map_err(|_| bad("a node ID must be a number"));
+            return text.parse().map(Value::Number).map_err(|_| invalid("a node ID must be a number"));
         }
         Attribute::Ip => {
             return network(text).ok_or_else(|| {
-                bad("expected an IP address or range, such as `10.0.0.1` or \
+                invalid("expected an IP address or range, such as `10.0.0.1` or \
                 `10.0.0.0/8`")
             });
         }
@@ -234,17 +234,17 @@ fn read_value(
     let value = text_or_regex(text, column)?;
     match (&value, attribute) {
         (Value::Regex(_), _) if operator.is_ordered() => {
-            Err(bad("a regular expression cannot be used with <, <=, > \
+            Err(invalid("a regular expression cannot be used with <, <=, > \
             or >="))
         }
         (Value::Text(role), Attribute::Role)
             if !role.contains('*')
                 && !["voter", "worker", "manager"].contains(&role.to_lowercase().as_str()) =>
         {
-            Err(bad("allowed: voter (also `manager`), worker"))
+            Err(invalid("allowed: voter (also `manager`), worker"))
         }
         (Value::Text(id), Attribute::Id) if !id.contains('*') && id.parse::<u64>().is_err() => {
-            Err(bad("a node ID must be a number; use `node.name` to match by name"))
+            Err(invalid("a node ID must be a number; use `node.name` to match by name"))
         }
         _ => Ok(value),
     }
@@ -272,9 +272,9 @@ fn network(text: &str) -> Option<Value> {
         Some((address, bits)) => (address.parse::<IpAddr>().ok()?, Some(bits.parse::<u8>().ok()?)),
         None => (text.parse::<IpAddr>().ok()?, None),
     };
-    let most = if address.is_ipv4() { 32 } else { 128 };
-    let bits = bits.unwrap_or(most);
-    (bits <= most).then_some(Value::Network(address, bits))
+    let max_bits = if address.is_ipv4() { 32 } else { 128 };
+    let bits = bits.unwrap_or(max_bits);
+    (bits <= max_bits).then_some(Value::Network(address, bits))
 }
 
 /// Converts a byte offset to a 1-based character column.

@@ -50,8 +50,8 @@ pub fn diff(old: &Definition, new: &Definition) -> Vec<Change> {
         }
         if change.path == "/spec/repoURL" {
             for value in change.old.iter_mut().chain(&mut change.new) {
-                if let Some(shown) = value.as_str().and_then(crate::redact::hide_login) {
-                    *value = Value::String(shown);
+                if let Some(redacted) = value.as_str().and_then(crate::redact::hide_login) {
+                    *value = Value::String(redacted);
                 }
             }
         }

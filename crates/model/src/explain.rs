@@ -91,15 +91,15 @@ pub fn explain(path: &str) -> Result<Explanation, UnknownPath> {
     let in_document = document.shape.object().is_some_and(|o| o.field(first).is_some());
     let rest: Vec<&str> =
         if in_document { elements } else { std::iter::once("spec").chain(elements).collect() };
-    let mut here = &document;
+    let mut current = &document;
     let mut path = kind.as_str().to_owned();
     for element in rest {
-        if matches!(here.shape, Shape::Map(_)) && here.shape.object().is_none() {
+        if matches!(current.shape, Shape::Map(_)) && current.shape.object().is_none() {
             // Map keys are user-defined.
             path.push_str(".KEY");
             continue;
         }
-        let fields = here.shape.object().map(|o| o.fields.as_slice()).unwrap_or_default();
+        let fields = current.shape.object().map(|o| o.fields.as_slice()).unwrap_or_default();
         let Some(next) = fields.iter().find(|f| same_word(&f.name, element)) else {
             let names = || fields.iter().map(|f| f.name.as_str());
             return Err(UnknownPath {
@@ -113,9 +113,9 @@ pub fn explain(path: &str) -> Result<Explanation, UnknownPath> {
         if matches!(next.shape, Shape::List(_)) {
             path.push_str("[]");
         }
-        here = next;
+        current = next;
     }
-    Ok(explanation(path.trim_end_matches("[]"), here))
+    Ok(explanation(path.trim_end_matches("[]"), current))
 }
 
 /// Returns every path of a kind that `explain` accepts, for shell completion and reference pages.

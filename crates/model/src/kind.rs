@@ -94,11 +94,11 @@ impl FromStr for Kind {
     /// (`container`, `secrets`).
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let lower = text.to_ascii_lowercase();
-        let same = |k: &Kind| {
+        let is_match = |k: &Kind| {
             let known = k.as_str().trim_end_matches('s');
             known == lower.trim_end_matches('s')
         };
-        if let Some(kind) = Kind::ALL.into_iter().find(same) {
+        if let Some(kind) = Kind::ALL.into_iter().find(is_match) {
             return Ok(kind);
         }
         let suggestion = Kind::ALL

@@ -49,17 +49,17 @@ pub(crate) enum ModeError {
 
 /// Parses a mode, choosing the more plausible reading if the notation is ambiguous.
 pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
-    let none = || ModeError::None { text: text.to_owned() };
+    let invalid = || ModeError::None { text: text.to_owned() };
     let in_octal = |digits: &str| u32::from_str_radix(digits, 8).ok().filter(|m| *m <= LARGEST);
     if text.is_empty() || !text.starts_with(|c: char| c.is_ascii_digit()) {
-        return Err(none());
+        return Err(invalid());
     }
     if let Some(digits) = text.strip_prefix("0x") {
         let mode = u32::from_str_radix(digits, 16).ok().filter(|m| *m <= LARGEST);
-        return mode.ok_or_else(none);
+        return mode.ok_or_else(invalid);
     }
     if let Some(digits) = text.strip_prefix('0').filter(|digits| !digits.is_empty()) {
-        return in_octal(digits.strip_prefix('o').unwrap_or(digits)).ok_or_else(none);
+        return in_octal(digits.strip_prefix('o').unwrap_or(digits)).ok_or_else(invalid);
     }
     let decimal = text.parse().ok().filter(|m| *m <= LARGEST);
     match (in_octal(text), decimal) {
@@ -73,7 +73,7 @@ pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
             }
         }
         (Some(mode), _) | (None, Some(mode)) => Ok(mode),
-        (None, None) => Err(none()),
+        (None, None) => Err(invalid()),
     }
 }
 

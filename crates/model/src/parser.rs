@@ -140,7 +140,7 @@ pub fn parse_value(value: &Value, source: &SourceName) -> Parsed {
     let mut report = Reporter::new(source);
     let values = match value {
         Value::Array(values) => values.as_slice(),
-        one => std::slice::from_ref(one),
+        single => std::slice::from_ref(single),
     };
     let mut documents = Vec::new();
     for (index, value) in values.iter().enumerate() {

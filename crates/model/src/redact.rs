@@ -31,12 +31,12 @@ pub fn hide_login(address: &str) -> Option<String> {
     let (scheme, rest) = address.split_once("://")?;
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (login, host) = authority.rsplit_once('@')?;
-    let shown = match login.split_once(':') {
+    let masked = match login.split_once(':') {
         _ if scheme.to_ascii_lowercase().starts_with("http") => MASK.to_owned(),
         Some((user, _)) => format!("{user}:{MASK}"),
         None => return None,
     };
-    Some(format!("{scheme}://{shown}@{host}{path}"))
+    Some(format!("{scheme}://{masked}@{host}{path}"))
 }
 
 /// Replaces every confidential value in a definition with [`MASK`]. Keys are kept, and so are

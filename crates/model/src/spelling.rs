@@ -137,7 +137,7 @@ const SERVER_OWNED: &[(&str, &str)] =
 /// Looks up another tool's field name in an object of type `title`.
 pub(crate) fn foreign(title: &str, written: &str) -> Option<Foreign> {
     let found = FOREIGN.iter().find(|(t, w, _)| *t == title && same_word(w, written));
-    found.map(|(_, _, meaning)| *meaning)
+    found.map(|(_, _, treatment)| *treatment)
 }
 
 /// Returns the field that `written` probably refers to in an object of type `title`.
@@ -145,7 +145,7 @@ pub(crate) fn suggested_field(title: &str, written: &str) -> Option<&'static str
     SUGGESTIONS
         .iter()
         .find(|(t, w, _)| *t == title && same_word(w, written))
-        .map(|(_, _, meant)| *meant)
+        .map(|(_, _, suggestion)| *suggestion)
 }
 
 /// Returns whether omitting this field from an object of type `title` would lose data or weaken

@@ -42,13 +42,13 @@ enum Encoding {
 /// # Errors
 /// Returns [`DecodeError`] for any other input. Legacy encodings are not guessed.
 pub fn decode_text(bytes: Vec<u8>) -> Result<String, DecodeError> {
-    let (encoding, mark) = encoding(&bytes);
+    let (encoding, has_bom) = encoding(&bytes);
     let text = match encoding {
         Encoding::Utf8 => utf8(bytes)?,
         Encoding::Utf16 { big } => utf16(&bytes, big)?,
         Encoding::Utf32 { big } => utf32(&bytes, big)?,
     };
-    let text = if mark { text[BOM.len_utf8()..].to_owned() } else { text };
+    let text = if has_bom { text[BOM.len_utf8()..].to_owned() } else { text };
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
 }
 
@@ -143,11 +143,11 @@ impl FileName {
         if name.starts_with(['.', '#']) {
             return Self::Other;
         }
-        if ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+        if ENDINGS.iter().any(|suffix| name.ends_with(suffix)) {
             return Self::Definitions;
         }
-        let is_copy = COPIES.iter().any(|ending| name.ends_with(ending));
-        let is_disguised = !is_copy && ENDINGS.iter().any(|ending| name.contains(ending));
+        let is_backup = COPIES.iter().any(|suffix| name.ends_with(suffix));
+        let is_disguised = !is_backup && ENDINGS.iter().any(|suffix| name.contains(suffix));
         if is_disguised { Self::Disguised } else { Self::Other }
     }
 }

@@ -161,9 +161,9 @@ fn restore_check(index: usize, check: &mut Value, stored: &[Value]) -> bool {
         return true;
     }
     let is_it = |stored: &&Value| {
-        let mut shown = (*stored).clone();
-        mask_check(&mut shown);
-        shown == *check
+        let mut redacted = (*stored).clone();
+        mask_check(&mut redacted);
+        redacted == *check
     };
     let found = stored.get(index).filter(is_it).or_else(|| stored.iter().find(is_it));
     replace(check, found)

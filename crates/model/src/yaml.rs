@@ -26,10 +26,10 @@ pub fn value_to_yaml<T: serde::Serialize>(value: &T) -> String {
 /// Finds the definitions of `containers` in the data, and writes their modes in octal.
 fn octal_modes(value: &mut Value) {
     if value.get("kind").and_then(Value::as_str) == Some(Kind::Containers.as_str()) {
-        for part in ["spec", "initContainer"] {
+        for section in ["spec", "initContainer"] {
             let mounts = ["resources", "volumes"].iter().zip(["permissions", "fileInfo"]);
             for (list, owner) in mounts {
-                let items = value.get_mut(part).and_then(|spec| spec.get_mut(list));
+                let items = value.get_mut(section).and_then(|spec| spec.get_mut(list));
                 for item in items.and_then(Value::as_array_mut).into_iter().flatten() {
                     let mode = item.get_mut(owner).and_then(|owner| owner.get_mut("permissions"));
                     if let Some(mode) = mode

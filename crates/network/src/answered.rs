@@ -26,14 +26,14 @@ impl Applied {
 pub(crate) struct Progress(Arc<watch::Sender<Applied>>);
 
 impl Progress {
-    fn new(answers: bool) -> Self {
-        let applied = if answers { Applied::default() } else { Applied::ALWAYS };
+    fn new(is_running: bool) -> Self {
+        let applied = if is_running { Applied::default() } else { Applied::ALWAYS };
         Self(Arc::new(watch::Sender::new(applied)))
     }
 
     /// Records that no answer is older than this state any more.
-    pub(crate) fn reached(&self, own: u64, revision: u64) {
-        self.0.send_replace(Applied { own, revision });
+    pub(crate) fn reached(&self, local_version: u64, revision: u64) {
+        self.0.send_replace(Applied { own: local_version, revision });
     }
 
     /// Marks the component as stopped, so that callers no longer wait for it.
@@ -58,9 +58,9 @@ pub struct AppliedRevisions {
 
 impl AppliedRevisions {
     /// Creates the tracker. The flags say which components are running.
-    pub(crate) fn new(names: bool, services: bool) -> Self {
-        let led = Arc::new(watch::Sender::default());
-        Self { names: Progress::new(names), services: Progress::new(services), led }
+    pub(crate) fn new(dns: bool, services: bool) -> Self {
+        let routed_objects = Arc::new(watch::Sender::default());
+        Self { names: Progress::new(dns), services: Progress::new(services), led: routed_objects }
     }
 
     /// Waits up to a second for both components to apply `revision`. Returns the revision that both
@@ -71,16 +71,16 @@ impl AppliedRevisions {
     }
 
     /// Waits up to a second for both components to apply this version of the local endpoints.
-    pub(crate) async fn wait_for_local(&self, number: u64) {
-        self.both(|applied| applied.own >= number).await;
+    pub(crate) async fn wait_for_local(&self, version: u64) {
+        self.both(|applied| applied.own >= version).await;
     }
 
     async fn both(&self, is_new: impl Fn(&Applied) -> bool) {
-        let parts = async {
+        let caught_up = async {
             self.names.wait_for(&is_new).await;
             self.services.wait_for(&is_new).await;
         };
-        let _ = tokio::time::timeout(PATIENCE, parts).await;
+        let _ = tokio::time::timeout(PATIENCE, caught_up).await;
     }
 }
 

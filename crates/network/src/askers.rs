@@ -13,30 +13,30 @@ use smr_endpoints::{CLUSTER, LocalEndpoints};
 const BRIDGE: &str = "bridge";
 
 /// Returns this node's containers by address.
-pub(crate) fn askers(own: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContainer>> {
-    let mut found: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
-    let mut doubtful = HashSet::new();
-    for (key, containers) in &own.containers {
+pub(crate) fn askers(local: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContainer>> {
+    let mut clients: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
+    let mut ambiguous = HashSet::new();
+    for (key, containers) in &local.containers {
         for addresses in containers {
             // smr does not create such names; treat the container as unmanaged.
-            let Ok(asker) =
+            let Ok(client) =
                 ClientContainer::new(&key.group, in_order(addresses.keys().map(String::as_str)))
             else {
                 continue;
             };
-            let asker = Arc::new(asker);
+            let client = Arc::new(client);
             for address in addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()) {
-                let other = found.insert(address, Arc::clone(&asker));
-                if other.is_some_and(|other| other != asker) {
-                    doubtful.insert(address);
+                let other = clients.insert(address, Arc::clone(&client));
+                if other.is_some_and(|other| other != client) {
+                    ambiguous.insert(address);
                 }
             }
         }
     }
     // Drop ambiguous addresses: the engine reused one before reporting that its previous container
     // exited.
-    found.retain(|address, _| !doubtful.contains(address));
-    found
+    clients.retain(|address, _| !ambiguous.contains(address));
+    clients
 }
 
 /// Sorts a container's networks in search domain order: `cluster` first and the node-local `bridge`

@@ -55,18 +55,18 @@ pub(crate) trait Backend: Send + Sync {
     fn port(&self, own: u16, network: Option<&NetworkConfig>) -> u16;
 
     /// Builds this node's lease.
-    fn lease(&self, said: &LeaseInput<'_>) -> Lease;
+    fn lease(&self, input: &LeaseInput<'_>) -> Lease;
 
     /// Creates the device that carries packets. Returns `None` if that fails or the host plan alone
     /// sets up the transport.
     async fn create_device(
         &self,
-        part: &NetworkContext,
+        context: &NetworkContext,
         host: Option<&HostNet>,
-        place: &NodeSubnet,
+        subnet: &NodeSubnet,
         key: &PrivateKey,
     ) -> Option<Arc<TunnelDevice>> {
-        let _ = (part, host, place, key);
+        let _ = (context, host, subnet, key);
         None
     }
 
@@ -85,8 +85,8 @@ pub(crate) trait Backend: Send + Sync {
 }
 
 /// Returns the backend for a value of `overlay.backend`.
-pub(crate) fn for_kind(word: Word) -> &'static dyn Backend {
-    match word {
+pub(crate) fn for_kind(kind: Word) -> &'static dyn Backend {
+    match kind {
         Word::Wireguard => &wireguard::Wireguard { in_kernel: false },
         Word::WireguardKernel => &wireguard::Wireguard { in_kernel: true },
         Word::Vxlan => &vxlan::Kernel,
@@ -103,26 +103,26 @@ pub(crate) fn compatible_names(network: &NetworkConfig) -> &str {
 }
 
 /// Logs a startup warning if the backend does not encrypt.
-pub(crate) fn warn(word: Word) {
-    if !for_kind(word).is_encrypted() {
+pub(crate) fn warn(kind: Word) {
+    if !for_kind(kind).is_encrypted() {
         tracing::warn!(
             "overlay backend `{}` does not encrypt traffic: anyone on the path between two nodes can read and modify \
              container traffic",
-            word.as_str()
+            kind.as_str()
         );
     }
 }
 
 /// Returns the host's warnings. A missing device is omitted if the failure to create it was already
 /// reported.
-pub(crate) fn warnings(ensured: &Ensured, is_device_missing: bool) -> Vec<String> {
-    let told = |it: &&Warning| !(is_device_missing && matches!(it, Warning::NoDevice(_)));
-    ensured.warnings.iter().filter(told).map(ToString::to_string).collect()
+pub(crate) fn warnings(outcome: &Ensured, is_device_missing: bool) -> Vec<String> {
+    let is_reported = |it: &&Warning| !(is_device_missing && matches!(it, Warning::NoDevice(_)));
+    outcome.warnings.iter().filter(is_reported).map(ToString::to_string).collect()
 }
 
 /// Returns the names of planned bridges that are missing on the host.
-pub(crate) fn lost_bridges(ensured: &Ensured) -> BTreeSet<String> {
-    let lost = ensured.warnings.iter().filter_map(|warning| match warning {
+pub(crate) fn lost_bridges(outcome: &Ensured) -> BTreeSet<String> {
+    let lost = outcome.warnings.iter().filter_map(|warning| match warning {
         Warning::NoBridge(name) => Some(name.clone()),
         _ => None,
     });

@@ -14,14 +14,14 @@ pub(crate) struct Interior {
 
 #[async_trait::async_trait]
 impl smr_agent::RouteInstaller for Interior {
-    async fn ensure(&self, ways: Vec<Way>) -> Vec<Result<(), String>> {
-        let route = |way: Way| ContainerRoute {
-            process: way.process,
-            address: way.address,
-            range: way.range,
-            gateway: way.gateway,
+    async fn ensure(&self, requests: Vec<Way>) -> Vec<Result<(), String>> {
+        let route = |request: Way| ContainerRoute {
+            process: request.process,
+            address: request.address,
+            range: request.range,
+            gateway: request.gateway,
         };
-        let outcomes = ensure(ways.into_iter().map(route).collect()).await;
+        let outcomes = ensure(requests.into_iter().map(route).collect()).await;
         outcomes.into_iter().map(|it| it.map_err(|error| error_chain(&error))).collect()
     }
 

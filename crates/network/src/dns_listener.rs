@@ -58,11 +58,11 @@ impl DnsListener {
         }
         let sockets = server.listening();
         let is_open = |it: &SocketAddr| sockets.contains(it);
-        let here = self.direct.iter().map(at(DNS)).filter(is_open);
-        let asked: BTreeSet<SocketAddr> = redirected.iter().map(at(DNS)).chain(here).collect();
-        server.set_aliases(asked.clone());
-        errors.retain(|it| !asked.iter().any(|at| at.ip() == it.address().ip()));
-        (DnsAddresses { asked, sockets }, errors)
+        let bound_directly = self.direct.iter().map(at(DNS)).filter(is_open);
+        let advertised: BTreeSet<SocketAddr> = redirected.iter().map(at(DNS)).chain(bound_directly).collect();
+        server.set_aliases(advertised.clone());
+        errors.retain(|it| !advertised.iter().any(|at| at.ip() == it.address().ip()));
+        (DnsAddresses { asked: advertised, sockets }, errors)
     }
 
     fn sockets(&self, bridges: &BTreeSet<Ipv4Addr>) -> BTreeSet<SocketAddr> {
@@ -73,16 +73,16 @@ impl DnsListener {
     /// Redirects port 53 on these addresses to the listen port. Returns the addresses for which
     /// that succeeded.
     fn redirect(&mut self, to: &BTreeSet<Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
-        let both = |to: &Ipv4Addr| {
-            let (to, served) = (*to, self.port);
+        let udp_and_tcp = |to: &Ipv4Addr| {
+            let (to, target_port) = (*to, self.port);
             [Protocol::Udp, Protocol::Tcp].map(|protocol| Redirect {
                 to,
                 protocol,
                 port: DNS,
-                served,
+                served: target_port,
             })
         };
-        match self.redirects.ensure(&to.iter().flat_map(both).collect()) {
+        match self.redirects.ensure(&to.iter().flat_map(udp_and_tcp).collect()) {
             Ok(()) => to.clone(),
             // The caller falls back to binding port 53 directly.
             Err(error) => {

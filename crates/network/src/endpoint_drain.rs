@@ -41,9 +41,9 @@ impl smr_agent::DrainBarrier for DrainBarrier {
 
 /// Waits until all connections to these addresses have been idle for a second.
 async fn quiet(addresses: &[IpAddr]) {
-    let mut look = tokio::time::interval(LOOK);
+    let mut ticker = tokio::time::interval(LOOK);
     loop {
-        look.tick().await;
+        ticker.tick().await;
         match has_busy_connections(addresses) {
             Ok(true) => {}
             Ok(false) => return,
@@ -66,9 +66,9 @@ impl DrainBarrier {
                 return;
             }
         };
-        let asked = others.into_iter().map(|node| async move {
+        let requests = others.into_iter().map(|node| async move {
             match self.peers.wait_for_dns_revision(node, revision).await {
-                Ok(reached) if reached >= revision => {}
+                Ok(applied) if applied >= revision => {}
                 Ok(_) => {
                     tracing::warn!(node, "a node's DNS still lists a container that is being stopped")
                 }
@@ -76,7 +76,7 @@ impl DrainBarrier {
                 Err(error) => tracing::debug!(node, %error, "cannot check with a node before stopping a container"),
             }
         });
-        let _ = tokio::time::timeout(PATIENCE, join_all(asked)).await;
+        let _ = tokio::time::timeout(PATIENCE, join_all(requests)).await;
     }
 
     /// Returns the other members that are not down.

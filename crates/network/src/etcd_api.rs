@@ -22,28 +22,28 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Serves until the node stops. In a container with its own network, also serves the restricted
 /// view on the container's addresses, so that a published port reaches it.
 pub(crate) async fn run(
-    part: NetworkContext,
+    context: NetworkContext,
     mut networks: watch::Receiver<Networks>,
     has_own_network: bool,
 ) {
-    let stop = part.stop.clone();
+    let stop = context.stop.clone();
     let mut running: BTreeMap<SocketAddr, Etcd> = BTreeMap::new();
     loop {
         let mut wanted: BTreeMap<SocketAddr, bool> =
-            part.config.etcd.listen.iter().map(|address| (*address, true)).collect();
+            context.config.etcd.listen.iter().map(|address| (*address, true)).collect();
         if has_own_network {
             let own = own_addresses().await.unwrap_or_default().into_iter();
             let own = own.filter(|address| address.is_ipv4() && !address.is_loopback());
             wanted.extend(own.map(|address| (SocketAddr::new(address, PORT), false)));
-        } else if part.config.etcd.containers {
+        } else if context.config.etcd.containers {
             let bridges =
                 networks.borrow_and_update().values().filter_map(bridge_address).collect();
             let bridges: BTreeSet<std::net::Ipv4Addr> = bridges;
             wanted.extend(bridges.into_iter().map(|ip| (SocketAddr::new(ip.into(), PORT), false)));
         }
-        let gone: Vec<SocketAddr> =
+        let removed: Vec<SocketAddr> =
             running.keys().filter(|address| !wanted.contains_key(*address)).copied().collect();
-        for address in gone {
+        for address in removed {
             if let Some(etcd) = running.remove(&address) {
                 etcd.stop().await;
             }
@@ -53,21 +53,21 @@ pub(crate) async fn run(
             if running.contains_key(&address) {
                 continue;
             }
-            match Etcd::start(options(&part, address, full)).await {
+            match Etcd::start(options(&context, address, full)).await {
                 Ok(etcd) => drop(running.insert(address, etcd)),
                 Err(error) => problems.push(explained(&error)),
             }
         }
-        let again = !problems.is_empty();
-        part.shared.set_problems("etcd", problems);
-        part.shared.set_etcd(running.values().map(Etcd::address).collect());
+        let needs_retry = !problems.is_empty();
+        context.shared.set_problems("etcd", problems);
+        context.shared.set_etcd(running.values().map(Etcd::address).collect());
         tokio::select! {
             () = stop.cancelled() => break,
             Ok(()) = networks.changed() => {}
-            () = tokio::time::sleep(RETRY), if again => {}
+            () = tokio::time::sleep(RETRY), if needs_retry => {}
         }
     }
-    part.shared.set_etcd(Vec::new());
+    context.shared.set_etcd(Vec::new());
     for etcd in running.into_values() {
         etcd.stop().await;
     }
@@ -83,8 +83,8 @@ fn explained(error: &dyn std::error::Error) -> String {
     text
 }
 
-fn options(part: &NetworkContext, listen: SocketAddr, full: bool) -> Options {
-    let control = part.control.clone();
+fn options(context: &NetworkContext, listen: SocketAddr, full: bool) -> Options {
+    let control = context.control.clone();
     let id = control.cluster_id().ok().flatten().unwrap_or_default();
     let id = u64::from_str_radix(id.get(..15).unwrap_or_default(), 16).unwrap_or(1);
     let options = Options::new(listen, control.store().clone()).cluster_id(id).members(move || {

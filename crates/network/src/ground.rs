@@ -46,18 +46,18 @@ impl HostFacts {
 
     /// Returns the addresses of interfaces that have a gateway.
     fn uplinks(&self) -> BTreeSet<IpAddr> {
-        let leads = |name: &String| {
+        let has_gateway = |name: &String| {
             let mut routes = self.routes.iter().filter(|route| route.gateway.is_some());
             routes.any(|route| route.interface.as_ref() == Some(name))
         };
-        self.addresses.iter().filter(|(name, _)| leads(name)).map(|(_, address)| *address).collect()
+        self.addresses.iter().filter(|(name, _)| has_gateway(name)).map(|(_, address)| *address).collect()
     }
 
     /// Returns the addresses that must stay reachable, other than those of cluster nodes. Addresses
-    /// of the interface `besides` are omitted.
-    fn landmarks(&self, besides: Option<&str>) -> Vec<EssentialAddress> {
+    /// of the interface `except` are omitted.
+    fn landmarks(&self, except: Option<&str>) -> Vec<EssentialAddress> {
         let own = self.addresses.iter().filter(|(name, address)| {
-            name != "lo" && Some(name.as_str()) != besides && !address.is_loopback()
+            name != "lo" && Some(name.as_str()) != except && !address.is_loopback()
         });
         let own = own.map(|(name, address)| EssentialAddress {
             address: *address,
@@ -109,35 +109,35 @@ fn ports(config: &Config, resolver: &[SocketAddr]) -> Vec<Listening> {
 }
 
 /// Publishes this node's requirements until the node stops.
-pub(crate) async fn run(part: NetworkContext) {
-    let stop = part.stop.clone();
-    let mut addresses = part.shared.dns_addresses();
+pub(crate) async fn run(context: NetworkContext) {
+    let stop = context.stop.clone();
+    let mut addresses = context.shared.dns_addresses();
     // Finds the resolver's sockets on the default bridge: its address by network name, then the
     // sockets on that address.
-    let of_bridge = |all: &DnsAddresses| -> Vec<SocketAddr> {
-        let facts = part.shared.facts.borrow();
+    let bridge_sockets = |all: &DnsAddresses| -> Vec<SocketAddr> {
+        let facts = context.shared.facts.borrow();
         let bridge = facts.resolver.as_ref().and_then(|it| it.listens.get("bridge").copied());
         all.sockets.iter().filter(|it| Some(it.ip()) == bridge).copied().collect()
     };
     loop {
-        let resolver = of_bridge(&addresses.borrow_and_update());
-        let host = async { HostFacts::look(&HostNet::new(&part.config.overlay.interface)?).await };
-        let surroundings = host.await.unwrap_or_else(|error| {
+        let resolver = bridge_sockets(&addresses.borrow_and_update());
+        let host = async { HostFacts::look(&HostNet::new(&context.config.overlay.interface)?).await };
+        let host_facts = host.await.unwrap_or_else(|error| {
             tracing::debug!(error = %error_chain(&error), "cannot read the host's network configuration");
             HostFacts::default()
         });
-        let ground = HostReservations {
-            addresses: surroundings.uplinks().into_iter().collect(),
-            routers: surroundings.routers().into_iter().collect(),
-            resolvers: surroundings.resolvers.clone(),
-            ports: ports(&part.config, &resolver),
-            data: absolute(&part.config.data.dir),
+        let reservations = HostReservations {
+            addresses: host_facts.uplinks().into_iter().collect(),
+            routers: host_facts.routers().into_iter().collect(),
+            resolvers: host_facts.resolvers.clone(),
+            ports: ports(&context.config, &resolver),
+            data: absolute(&context.config.data.dir),
         };
-        let stored = part.control.put_host_reservations(&ground).await;
+        let stored = context.control.put_host_reservations(&reservations).await;
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(if stored.is_ok() { LOOK } else { RETRY }) => {}
-            Ok(_) = addresses.wait_for(|all| of_bridge(all) != resolver) => {}
+            Ok(_) = addresses.wait_for(|all| bridge_sockets(all) != resolver) => {}
         }
     }
 }
@@ -156,19 +156,19 @@ pub(crate) struct HostAccess {
 
 #[async_trait::async_trait]
 impl smr_agent::Host for HostAccess {
-    async fn range_conflict(&self, range: IpNet, besides: Option<&str>) -> Option<String> {
+    async fn range_conflict(&self, range: IpNet, except: Option<&str>) -> Option<String> {
         let mut landmarks = self.control.node_addresses().unwrap_or_default();
-        let look = async { HostFacts::look(&HostNet::new(&self.config.overlay.interface)?).await };
+        let read_facts = async { HostFacts::look(&HostNet::new(&self.config.overlay.interface)?).await };
         let mut routes = Vec::new();
-        match look.await {
-            Ok(surroundings) => {
+        match read_facts.await {
+            Ok(facts) => {
                 let known: BTreeSet<IpAddr> = landmarks.iter().map(|it| it.address).collect();
-                let own = surroundings.landmarks(besides).into_iter();
+                let own = facts.landmarks(except).into_iter();
                 landmarks.extend(own.filter(|it| !known.contains(&it.address)));
-                let others = surroundings
+                let others = facts
                     .routes
                     .iter()
-                    .filter(|route| besides.is_none() || route.interface.as_deref() != besides);
+                    .filter(|route| except.is_none() || route.interface.as_deref() != except);
                 routes.extend(others.map(|route| route.network));
             }
             // The addresses of the nodes can still be checked.

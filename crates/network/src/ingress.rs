@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use crate::{NetworkContext, etcd_api, overlay::error_chain};
 
 /// Maintains the rules until the node stops. They remain afterwards, like the overlay's rules.
-pub(crate) async fn run(part: NetworkContext, mut networks: watch::Receiver<Networks>) {
-    let stop = part.stop.clone();
-    let (wanted, kept) = watch::channel(Vec::new());
+pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<Networks>) {
+    let stop = context.stop.clone();
+    let (wanted, wanted_rx) = watch::channel(Vec::new());
     let report = |outcome: Result<Vec<String>, _>| {
         let problems = match outcome {
             Ok(changes) => {
@@ -30,18 +30,18 @@ pub(crate) async fn run(part: NetworkContext, mut networks: watch::Receiver<Netw
                 vec![format!("DNS queries from containers may fail: {}", error_chain(&error))]
             }
         };
-        part.shared.set_problems("firewall", problems);
+        context.shared.set_problems("firewall", problems);
     };
-    let tag = part.config.overlay.interface.clone();
-    let keep = keep_ingress(&tag, kept, report);
-    let mut addresses = part.shared.dns_addresses();
+    let tag = context.config.overlay.interface.clone();
+    let keep = keep_ingress(&tag, wanted_rx, report);
+    let mut addresses = context.shared.dns_addresses();
     let follow = async {
         loop {
             let resolver = addresses.borrow_and_update().sockets.clone();
-            let all = asked(&part.config, &resolver, &networks.borrow_and_update());
-            wanted.send_if_modified(|present| {
-                let changed = *present != all;
-                *present = all;
+            let all = asked(&context.config, &resolver, &networks.borrow_and_update());
+            wanted.send_if_modified(|current| {
+                let changed = *current != all;
+                *current = all;
                 changed
             });
             let changed = tokio::select! {
@@ -57,7 +57,7 @@ pub(crate) async fn run(part: NetworkContext, mut networks: watch::Receiver<Netw
         () = stop.cancelled() => {}
         () = follow => {}
         ended = keep => if let Err(error) = ended {
-            part.shared.set_problems("firewall", vec![error_chain(&error)]);
+            context.shared.set_problems("firewall", vec![error_chain(&error)]);
         },
     }
 }
@@ -70,13 +70,13 @@ fn asked(config: &Config, resolver: &BTreeSet<SocketAddr>, networks: &Networks) 
         let names = own.flat_map(|port| [(Protocol::Udp, port), (Protocol::Tcp, port)]);
         names.chain(etcd.map(|port| (Protocol::Tcp, port)))
     };
-    let way = |network: &Network| {
+    let subnet_and_gateway = |network: &Network| {
         let to: Ipv4Addr = bridge_address(network)?;
         let subnets = network.subnets.iter().filter_map(|it| it.parse::<Ipv4Net>().ok());
         Some((subnets.map(|it| it.trunc()).find(|it| it.contains(&to))?, to))
     };
-    let ways = networks.values().filter_map(way);
-    ways.flat_map(|(from, to)| {
+    let bridges = networks.values().filter_map(subnet_and_gateway);
+    bridges.flat_map(|(from, to)| {
         ports(to).map(move |(protocol, port)| Ingress { from, to, protocol, port })
     })
     .collect()

@@ -70,14 +70,14 @@ pub(crate) async fn acquire_at_startup(
     if let Some(subnet) = resume(config, control, host, keys).await? {
         return Ok(subnet);
     }
-    let place = acquire(config, control, host, keys, range).await?;
+    let acquired = acquire(config, control, host, keys, range).await?;
     // Another node may have created the network concurrently, with a range checked only against its
     // own host.
     ensure!(
-        host.is_none() || usable_range().await? == place.network.network,
+        host.is_none() || usable_range().await? == acquired.network.network,
         "another node has just created the network; checking its range again"
     );
-    Ok(place)
+    Ok(acquired)
 }
 
 /// Returns the subnet that this node had before its restart, if its lease needs no update.
@@ -172,19 +172,19 @@ fn remembered_subnet(config: &Config) -> Option<SubnetKey> {
 }
 
 /// Publishes this node's subnet and range to the status and the agent.
-pub(crate) fn publish_subnet(part: &NetworkContext, place: &NodeSubnet) {
-    part.shared.set_place(place.clone());
-    let here = ClusterNetwork::Here {
-        subnet: place.subnet.v4.to_string(),
-        bridge: part.config.overlay.bridge(),
-        mtu: place.mtu,
+pub(crate) fn publish_subnet(context: &NetworkContext, node_subnet: &NodeSubnet) {
+    context.shared.set_place(node_subnet.clone());
+    let cluster = ClusterNetwork::Here {
+        subnet: node_subnet.subnet.v4.to_string(),
+        bridge: context.config.overlay.bridge(),
+        mtu: node_subnet.mtu,
     };
-    part.shared.facts.send_if_modified(|facts| {
-        let range = BTreeSet::from([place.network.network.into()]);
+    context.shared.facts.send_if_modified(|facts| {
+        let range = BTreeSet::from([node_subnet.network.network.into()]);
         let known = facts.ranges.get(CLUSTER) == Some(&range);
-        let changed = !known || facts.cluster != here;
+        let changed = !known || facts.cluster != cluster;
         facts.ranges.insert(CLUSTER.to_owned(), range);
-        facts.cluster = here;
+        facts.cluster = cluster;
         changed
     });
 }
@@ -200,11 +200,11 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
     routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
     let bridge = config.overlay.bridge();
     let interfaces = routes.iter().filter_map(|route| route.interface.as_deref());
-    let closed = networks::ours(&config.overlay.interface, interfaces);
-    let ours: Vec<&str> =
-        closed.chain([config.overlay.interface.as_str(), bridge.as_str()]).collect();
+    let isolated = networks::ours(&config.overlay.interface, interfaces);
+    let own_interfaces: Vec<&str> =
+        isolated.chain([config.overlay.interface.as_str(), bridge.as_str()]).collect();
     let blocking = |range: Ipv4Net| {
-        let found = conflicts(range.into(), &routes, &ours).into_iter();
+        let found = conflicts(range.into(), &routes, &own_interfaces).into_iter();
         let blocking = found.filter(|conflict| conflict.severity == Severity::Blocks);
         blocking.map(|conflict| conflict.to_string()).collect::<Vec<String>>()
     };
@@ -269,10 +269,10 @@ async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Resu
         return Ok(ip);
     }
     // A standalone node: use the source address for outgoing traffic.
-    let anywhere = [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(DOCUMENTATION)];
-    for somewhere in anywhere {
+    let targets = [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(DOCUMENTATION)];
+    for target in targets {
         let Some(host) = host else { break };
-        if let Ok(Some(uplink)) = host.uplink(somewhere).await {
+        if let Ok(Some(uplink)) = host.uplink(target).await {
             return Ok(uplink.address);
         }
     }

@@ -85,7 +85,7 @@ impl DnsService {
     async fn answer(&mut self, server: &Server) {
         let mut host = HostResolver::default();
         let mut addresses = own_addresses().await;
-        let mut look = tokio::time::interval(RETRY);
+        let mut ticker = tokio::time::interval(RETRY);
         let mut endpoints = Endpoints::new(self.part.control.node_id());
         let mut changes = Reflector::for_cache::<Endpoints>(self.part.control.store());
         // Load the full state before answering for the zone.
@@ -98,7 +98,7 @@ impl DnsService {
                 Ok(()) = self.led.changed() => {}
                 Ok(()) = self.networks.changed() => self.listen(server, &host, &addresses),
                 Ok(()) = self.published.changed() => self.listen(server, &host, &addresses),
-                _ = look.tick() => {
+                _ = ticker.tick() => {
                     addresses = own_addresses().await;
                     let now = host_resolver();
                     let changed = now != host;
@@ -127,17 +127,17 @@ impl DnsService {
     /// Updates the served zone from `endpoints`.
     fn publish(&mut self, server: &Server, endpoints: &mut Endpoints, host: &HostResolver) {
         // The network may be set up after DNS, and its range may change.
-        let place = self.part.shared.place();
-        let cidr = place.map_or(self.part.config.overlay.cidr, |it| it.network.network);
+        let subnet = self.part.shared.place();
+        let cidr = subnet.map_or(self.part.config.overlay.cidr, |it| it.network.network);
         endpoints.add_range(cidr.into());
-        let own = Arc::clone(&self.own.borrow_and_update());
-        let around = ZoneSettings {
+        let local = Arc::clone(&self.own.borrow_and_update());
+        let settings = ZoneSettings {
             domain: self.part.config.dns.domain.clone(),
             suffixes: host.search.clone(),
             here: server.listening().iter().map(SocketAddr::ip).collect(),
             led: Arc::clone(&self.led.borrow_and_update()),
         };
-        match self.diff.next(endpoints, &own, &around) {
+        match self.diff.next(endpoints, &local, &settings) {
             Ok(Diff::Whole(zone)) => server.set_zone(*zone),
             Ok(Diff::Parts(parts, revision)) => server.change_zone(|zone| {
                 for (key, part) in parts {
@@ -149,16 +149,16 @@ impl DnsService {
                 self.part.shared.set_problems("names", vec![error.to_string()]);
             }
         }
-        if self.containers != own.containers {
-            server.set_askers(askers(&own));
-            self.containers.clone_from(&own.containers);
+        if self.containers != local.containers {
+            server.set_askers(askers(&local));
+            self.containers.clone_from(&local.containers);
         }
-        let referred = endpoints.with_resolvers();
-        if referred != self.referred {
-            server.set_cluster_only_clients(referred.clone());
-            self.referred = referred;
+        let cluster_only = endpoints.with_resolvers();
+        if cluster_only != self.referred {
+            server.set_cluster_only_clients(cluster_only.clone());
+            self.referred = cluster_only;
         }
-        self.answered.names.reached(own.version, endpoints.revision());
+        self.answered.names.reached(local.version, endpoints.revision());
     }
 
     /// Listens on the existing bridges and publishes the resolver settings for containers.
@@ -169,17 +169,17 @@ impl DnsService {
             return;
         }
         let mut bridges: BTreeMap<Ipv4Addr, String> = BTreeMap::new();
-        let mut members: Vec<IpNet> = Vec::new();
+        let mut allowed: Vec<IpNet> = Vec::new();
         for network in networks.values() {
             if let Some(address) = bridge_address(network) {
                 bridges.insert(address, network.name.clone());
-                members.extend(network.subnets.iter().filter_map(|it| it.parse::<IpNet>().ok()));
+                allowed.extend(network.subnets.iter().filter_map(|it| it.parse::<IpNet>().ok()));
             }
         }
         // The host's own queries may come from any of its addresses, because the engine masquerades
         // them. External packets with such a source are dropped.
-        members.extend(addresses.iter().copied().map(IpNet::from));
-        server.allow(&members);
+        allowed.extend(addresses.iter().copied().map(IpNet::from));
+        server.allow(&allowed);
         let port =
             crate::own_ports::dns_port(&self.part.config.dns, &self.published.borrow_and_update());
         let (addresses, errors) =
@@ -229,13 +229,13 @@ fn resolver_of(path: &str) -> HostResolver {
 
 /// Returns the host's resolvers that containers can reach, or else the upstreams of its loopback
 /// resolver.
-fn reachable(host: &HostResolver, behind: impl FnOnce() -> HostResolver) -> Vec<IpAddr> {
-    let of = |resolver: &HostResolver| -> Vec<IpAddr> {
+fn reachable(host: &HostResolver, upstream_conf: impl FnOnce() -> HostResolver) -> Vec<IpAddr> {
+    let non_loopback = |resolver: &HostResolver| -> Vec<IpAddr> {
         let all = resolver.upstreams.iter().map(SocketAddr::ip);
         all.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).collect()
     };
-    let own = of(host);
-    if own.is_empty() { of(&behind()) } else { own }
+    let own = non_loopback(host);
+    if own.is_empty() { non_loopback(&upstream_conf()) } else { own }
 }
 
 #[cfg(test)]

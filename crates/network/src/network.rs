@@ -32,17 +32,17 @@ pub struct Network {
 }
 
 impl Network {
-    /// Prepares the state that the agent needs from the start. `names` receives the progress handle
+    /// Prepares the state that the agent needs from the start. `applied_cell` receives the progress handle
     /// that other nodes query. `has_own_network` is whether this process runs in a container with
     /// its own network.
     pub fn prepare(
         config: &Config,
         control: &Control,
         peers: &Peers,
-        names: &OnceLock<AppliedRevisions>,
+        applied_cell: &OnceLock<AppliedRevisions>,
         has_own_network: bool,
     ) -> Self {
-        let has_names = config.dns.enabled && !has_own_network;
+        let has_dns = config.dns.enabled && !has_own_network;
         let cluster = if has_own_network && config.overlay.enabled {
             ClusterNetwork::Missing(REMEDY.to_owned())
         } else if config.overlay.enabled {
@@ -51,15 +51,15 @@ impl Network {
             ClusterNetwork::Off
         };
         let initial =
-            NodeNetwork { cluster, resolver_pending: has_names, ..NodeNetwork::default() };
-        let answered = AppliedRevisions::new(has_names, !has_own_network);
-        let _ = names.set(answered.clone());
+            NodeNetwork { cluster, resolver_pending: has_dns, ..NodeNetwork::default() };
+        let applied = AppliedRevisions::new(has_dns, !has_own_network);
+        let _ = applied_cell.set(applied.clone());
         Self {
             config: config.clone(),
             control: control.clone(),
             peers: peers.clone(),
             shared: Arc::new(NetworkShared::new(initial)),
-            answered,
+            answered: applied,
             has_own_network,
             tasks: Vec::new(),
             stop: CancellationToken::new(),
@@ -113,7 +113,7 @@ impl Network {
 
     /// Starts all components.
     pub fn start(&mut self, agent: &Agent) {
-        let parts = NetworkContext {
+        let context = NetworkContext {
             config: self.config.clone(),
             control: self.control.clone(),
             shared: Arc::clone(&self.shared),
@@ -122,31 +122,31 @@ impl Network {
         if self.has_own_network {
             self.shared.set_problems("container", vec![REMEDY.to_owned()]);
             if self.config.etcd.enabled {
-                self.tasks.push(tokio::spawn(etcd_api::run(parts, agent.networks(), true)));
+                self.tasks.push(tokio::spawn(etcd_api::run(context, agent.networks(), true)));
             }
             return;
         }
-        self.tasks.push(tokio::spawn(ground::run(parts.clone())));
+        self.tasks.push(tokio::spawn(ground::run(context.clone())));
         let services = services::Services {
-            part: parts.clone(),
+            part: context.clone(),
             own: agent.local_endpoints(),
             networks: agent.networks(),
             answered: self.answered.clone(),
         };
         self.tasks.push(tokio::spawn(services.run()));
         if self.config.overlay.enabled {
-            self.tasks.push(tokio::spawn(overlay::run(parts.clone(), agent.published_ports())));
-            let closed = networks::IsolatedNetworks {
-                part: parts.clone(),
+            self.tasks.push(tokio::spawn(overlay::run(context.clone(), agent.published_ports())));
+            let isolated = networks::IsolatedNetworks {
+                part: context.clone(),
                 asked: agent.needed_networks(),
                 there: agent.networks(),
                 missing: BTreeMap::new(),
             };
-            self.tasks.push(tokio::spawn(closed.run()));
+            self.tasks.push(tokio::spawn(isolated.run()));
         }
         if self.config.dns.enabled {
             let names = names::DnsService {
-                part: parts.clone(),
+                part: context.clone(),
                 own: agent.local_endpoints(),
                 networks: agent.networks(),
                 answered: self.answered.clone(),
@@ -159,9 +159,9 @@ impl Network {
             };
             self.tasks.push(tokio::spawn(names.run()));
         }
-        self.tasks.push(tokio::spawn(ingress::run(parts.clone(), agent.networks())));
+        self.tasks.push(tokio::spawn(ingress::run(context.clone(), agent.networks())));
         if self.config.etcd.enabled {
-            self.tasks.push(tokio::spawn(etcd_api::run(parts, agent.networks(), false)));
+            self.tasks.push(tokio::spawn(etcd_api::run(context, agent.networks(), false)));
         }
     }
 

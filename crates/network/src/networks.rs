@@ -67,22 +67,22 @@ impl IsolatedNetworks {
         let ranges = [NETWORK.to_owned(), network_objects(), services];
         let store = self.part.control.store();
         let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
-        let mut again = false;
+        let mut needs_retry = false;
         loop {
             tokio::select! {
                 () = changes.changed() => {}
                 Ok(()) = self.asked.changed() => {}
                 Ok(()) = self.there.changed() => {}
                 Ok(()) = facts.changed() => {}
-                () = tokio::time::sleep(RETRY), if again => {}
+                () = tokio::time::sleep(RETRY), if needs_retry => {}
             }
-            again = self.reconcile().await;
+            needs_retry = self.reconcile().await;
         }
     }
 
     /// Reconciles the leases and publishes the result. Returns whether a retry is needed.
     async fn reconcile(&mut self) -> bool {
-        let Some(place) = self.part.shared.place() else { return false };
+        let Some(node_subnet) = self.part.shared.place() else { return false };
         let control = self.part.control.clone();
         let me = control.node_id();
         if control.is_removed(me) {
@@ -95,25 +95,25 @@ impl IsolatedNetworks {
                 return true;
             }
         };
-        let asked = self.asked.borrow_and_update().clone();
-        let there = self.there.borrow_and_update().clone();
-        let LeaseDiff { mut here, lease, release } =
-            diff_leases(me, &state, &networks, &asked, &there);
-        let mut again = false;
+        let needed = self.asked.borrow_and_update().clone();
+        let existing = self.there.borrow_and_update().clone();
+        let LeaseDiff { here: mut held, lease, release } =
+            diff_leases(me, &state, &networks, &needed, &existing);
+        let mut needs_retry = false;
         // Publish the existing subnets before any call that may block.
         self.missing.retain(|name, _| lease.contains_key(name));
-        self.publish(&place, &state, &networks, &here);
+        self.publish(&node_subnet, &state, &networks, &held);
         for (name, previous) in lease {
             match control.lease_network(&name, previous).await {
                 Ok(subnet) => {
                     self.missing.remove(&name);
                     tracing::info!(%subnet, "this node leased subnet `{}` for network `{name}`", subnet.v4);
-                    here.insert(name, subnet);
+                    held.insert(name, subnet);
                 }
                 Err(LeaseError::NoNetwork { .. }) => drop(self.missing.remove(&name)),
                 Err(error) => {
-                    again = true;
-                    here.extend(
+                    needs_retry = true;
+                    held.extend(
                         previous.filter(|it| is_mine(me, &state, it)).map(|it| (name.clone(), it)),
                     );
                     self.missing.insert(name, super::overlay::error_chain(&error));
@@ -125,12 +125,12 @@ impl IsolatedNetworks {
                 Ok(()) => tracing::info!(%subnet, "this node released subnet `{}`", subnet.v4),
                 Err(error) => {
                     tracing::debug!(%subnet, %error, "cannot release the subnet yet");
-                    again = true;
+                    needs_retry = true;
                 }
             }
         }
-        self.publish(&place, &state, &networks, &here);
-        again
+        self.publish(&node_subnet, &state, &networks, &held);
+        needs_retry
     }
 
     fn service_blocks(&self, state: &NetworkState) -> BTreeSet<(String, IpNet)> {
@@ -141,10 +141,10 @@ impl IsolatedNetworks {
     /// Publishes the subnets to the agent and the problems to the status.
     fn publish(
         &self,
-        place: &NodeSubnet,
+        node_subnet: &NodeSubnet,
         state: &NetworkState,
         networks: &BTreeMap<String, OverlayNetwork>,
-        here: &BTreeMap<String, SubnetKey>,
+        held: &BTreeMap<String, SubnetKey>,
     ) {
         let missing = &self.missing;
         let interface = &self.part.config.overlay.interface;
@@ -152,24 +152,24 @@ impl IsolatedNetworks {
             .iter()
             .map(|(name, why)| (name.clone(), ClusterNetwork::Missing(why.clone())))
             .collect();
-        overlays.extend(here.iter().filter_map(|(name, subnet)| {
+        overlays.extend(held.iter().filter_map(|(name, subnet)| {
             let network = ClusterNetwork::Here {
                 subnet: subnet.v4.to_string(),
                 bridge: isolated_bridge(interface, name),
-                mtu: networks.get(name)?.mtu(place.mtu),
+                mtu: networks.get(name)?.mtu(node_subnet.mtu),
             };
             Some((name.clone(), network))
         }));
-        let told = missing.iter().map(|(name, why)| format!("network `{name}`: {why}")).collect();
-        self.part.shared.set_problems("networks", told);
-        let spanned = |name: &String| {
+        let problems = missing.iter().map(|(name, why)| format!("network `{name}`: {why}")).collect();
+        self.part.shared.set_problems("networks", problems);
+        let subnets_by_name = |name: &String| {
             let subnets = subnets_of(&state.leases, Some(name)).into_iter().collect();
             (name.clone(), subnets)
         };
-        let mut ranges: BTreeMap<String, BTreeSet<IpNet>> = here.keys().map(spanned).collect();
+        let mut ranges: BTreeMap<String, BTreeSet<IpNet>> = held.keys().map(subnets_by_name).collect();
         for (network, block) in self.service_blocks(state) {
             // Skip isolated networks without a local subnet: no local container is on them.
-            if here.contains_key(&network) || !networks.contains_key(&network) {
+            if held.contains_key(&network) || !networks.contains_key(&network) {
                 ranges.entry(network).or_default().insert(block);
             }
         }
@@ -206,39 +206,39 @@ fn diff_leases(
     me: u64,
     state: &NetworkState,
     networks: &BTreeMap<String, OverlayNetwork>,
-    asked: &BTreeSet<String>,
-    there: &Networks,
+    needed: &BTreeSet<String>,
+    existing: &Networks,
 ) -> LeaseDiff {
     let own = state.leases.values().find(|it| it.node() == Some(me) && it.network().is_none());
-    let mut found = LeaseDiff::default();
+    let mut diff = LeaseDiff::default();
     for (subnet, lease) in state.leases.iter().filter(|(_, lease)| lease.node() == Some(me)) {
         let Some(name) = lease.network() else { continue };
         // Keep the lease if the engine still has the network or has not been listed yet.
-        let is_used = there.is_empty()
-            || there.get(name).is_some_and(|it| it.subnets.contains(&subnet.v4.to_string()));
+        let is_used = existing.is_empty()
+            || existing.get(name).is_some_and(|it| it.subnets.contains(&subnet.v4.to_string()));
         if !networks.contains_key(name) {
             if !is_used {
-                found.release.push(*subnet);
+                diff.release.push(*subnet);
             }
         } else if own.is_none_or(|own| own.clone().for_network(name) == *lease)
-            && !found.here.contains_key(name)
-            && !found.lease.contains_key(name)
+            && !diff.here.contains_key(name)
+            && !diff.lease.contains_key(name)
         {
-            found.here.insert(name.to_owned(), *subnet);
+            diff.here.insert(name.to_owned(), *subnet);
         } else {
             // A duplicate lease, or one with an outdated address or key of this node.
-            let first = found.here.remove(name).unwrap_or(*subnet);
-            found.lease.entry(name.to_owned()).or_insert(Some(first));
+            let first = diff.here.remove(name).unwrap_or(*subnet);
+            diff.lease.entry(name.to_owned()).or_insert(Some(first));
         }
     }
-    for name in asked.iter().filter(|name| networks.contains_key(*name)) {
-        if !found.here.contains_key(name) && !found.lease.contains_key(name) {
+    for name in needed.iter().filter(|name| networks.contains_key(*name)) {
+        if !diff.here.contains_key(name) && !diff.lease.contains_key(name) {
             // The engine's network may still have the subnet that the keyspace lost.
-            let before = there.get(name).and_then(|it| it.subnets.first()?.parse().ok());
-            found.lease.insert(name.clone(), before.map(SubnetKey::new));
+            let previous = existing.get(name).and_then(|it| it.subnets.first()?.parse().ok());
+            diff.lease.insert(name.clone(), previous.map(SubnetKey::new));
         }
     }
-    found
+    diff
 }
 
 /// Returns the bridges that this node's leases require. A deleted network stays isolated until its
@@ -282,7 +282,7 @@ pub(crate) fn subnets(
     let names: BTreeSet<&String> = networks.keys().chain(facts.overlays.keys()).collect();
     let subnet = |name: &String| {
         let network = networks.get(name);
-        let mut told = NetworkSubnet {
+        let mut status = NetworkSubnet {
             network: name.clone(),
             object: network.map(|it| it.key.to_string()).unwrap_or_default(),
             nodes: subnets_of(&state.leases, Some(name)).len(),
@@ -291,14 +291,14 @@ pub(crate) fn subnets(
         };
         match facts.overlays.get(name) {
             Some(ClusterNetwork::Here { subnet, bridge, mtu }) => {
-                told.subnet.clone_from(subnet);
-                told.bridge.clone_from(bridge);
-                told.mtu = *mtu;
+                status.subnet.clone_from(subnet);
+                status.bridge.clone_from(bridge);
+                status.mtu = *mtu;
             }
-            Some(ClusterNetwork::Missing(why)) => told.problem.clone_from(why),
+            Some(ClusterNetwork::Missing(why)) => status.problem.clone_from(why),
             Some(ClusterNetwork::Off) | None => {}
         }
-        told
+        status
     };
     names.into_iter().map(subnet).collect()
 }
@@ -311,29 +311,29 @@ pub(crate) fn services(
     shared: &NetworkShared,
     control: &Control,
 ) -> (Vec<NetworkService>, Vec<String>) {
-    let led = shared.routed_addresses().borrow().clone();
-    let (mut found, mut without) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+    let routed = shared.routed_addresses().borrow().clone();
+    let (mut found, mut by_problem) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
     for ((group, name), record) in control.service_addresses().unwrap_or_default() {
         let object = format!("{group}/{name}");
         found.extend(record.addresses.into_iter().map(|(network, address)| NetworkService {
             object: object.clone(),
             network,
             address: address.to_string(),
-            active: led.contains(&address),
+            active: routed.contains(&address),
         }));
         if !record.problem.is_empty() {
-            without.entry(record.problem).or_default().push(format!("`{object}`"));
+            by_problem.entry(record.problem).or_default().push(format!("`{object}`"));
         }
     }
-    let told = |(why, objects): (String, Vec<String>)| {
+    let describe = |(why, objects): (String, Vec<String>)| {
         let more = match objects.len().saturating_sub(NAMED) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        let named = objects[..objects.len().min(NAMED)].join(", ");
-        format!("no virtual IP for {named}{more} (DNS returns replica addresses instead): {why}")
+        let listed = objects[..objects.len().min(NAMED)].join(", ");
+        format!("no virtual IP for {listed}{more} (DNS returns replica addresses instead): {why}")
     };
-    (found, without.into_iter().map(told).collect())
+    (found, by_problem.into_iter().map(describe).collect())
 }
 
 #[cfg(test)]

@@ -41,44 +41,44 @@ const LOOK: Duration = Duration::from_secs(5);
 pub(crate) const NETWORK: &str = "/coreos.com/network/";
 
 /// Runs until the node stops.
-pub(crate) async fn run(part: NetworkContext, published: watch::Receiver<HostPorts>) {
+pub(crate) async fn run(context: NetworkContext, published: watch::Receiver<HostPorts>) {
     tokio::select! {
-        () = carry(&part, published) => {}
+        () = carry(&context, published) => {}
         // Create the object even before there is a subnet, so that containers wait for it instead
         // of joining another network with that name.
-        () = keep_object(&part.control) => {}
+        () = keep_object(&context.control) => {}
     }
 }
 
 async fn carry(configured: &NetworkContext, mut published: watch::Receiver<HostPorts>) {
     let stop = configured.stop.clone();
     loop {
-        let port_beside =
+        let choose_port =
             |published: &HostPorts| overlay_port(&configured.config.overlay, published);
-        let port = port_beside(&published.borrow_and_update());
-        let part = &with_port(configured, port);
+        let port = choose_port(&published.borrow_and_update());
+        let context = &with_port(configured, port);
         let mut mesh = tokio::select! {
             () = stop.cancelled() => return,
-            mesh = begin(part) => mesh,
+            mesh = begin(context) => mesh,
         };
         // Without a device, retry periodically: the missing module or port can become available
         // without notification.
         let lacks_device =
-            mesh.carrier.is_none() && backend::for_kind(part.config.overlay.backend).is_encrypted();
+            mesh.carrier.is_none() && backend::for_kind(context.config.overlay.backend).is_encrypted();
         let deleted = Arc::clone(&mesh.deleted);
-        let is_over = tokio::select! {
+        let is_stopped = tokio::select! {
             () = stop.cancelled() => true,
             () = mesh.follow() => true,
             () = tokio::time::sleep(RETRY * 10), if lacks_device => false,
-            true = async { published.wait_for(|it| port_beside(it) != port).await.is_ok() } => false,
+            true = async { published.wait_for(|it| choose_port(it) != port).await.is_ok() } => false,
             () = deleted.notified() => {
-                let interface = &part.config.overlay.interface;
+                let interface = &context.config.overlay.interface;
                 tracing::warn!("interface `{interface}` was deleted, recreating it");
                 false
             }
         };
         mesh.end().await;
-        if is_over {
+        if is_stopped {
             return;
         }
     }
@@ -87,79 +87,79 @@ async fn carry(configured: &NetworkContext, mut published: watch::Receiver<HostP
 /// Returns the context with the port actually in use. If the port has moved, `net status` reports
 /// which one to open.
 fn with_port(configured: &NetworkContext, port: u16) -> NetworkContext {
-    let usual = configured.config.overlay.port;
-    let moved = (port != usual).then(|| {
+    let default_port = configured.config.overlay.port;
+    let moved = (port != default_port).then(|| {
         format!(
-            "a replica publishes UDP port {usual}, so this node uses UDP port {port}: open that port in your \
+            "a replica publishes UDP port {default_port}, so this node uses UDP port {port}: open that port in your \
              firewalls, or set `overlay.port`"
         )
     });
     configured.shared.set_problems("moved port", moved.into_iter().collect());
     configured.shared.set_overlay_port(port);
-    let mut part = configured.clone();
-    part.config.overlay.port = port;
-    part
+    let mut context = configured.clone();
+    context.config.overlay.port = port;
+    context
 }
 
 /// Leases the subnet and sets up as much of the overlay as the machine supports.
-async fn begin(part: &NetworkContext) -> Mesh {
-    let overlay = &part.config.overlay;
+async fn begin(context: &NetworkContext) -> Mesh {
+    let overlay = &context.config.overlay;
     let host = match HostNet::new(&overlay.interface) {
         Ok(host) => Some(Arc::new(host)),
         Err(error) => {
-            part.shared.set_problems("host", vec![error_chain(&error)]);
+            context.shared.set_problems("host", vec![error_chain(&error)]);
             None
         }
     };
     let keys = loop {
-        match Keys::load(&part.config.data.dir) {
+        match Keys::load(&context.config.data.dir) {
             Ok(keys) => break Arc::new(keys),
-            Err(error) => part.shared.set_problems("key", vec![format!("{error:#}")]),
+            Err(error) => context.shared.set_problems("key", vec![format!("{error:#}")]),
         }
         tokio::time::sleep(RETRY * 10).await;
     };
-    let place = loop {
-        match lease::acquire_at_startup(&part.config, &part.control, host.as_deref(), &keys).await {
-            Ok(place) => break place,
+    let node_subnet = loop {
+        match lease::acquire_at_startup(&context.config, &context.control, host.as_deref(), &keys).await {
+            Ok(node_subnet) => break node_subnet,
             Err(error) => {
                 let text = format!("{error:#}");
-                part.shared.facts.send_if_modified(|facts| {
+                context.shared.facts.send_if_modified(|facts| {
                     let missing = ClusterNetwork::Missing(text.clone());
                     let changed = facts.cluster != missing;
                     facts.cluster = missing;
                     changed
                 });
-                part.shared.set_problems("lease", vec![text]);
+                context.shared.set_problems("lease", vec![text]);
             }
         }
         tokio::time::sleep(RETRY).await;
     };
-    part.shared.set_problems("lease", Vec::new());
-    part.shared.set_host(host.clone());
-    lease::publish_subnet(part, &place);
-    let said = part.control.own_announcement().ok().flatten().map(|own| own.keys);
-    let (key, other) = keys.device_keys(said.as_ref());
+    context.shared.set_problems("lease", Vec::new());
+    context.shared.set_host(host.clone());
+    lease::publish_subnet(context, &node_subnet);
+    let announced = context.control.own_announcement().ok().flatten().map(|own| own.keys);
+    let (key, other) = keys.device_keys(announced.as_ref());
     let backend = backend::for_kind(overlay.backend);
-    let carrier = backend.create_device(part, host.as_deref(), &place, &key).await;
+    let tunnel = backend.create_device(context, host.as_deref(), &node_subnet, &key).await;
     backend::warn(overlay.backend);
-    let events = match carrier.as_deref() {
+    let events = match tunnel.as_deref() {
         Some(TunnelDevice::Device(device)) => {
             device.keys(key, other);
             Some(device.events())
         }
         _ => None,
     };
-    let (applied, applies) = watch::channel(0);
+    let (applied, applied_rx) = watch::channel(0);
     let rotation = backend.is_encrypted().then(|| {
-        let (keys, carrier) = (Arc::clone(&keys), carrier.clone());
-        tokio::spawn(Rotation::new(part.clone(), keys, carrier, applies).run())
+        let (keys, tunnel) = (Arc::clone(&keys), tunnel.clone());
+        tokio::spawn(Rotation::new(context.clone(), keys, tunnel, applied_rx).run())
     });
-    part.shared.set_carrier(carrier.clone());
-    let (plans, planned) = watch::channel(None);
+    context.shared.set_carrier(tunnel.clone());
+    let (plans, plans_rx) = watch::channel(None);
     let deleted = Arc::new(Notify::new());
-    let (notice, has_device) = (Arc::clone(&deleted), carrier.is_some());
-    let keeper = host.clone().map(|host| {
-        let shared = Arc::clone(&part.shared);
+    let (on_deleted, has_device) = (Arc::clone(&deleted), tunnel.is_some());
+    let host_task = host.clone().map(|host| {
+        let shared = Arc::clone(&context.shared);
         let interface = overlay.interface.clone();
         tokio::spawn(async move {
             // Another backend may have left its device behind.
@@ -173,39 +173,39 @@ async fn begin(part: &NetworkContext) -> Mesh {
                     shared.set_carrier(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
                 }
                 let problems = match outcome {
-                    Ok(ensured) => {
-                        for change in &ensured.changes {
+                    Ok(result) => {
+                        for change in &result.changes {
                             tracing::info!("host network: {change}");
                         }
                         let is_gone = |it: &Warning| matches!(it, Warning::NoDevice(_));
-                        if has_device && ensured.warnings.iter().any(is_gone) {
-                            notice.notify_one();
+                        if has_device && result.warnings.iter().any(is_gone) {
+                            on_deleted.notify_one();
                         }
-                        shared.set_lost_bridges(backend::lost_bridges(&ensured));
-                        backend::warnings(&ensured, shared.has_problem("device"))
+                        shared.set_lost_bridges(backend::lost_bridges(&result));
+                        backend::warnings(&result, shared.has_problem("device"))
                     }
                     Err(error) => vec![error_chain(&error)],
                 };
                 shared.set_problems("host", problems);
             };
-            if let Err(error) = host.keep(planned, report).await {
+            if let Err(error) = host.keep(plans_rx, report).await {
                 shared.set_problems("host", vec![error_chain(&error)]);
             }
         })
     });
     Mesh {
-        part: part.clone(),
-        place,
+        part: context.clone(),
+        place: node_subnet,
         keys,
         rotation,
         applied,
         stand_ins: BTreeMap::new(),
         is_unsettled: false,
         host,
-        carrier,
+        carrier: tunnel,
         events,
         plans,
-        keeper,
+        keeper: host_task,
         deleted,
         report: LinkReport::default(),
         silent: BTreeSet::new(),
@@ -271,24 +271,24 @@ struct Mesh {
 
 impl Mesh {
     async fn follow(&mut self) {
-        let mut look = tokio::time::interval(LOOK);
+        let mut ticker = tokio::time::interval(LOOK);
         let is_kernel = matches!(self.carrier.as_deref(), Some(TunnelDevice::Kernel(_)));
         let objects = smr_control::network_objects();
         let ranges = [NETWORK, smr_mesh::REPORTS_PREFIX, keyspace::HEALTH, objects.as_str()];
         let store = self.part.control.store();
         let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
-        let mut telling: Option<BoxFuture<'static, Option<LinkReport>>> = None;
+        let mut storing: Option<BoxFuture<'static, Option<LinkReport>>> = None;
         loop {
-            let is_idle = telling.is_none();
-            let told = async {
-                match &mut telling {
-                    Some(telling) => telling.await,
+            let is_idle = storing.is_none();
+            let stored = async {
+                match &mut storing {
+                    Some(storing) => storing.await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 () = changes.changed() => self.update().await,
-                _ = look.tick(), if is_kernel => {
+                _ = ticker.tick(), if is_kernel => {
                     if self.poll_kernel_peers() {
                         self.update().await;
                     }
@@ -300,12 +300,12 @@ impl Mesh {
                     self.look_at_port().await;
                 }
                 () = tokio::time::sleep(RETRY), if self.is_unsettled => self.update().await,
-                told = told => {
-                    telling = None;
-                    self.reported = told.as_ref() == Some(&self.report);
+                stored = stored => {
+                    storing = None;
+                    self.reported = stored.as_ref() == Some(&self.report);
                 }
                 () = tokio::time::sleep(GATHER), if !self.reported && is_idle => {
-                    telling = Some(self.store_link_report());
+                    storing = Some(self.store_link_report());
                 }
             }
         }
@@ -352,8 +352,8 @@ impl Mesh {
             down: &down,
         };
         let mut plan = plan(&view);
-        let stand_ins = secondary_keys(&state.leases, me);
-        self.apply(&plan, &stand_ins, &down);
+        let secondary = secondary_keys(&state.leases, me);
+        self.apply(&plan, &secondary, &down);
         self.applied.send_replace(state.revision);
         let routes = config.networks();
         let mut bridges = vec![Bridge {
@@ -379,34 +379,34 @@ impl Mesh {
         let backend = backend::for_kind(self.part.config.overlay.backend);
         let routed = backend.adapt_plan(self.place.public, &view, &mut plan, &mut host_plan);
         self.part.shared.set_routed(routed);
-        self.plans.send_if_modified(|present| {
-            let changed = present.as_ref() != Some(&host_plan);
-            *present = Some(host_plan);
+        self.plans.send_if_modified(|current| {
+            let changed = current.as_ref() != Some(&host_plan);
+            *current = Some(host_plan);
             changed
         });
         self.part.shared.set_plan(plan.clone());
         self.plan = plan;
         self.down = down;
-        if self.stand_ins != stand_ins {
-            self.stand_ins = stand_ins;
+        if self.stand_ins != secondary {
+            self.stand_ins = secondary;
             // Events for a key that was not yet current matched no node, so reread the device's
             // status.
             self.handle_event(None);
         }
     }
 
-    fn apply(&self, plan: &Plan, stand_ins: &BTreeMap<PublicKey, PublicKey>, down: &BTreeSet<u64>) {
-        let Some(carrier) = self.carrier.as_deref() else { return };
-        match carrier {
+    fn apply(&self, plan: &Plan, secondary: &BTreeMap<PublicKey, PublicKey>, down: &BTreeSet<u64>) {
+        let Some(tunnel) = self.carrier.as_deref() else { return };
+        match tunnel {
             TunnelDevice::Device(device) => {
-                if *plan != self.plan || *stand_ins != self.stand_ins {
-                    device.apply(&PeerConfig::with_stand_ins(plan, stand_ins));
+                if *plan != self.plan || *secondary != self.stand_ins {
+                    device.apply(&PeerConfig::with_stand_ins(plan, secondary));
                 }
                 // Handshake immediately with nodes that have come back up.
-                let back = plan.peers.iter().filter(|(_, peer)| {
+                let recovered = plan.peers.iter().filter(|(_, peer)| {
                     peer.node.is_some_and(|node| self.down.contains(&node) && !down.contains(&node))
                 });
-                for (key, _) in back {
+                for (key, _) in recovered {
                     device.kick(&(*key).into());
                 }
             }
@@ -427,9 +427,9 @@ impl Mesh {
     /// is still free.
     async fn keep_lease(&mut self, state: &NetworkState) {
         let me = self.part.control.node_id();
-        let mine = state.leases.get(&self.place.subnet).and_then(smr_mesh::Lease::node) == Some(me);
+        let is_held = state.leases.get(&self.place.subnet).and_then(smr_mesh::Lease::node) == Some(me);
         let changed = state.config.as_ref().filter(|config| **config != self.place.network);
-        if (mine && changed.is_none()) || self.part.control.is_removed(me) {
+        if (is_held && changed.is_none()) || self.part.control.is_removed(me) {
             // An attempt that seemed to fail may have been committed after all.
             if std::mem::take(&mut self.is_unsettled) {
                 self.part.shared.set_problems("lease", Vec::new());
@@ -441,18 +441,18 @@ impl Mesh {
         }
         let (config, host) = (&self.part.config, self.host.as_deref());
         let range = self.place.network.network;
-        let taken = lease::acquire(config, &self.part.control, host, &self.keys, range);
-        match taken.await {
-            Ok(place) => {
+        let acquiring = lease::acquire(config, &self.part.control, host, &self.keys, range);
+        match acquiring.await {
+            Ok(acquired) => {
                 self.part.shared.set_problems("lease", Vec::new());
-                lease::publish_subnet(&self.part, &place);
-                if place.network != self.place.network {
-                    let (range, subnet) = (place.network.network, place.subnet.v4);
+                lease::publish_subnet(&self.part, &acquired);
+                if acquired.network != self.place.network {
+                    let (range, subnet) = (acquired.network.network, acquired.subnet.v4);
                     tracing::info!(
                         "the network range changed to `{range}`; this node's subnet is `{subnet}`"
                     );
                 }
-                self.place = place;
+                self.place = acquired;
                 self.is_unsettled = false;
             }
             Err(error) => {
@@ -518,10 +518,10 @@ impl Mesh {
         };
         let peers = device.status().peers;
         let is_silent = |peer: &PeerStatus| peer.alive == Some(false);
-        let is_deaf = peers.iter().any(|peer| is_silent(peer) && peer.rx_bytes == 0)
+        let receives_nothing = peers.iter().any(|peer| is_silent(peer) && peer.rx_bytes == 0)
             || (!peers.is_empty() && peers.iter().all(is_silent));
         let port = self.part.config.overlay.port;
-        let found = if is_deaf { host.closed_port(port).await } else { Ok(Vec::new()) };
+        let found = if receives_nothing { host.closed_port(port).await } else { Ok(Vec::new()) };
         let closed = found.unwrap_or_else(|error| {
             tracing::debug!(error = %error_chain(&error), "cannot inspect the host firewall");
             Vec::new()
@@ -606,16 +606,16 @@ impl Mesh {
             rotation.abort();
             let _ = rotation.await;
         }
-        if let Some(keeper) = self.keeper {
-            keeper.abort();
-            let _ = keeper.await;
+        if let Some(host_task) = self.keeper {
+            host_task.abort();
+            let _ = host_task.await;
         }
         self.part.shared.set_carrier(None);
         self.part.shared.set_host(None);
         drop(self.events);
-        let carrier = self.carrier;
+        let tunnel = self.carrier;
         // Dropping the device blocks until its threads exit.
-        let _ = tokio::task::spawn_blocking(move || drop(carrier)).await;
+        let _ = tokio::task::spawn_blocking(move || drop(tunnel)).await;
     }
 }
 

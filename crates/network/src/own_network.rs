@@ -18,6 +18,6 @@ pub async fn has_own_network(config: &Config) -> bool {
     let own = i32::try_from(std::process::id()).ok().and_then(container_of);
     let Some(id) = own else { return false };
     let container = NodeContainer::named(&config.docker.host, &id);
-    let asked = tokio::time::timeout(PATIENCE, container.network_mode()).await;
-    matches!(asked, Ok(Ok(Some(mode))) if mode != "host")
+    let response = tokio::time::timeout(PATIENCE, container.network_mode()).await;
+    matches!(response, Ok(Ok(Some(mode))) if mode != "host")
 }

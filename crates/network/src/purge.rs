@@ -44,12 +44,12 @@ async fn remove_bridge(config: &Config, owner: Owner) -> anyhow::Result<()> {
     let engine: Arc<dyn ContainerEngine> =
         Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
     let found = engine.network(CLUSTER).await.context("the engine is not responding")?;
-    let ours = engine.list_networks().await.context("the engine is not responding")?;
-    let closed = |network: &&smr_engine::Network| {
+    let owned = engine.list_networks().await.context("the engine is not responding")?;
+    let is_isolated = |network: &&smr_engine::Network| {
         let bridge = network.options.get(BRIDGE_NAME);
         bridge.is_some_and(|name| is_isolated_bridge(&config.overlay.interface, name))
     };
-    for network in ours.iter().filter(closed) {
+    for network in owned.iter().filter(is_isolated) {
         let name = &network.name;
         engine.remove_network(name).await.with_context(|| {
             format!(
@@ -57,7 +57,7 @@ async fn remove_bridge(config: &Config, owner: Owner) -> anyhow::Result<()> {
             )
         })?;
     }
-    if found.is_some() && ours.iter().any(|network| network.name == CLUSTER) {
+    if found.is_some() && owned.iter().any(|network| network.name == CLUSTER) {
         engine.remove_network(CLUSTER).await.context(
             "cannot remove network `cluster` from the engine while containers are attached to it",
         )?;

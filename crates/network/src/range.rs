@@ -30,17 +30,17 @@ pub(crate) async fn fit(
     if !overlay.enabled {
         return Ok(fit);
     }
-    let mut says = Vec::new();
+    let mut overrides = Vec::new();
     if overlay.is_cidr_set && overlay.cidr != cidr {
-        says.push(format!("overlay.cidr to `{}`", overlay.cidr));
+        overrides.push(format!("overlay.cidr to `{}`", overlay.cidr));
     }
     if overlay.is_subnet_len_set && subnet_len.is_some_and(|len| len != overlay.subnet_len) {
-        says.push(format!("overlay.subnet_len to {}", overlay.subnet_len));
+        overrides.push(format!("overlay.subnet_len to {}", overlay.subnet_len));
     }
-    if !says.is_empty() {
+    if !overrides.is_empty() {
         fit.refusals.push(format!(
             "its configuration sets {}: remove that and restart the node so that it uses the cluster's settings",
-            says.join(" and ")
+            overrides.join(" and ")
         ));
     }
     let routes = async { HostNet::new(&overlay.interface)?.routes().await };
@@ -80,14 +80,14 @@ pub(crate) async fn change(
     client: impl Fn(u64) -> Result<(Client, String), ApiError>,
 ) -> Result<NetworkChanged, ApiError> {
     let (cidr, subnet_len) = read(&change.to)?;
-    let mut judged = control.plan_range_change(cidr, subnet_len).await?;
+    let mut plan = control.plan_range_change(cidr, subnet_len).await?;
     let to = NetworkRange {
-        cidr: judged.wanted.network.to_string(),
-        subnet_len: Some(judged.wanted.subnet_len()),
+        cidr: plan.wanted.network.to_string(),
+        subnet_len: Some(plan.wanted.subnet_len()),
     };
     let mut warnings = Vec::new();
     let health = control.node_health()?;
-    let asked = control.members()?.into_iter().map(|member| {
+    let checks = control.members()?.into_iter().map(|member| {
         let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
         let other = (member.id != control.node_id()).then(|| client(member.id));
         let to = &to;
@@ -111,39 +111,39 @@ pub(crate) async fn change(
             (member.name, fit)
         }
     });
-    for (name, fit) in join_all(asked).await {
+    for (name, fit) in join_all(checks).await {
         let (refusals, found) = match fit {
             Ok(fit) => (fit.refusals, fit.warnings),
             Err(error) => (vec![error], Vec::new()),
         };
-        let told = |text: String| format!("node `{name}`: {text}");
-        judged.reasons.extend(refusals.into_iter().map(told));
-        warnings.extend(found.into_iter().map(told));
+        let with_node = |text: String| format!("node `{name}`: {text}");
+        plan.reasons.extend(refusals.into_iter().map(with_node));
+        warnings.extend(found.into_iter().map(with_node));
     }
-    if judged.services > 0 {
-        let services = match judged.services {
+    if plan.services > 0 {
+        let services = match plan.services {
             1 => "1 service gets a new virtual IP".to_owned(),
             count => format!("{count} services get new virtual IPs"),
         };
         warnings.push(format!("{services}: restart any programs that resolve the name only once"));
     }
     let from = NetworkRange {
-        cidr: judged.current.network.to_string(),
-        subnet_len: Some(judged.current.subnet_len()),
+        cidr: plan.current.network.to_string(),
+        subnet_len: Some(plan.current.subnet_len()),
     };
     if !change.dry_run {
         // Check again: containers may have started while the other nodes were queried.
-        let again = control.plan_range_change(cidr, subnet_len).await?;
-        let is_new = |reason: &String| !judged.reasons.contains(reason);
-        let new: Vec<String> = again.reasons.into_iter().filter(is_new).collect();
-        judged.reasons.extend(new);
-        control.change_network(&judged, actor).await?;
+        let rechecked = control.plan_range_change(cidr, subnet_len).await?;
+        let is_new = |reason: &String| !plan.reasons.contains(reason);
+        let new: Vec<String> = rechecked.reasons.into_iter().filter(is_new).collect();
+        plan.reasons.extend(new);
+        control.change_network(&plan, actor).await?;
     }
     Ok(NetworkChanged {
         from,
         to,
-        moves: judged.moves,
-        refusals: judged.reasons,
+        moves: plan.moves,
+        refusals: plan.reasons,
         warnings,
         done: !change.dry_run,
     })
@@ -151,11 +151,11 @@ pub(crate) async fn change(
 
 /// Parses and validates the range in a request.
 fn read(range: &NetworkRange) -> Result<(Ipv4Net, Option<u8>), ApiError> {
-    let refused = |text: String| ApiError::new(Code::BadRequest, text);
-    let cidr = overlay_range(&range.cidr).map_err(|text| refused(format!("the range {text}")))?;
+    let bad_request = |text: String| ApiError::new(Code::BadRequest, text);
+    let cidr = overlay_range(&range.cidr).map_err(|text| bad_request(format!("the range {text}")))?;
     if let Some(len) = range.subnet_len.filter(|len| !(16..=29).contains(len)) {
         let text = format!("invalid subnet length {len}; expected 16 to 29");
-        return Err(refused(text));
+        return Err(bad_request(text));
     }
     Ok((cidr, range.subnet_len))
 }

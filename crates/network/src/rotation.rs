@@ -44,12 +44,12 @@ pub(crate) struct Rotation {
 
 impl Rotation {
     pub(crate) fn new(
-        part: NetworkContext,
+        context: NetworkContext,
         keys: Arc<Keys>,
-        carrier: Option<Arc<TunnelDevice>>,
+        tunnel: Option<Arc<TunnelDevice>>,
         applied: watch::Receiver<u64>,
     ) -> Self {
-        Self { part, keys, carrier, applied, seen: None, told: None }
+        Self { part: context, keys, carrier: tunnel, applied, seen: None, told: None }
     }
 
     /// Runs until it is dropped.
@@ -107,20 +107,20 @@ impl Rotation {
         };
         self.seen = Some((own.revision, at));
         let keys = self.keys.own();
-        let hearers = match keys.second {
+        let pending = match keys.second {
             Some(_) => control.pending_peers(own.revision)?,
             None => PendingPeers::default(),
         };
-        let audience = PeerProgress {
-            behind: hearers.behind.len(),
-            foreign: hearers.foreign,
+        let progress = PeerProgress {
+            behind: pending.behind.len(),
+            foreign: pending.foreign,
             waited: now - at,
         };
         let due = self.due();
         let is_due = control.is_asked_for_key() || due.is_some_and(|due| due <= Timestamp::now());
         self.tell_device(&own)?;
-        self.show(&own, &hearers, due);
-        match step(&keys, &own.keys, is_due, &audience) {
+        self.show(&own, &pending, due);
+        match step(&keys, &own.keys, is_due, &progress) {
             Step::Wait if !own.is_same => {
                 let keys = own.keys;
                 self.announce(&own, &keys).await
@@ -161,18 +161,18 @@ impl Rotation {
         let (current, other) = self.keys.device_keys(Some(&own.keys));
         let public = |key: &smr_overlay::device::PrivateKey| PublicKey::from(key.public());
         let wanted = (public(&current), other.as_ref().map(public));
-        let told = self.told.replace(wanted);
-        if told == Some(wanted) {
+        let previous = self.told.replace(wanted);
+        if previous == Some(wanted) {
             return Ok(());
         }
         match self.carrier.as_deref() {
             Some(TunnelDevice::Device(device)) => device.keys(current, other),
             // A kernel device has only one key: it switches immediately, and peers establish new
             // sessions.
-            Some(TunnelDevice::Kernel(kernel)) if told.map(|(key, _)| key) != Some(wanted.0) => {
+            Some(TunnelDevice::Kernel(kernel)) if previous.map(|(key, _)| key) != Some(wanted.0) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Err(error) = kernel.configure(&current, self.part.config.overlay.port) {
-                    self.told = told;
+                    self.told = previous;
                     return Err(error.into());
                 }
             }
@@ -181,7 +181,7 @@ impl Rotation {
         Ok(())
     }
 
-    fn show(&self, own: &OwnAnnouncement, hearers: &PendingPeers, due: Option<Timestamp>) {
+    fn show(&self, own: &OwnAnnouncement, pending: &PendingPeers, due: Option<Timestamp>) {
         let stage = match (own.keys.next, own.keys.previous, self.keys.own().second) {
             (None, None, None) => "",
             (Some(_), ..) => "the new key has been announced",
@@ -189,11 +189,11 @@ impl Rotation {
             (None, None, Some(_)) => "the new key has been generated",
         };
         let mut change = stage.to_owned();
-        if !change.is_empty() && !hearers.behind.is_empty() {
+        if !change.is_empty() && !pending.behind.is_empty() {
             let members = self.part.control.members().unwrap_or_default();
             let names: Vec<String> = members
                 .into_iter()
-                .filter(|member| hearers.behind.contains(&member.id))
+                .filter(|member| pending.behind.contains(&member.id))
                 .map(|member| member.name)
                 .collect();
             change = format!("{change}; waiting for {}", names.join(", "));

@@ -59,12 +59,12 @@ impl ServicePlanner {
     }
 
     /// Returns the desired routing.
-    pub(crate) fn plan(&self, around: &HostInterfaces) -> ServiceRouting {
-        let device = around.device.clone();
+    pub(crate) fn plan(&self, interfaces: &HostInterfaces) -> ServiceRouting {
+        let device = interfaces.device.clone();
         let mut plan = ServiceRouting { device, ..ServiceRouting::default() };
         for ((group, name), services) in &self.objects {
             for (address, (network, replicas)) in services {
-                let bridge = around.bridges.get(network);
+                let bridge = interfaces.bridges.get(network);
                 if let Some((name, bridge)) = bridge {
                     plan.bridges.entry(name.clone()).or_insert_with(|| bridge.clone());
                 }
@@ -87,8 +87,8 @@ fn services(
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
     let addresses = endpoints.service_addresses(group, name);
     let service = |(network, address): (&str, Ipv4Addr)| {
-        let there = endpoints.for_object(local, group, name).filter(|it| it.network == network);
-        let replicas = there.filter_map(|it| match it.address {
+        let on_network = endpoints.for_object(local, group, name).filter(|it| it.network == network);
+        let replicas = on_network.filter_map(|it| match it.address {
             IpAddr::V4(replica) => Some(replica),
             IpAddr::V6(_) => None,
         });

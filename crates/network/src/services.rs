@@ -66,8 +66,8 @@ impl Services {
         plan: ServiceRouting,
     ) -> Option<ServiceRouting> {
         match rules.ensure(&plan).await {
-            Ok(hiding) => {
-                self.part.shared.set_problems("services", hidden(&hiding));
+            Ok(masqueraded) => {
+                self.part.shared.set_problems("services", hidden(&masqueraded));
                 self.part.shared.set_routed_addresses(plan.services.keys().copied().collect());
                 Some(plan)
             }
@@ -85,40 +85,40 @@ impl Services {
         let mut planner = ServicePlanner::default();
         // Keep the previous process's rules until the full state is loaded.
         changes.update(&mut endpoints).await;
-        let mut made: Option<ServiceRouting> = None;
+        let mut installed: Option<ServiceRouting> = None;
         loop {
-            let place = self.part.shared.place();
+            let node_subnet = self.part.shared.place();
             let cidr =
-                place.as_ref().map_or(self.part.config.overlay.cidr, |it| it.network.network);
+                node_subnet.as_ref().map_or(self.part.config.overlay.cidr, |it| it.network.network);
             endpoints.add_range(cidr.into());
-            let own = Arc::clone(&self.own.borrow_and_update());
-            planner.update(&mut endpoints, &own);
+            let local = Arc::clone(&self.own.borrow_and_update());
+            planner.update(&mut endpoints, &local);
             let networks = self.networks.borrow_and_update().clone();
-            let device = place.iter().flat_map(|it| it.subnet.device_addresses()).find_map(|it| {
+            let device = node_subnet.iter().flat_map(|it| it.subnet.device_addresses()).find_map(|it| {
                 let interface = self.part.config.overlay.interface.clone();
                 if let IpAddr::V4(address) = it.addr() { Some((interface, address)) } else { None }
             });
-            let around = HostInterfaces { bridges: bridges(&self.part.config, &networks), device };
-            let plan = planner.plan(&around);
+            let interfaces = HostInterfaces { bridges: bridges(&self.part.config, &networks), device };
+            let plan = planner.plan(&interfaces);
             // Keep the previous process's rules until the engine's networks and the overlay are
             // known.
-            let is_settled =
-                !networks.is_empty() && (place.is_some() || !self.part.config.overlay.enabled);
-            if is_settled && made.as_ref() != Some(&plan) {
-                made = self.apply(&mut rules, plan).await;
+            let is_loaded =
+                !networks.is_empty() && (node_subnet.is_some() || !self.part.config.overlay.enabled);
+            if is_loaded && installed.as_ref() != Some(&plan) {
+                installed = self.apply(&mut rules, plan).await;
             }
-            if is_settled {
+            if is_loaded {
                 self.answered.led.send_replace(planner.objects());
                 // Report progress even if the kernel rejected the rules: DNS then returns replica
                 // addresses instead.
-                self.answered.services.reached(own.version, endpoints.revision());
+                self.answered.services.reached(local.version, endpoints.revision());
             }
             tokio::select! {
                 () = changes.update(&mut endpoints) => {}
                 Ok(()) = self.own.changed() => {}
                 Ok(()) = self.networks.changed() => {}
                 Ok(()) = facts.changed() => {}
-                () = tokio::time::sleep(RETRY), if made.is_none() => {}
+                () = tokio::time::sleep(RETRY), if installed.is_none() => {}
                 disturbed = rules.wait_for_drift() => {
                     if let Err(error) = disturbed {
                         tracing::warn!(error = %error_chain(&error), "cannot watch the service rules");
@@ -126,7 +126,7 @@ impl Services {
                     } else {
                         tracing::warn!("another program changed the service rules; restoring them");
                     }
-                    made = None;
+                    installed = None;
                 }
             }
         }

@@ -93,8 +93,8 @@ impl NetworkShared {
     }
 
     /// Returns whether this component currently reports a problem.
-    pub(crate) fn has_problem(&self, part: &str) -> bool {
-        self.state().problems.get(part).is_some_and(|problems| !problems.is_empty())
+    pub(crate) fn has_problem(&self, component: &str) -> bool {
+        self.state().problems.get(component).is_some_and(|problems| !problems.is_empty())
     }
 
     pub(crate) fn set_routed(&self, peers: Vec<NetworkPeer>) {
@@ -105,9 +105,9 @@ impl NetworkShared {
         self.state().place.clone()
     }
 
-    pub(crate) fn set_place(&self, place: NodeSubnet) {
-        let range = BTreeSet::from([IpNet::from(place.network.network)]);
-        self.state().place = Some(place);
+    pub(crate) fn set_place(&self, node_subnet: NodeSubnet) {
+        let range = BTreeSet::from([IpNet::from(node_subnet.network.network)]);
+        self.state().place = Some(node_subnet);
         self.facts.send_if_modified(|facts| {
             facts.ranges.insert(CLUSTER.to_owned(), range.clone()).as_ref() != Some(&range)
         });
@@ -121,8 +121,8 @@ impl NetworkShared {
         self.state().key = key;
     }
 
-    pub(crate) fn set_carrier(&self, carrier: Option<Arc<TunnelDevice>>) {
-        self.state().carrier = carrier;
+    pub(crate) fn set_carrier(&self, tunnel: Option<Arc<TunnelDevice>>) {
+        self.state().carrier = tunnel;
     }
 
     pub(crate) fn set_host(&self, host: Option<Arc<HostNet>>) {
@@ -190,13 +190,13 @@ impl NetworkShared {
 
     /// Returns the peers with their traffic counters.
     pub fn peers(&self, names: &BTreeMap<u64, String>) -> Vec<NetworkPeer> {
-        let (carrier, plan, routed) = {
+        let (tunnel, plan, routed) = {
             let state = self.state();
             (state.carrier.clone(), state.plan.clone(), state.routed.clone())
         };
-        let Some(carrier) = carrier else { return Vec::new() };
+        let Some(tunnel) = tunnel else { return Vec::new() };
         let planned = |key: smr_mesh::PublicKey| plan.peers.get(&key);
-        let mut peers: Vec<NetworkPeer> = match carrier.as_ref() {
+        let mut peers: Vec<NetworkPeer> = match tunnel.as_ref() {
             TunnelDevice::Device(device) => {
                 let peers = device.status().peers.into_iter();
                 // Hide the entry for a rotating peer's second key.
@@ -230,11 +230,11 @@ impl NetworkShared {
 
     /// Appends the device and resolver counters as Prometheus metrics.
     pub fn counters(&self, text: &mut String) {
-        let (carrier, server) = {
+        let (tunnel, server) = {
             let state = self.state();
             (state.carrier.clone(), state.server.clone())
         };
-        if let Some(TunnelDevice::Device(device)) = carrier.as_deref() {
+        if let Some(TunnelDevice::Device(device)) = tunnel.as_deref() {
             let _ = writeln!(text, "# TYPE smr_overlay_dropped_packets_total counter");
             for (reason, count) in device.status().drops {
                 let reason = reason.label();
@@ -275,15 +275,15 @@ impl NetworkShared {
             .map(|member| (member.id, member.name))
             .collect();
         let peers = self.peers(&names);
-        let asked = self.dns_addresses.borrow().asked.clone();
+        let advertised = self.dns_addresses.borrow().asked.clone();
         let own = self.state();
-        let place = own.place.as_ref();
-        let device = own.carrier.as_deref().and_then(|carrier| match carrier {
+        let node_subnet = own.place.as_ref();
+        let device = own.carrier.as_deref().and_then(|tunnel| match tunnel {
             TunnelDevice::Device(device) => Some(device.status()),
             TunnelDevice::Kernel(_) | TunnelDevice::Routes => None,
         });
-        let own_key = place
-            .and_then(|place| state.leases.get(&place.subnet))
+        let own_key = node_subnet
+            .and_then(|node_subnet| state.leases.get(&node_subnet.subnet))
             .and_then(|lease| lease.backend_data.public_key);
         let overlay = &config.overlay;
         let lease = |(subnet, lease): (&smr_mesh::SubnetKey, &smr_mesh::Lease)| NetworkLease {
@@ -295,25 +295,25 @@ impl NetworkShared {
             network: lease.network().unwrap_or_default().to_owned(),
         };
         let networks = super::networks::subnets(self, control, &state);
-        let (services, without) = super::networks::services(self, control);
+        let (services, vip_problems) = super::networks::services(self, control);
         let mut problems: Vec<String> =
             own.problems.values().flatten().chain(&state.problems).cloned().collect();
-        problems.extend(without);
+        problems.extend(vip_problems);
         problems.extend(own.plan.problems.iter().map(ToString::to_string));
         problems.extend(peers.iter().filter(|peer| is_unheard(peer)).map(unheard));
         NetworkStatus {
             node: control.node_name().to_owned(),
             enabled: overlay.enabled,
             backend: overlay.backend.api_name().to_owned(),
-            cidr: place.map_or_else(
+            cidr: node_subnet.map_or_else(
                 || overlay.cidr.to_string(),
-                |place| place.network.network.to_string(),
+                |node_subnet| node_subnet.network.network.to_string(),
             ),
-            subnet: place.map(|place| place.subnet.v4.to_string()).unwrap_or_default(),
-            gateway: place.map(|place| place.subnet.gateway().to_string()).unwrap_or_default(),
-            public_address: place.map(|place| place.public.to_string()).unwrap_or_default(),
+            subnet: node_subnet.map(|node_subnet| node_subnet.subnet.v4.to_string()).unwrap_or_default(),
+            gateway: node_subnet.map(|node_subnet| node_subnet.subnet.gateway().to_string()).unwrap_or_default(),
+            public_address: node_subnet.map(|node_subnet| node_subnet.public.to_string()).unwrap_or_default(),
             port: backend::for_kind(overlay.backend)
-                .port(own.overlay_port.unwrap_or(overlay.port), place.map(|place| &place.network)),
+                .port(own.overlay_port.unwrap_or(overlay.port), node_subnet.map(|node_subnet| &node_subnet.network)),
             public_key: device
                 .as_ref()
                 .map(|it| it.public_key.to_string())
@@ -324,7 +324,7 @@ impl NetworkShared {
             key_change: own.key.change.clone(),
             interface: overlay.interface.clone(),
             bridge: overlay.bridge(),
-            mtu: place.map_or(0, |place| place.mtu),
+            mtu: node_subnet.map_or(0, |node_subnet| node_subnet.mtu),
             carries: own.carrier.is_some(),
             drops: device
                 .map(|device| device.drops)
@@ -340,7 +340,7 @@ impl NetworkShared {
             dns: own.server.as_ref().map(|server| {
                 let stats = server.stats();
                 NetworkDns {
-                    listening: asked.iter().map(ToString::to_string).collect(),
+                    listening: advertised.iter().map(ToString::to_string).collect(),
                     upstreams: stats.upstreams.iter().map(|it| it.address.to_string()).collect(),
                     revision: stats.revision,
                     cache_entries: stats.cache_entries,
@@ -360,9 +360,9 @@ pub(crate) fn is_unheard(peer: &NetworkPeer) -> bool {
 /// Returns the diagnostic message for such a peer.
 pub(crate) fn unheard(peer: &NetworkPeer) -> String {
     let port = peer.endpoint.rsplit_once(':').map_or("", |(_, port)| port);
-    let whose = if peer.name.is_empty() { &peer.public_key } else { &peer.name };
+    let peer_name = if peer.name.is_empty() { &peer.public_key } else { &peer.name };
     format!(
-        "UDP port {port} is probably blocked on `{whose}` or on this node: handshakes are sent to {}, but nothing has \
+        "UDP port {port} is probably blocked on `{peer_name}` or on this node: handshakes are sent to {}, but nothing has \
          been received",
         peer.endpoint
     )

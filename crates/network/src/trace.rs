@@ -15,30 +15,30 @@ use crate::{
 pub(crate) fn trace(
     shared: &NetworkShared,
     control: &Control,
-    own: &LocalEndpoints,
+    local: &LocalEndpoints,
     domain: &str,
     host: &str,
 ) -> Result<NetworkTrace, Error> {
     let mut endpoints = Endpoints::new(control.node_id());
     read(control.store(), &mut endpoints)?;
-    let led = shared.routed_addresses().borrow().clone();
-    let mut explained = Names { endpoints: &endpoints, own, led: &led, domain }.explain(host);
-    let is_service = !explained.steps.is_empty() && endpoints.node(host).is_none();
+    let routed = shared.routed_addresses().borrow().clone();
+    let mut resolution = Names { endpoints: &endpoints, own: local, led: &routed, domain }.explain(host);
+    let is_service = !resolution.steps.is_empty() && endpoints.node(host).is_none();
     if let Some(node) = endpoints.node(host) {
         let state = control.network()?;
-        let of_all =
+        let is_cluster_lease =
             |lease: &smr_mesh::Lease| lease.node() == Some(node) && lease.network().is_none();
-        let lease = state.leases.iter().find(|(_, lease)| of_all(lease));
-        explained = Explained::default();
-        explained.step("node", format!("`{}` is node {node}", endpoints.name_of(node)), true);
-        explained.targets.extend(lease.map(|(subnet, _)| IpAddr::from(subnet.gateway())));
+        let lease = state.leases.iter().find(|(_, lease)| is_cluster_lease(lease));
+        resolution = Explained::default();
+        resolution.step("node", format!("`{}` is node {node}", endpoints.name_of(node)), true);
+        resolution.targets.extend(lease.map(|(subnet, _)| IpAddr::from(subnet.gateway())));
     }
-    let Explained { mut steps, virtual_address, targets } = explained;
-    let is_open = steps.iter().all(|step| step.ok);
+    let Explained { mut steps, virtual_address, targets } = resolution;
+    let all_ok = steps.iter().all(|step| step.ok);
     let mut step = |what: &str, detail: String, ok: bool| {
         steps.push(TraceStep { what: what.to_owned(), detail, ok });
     };
-    if targets.is_empty() && is_open {
+    if targets.is_empty() && all_ok {
         step(
             "name",
             format!("`{host}` does not resolve: no replica with that name is ready"),
@@ -50,7 +50,7 @@ pub(crate) fn trace(
     let names: BTreeMap<u64, String> =
         control.members()?.into_iter().map(|member| (member.id, member.name)).collect();
     let peers = shared.peers(&names);
-    let place = shared.place();
+    let node_subnet = shared.place();
     for address in &targets {
         if is_service {
             step("replica", format!("{address} is ready"), true);
@@ -62,10 +62,10 @@ pub(crate) fn trace(
             .iter()
             .find(|(subnet, _)| subnet.networks().any(|network| network.contains(address)));
         let Some((subnet, lease)) = owner else {
-            let inside = place
+            let is_in_overlay = node_subnet
                 .as_ref()
                 .is_some_and(|it| it.network.networks().iter().any(|net| net.contains(address)));
-            if inside {
+            if is_in_overlay {
                 step("subnet", format!("no leased subnet contains {address}"), false);
             } else {
                 let text = format!("{address} is outside the overlay: the host's routes apply");
@@ -86,14 +86,14 @@ pub(crate) fn trace(
             step("bridge", "it is on this node and is reached over the bridge".to_owned(), true);
             continue;
         }
-        if let Some(place) = &place {
-            step("mtu", format!("packets up to {} bytes", place.mtu), true);
+        if let Some(node_subnet) = &node_subnet {
+            step("mtu", format!("packets up to {} bytes", node_subnet.mtu), true);
         }
-        let within = |network: &String| {
+        let covers_address = |network: &String| {
             network.parse().is_ok_and(|network: ipnet::IpNet| network.contains(address))
         };
         if let Some(peer) =
-            peers.iter().find(|it| it.public_key.is_empty() && it.allowed_ips.iter().any(within))
+            peers.iter().find(|it| it.public_key.is_empty() && it.allowed_ips.iter().any(covers_address))
         {
             let text = format!("routed by the kernel to {}, not encrypted", peer.endpoint);
             step("route", text, true);
@@ -165,8 +165,8 @@ fn only_asks(peer: &NetworkPeer) -> bool {
 
 /// Returns whether `node` reports `me` as unreachable, but not the other way round.
 fn is_deaf(state: &NetworkState, me: u64, node: u64) -> bool {
-    let misses = |one: u64, other: u64| {
-        state.reports.get(&one).is_some_and(|report| report.unreachable.contains(&other))
+    let cannot_reach = |from: u64, to: u64| {
+        state.reports.get(&from).is_some_and(|report| report.unreachable.contains(&to))
     };
-    misses(node, me) && !misses(me, node)
+    cannot_reach(node, me) && !cannot_reach(me, node)
 }

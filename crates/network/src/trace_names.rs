@@ -38,14 +38,14 @@ pub(crate) struct Names<'a> {
 impl Names<'_> {
     /// Resolves a host name or virtual address and records the steps.
     pub(crate) fn explain(&self, host: &str) -> Explained {
-        let mut explained = Explained::default();
+        let mut resolution = Explained::default();
         if let Ok(address) = host.parse::<IpAddr>() {
-            self.address(address, &mut explained);
-            return explained;
+            self.address(address, &mut resolution);
+            return resolution;
         }
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        let below = host.strip_suffix(&format!(".{}", self.domain));
-        let path = below.unwrap_or(&host);
+        let relative = host.strip_suffix(&format!(".{}", self.domain));
+        let path = relative.unwrap_or(&host);
         if let Some(rest) = path.strip_suffix(".svc") {
             // `<name>.<group>.<network>`; names may have dots.
             let mut labels = rest.rsplitn(3, '.');
@@ -54,20 +54,20 @@ impl Names<'_> {
             {
                 let found = self.endpoints.objects_named(name).filter(|(it, _)| *it == group);
                 for (group, object) in found {
-                    self.service(&host, (group, object), Some(network), &mut explained);
+                    self.service(&host, (group, object), Some(network), &mut resolution);
                 }
             }
-        } else if below.is_none() {
-            self.short(&host, &mut explained);
+        } else if relative.is_none() {
+            self.short(&host, &mut resolution);
         }
-        if explained.steps.is_empty() {
-            explained.targets = self.replicas(path);
+        if resolution.steps.is_empty() {
+            resolution.targets = self.replicas(path);
         }
-        explained
+        resolution
     }
 
     /// Resolves a short name, whose meaning depends on the querying container.
-    fn short(&self, host: &str, explained: &mut Explained) {
+    fn short(&self, host: &str, resolution: &mut Explained) {
         let mut objects: Vec<(&str, &str)> = self.endpoints.objects_named(host).collect();
         if objects.is_empty()
             && let Some((name, group)) = host.rsplit_once('.')
@@ -83,7 +83,7 @@ impl Names<'_> {
         }
         let groups: BTreeSet<&str> = objects.iter().map(|(group, _)| *group).collect();
         if groups.len() > 1 {
-            let each: Vec<String> = objects
+            let candidates: Vec<String> = objects
                 .iter()
                 .map(|(group, object)| format!("`containers/{group}/{object}`"))
                 .collect();
@@ -91,10 +91,10 @@ impl Names<'_> {
             let detail = format!(
                 "`{host}` resolves within the caller's group: {}. Other groups must include the group, as in \
                  `{name}.{}`",
-                each.join(", "),
+                candidates.join(", "),
                 objects[0].0
             );
-            return explained.step("name", detail, false);
+            return resolution.step("name", detail, false);
         }
         for object in objects {
             if is_replicas {
@@ -102,10 +102,10 @@ impl Names<'_> {
                 let detail = format!(
                     "`{host}` resolves to all ready replicas of `containers/{group}/{name}`"
                 );
-                explained.step("name", detail, true);
-                self.add_replicas(object, self.network(object), explained);
+                resolution.step("name", detail, true);
+                self.add_replicas(object, self.network(object), resolution);
             } else {
-                self.service(host, object, None, explained);
+                self.service(host, object, None, resolution);
             }
         }
     }
@@ -116,53 +116,53 @@ impl Names<'_> {
         host: &str,
         (group, name): (&str, &str),
         network: Option<&str>,
-        explained: &mut Explained,
+        resolution: &mut Explained,
     ) {
         let network = network.or_else(|| self.network((group, name)));
         let mut addresses = self.endpoints.service_addresses(group, name);
         let address = addresses.find(|(it, _)| Some(*it) == network).map(|(_, address)| address);
         let object = format!("`containers/{group}/{name}`");
         match address {
-            None => explained.step("name", format!("`{host}` is {object}"), true),
+            None => resolution.step("name", format!("`{host}` is {object}"), true),
             Some(address) => {
                 let detail = format!("`{host}` is {object}, with virtual IP {address}");
-                explained.step("name", detail, true);
-                self.leads(address, explained);
+                resolution.step("name", detail, true);
+                self.leads(address, resolution);
             }
         }
-        self.add_replicas((group, name), network, explained);
+        self.add_replicas((group, name), network, resolution);
     }
 
     /// Resolves an address, which may be virtual.
-    fn address(&self, address: IpAddr, explained: &mut Explained) {
+    fn address(&self, address: IpAddr, resolution: &mut Explained) {
         for (group, name) in self.endpoints.with_service_addresses() {
-            for (network, own) in self.endpoints.service_addresses(group, name) {
-                if IpAddr::from(own) == address {
+            for (network, vip) in self.endpoints.service_addresses(group, name) {
+                if IpAddr::from(vip) == address {
                     let detail = format!(
                         "{address} is the virtual IP of `containers/{group}/{name}` on `{network}`"
                     );
-                    explained.step("name", detail, true);
-                    self.leads(own, explained);
-                    self.add_replicas((group, name), Some(network), explained);
+                    resolution.step("name", detail, true);
+                    self.leads(vip, resolution);
+                    self.add_replicas((group, name), Some(network), resolution);
                 }
             }
         }
-        if explained.steps.is_empty() {
-            explained.targets.push(address);
+        if resolution.steps.is_empty() {
+            resolution.targets.push(address);
         }
     }
 
-    fn leads(&self, address: Ipv4Addr, explained: &mut Explained) {
+    fn leads(&self, address: Ipv4Addr, resolution: &mut Explained) {
         if self.led.contains(&address) {
-            explained.virtual_address = Some(address);
+            resolution.virtual_address = Some(address);
             let detail = "this node forwards connections to ready replicas".to_owned();
-            explained.step("service", detail, true);
+            resolution.step("service", detail, true);
         } else {
             let detail = format!(
                 "this node does not forward {address} to replicas, so DNS returns their addresses instead; see \
                  `smrctl net status`"
             );
-            explained.step("service", detail, true);
+            resolution.step("service", detail, true);
         }
     }
 
@@ -175,11 +175,11 @@ impl Names<'_> {
         &self,
         (group, name): (&str, &str),
         network: Option<&str>,
-        explained: &mut Explained,
+        resolution: &mut Explained,
     ) {
         let found = self.endpoints.for_object(self.own, group, name);
         let found = found.filter(|it| Some(it.network) == network);
-        explained.targets.extend(found.map(|it| it.address));
+        resolution.targets.extend(found.map(|it| it.address));
     }
 
     /// Returns the addresses for the name of one replica or of all replicas of an object.

@@ -50,23 +50,23 @@ impl ZoneDiff {
         &mut self,
         endpoints: &mut Endpoints,
         local: &Arc<LocalEndpoints>,
-        around: &ZoneSettings,
+        settings: &ZoneSettings,
     ) -> Result<Diff, NameError> {
         let mut changed = endpoints.take_changed();
         for key in &changed.damaged {
             tracing::error!(key, "the status of a replica cannot be read");
         }
-        let now = (around.clone(), Arc::clone(local));
-        let is_same = |told: &ZoneSettings| {
-            (&told.domain, &told.suffixes) == (&around.domain, &around.suffixes)
+        let current = (settings.clone(), Arc::clone(local));
+        let is_same = |last: &ZoneSettings| {
+            (&last.domain, &last.suffixes) == (&settings.domain, &settings.suffixes)
         };
-        // Taking `told` forces a full rebuild after an error.
-        let diff = match self.told.take().filter(|(told, _)| is_same(told) && !changed.all) {
-            Some((before, former)) => {
-                changed.members |= before.here != around.here;
+        // Taking `last` forces a full rebuild after an error.
+        let diff = match self.told.take().filter(|(last, _)| is_same(last) && !changed.all) {
+            Some((previous, previous_local)) => {
+                changed.members |= previous.here != settings.here;
                 let differs =
-                    |address| before.led.contains(&address) != around.led.contains(&address);
-                if before.led != around.led {
+                    |address| previous.led.contains(&address) != settings.led.contains(&address);
+                if previous.led != settings.led {
                     let services = endpoints.with_service_addresses();
                     let changes = services.filter(|(group, name)| {
                         endpoints
@@ -77,19 +77,19 @@ impl ZoneDiff {
                         .objects
                         .extend(changes.map(|(group, name)| (group.to_owned(), name.to_owned())));
                 }
-                if !Arc::ptr_eq(&former, local) {
-                    changed.replicas.extend(local.differing(&former).cloned());
+                if !Arc::ptr_eq(&previous_local, local) {
+                    changed.replicas.extend(local.differing(&previous_local).cloned());
                 }
                 if changed.replicas.len() <= SOME {
-                    let parts = parts(endpoints, local, around, changed)?;
+                    let parts = parts(endpoints, local, settings, changed)?;
                     Diff::Parts(parts, endpoints.revision())
                 } else {
-                    Diff::Whole(Box::new(whole(endpoints, local, around)?))
+                    Diff::Whole(Box::new(whole(endpoints, local, settings)?))
                 }
             }
-            None => Diff::Whole(Box::new(whole(endpoints, local, around)?)),
+            None => Diff::Whole(Box::new(whole(endpoints, local, settings)?)),
         };
-        self.told = Some(now);
+        self.told = Some(current);
         Ok(diff)
     }
 }
@@ -97,14 +97,14 @@ impl ZoneDiff {
 fn whole(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
-    around: &ZoneSettings,
+    settings: &ZoneSettings,
 ) -> Result<Zone, NameError> {
-    let mut builder = ZoneBuilder::new(&around.domain)?;
-    for suffix in &around.suffixes {
+    let mut builder = ZoneBuilder::new(&settings.domain)?;
+    for suffix in &settings.suffixes {
         builder.search_suffix(suffix);
     }
     let mut zone = builder.build();
-    for (key, part) in parts(endpoints, local, around, endpoints.everything(local))? {
+    for (key, part) in parts(endpoints, local, settings, endpoints.everything(local))? {
         zone.replace_part(&key, part);
     }
     zone.set_revision(endpoints.revision());
@@ -114,19 +114,19 @@ fn whole(
 fn parts(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
-    around: &ZoneSettings,
+    settings: &ZoneSettings,
     changed: EndpointChanges,
 ) -> Result<Vec<(String, ZonePart)>, NameError> {
     let mut parts = Vec::new();
-    let mut make = |key: String, fill: &dyn Fn(&mut ZoneBuilder)| {
-        let mut builder = ZoneBuilder::new(&around.domain)?;
+    let mut add_part = |key: String, fill: &dyn Fn(&mut ZoneBuilder)| {
+        let mut builder = ZoneBuilder::new(&settings.domain)?;
         fill(&mut builder);
         parts.push((key, builder.part()));
         Ok(())
     };
     if changed.members {
-        make(NODES.to_owned(), &|zone| {
-            zone.local_node(&around.here);
+        add_part(NODES.to_owned(), &|zone| {
+            zone.local_node(&settings.here);
             for (name, address) in endpoints.nodes() {
                 zone.node(name, address.as_slice());
             }
@@ -135,7 +135,7 @@ fn parts(
     let mut objects: BTreeSet<(String, String)> = changed.objects;
     for key in changed.replicas {
         let part = format!("{}/{}/{}", key.group, key.name, key.index);
-        make(part, &|zone| {
+        add_part(part, &|zone| {
             name(endpoints, endpoints.for_replica(local, &key), |it| {
                 zone.own(it);
             });
@@ -144,7 +144,7 @@ fn parts(
     }
     for (group, object) in objects {
         let part = format!("{group}/{object}");
-        make(part, &|zone| {
+        add_part(part, &|zone| {
             // The names for all replicas of an object exist even if none is ready.
             let names = || [object.as_str()].into_iter().chain(endpoints.aliases(&group, &object));
             for network in endpoints.networks(&group, &object) {
@@ -153,7 +153,7 @@ fn parts(
                 }
             }
             let addresses = endpoints.service_addresses(&group, &object);
-            for (network, address) in addresses.filter(|(_, it)| around.led.contains(it)) {
+            for (network, address) in addresses.filter(|(_, it)| settings.led.contains(it)) {
                 let names: Vec<&str> = names().collect();
                 zone.service_address(network, &group, &names, address);
             }
@@ -170,12 +170,12 @@ fn parts(
 
 fn name<'a>(
     endpoints: &Endpoints,
-    among: impl Iterator<Item = Endpoint<'a>>,
-    mut enter: impl FnMut(&Replica<'_>),
+    selected: impl Iterator<Item = Endpoint<'a>>,
+    mut visit: impl FnMut(&Replica<'_>),
 ) {
-    for Endpoint { replica, node, network, address } in among {
+    for Endpoint { replica, node, network, address } in selected {
         let status = endpoints.ports(replica, node);
-        enter(&Replica {
+        visit(&Replica {
             network,
             group: &replica.group,
             name: &replica.name,

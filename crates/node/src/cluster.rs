@@ -109,7 +109,7 @@ pub(crate) fn connect_peers(
     identity: &Identity,
     cluster: &str,
     control: &Control,
-    late: &DeferredTransport,
+    transport: &DeferredTransport,
 ) -> anyhow::Result<PeerNetwork> {
     let election = config.cluster.election_timeout;
     let peers = Peers::new(PeersConfig {
@@ -121,22 +121,22 @@ pub(crate) fn connect_peers(
     });
     // Until there is local state, use the members from the time this node joined.
     peers.set_members(identity.record.members.clone());
-    let circle = MembershipCache::new(peers.clone(), identity, current_run(identity));
-    circle.refresh(control)?;
+    let membership = MembershipCache::new(peers.clone(), identity, current_run(identity));
+    membership.refresh(control)?;
     let engine = Arc::new(OnceLock::new());
-    let names = Arc::new(OnceLock::new());
+    let dns_revisions = Arc::new(OnceLock::new());
     let images = Arc::new(OnceLock::new());
     let service = NodeService {
         store: control.store().clone(),
         control: control.clone(),
         peers: peers.clone(),
-        circle: circle.clone(),
-        late: late.clone(),
+        circle: membership.clone(),
+        late: transport.clone(),
         epoch: identity.record.epoch,
         lifetime: config.certificates.node,
         engine: Arc::clone(&engine),
         images: Arc::clone(&images),
-        names: Arc::clone(&names),
+        names: Arc::clone(&dns_revisions),
     };
     let listener = if config.cluster.listen.is_empty() {
         None
@@ -153,37 +153,37 @@ pub(crate) fn connect_peers(
         }
         Some(listener)
     };
-    late.set(peers.clone());
+    transport.set(peers.clone());
     let address = address(config, listener.as_ref());
     let claims = RemovalClaims {
         control: control.clone(),
         peers: peers.clone(),
-        late: late.clone(),
+        late: transport.clone(),
         facts: facts(config, identity, address.clone()),
     };
-    let mut links = PeerNetwork {
+    let mut peer_network = PeerNetwork {
         peers: peers.clone(),
-        circle,
+        circle: membership,
         engine,
         images,
-        names,
+        names: dns_revisions,
         claims: claims.clone(),
         listener,
         introduction: JoinSet::new(),
     };
-    let introduction = StartupRegistration {
+    let registration = StartupRegistration {
         request: RegisterRequest {
             run: current_run(identity),
             peer: address,
             api: api_url(config),
         },
         store: control.store().clone(),
-        late: late.clone(),
+        late: transport.clone(),
         peers,
         claims,
     };
-    links.introduction.spawn(introduction.run(control.clone()));
-    Ok(links)
+    peer_network.introduction.spawn(registration.run(control.clone()));
+    Ok(peer_network)
 }
 
 /// Returns the current run of this node.
@@ -240,7 +240,7 @@ pub(crate) async fn bootstrap(
     if control.cluster_id()?.is_none() || control.members()?.is_empty() {
         match control.register_founder(facts, Timestamp::now()).await? {
             Registration::Registered(_) => {}
-            Registration::Refused(refused) => bail!(refused),
+            Registration::Refused(rejection) => bail!(rejection),
         }
     }
     identity.store_authorities(control).await
@@ -289,8 +289,8 @@ pub(crate) async fn register(
         };
         match outcome {
             Ok(Registration::Registered(_)) => break,
-            Ok(Registration::Refused(refused)) => {
-                fatal.send_replace(Some(refused.into()));
+            Ok(Registration::Refused(rejection)) => {
+                fatal.send_replace(Some(rejection.into()));
                 return;
             }
             Err(error) => tracing::warn!(%error, "failed to register the node, retrying"),

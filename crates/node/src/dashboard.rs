@@ -80,7 +80,7 @@ impl DashboardServer {
             files,
         };
         let host = host(config, names.now().first().filter(|_| !is_own || names.is_configured()));
-        let pages = DashboardBackend {
+        let backend = DashboardBackend {
             control: control.clone(),
             revoked: identity.revoked.clone(),
             api: api.clone(),
@@ -89,9 +89,9 @@ impl DashboardServer {
             key: Mutex::default(),
         };
         let version = smr_wire::program_version().to_owned();
-        let front = DashboardListener::start(pages, version, &listen, tls)
+        let listener = DashboardListener::start(backend, version, &listen, tls)
             .context("cannot serve the dashboard (`dashboard.listen`)")?;
-        let port = front.addresses().first().map_or(0, SocketAddr::port);
+        let port = listener.addresses().first().map_or(0, SocketAddr::port);
         let url = format!("https://{host}:{port}");
         tracing::info!(%url, "serving the dashboard");
         if is_own {
@@ -100,7 +100,7 @@ impl DashboardServer {
                  `dashboard.certificate` and `dashboard.key` to a trusted certificate and its key"
             );
         }
-        Ok(Some(Self { front, url }))
+        Ok(Some(Self { front: listener, url }))
     }
 
     /// Stops the dashboard.
@@ -185,13 +185,13 @@ impl ServingNode for DashboardBackend {
         Arc::new(self.names.now())
     }
 
-    fn context(&self, asked: &str) -> Result<String, ApiError> {
+    fn context(&self, requested: &str) -> Result<String, ApiError> {
         let own = self.control.node_name();
         // Accept any member's name: several nodes may share one host name.
-        if asked == "-" || asked == own || self.control.find_member(asked).is_ok() {
-            return Ok(if asked == "-" { own } else { asked }.to_owned());
+        if requested == "-" || requested == own || self.control.find_member(requested).is_ok() {
+            return Ok(if requested == "-" { own } else { requested }.to_owned());
         }
-        let message = format!("cluster `{asked}` not found");
+        let message = format!("cluster `{requested}` not found");
         let hint = format!("on this node, page URLs start with `/{own}/`");
         Err(ApiError::new(Code::NotFound, message).hint(hint))
     }
@@ -202,18 +202,18 @@ impl ServingNode for DashboardBackend {
     }
 
     fn pass(&self, token: &str) -> Result<Pass, ApiError> {
-        let refused = |why: String| ApiError::new(Code::Unauthenticated, why).hint(HINT);
+        let deny = |why: String| ApiError::new(Code::Unauthenticated, why).hint(HINT);
         let pass = Pass::read(token, &self.key()?);
-        let pass = pass.ok_or_else(|| refused("this browser is not signed in".to_owned()))?;
+        let pass = pass.ok_or_else(|| deny("this browser is not signed in".to_owned()))?;
         if self.revoked.is_revoked(&pass.serial) {
             let message = format!(
                 "this browser was signed in by `{}`, whose certificate is revoked",
                 pass.user
             );
-            return Err(refused(message));
+            return Err(deny(message));
         }
         if Timestamp::now() > pass.until {
-            return Err(refused("this browser's session has expired".to_owned()));
+            return Err(deny("this browser's session has expired".to_owned()));
         }
         Ok(pass)
     }

@@ -68,8 +68,8 @@ impl FormerMembership {
             return Ok(());
         }
         // Confirm with a quorum first: a stale local copy may lack a member that joined since.
-        if let Some(refused) = self.control.confirm_membership(&self.facts).await? {
-            anyhow::bail!(refused);
+        if let Some(rejection) = self.control.confirm_membership(&self.facts).await? {
+            anyhow::bail!(rejection);
         }
         let members = self.control.members()?;
         let is_member = |node: &String| members.iter().any(|member| member.id.to_string() == *node);

@@ -69,8 +69,8 @@ impl Identity {
         ensure_private_dir(&dir)?;
         let data_key = dir.join(DATA_KEY);
         // A new key could not decrypt the stored secrets and would change every container's digest.
-        let sealed = record.joined || store.get(keyspace::CLUSTER_ID)?.is_some();
-        if !data_key.exists() && sealed {
+        let is_encrypted = record.joined || store.get(keyspace::CLUSTER_ID)?.is_some();
+        if !data_key.exists() && is_encrypted {
             bail!(
                 "`{0}` is missing, and the stored data is encrypted with it; restore it from your copy of `pki`, or \
                  create a new key and lose the values of all secrets: `head -c 32 /dev/urandom > {0}`",
@@ -209,7 +209,7 @@ impl Identity {
         stop: CancellationToken,
     ) {
         let store = control.store().clone();
-        let mut news = Reflector::new(&store, [KeyRange::key(keyspace::AUTHORITIES)]);
+        let mut changes = Reflector::new(&store, [KeyRange::key(keyspace::AUTHORITIES)]);
         loop {
             if let Err(error) = self.renew(&control, &bound).await {
                 tracing::error!(error = format!("{error:#}"), "failed to renew certificates");
@@ -224,7 +224,7 @@ impl Identity {
                             break;
                         }
                     }
-                    () = news.changed() => break,
+                    () = changes.changed() => break,
                 }
             }
         }
@@ -266,7 +266,7 @@ impl Identity {
 
     fn write_authorities(&self, credentials: &Credentials) -> anyhow::Result<()> {
         let (path, pem) = (self.dir.join(AUTHORITY), credentials.authorities().to_pem());
-        if std::fs::read(&path).is_ok_and(|there| there == pem.as_bytes()) {
+        if std::fs::read(&path).is_ok_and(|existing| existing == pem.as_bytes()) {
             return Ok(());
         }
         Ok(smr_pki::write_private(&path, pem.as_bytes())?)
@@ -294,9 +294,9 @@ fn authorities(
 /// Returns the CAs in the local copy of the keyspace.
 fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Option<AuthoritySet>> {
     let Some(kv) = store.get(keyspace::AUTHORITIES)? else { return Ok(None) };
-    let sealed: SealedAuthorities = serde_json::from_slice(&kv.value)
+    let encrypted: SealedAuthorities = serde_json::from_slice(&kv.value)
         .context("the stored certificate authorities are corrupt")?;
-    let set = sealed.open(data_key).context(
+    let set = encrypted.open(data_key).context(
         "cannot decrypt the stored certificate authorities; check that `pki/data.key` belongs to this cluster",
     )?;
     Ok(Some(set))

@@ -26,7 +26,7 @@ const PASSED_ON: [(SignalKind, Signal); 4] = [
 pub fn run_as_init() -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     runtime.block_on(async {
-        let mut ended = signal(SignalKind::child()).context("cannot install signal handlers")?;
+        let mut sigchld = signal(SignalKind::child()).context("cannot install signal handlers")?;
         let mut arguments = std::env::args_os();
         let name = arguments.next().unwrap_or_else(|| "smr".into());
         let node = Command::new("/proc/self/exe")
@@ -35,12 +35,12 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
             .spawn()
             .context("cannot start the node")?;
         let node = Pid::from_raw(node.id().cast_signed()).context("invalid process ID")?;
-        for (kind, passed) in PASSED_ON {
-            let mut heard = signal(kind).context("cannot install signal handlers")?;
+        for (kind, forwarded) in PASSED_ON {
+            let mut received = signal(kind).context("cannot install signal handlers")?;
             tokio::spawn(async move {
-                while heard.recv().await.is_some() {
+                while received.recv().await.is_some() {
                     // The child may have just exited.
-                    let _ = kill_process(node, passed);
+                    let _ = kill_process(node, forwarded);
                 }
             });
         }
@@ -51,7 +51,7 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
                     return Ok(code(ExitStatus::from_raw(status.as_raw())));
                 }
             }
-            ended.recv().await;
+            sigchld.recv().await;
         }
     })
 }

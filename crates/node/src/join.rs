@@ -52,18 +52,18 @@ pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
         version: smr_wire::program_version().to_owned(),
     };
     let contexts = join_endpoints(config)?;
-    let answer = request_join(&contexts, &request, config.cluster.join_timeout).await?;
-    let credentials = key.complete(&answer.certificate, &answer.authorities)?;
+    let response = request_join(&contexts, &request, config.cluster.join_timeout).await?;
+    let credentials = key.complete(&response.certificate, &response.authorities)?;
     credentials.save(&dir.join(BUNDLE))?;
-    DataKey::from_join(answer.data_key.expose())?.save(&dir.join(DATA_KEY))?;
+    DataKey::from_join(response.data_key.expose())?.save(&dir.join(DATA_KEY))?;
     let record = NodeRecord {
-        id: answer.id,
-        name: answer.name,
-        cluster: answer.cluster,
+        id: response.id,
+        name: response.name,
+        cluster: response.cluster,
         joined: true,
         epoch: 0,
         alone: false,
-        members: answer.members.into_iter().map(|member| (member.id, member.peer)).collect(),
+        members: response.members.into_iter().map(|member| (member.id, member.peer)).collect(),
     };
     record.save(&config.data.dir)?;
     tracing::info!(id = record.id, name = record.name, "joined the cluster");
@@ -110,8 +110,8 @@ fn join_endpoints(config: &Config) -> anyhow::Result<Vec<Context>> {
         let token = JoinToken::parse(&text, Timestamp::now()).with_context(unusable)?;
         let apis = if cluster.join.is_empty() { token.apis() } else { &cluster.join };
         let bundle = token.credentials().bundle();
-        let way = |api: &String| Context::new("join", api, bundle.clone());
-        return Ok(apis.iter().map(way).collect::<Result<_, _>>()?);
+        let endpoint = |api: &String| Context::new("join", api, bundle.clone());
+        return Ok(apis.iter().map(endpoint).collect::<Result<_, _>>()?);
     }
     let store = ContextStore::open(&config.contexts.dir);
     let context = store.current().with_context(|| {
@@ -121,8 +121,8 @@ fn join_endpoints(config: &Config) -> anyhow::Result<Vec<Context>> {
             cluster.join.join(", ")
         )
     })?;
-    let way = |api: &String| context.clone().with_api(api);
-    Ok(cluster.join.iter().map(way).collect::<Result<_, _>>()?)
+    let endpoint = |api: &String| context.clone().with_api(api);
+    Ok(cluster.join.iter().map(endpoint).collect::<Result<_, _>>()?)
 }
 
 /// Reads a token file. On a read-only mount, as `/etc` often is, permissive file modes are
@@ -146,14 +146,14 @@ fn is_read_only(error: &std::io::Error) -> bool {
 /// Tries each endpoint in turn and repeats until one responds or the timeout expires. A rejection
 /// is final.
 async fn request_join(
-    ways: &[Context],
+    endpoints: &[Context],
     request: &JoinRequest,
-    patience: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<JoinResponse> {
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
         let mut unreachable = Vec::new();
-        for context in ways {
+        for context in endpoints {
             let client = Client::new(context, Options::default())?;
             // Map request fields to the configuration keys they come from, for error messages.
             let settings = [
@@ -162,7 +162,7 @@ async fn request_join(
                 ("api", "api.listen", None),
             ];
             match client.join(request).await.map_err(|error| error.with_flag_names(&settings)) {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(error) if worth_another_try(&error) => {
                     tracing::warn!(
                         api = context.api_url(),
@@ -185,11 +185,11 @@ async fn request_join(
                 }
             }
         }
-        if begun.elapsed() + PAUSE > patience {
+        if start.elapsed() + PAUSE > timeout {
             bail!(
                 "no cluster member accepted the join request within {} s: {}; check that the addresses are correct, \
                  that the nodes are running, and that no firewall blocks them",
-                patience.as_secs_f32(),
+                timeout.as_secs_f32(),
                 unreachable.join("; ")
             );
         }

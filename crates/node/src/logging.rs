@@ -27,9 +27,9 @@ const TALKATIVE: [&str; 8] =
 pub(crate) fn start(telemetry: &Telemetry) {
     let level = telemetry.log_level.as_str();
     // Targets match by prefix, so this covers every crate of the product.
-    let ours = format!("smr_={level}");
+    let own_directive = format!("smr_={level}");
     let mut filter = EnvFilter::try_from_env(LEVEL_VARIABLE)
-        .unwrap_or_else(|_| EnvFilter::new(format!("warn,openraft=error,{ours}")));
+        .unwrap_or_else(|_| EnvFilter::new(format!("warn,openraft=error,{own_directive}")));
     for library in TALKATIVE {
         let floor = format!("{library}=info");
         filter = filter.add_directive(floor.parse().expect("a constant directive is valid"));

@@ -50,7 +50,7 @@ pub(crate) async fn engine_is_known(control: &Control, is_ready: bool) {
 }
 
 /// Returns the events for a started node, including one for a rolled-back upgrade.
-fn started(control: &Control, undone: Option<&str>) -> Report {
+fn started(control: &Control, rollback: Option<&str>) -> Report {
     let event = |kind: &str, message: String| Event {
         revision: 0,
         kind: kind.to_owned(),
@@ -60,10 +60,10 @@ fn started(control: &Control, undone: Option<&str>) -> Report {
         message,
     };
     let version = smr_wire::program_version();
-    let undone =
-        undone.map(|why| event("upgrade_failed", format!("rolled back to v{version}: {why}")));
-    let works = event("cluster_started", format!("running v{version}"));
-    Report { events: undone.into_iter().chain([works]).collect(), ..Report::default() }
+    let rollback =
+        rollback.map(|why| event("upgrade_failed", format!("rolled back to v{version}: {why}")));
+    let running = event("cluster_started", format!("running v{version}"));
+    Report { events: rollback.into_iter().chain([running]).collect(), ..Report::default() }
 }
 
 /// Facts that are fixed once the node has started.
@@ -82,15 +82,15 @@ pub(crate) struct StartFacts {
 /// reports the start event once.
 pub(crate) async fn run(
     config: Config,
-    StartFacts { bound, pack_keys, dashboard, undone }: StartFacts,
+    StartFacts { bound, pack_keys, dashboard, undone: rollback_reason }: StartFacts,
     control: Control,
     engine: Arc<dyn ContainerEngine>,
     (mut status, mut network_changes): (watch::Receiver<EngineStatus>, watch::Receiver<()>),
-    facts: EngineFacts,
+    engine_info: EngineFacts,
     stop: CancellationToken,
 ) {
     let started_at = Timestamp::now();
-    let mut told = false;
+    let mut start_reported = false;
     let mut external_networks = BTreeSet::new();
     loop {
         let now = status.borrow_and_update().clone();
@@ -98,13 +98,13 @@ pub(crate) async fn run(
         if now == EngineStatus::Ready
             && let Ok(info) = engine.info().await
         {
-            if info.rootless && !facts.borrow().rootless {
+            if info.rootless && !engine_info.borrow().rootless {
                 tracing::warn!(
                     "the engine is rootless: its containers are unreachable from this host and other nodes, and \
                      checks must use `command`"
                 );
             }
-            facts.send_replace(info);
+            engine_info.send_replace(info);
         }
         network_changes.mark_unchanged();
         if now == EngineStatus::Ready
@@ -113,7 +113,7 @@ pub(crate) async fn run(
             let names = networks.into_iter().map(|network| network.name);
             external_networks = names.take(MAX_EXTERNAL_NETWORKS).collect();
         }
-        let info = facts.borrow().clone();
+        let info = engine_info.borrow().clone();
         let node = NodeStatus {
             id: control.node_id(),
             name: control.node_name().to_owned(),
@@ -146,9 +146,9 @@ pub(crate) async fn run(
             dashboard: dashboard.clone(),
         };
         let mut stored = control.put_node(&node).await.map(drop);
-        if stored.is_ok() && is_known && !told {
-            stored = control.report(started(&control, undone.as_deref())).await.map(drop);
-            told = stored.is_ok();
+        if stored.is_ok() && is_known && !start_reported {
+            stored = control.report(started(&control, rollback_reason.as_deref())).await.map(drop);
+            start_reported = stored.is_ok();
         }
         if let Err(error) = &stored {
             tracing::warn!(%error, "failed to store the node's status, retrying");

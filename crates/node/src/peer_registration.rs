@@ -40,8 +40,8 @@ impl StartupRegistration {
     /// Runs until this run of the node is registered and a leader is known.
     pub(crate) async fn run(self, control: Control) {
         let mut accepted = BTreeSet::new();
-        let mut silent_since = Instant::now();
-        let mut told = Instant::now();
+        let mut leader_seen = Instant::now();
+        let mut last_warning = Instant::now();
         loop {
             if is_registered(&control, &self.claims.facts) {
                 self.late.let_vote();
@@ -51,13 +51,13 @@ impl StartupRegistration {
             }
             let mut reasons = self.contact_members(&mut accepted).await;
             if self.store.leader().is_some() {
-                silent_since = Instant::now();
+                leader_seen = Instant::now();
             }
-            if silent_since.elapsed() >= SILENCE {
+            if leader_seen.elapsed() >= SILENCE {
                 reasons.extend(self.register(&accepted).await);
             }
-            if silent_since.elapsed() >= REMINDER && told.elapsed() >= REMINDER {
-                told = Instant::now();
+            if leader_seen.elapsed() >= REMINDER && last_warning.elapsed() >= REMINDER {
+                last_warning = Instant::now();
                 if reasons.is_empty() {
                     reasons.push("no other member is known".to_owned());
                 }
@@ -67,8 +67,8 @@ impl StartupRegistration {
                     reasons.join("; ")
                 );
             }
-            let pause = if self.late.may_vote() { LONG_PAUSE } else { PAUSE };
-            tokio::time::sleep(pause).await;
+            let delay = if self.late.may_vote() { LONG_PAUSE } else { PAUSE };
+            tokio::time::sleep(delay).await;
         }
     }
 
@@ -104,9 +104,9 @@ impl StartupRegistration {
     }
 
     /// Asks each reachable member in turn to register this node, until one succeeds.
-    async fn register(&self, reached: &BTreeSet<u64>) -> Vec<String> {
+    async fn register(&self, reachable: &BTreeSet<u64>) -> Vec<String> {
         let mut reasons = Vec::new();
-        for via in reached {
+        for via in reachable {
             match self.peers.register(*via, &self.request).await {
                 Ok(()) => {
                     tracing::info!(

@@ -61,8 +61,8 @@ impl Roster {
             && (run.epoch < seen.epoch
                 || (run.epoch == seen.epoch && run.instance != seen.instance))
         {
-            let refused = RegistrationRefused::Copy { id, mine: run.epoch, seen: seen.epoch };
-            return Membership::Copy(refused.to_string());
+            let rejection = RegistrationRefused::Copy { id, mine: run.epoch, seen: seen.epoch };
+            return Membership::Copy(rejection.to_string());
         }
         // Accept unknown nodes unless the cluster was recovered. A node that joined while this one
         // was offline may be the leader or need this node's vote, and only it can replicate its own
@@ -289,9 +289,9 @@ impl Service for NodeService {
         }
     }
 
-    async fn images(&self, _: u64, question: ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
+    async fn images(&self, _: u64, query: ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
         match self.images.get() {
-            Some(images) => images.offers(&question).await,
+            Some(images) => images.offers(&query).await,
             None => Ok(Vec::new()),
         }
     }
@@ -329,11 +329,11 @@ impl Service for NodeService {
         };
         Ok(match self.control.register_member(from.id, &facts).await.map_err(failed)? {
             Registration::Registered(_) => Membership::Member,
-            Registration::Refused(refused @ RegistrationRefused::Copy { .. }) => {
-                Membership::Copy(refused.to_string())
+            Registration::Refused(rejection @ RegistrationRefused::Copy { .. }) => {
+                Membership::Copy(rejection.to_string())
             }
-            Registration::Refused(refused @ RegistrationRefused::Removed { .. }) => {
-                Membership::Removed(refused.to_string())
+            Registration::Refused(rejection @ RegistrationRefused::Removed { .. }) => {
+                Membership::Removed(rejection.to_string())
             }
             Registration::Refused(_) => Membership::Unknown,
         })
@@ -346,12 +346,12 @@ impl Service for NodeService {
     ) -> Result<EnrolAnswer, ServiceError> {
         let request =
             CertificateRequest { request: request.request, ..CertificateRequest::default() };
-        let answer = self
+        let response = self
             .control
             .renew(&request, &from.identity, self.lifetime, Timestamp::now())
             .await
             .map_err(|error| ServiceError(error.to_string()))?;
-        Ok(EnrolAnswer { certificate: answer.certificate, authorities: answer.authorities })
+        Ok(EnrolAnswer { certificate: response.certificate, authorities: response.authorities })
     }
 }
 

@@ -30,9 +30,9 @@ impl StopReason {
 }
 
 impl From<RegistrationRefused> for StopReason {
-    fn from(refused: RegistrationRefused) -> Self {
-        let is_removed = matches!(refused, RegistrationRefused::Removed { .. });
-        Self { text: refused.to_string(), is_removed }
+    fn from(rejection: RegistrationRefused) -> Self {
+        let is_removed = matches!(rejection, RegistrationRefused::Removed { .. });
+        Self { text: rejection.to_string(), is_removed }
     }
 }
 
@@ -44,7 +44,7 @@ impl fmt::Display for StopReason {
 
 impl std::error::Error for StopReason {}
 
-/// Removes the node's containers if `ended` shows that it was removed from the cluster, since its
+/// Removes the node's containers if `result` shows that it was removed from the cluster, since its
 /// replicas now run elsewhere. Volumes are kept. Returns whether the node was removed.
 ///
 /// For any other exit reason nothing is touched: a node that was revoked, is a copy, or was left
@@ -52,10 +52,10 @@ impl std::error::Error for StopReason {}
 pub(crate) async fn clean_up_if_removed(
     config: &Config,
     owner: Owner,
-    ended: &anyhow::Result<()>,
+    result: &anyhow::Result<()>,
 ) -> bool {
-    let why = ended.as_ref().err().and_then(|error| error.downcast_ref::<StopReason>());
-    if !why.is_some_and(|doom| doom.is_removed) {
+    let why = result.as_ref().err().and_then(|error| error.downcast_ref::<StopReason>());
+    if !why.is_some_and(|reason| reason.is_removed) {
         return false;
     }
     note_removal(&config.data.dir);

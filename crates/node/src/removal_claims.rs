@@ -41,18 +41,18 @@ impl RemovalClaims {
     pub(crate) async fn upheld(&self) -> StopReason {
         let mut removals = self.peers.removals();
         loop {
-            if removals.wait_for(|said| self.has_open(said)).await.is_err() {
+            if removals.wait_for(|claims| self.has_open(claims)).await.is_err() {
                 std::future::pending::<()>().await;
             }
-            if let Some(doom) = self.examine().await {
-                return doom;
+            if let Some(reason) = self.examine().await {
+                return reason;
             }
         }
     }
 
     /// Resolves when there are no open claims, ignoring those of forked members.
     pub(crate) async fn settled(&self) {
-        let _ = self.peers.removals().wait_for(|said| !self.has_open(said)).await;
+        let _ = self.peers.removals().wait_for(|claims| !self.has_open(claims)).await;
     }
 
     /// Returns whether any claim is still undecided.
@@ -60,27 +60,27 @@ impl RemovalClaims {
         self.has_open(&self.peers.removals().borrow())
     }
 
-    fn has_open(&self, said: &BTreeMap<u64, RemovalClaim>) -> bool {
-        said.keys().any(|by| !self.is_forked(*by))
+    fn has_open(&self, claims: &BTreeMap<u64, RemovalClaim>) -> bool {
+        claims.keys().any(|claimant| !self.is_forked(*claimant))
     }
 
-    fn is_forked(&self, by: u64) -> bool {
-        self.control.is_forked(by).unwrap_or(false)
+    fn is_forked(&self, claimant: u64) -> bool {
+        self.control.is_forked(claimant).unwrap_or(false)
     }
 
     /// Decides the open claims. Returns `None` if this node is still a member.
     async fn examine(&self) -> Option<StopReason> {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
             // Contact all members: after a real removal they all make the claim, but only when
             // called.
             let others = self.peers.stats().into_iter().map(|peer| peer.id);
             join_all(others.map(|id| self.peers.reach(id))).await;
-            let mut said = self.peers.removals().borrow().clone();
-            said.retain(|by, _| !self.is_forked(*by));
-            let first = said.values().next()?.clone();
+            let mut claims = self.peers.removals().borrow().clone();
+            claims.retain(|by, _| !self.is_forked(*by));
+            let first = claims.values().next()?.clone();
             let voters = self.control.store().status().voters;
-            if let Some(removal) = conclusive_claim(&said, &voters) {
+            if let Some(removal) = conclusive_claim(&claims, &voters) {
                 return Some(StopReason::from_claim(removal.clone()));
             }
             // A node that has registered since it started keeps voting: the others may need it to
@@ -89,9 +89,9 @@ impl RemovalClaims {
                 self.late.withhold_vote();
             }
             match self.control.confirm_membership(&self.facts).await {
-                Ok(None) => self.reject(&said).await,
-                Ok(Some(refused)) => return Some(refused.into()),
-                Err(error) if begun.elapsed() >= PATIENCE => {
+                Ok(None) => self.reject(&claims).await,
+                Ok(Some(rejection)) => return Some(rejection.into()),
+                Err(error) if start.elapsed() >= PATIENCE => {
                     tracing::warn!(%error, by = first.by, "accepting a member's claim that this node was removed: no \
                         quorum is available to refute it");
                     return Some(StopReason::from_claim(first));
@@ -130,12 +130,12 @@ impl RemovalClaims {
 /// claim that this data directory is a copy. A copy must stop before it acts, and the claimant has
 /// seen the original.
 fn conclusive_claim<'a>(
-    said: &'a BTreeMap<u64, RemovalClaim>,
+    claims: &'a BTreeMap<u64, RemovalClaim>,
     voters: &[u64],
 ) -> Option<&'a RemovalClaim> {
-    let copy = said.values().find(|removal| removal.refusal == Refusal::Copy);
-    let voices = said.keys().filter(|by| voters.contains(by)).count();
-    copy.or_else(|| said.values().next().filter(|_| voices > voters.len() / 2))
+    let copy = claims.values().find(|removal| removal.refusal == Refusal::Copy);
+    let votes = claims.keys().filter(|claimant| voters.contains(claimant)).count();
+    copy.or_else(|| claims.values().next().filter(|_| votes > voters.len() / 2))
 }
 
 #[cfg(test)]

@@ -75,11 +75,11 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     reject_foreign_data_dir(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;
     refuse_remote(&config.data.dir)?;
-    let late = DeferredTransport::default();
-    let (fatal, mut doomed) = watch::channel(None);
+    let transport = DeferredTransport::default();
+    let (fatal, mut stop_reason) = watch::channel(None);
     let opened = async {
         let record = cluster::load_or_join(&config).await?;
-        let store = open_store(&config, &record, &late).await?;
+        let store = open_store(&config, &record, &transport).await?;
         // Increment the epoch only once the directory is locked, so that two processes never get
         // the same one.
         Ok::<_, anyhow::Error>((record.increment_epoch(&config.data.dir)?, store))
@@ -91,13 +91,13 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     };
     let mut owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
     let result = tokio::select! {
-        started = with_extended_start_timeout(serve(&config, record, &store, &late, &fatal, program, certificate)) => match started {
+        started = with_extended_start_timeout(serve(&config, record, &store, &transport, &fatal, program, certificate)) => match started {
             Ok(mut parts) => {
                 let outcome = tokio::select! {
                     _ = terminate.recv() => Ok(()),
                     _ = interrupt.recv() => Ok(()),
                     () = program.replaced() => Ok(()),
-                    why = doomed.wait_for(Option::is_some) => {
+                    why = stop_reason.wait_for(Option::is_some) => {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))
                     }
                     () = parts.workloads.agent.task_exited() => {
@@ -155,7 +155,7 @@ async fn store_failure(store: &Store) -> String {
 async fn open_store(
     config: &Config,
     record: &NodeRecord,
-    late: &DeferredTransport,
+    deferred: &DeferredTransport,
 ) -> anyhow::Result<Store> {
     let mut options = smr_store::Options::new(store_dir(config));
     options.node_id = record.id;
@@ -165,7 +165,7 @@ async fn open_store(
     options.snapshot_log_entries = config.store.snapshot_every;
     options.heartbeat = config.cluster.heartbeat;
     options.election_timeout = config.cluster.election_timeout;
-    options.transport = Arc::new(late.clone());
+    options.transport = Arc::new(deferred.clone());
     Store::open(options).await.map_err(|error| match error {
         OpenError::Damaged { .. } => {
             anyhow::anyhow!("{error}; {}", repair_advice(&config.data.dir))
@@ -189,7 +189,7 @@ async fn serve(
     config: &Config,
     record: NodeRecord,
     store: &Store,
-    late: &DeferredTransport,
+    transport: &DeferredTransport,
     fatal: &Fatal,
     program: &Arc<Program>,
     certificate: Option<Arc<CertificateFiles>>,
@@ -207,32 +207,32 @@ async fn serve(
         None => identity.record.cluster.clone(),
     };
     identity.remember_cluster(&cluster)?;
-    let links = cluster::connect_peers(config, &identity, &cluster, &control, late)?;
-    facts.peer.clone_from(&links.claims.facts.peer);
+    let peer_network = cluster::connect_peers(config, &identity, &cluster, &control, transport)?;
+    facts.peer.clone_from(&peer_network.claims.facts.peer);
     if joined {
-        cluster::wait_for_state(store, &links.peers).await?;
+        cluster::wait_for_state(store, &peer_network.peers).await?;
     }
     if alone {
         cluster::become_sole_member(config, &control, &facts).await?;
     }
-    cluster::register_early(&control, &facts, &links.claims).await?;
+    cluster::register_early(&control, &facts, &peer_network.claims).await?;
     // The id, not the name: a renamed node still owns its containers.
     let owner = Owner { cluster, node: node_id.to_string() };
-    let former = FormerMembership {
+    let cleanup = FormerMembership {
         config: config.clone(),
         control: control.clone(),
         facts: facts.clone(),
         owner: owner.clone(),
     };
-    let is_clear = former.clear_early().await;
-    let workloads = Workloads::start(config, &control, &links, owner).await?;
+    let is_clear = cleanup.clear_early().await;
+    let workloads = Workloads::start(config, &control, &peer_network, owner).await?;
     let controllers = Controllers::new(config, &control)?;
     let (engine_info, info) = watch::channel(EngineInfo::default());
     let runtime = runtime::assemble(
         config,
         &control,
         &identity,
-        &links,
+        &peer_network,
         program,
         &workloads,
         &controllers,
@@ -241,14 +241,14 @@ async fn serve(
     let apis =
         Apis::start(config, &control, &identity, &workloads.network, runtime, certificate).await?;
     let bound = apis.server.addresses().to_vec();
-    let leader = controllers.start(config, &control, &links);
+    let leader = controllers.start(config, &control, &peer_network);
     let stopped = CancellationToken::new();
     let stop = stopped.clone().drop_guard();
-    let still = {
+    let check_membership = {
         let (control, facts, fatal) = (control.clone(), facts.clone(), fatal.clone());
         move || match control.still_registered(&facts) {
             Ok(None) => {}
-            Ok(Some(refused)) => drop(fatal.send_replace(Some(refused.into()))),
+            Ok(Some(rejection)) => drop(fatal.send_replace(Some(rejection.into()))),
             Err(error) => tracing::warn!(%error, "cannot read this node's member record"),
         }
     };
@@ -272,9 +272,9 @@ async fn serve(
             bound.clone(),
             stopped.clone(),
         )),
-        tokio::spawn(links.circle.clone().follow(control.clone(), still, stopped.clone())),
+        tokio::spawn(peer_network.circle.clone().follow(control.clone(), check_membership, stopped.clone())),
         tokio::spawn(cluster::register(control.clone(), facts, fatal.clone(), stopped.clone())),
-        tokio::spawn(cluster::removal(links.claims.clone(), fatal.clone(), stopped.clone())),
+        tokio::spawn(cluster::removal(peer_network.claims.clone(), fatal.clone(), stopped.clone())),
         tokio::spawn(known_members::remember(
             control.clone(),
             config.data.dir.clone(),
@@ -282,16 +282,16 @@ async fn serve(
         )),
     ];
     if !is_clear {
-        tasks.push(tokio::spawn(former.clear_later(stopped.clone())));
+        tasks.push(tokio::spawn(cleanup.clear_later(stopped.clone())));
     }
     if config.gitops.repository.is_some() {
         let (gitops, control) = (config.gitops.clone(), control.clone());
         tasks.push(tokio::spawn(repository::run(gitops, control, stopped.clone())));
     }
     if let Some(dir) = &config.bootstrap.manifests {
-        let kept = smr_gitops::keep_manifests(dir.clone(), control.clone());
+        let sync = smr_gitops::keep_manifests(dir.clone(), control.clone());
         tasks.push(tokio::spawn(async move {
-            stopped.run_until_cancelled(kept).await;
+            stopped.run_until_cancelled(sync).await;
         }));
     }
     workloads.wait_for_engine(&control).await;
@@ -302,7 +302,7 @@ async fn serve(
     if let Err(error) = sd_notify::notify(&ready) {
         tracing::debug!(%error, "cannot notify systemd");
     }
-    Ok(Components { stop, links, leader, workloads, apis, tasks })
+    Ok(Components { stop, links: peer_network, leader, workloads, apis, tasks })
 }
 
 impl Components {
@@ -338,17 +338,17 @@ impl Components {
 fn reject_foreign_data_dir(dir: &Path) -> anyhow::Result<()> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
     let names: Vec<_> = entries.flatten().map(|entry| entry.file_name()).collect();
-    let ours = dir.join("store/format").exists() || dir.join("pki/ca.crt").exists();
+    let is_ours = dir.join("store/format").exists() || dir.join("pki/ca.crt").exists();
     // Allow the files of an incomplete first start: a founder may exit before its store exists, and
     // a join may fail any number of times.
-    let begun = names.iter().all(|name| match name.to_str() {
+    let is_partial = names.iter().all(|name| match name.to_str() {
         Some("smr.lock" | "smr.log" | "node.json") => true,
         Some("pki") => has_only(&dir.join("pki"), &[NODE_KEY, BUNDLE, DATA_KEY]),
         Some("store") => has_only(&dir.join("store"), &["lock", "format.tmp"]),
         Some(name) => name.starts_with(".node.json."),
         None => false,
     });
-    if begun || ours {
+    if is_partial || is_ours {
         return Ok(());
     }
     anyhow::bail!(

@@ -24,8 +24,8 @@ pub(crate) async fn with_extended_start_timeout<T>(start: impl Future<Output = T
 }
 
 fn extend() {
-    let longer = u32::try_from(LONGER.as_micros()).unwrap_or(u32::MAX);
-    if let Err(error) = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(longer)]) {
+    let micros = u32::try_from(LONGER.as_micros()).unwrap_or(u32::MAX);
+    if let Err(error) = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(micros)]) {
         tracing::debug!(%error, "cannot notify systemd");
     }
 }

@@ -70,14 +70,14 @@ pub enum ContainerRouteError {
 /// Adds or replaces routes inside containers. Returns one result per route, in order.
 pub async fn ensure(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRouteError>> {
     let processes: Vec<u32> = routes.iter().map(|route| route.process).collect();
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     // Use a dedicated thread: one that has switched network namespaces cannot be reused.
     let thread = std::thread::Builder::new().name("inside".to_owned());
     let started = thread.spawn(move || {
-        let _ = tell.send(routes.iter().map(enter).collect());
+        let _ = sender.send(routes.iter().map(enter).collect());
     });
     let outcomes = match started {
-        Ok(_) => told.await.map_err(|_| io::ErrorKind::Other),
+        Ok(_) => receiver.await.map_err(|_| io::ErrorKind::Other),
         Err(error) => Err(error.kind()),
     };
     outcomes.unwrap_or_else(|kind| {
@@ -143,8 +143,8 @@ async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRou
         .output_interface(link)
         .protocol(RouteProtocol::from(PROTOCOL))
         .build();
-    let made = kernel.route().add(message).replace().execute().await;
-    made.map_err(|error| refused(format!("add route `{range}` for process `{process}`"), error))
+    let added = kernel.route().add(message).replace().execute().await;
+    added.map_err(|error| refused(format!("add route `{range}` for process `{process}`"), error))
 }
 
 /// Returns all addresses with their interface indexes.

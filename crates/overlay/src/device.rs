@@ -86,7 +86,7 @@ impl Device {
         };
         // With two cores the second is needed for receiving; waking a third thread costs more than
         // it gains.
-        let lanes = if workers > 2 { workers / 2 } else { 0 };
+        let crypto_workers = if workers > 2 { workers / 2 } else { 0 };
         let (sockets, port) = Udp::bind(options.port, workers, options.offload)?;
         let failed = |source| Error::Interface { name: options.interface.clone(), source };
         let tun = DeviceBuilder::new()
@@ -107,7 +107,7 @@ impl Device {
                 .map(Arc::new)
                 .map_err(|source| Error::Thread { name: "smr-wg".to_owned(), source })
         };
-        let parts = DeviceContext {
+        let context = DeviceContext {
             plane: Arc::new(DataPlane::new(options.key)),
             tun: Arc::new(tun),
             sockets: Arc::new(sockets),
@@ -119,12 +119,12 @@ impl Device {
             None => None,
         };
         let threads = Vec::new();
-        let mut device = Self { parts, interface, port, grace: options.grace, threads };
-        device.threads = device.parts.start(lanes)?;
+        let mut device = Self { parts: context, interface, port, grace: options.grace, threads };
+        device.threads = device.parts.start(crypto_workers)?;
         if let Some(uapi) = uapi {
             let thread = device
                 .parts
-                .spawn("smr-wg-uapi", move |parts| uapi.serve(&parts.plane, port, &parts.stop))?;
+                .spawn("smr-wg-uapi", move |context| uapi.serve(&context.plane, port, &context.stop))?;
             device.threads.push(thread);
         }
         Ok(device)

@@ -168,45 +168,45 @@ impl HostNet {
     /// unencrypted while the device is missing. A device or bridge that does not exist yet results
     /// in a warning; [`keep`](Self::keep) detects when it appears.
     pub async fn ensure(&self, plan: &HostPlan) -> Result<Ensured, HostError> {
-        let mut ensured = Ensured::default();
-        let mut turn = self.firewall.lock().await;
-        turn.ensure(&self.tag, plan, &self.ip, &mut ensured).await?;
-        self.ip.ensure_fallback(plan, &mut ensured).await?;
-        self.ip.ensure_rules(&plan.cidrs, &mut ensured).await?;
+        let mut outcome = Ensured::default();
+        let mut guard = self.firewall.lock().await;
+        guard.ensure(&self.tag, plan, &self.ip, &mut outcome).await?;
+        self.ip.ensure_fallback(plan, &mut outcome).await?;
+        self.ip.ensure_rules(&plan.cidrs, &mut outcome).await?;
         if let Some(vxlan) = &plan.vxlan {
-            self.ip.ensure_vxlan(&self.tag, &plan.device, plan.mtu, vxlan, &mut ensured).await?;
+            self.ip.ensure_vxlan(&self.tag, &plan.device, plan.mtu, vxlan, &mut outcome).await?;
         }
         let links = self.ip.links().await?;
         let device = (!plan.device.is_empty()).then_some(&plan.device);
         let link = device.and_then(|device| links.iter().find(|link| link.name == *device));
         self.device.store(link.map_or(0, |link| link.index), Ordering::Relaxed);
         match (device, link) {
-            (None, _) => self.ip.ensure_gateways(&links, plan, &mut ensured).await?,
-            (_, Some(link)) => self.ip.ensure_device(link, plan, &mut ensured).await?,
-            (Some(device), None) => ensured.warnings.push(Warning::NoDevice(device.clone())),
+            (None, _) => self.ip.ensure_gateways(&links, plan, &mut outcome).await?,
+            (_, Some(link)) => self.ip.ensure_device(link, plan, &mut outcome).await?,
+            (Some(device), None) => outcome.warnings.push(Warning::NoDevice(device.clone())),
         }
         for bridge in &plan.bridges {
             match links.iter().find(|link| link.name == bridge.name) {
                 Some(link) => {
-                    let mut known = self.bridges.lock().await;
+                    let mut snapshots = self.bridges.lock().await;
                     let mtu = plan.mtu;
                     self.ip
-                        .ensure_bridge(&links, link, bridge, mtu, &mut known, &mut ensured)
+                        .ensure_bridge(&links, link, bridge, mtu, &mut snapshots, &mut outcome)
                         .await?;
                 }
-                None => ensured.warnings.push(Warning::NoBridge(bridge.name.clone())),
+                None => outcome.warnings.push(Warning::NoBridge(bridge.name.clone())),
             }
         }
         let interfaces = device.into_iter().chain(plan.bridges.iter().map(|bridge| &bridge.name));
-        sysctl::forward(interfaces, &mut ensured);
+        sysctl::forward(interfaces, &mut outcome);
         if plan.cidrs.iter().any(|cidr| cidr.addr().is_ipv6()) {
-            sysctl::warn_ipv6(&mut ensured);
+            sysctl::warn_ipv6(&mut outcome);
         }
-        drop(turn);
-        if !ensured.changes.is_empty() {
+        drop(guard);
+        if !outcome.changes.is_empty() {
             self.repairs.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(ensured)
+        Ok(outcome)
     }
 
     /// Returns how many times [`ensure`](Self::ensure) had to change something, including the first
@@ -225,12 +225,12 @@ impl HostNet {
     ///
     /// Stop [`keep`](Self::keep) first by dropping its sender, or it will recreate everything.
     pub async fn remove(&self) -> Result<(), HostError> {
-        let mut turn = self.firewall.lock().await;
+        let mut guard = self.firewall.lock().await;
         self.ip.remove(&self.tag).await?;
         ingress::ensure(&self.tag, &[]).await?;
         redirect::remove_left(&self.tag)?;
         services::remove_all(&self.tag, &self.ip).await?;
-        turn.remove(&self.tag).await
+        guard.remove(&self.tag).await
     }
 
     /// Removes the link with this name if it carries our tag, such as one left by another backend.

@@ -37,7 +37,7 @@ pub struct ComposeOptions {
 
 /// Returns whether the text is a Compose file: it has `services` and no `kind`.
 pub fn is_compose(text: &str) -> bool {
-    let has = |name: &str| {
+    let has_key = |name: &str| {
         text.lines().any(|line| {
             let line = line.trim_start_matches(['\u{feff}', '"', '{']);
             let rest =
@@ -45,7 +45,7 @@ pub fn is_compose(text: &str) -> bool {
             rest.is_some_and(|rest| rest.starts_with(':'))
         })
     };
-    has("services") && !has("kind")
+    has_key("services") && !has_key("kind")
 }
 
 /// Returns whether a file is a Compose file, by its name or its content.
@@ -77,8 +77,8 @@ pub fn read_project(
     compose: &ComposeOptions,
     decrypt: &Decrypt<'_>,
 ) -> Result<LoadedSources, Error> {
-    let folder = if compose.is_untrusted { Some(ConfinedDir::new(parent(paths))?) } else { None };
-    read_project_in(folder.as_ref(), paths, set, compose, decrypt)
+    let confined = if compose.is_untrusted { Some(ConfinedDir::new(parent(paths))?) } else { None };
+    read_project_in(confined.as_ref(), paths, set, compose, decrypt)
 }
 
 /// Returns the directory of the first file, which is the base of relative paths.
@@ -86,16 +86,16 @@ fn parent(paths: &[PathBuf]) -> &Path {
     paths.first().and_then(|path| path.parent()).unwrap_or(Path::new(""))
 }
 
-/// Works like [`read_project`], but confines an untrusted project to the directory `only`.
+/// Works like [`read_project`], but confines an untrusted project to the directory `confined`.
 pub(crate) fn read_project_in(
-    only: Option<&ConfinedDir>,
+    confined: Option<&ConfinedDir>,
     paths: &[PathBuf],
     set: &[String],
     compose: &ComposeOptions,
     decrypt: &Decrypt<'_>,
 ) -> Result<LoadedSources, Error> {
     let dir = parent(paths);
-    let disk = Disk::new(dir, only, decrypt)?;
+    let disk = Disk::new(dir, confined, decrypt)?;
     let absolute = |path: &PathBuf| match path.strip_prefix(dir) {
         Ok(inner) => disk.dir().join(inner),
         Err(_) => std::path::absolute(path).unwrap_or_else(|_| path.clone()),
@@ -113,12 +113,12 @@ pub(crate) fn read_project_in(
 /// # Errors
 /// As [`read_project`].
 pub fn read_project_text(
-    piece: SourceText,
+    source: SourceText,
     set: &[String],
     compose: &ComposeOptions,
 ) -> Result<LoadedSources, Error> {
-    let path = PathBuf::from(&piece.file);
-    let memory = MemoryFiles([(path.clone(), piece.text.into_bytes())].into());
+    let path = PathBuf::from(&source.file);
+    let memory = MemoryFiles([(path.clone(), source.text.into_bytes())].into());
     project(&[path], set, compose, "", &memory)
 }
 
@@ -128,16 +128,16 @@ pub(crate) fn options(
     compose: &ComposeOptions,
     directory: &str,
 ) -> Result<Options, Error> {
-    let mut given = BTreeMap::new();
+    let mut overrides = BTreeMap::new();
     for text in set {
         let (key, value) = assignment(text)?;
-        given.insert(key.join("."), value.to_owned());
+        overrides.insert(key.join("."), value.to_owned());
     }
     Ok(Options {
         project_name: compose.project_name.clone(),
         directory_name: compose.directory_name.clone().unwrap_or_else(|| directory.to_owned()),
         profiles: compose.profiles.clone(),
-        variables: vec![given, compose.environment.clone()],
+        variables: vec![overrides, compose.environment.clone()],
         budget: compose.budget,
     })
 }
@@ -164,11 +164,11 @@ fn project(
         return Err(Error::Compose { issues: issues.map(ToString::to_string).collect() });
     }
     let file = paths.first().map(|path| files.name(path)).unwrap_or_default();
-    let pieces =
+    let sources =
         definitions.into_iter().map(|it| (it.kind, it.name, SourceText::of_lines(&file, it.lines)));
     Ok(LoadedSources {
-        objects: pieces.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
-        pieces: pieces.map(|(_, _, piece)| piece).collect(),
+        objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
+        pieces: sources.map(|(_, _, source)| source).collect(),
         warnings: report.issues.iter().map(ToString::to_string).collect(),
         notes: report.notes.iter().map(ToString::to_string).collect(),
         inactive: project.inactive,

@@ -39,8 +39,8 @@ pub fn is_in_pack(path: &Path) -> bool {
     let definitions = path.parent().filter(|dir| dir.ends_with("definitions"));
     let pack = definitions.and_then(Path::parent);
     // For `definitions/web.yaml`, the pack is the current directory.
-    let here = |dir: &Path| if dir.as_os_str().is_empty() { ".".into() } else { dir.to_owned() };
-    pack.is_some_and(|dir| is_pack(&here(dir)))
+    let or_current_dir = |dir: &Path| if dir.as_os_str().is_empty() { ".".into() } else { dir.to_owned() };
+    pack.is_some_and(|dir| is_pack(&or_current_dir(dir)))
 }
 
 /// Reads a directory. A pack is rendered with its variables and the assignments in `set`, a Compose
@@ -49,7 +49,7 @@ pub fn is_in_pack(path: &Path) -> bool {
 /// # Errors
 /// An incomplete pack, unreadable files, or invalid variables or templates.
 pub fn read_dir(dir: &Path, set: &[String], now: jiff::Timestamp) -> Result<LoadedSources, Error> {
-    read_encrypted_dir(dir, set, now, &ComposeOptions::default(), &|piece| Ok(piece))
+    read_encrypted_dir(dir, set, now, &ComposeOptions::default(), &|source| Ok(source))
 }
 
 /// Works like [`read_dir`] for files that may be encrypted. `decrypt` receives the text of each
@@ -64,11 +64,11 @@ pub fn read_encrypted_dir(
     compose: &ComposeOptions,
     decrypt: &Decrypt<'_>,
 ) -> Result<LoadedSources, Error> {
-    let only = if compose.is_untrusted { Some(ConfinedDir::new(dir)?) } else { None };
-    let only = only.as_ref();
-    let checked = |piece: SourceText| {
-        only.map_or(Ok(()), |only| only.check(&piece))?;
-        decrypt(piece)
+    let confined = if compose.is_untrusted { Some(ConfinedDir::new(dir)?) } else { None };
+    let confined = confined.as_ref();
+    let checked = |source: SourceText| {
+        confined.map_or(Ok(()), |confined| confined.check(&source))?;
+        decrypt(source)
     };
     let definitions = dir.join("definitions");
     match (is_pack(dir), definitions.is_dir()) {
@@ -79,11 +79,11 @@ pub fn read_encrypted_dir(
         }
         (false, false) => {
             let ProjectFiles { paths: project, variables: mut environment, warnings } =
-                ProjectFiles::find(dir, set, compose, only, decrypt)?;
+                ProjectFiles::find(dir, set, compose, confined, decrypt)?;
             if !project.is_empty() {
                 environment.extend(compose.environment.clone());
                 let compose = ComposeOptions { environment, ..compose.clone() };
-                let mut found = read_project_in(only, &project, set, &compose, decrypt)?;
+                let mut found = read_project_in(confined, &project, set, &compose, decrypt)?;
                 found.warnings.extend(warnings);
                 for path in file::Listing::of(dir, false)?.definitions {
                     if !project.contains(&path) && file::has_definitions(&path) {
@@ -95,9 +95,9 @@ pub fn read_encrypted_dir(
                 return Ok(found);
             }
             let listing = file::Listing::of(dir, false)?;
-            let pieces = listing.definitions.iter().map(|path| checked(file::piece(path)?));
+            let sources = listing.definitions.iter().map(|path| checked(file::piece(path)?));
             Ok(LoadedSources {
-                pieces: pieces.collect::<Result<_, _>>()?,
+                pieces: sources.collect::<Result<_, _>>()?,
                 warnings: listing.left_out.iter().map(file::left_out).collect(),
                 ..LoadedSources::default()
             })

@@ -30,17 +30,17 @@ pub(crate) struct Disk<'a> {
 }
 
 impl<'a> Disk<'a> {
-    /// Creates file access relative to `dir`. `only` confines an untrusted project.
+    /// Creates file access relative to `dir`. `confined` confines an untrusted project.
     pub(crate) fn new(
         dir: &Path,
-        only: Option<&'a ConfinedDir>,
+        confined: Option<&'a ConfinedDir>,
         decrypt: &'a Decrypt<'a>,
     ) -> Result<Self, Error> {
         let failed = |source| Error::Read { path: dir.to_owned(), source };
-        let here = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-        let absolute = smr_compose::resolve(&std::path::absolute(here).map_err(failed)?, ".");
+        let base = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+        let absolute = smr_compose::resolve(&std::path::absolute(base).map_err(failed)?, ".");
         let failure = RefCell::new(None);
-        Ok(Self { named: (absolute, dir.to_owned()), only, decrypt, failure })
+        Ok(Self { named: (absolute, dir.to_owned()), only: confined, decrypt, failure })
     }
 
     /// Returns the absolute path of the directory.
@@ -50,12 +50,12 @@ impl<'a> Disk<'a> {
 
     /// Returns whether a path may be accessed.
     fn is_allowed(&self, path: &Path) -> bool {
-        self.only.is_none_or(|only| only.contains(path))
+        self.only.is_none_or(|confined| confined.contains(path))
     }
 }
 
 fn is_null_device(path: &Path) -> bool {
-    fs::canonicalize(path).is_ok_and(|real| real == Path::new("/dev/null"))
+    fs::canonicalize(path).is_ok_and(|canonical| canonical == Path::new("/dev/null"))
 }
 
 impl Files for Disk<'_> {
@@ -83,7 +83,7 @@ impl Files for Disk<'_> {
             Err(error) => return Ok(Some(error.into_bytes())),
         };
         match (self.decrypt)(SourceText::new(self.name(path), text)) {
-            Ok(piece) => Ok(Some(piece.text.into_bytes())),
+            Ok(source) => Ok(Some(source.text.into_bytes())),
             Err(error) => {
                 let why = error.to_string();
                 self.failure.borrow_mut().get_or_insert(error);
@@ -116,9 +116,9 @@ impl Files for Disk<'_> {
     }
 
     fn name(&self, path: &Path) -> String {
-        let (absolute, named) = &self.named;
+        let (absolute, as_given) = &self.named;
         let path =
-            path.strip_prefix(absolute).map_or_else(|_| path.to_owned(), |it| named.join(it));
+            path.strip_prefix(absolute).map_or_else(|_| path.to_owned(), |it| as_given.join(it));
         path.display().to_string()
     }
 }

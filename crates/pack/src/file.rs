@@ -86,12 +86,12 @@ impl Listing {
         }
         for dir in inner.into_iter().filter(|dir| !name(dir).starts_with('.')) {
             if let Some(path) = first_inside(&dir) {
-                let remedy = if inside_pack {
+                let hint = if inside_pack {
                     "move the file out of the subdirectory".to_owned()
                 } else {
                     format!("specify `{}` as well", dir.display())
                 };
-                let reason = format!("subdirectories are not read; {remedy}");
+                let reason = format!("subdirectories are not read; {hint}");
                 listing.left_out.push((path, reason));
             }
         }

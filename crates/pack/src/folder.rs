@@ -21,10 +21,10 @@ pub(crate) struct ConfinedDir {
 impl ConfinedDir {
     /// Opens the directory `dir`, which must be chosen by the caller and not by any file in it.
     pub(crate) fn new(dir: &Path) -> Result<Self, Error> {
-        let here = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+        let base = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         let failed = |source| Error::Read { path: dir.to_owned(), source };
-        let named = resolve(&std::path::absolute(here).map_err(failed)?, ".");
-        Ok(Self { named, real: fs::canonicalize(here).map_err(failed)? })
+        let absolute = resolve(&std::path::absolute(base).map_err(failed)?, ".");
+        Ok(Self { named: absolute, real: fs::canonicalize(base).map_err(failed)? })
     }
 
     /// Returns whether a path, existing or not, is inside the directory. The result for an outside
@@ -37,13 +37,13 @@ impl ConfinedDir {
         }
         // Also resolve symlinks, in the path itself or in its nearest existing ancestor.
         let mut existing = absolute.ancestors().filter(|it| fs::symlink_metadata(it).is_ok());
-        let real = existing.next().map(fs::canonicalize);
-        real.is_some_and(|real| real.is_ok_and(|real| real.starts_with(&self.real)))
+        let canonical = existing.next().map(fs::canonicalize);
+        canonical.is_some_and(|canonical| canonical.is_ok_and(|canonical| canonical.starts_with(&self.real)))
     }
 
     /// Rejects a definition that was read through a symlink leading out of the directory.
-    pub(crate) fn check(&self, piece: &SourceText) -> Result<(), Error> {
-        let path = PathBuf::from(&piece.file);
+    pub(crate) fn check(&self, source: &SourceText) -> Result<(), Error> {
+        let path = PathBuf::from(&source.file);
         if self.contains(&path) {
             return Ok(());
         }

@@ -28,20 +28,20 @@ impl SourceText {
 
     /// Creates a piece from lines generated from `file` and possibly other files.
     pub(crate) fn of_lines(file: &str, lines: Vec<Line>) -> Self {
-        let mut piece = Self::new(file.to_owned(), String::new());
+        let mut source = Self::new(file.to_owned(), String::new());
         for (number, line) in (1..).zip(lines) {
-            piece.text.push_str(&line.text);
-            piece.text.push('\n');
-            let place = line.place.as_ref();
-            piece.lines.push(place.map_or(0, |place| place.line as u32));
-            if let Some(place) = place {
-                piece.columns.insert(number, place.column as u32);
-                if place.source.name != file {
-                    piece.line_files.insert(number, place.source.name.clone());
+            source.text.push_str(&line.text);
+            source.text.push('\n');
+            let location = line.place.as_ref();
+            source.lines.push(location.map_or(0, |location| location.line as u32));
+            if let Some(location) = location {
+                source.columns.insert(number, location.column as u32);
+                if location.source.name != file {
+                    source.line_files.insert(number, location.source.name.clone());
                 }
             }
         }
-        piece
+        source
     }
 
     /// Parses and validates the definitions. Issues carry positions in the source files.

@@ -34,7 +34,7 @@ pub fn read_plain_files<'f>(
     if !names.iter().all(is_plain) || !project_files(&names).is_empty() {
         return Ok(None);
     }
-    let piece = |(name, bytes): (&str, &[u8])| {
+    let to_source = |(name, bytes): (&str, &[u8])| {
         let path = dir.join(name);
         let text = decode_text(bytes.to_vec()).map_err(|why| Error::Read {
             path: path.clone(),
@@ -42,8 +42,8 @@ pub fn read_plain_files<'f>(
         })?;
         decrypt(SourceText::new(path.display().to_string(), text))
     };
-    let pieces = files.map(piece).collect::<Result<_, _>>()?;
-    Ok(Some(LoadedSources { pieces, ..LoadedSources::default() }))
+    let sources = files.map(to_source).collect::<Result<_, _>>()?;
+    Ok(Some(LoadedSources { pieces: sources, ..LoadedSources::default() }))
 }
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
             std::fs::write(path, text).unwrap();
         }
         let given = files.iter().map(|(name, text)| (*name, text.as_bytes()));
-        let found = read_plain_files(dir.path(), given, &|piece| Ok(piece)).unwrap()?;
+        let found = read_plain_files(dir.path(), given, &|source| Ok(source)).unwrap()?;
         let on_disk = crate::read_dir(dir.path(), &[], jiff::Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!(found.pieces, on_disk.pieces);
         assert_eq!(found.warnings, on_disk.warnings);
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn what_is_no_text_is_named() {
         let files = [("a.yaml", &b"title: Caf\xe9"[..])];
-        let failed = read_plain_files(Path::new("x"), files.into_iter(), &|piece| Ok(piece));
+        let failed = read_plain_files(Path::new("x"), files.into_iter(), &|source| Ok(source));
         assert!(matches!(failed, Err(Error::Read { path, .. }) if path == Path::new("x/a.yaml")));
     }
 }

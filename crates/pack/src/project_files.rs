@@ -30,18 +30,18 @@ pub(crate) struct ProjectFiles {
 
 impl ProjectFiles {
     /// Finds the files listed in `COMPOSE_FILE` (from the environment or `.env`), or else those
-    /// with the default names. An untrusted project is confined to `only`.
+    /// with the default names. An untrusted project is confined to `confined`.
     pub(crate) fn find(
         dir: &Path,
         set: &[String],
         compose: &ComposeOptions,
-        only: Option<&ConfinedDir>,
+        confined: Option<&ConfinedDir>,
         decrypt: &Decrypt<'_>,
     ) -> Result<Self, Error> {
-        let is_allowed = |path: &Path| only.is_none_or(|only| only.contains(path));
-        let usual = Self::with_usual_names(dir);
+        let is_allowed = |path: &Path| confined.is_none_or(|confined| confined.contains(path));
+        let defaults = Self::with_usual_names(dir);
         let env = dir.join(".env");
-        let disk = Disk::new(dir, only, decrypt)?;
+        let disk = Disk::new(dir, confined, decrypt)?;
         // Next to plain definitions, `.env` may belong to another program, so parse it only if it
         // sets `COMPOSE_FILE`.
         let line = if is_allowed(&env) { line_of_compose_file(&env) } else { None };
@@ -59,21 +59,21 @@ impl ProjectFiles {
             .find_map(|it| it.get("COMPOSE_PATH_SEPARATOR").filter(|it| !it.is_empty()))
             .map_or(":", String::as_str);
         let list = |variables: &BTreeMap<String, String>| -> Option<Vec<PathBuf>> {
-            let given = variables.get("COMPOSE_FILE")?.trim().trim_matches(['"', '\'']);
-            let names = given.split(separator).filter(|name| !name.is_empty());
+            let configured = variables.get("COMPOSE_FILE")?.trim().trim_matches(['"', '\'']);
+            let names = configured.split(separator).filter(|name| !name.is_empty());
             // One file over the limit is enough for the loader to reject the project.
             Some(names.take(compose.budget.files + 1).map(|name| dir.join(name)).collect())
         };
         // The user's shell variable may refer to a different project.
         let from_shell = list(&compose.environment).filter(|paths| {
-            if only.is_some() {
+            if confined.is_some() {
                 return paths.iter().all(|path| is_allowed(path) && path.is_file());
             }
-            line.is_some() || !usual.paths.is_empty() || paths.iter().any(|it| it.is_file())
+            line.is_some() || !defaults.paths.is_empty() || paths.iter().any(|it| it.is_file())
         });
         let line = line.filter(|_| from_shell.is_none());
         let Some(paths) = from_shell.or_else(|| list(&written)).filter(|it| !it.is_empty()) else {
-            return Ok(usual);
+            return Ok(defaults);
         };
         for path in &paths {
             let (problem, hint) = if !is_allowed(path) {
@@ -117,7 +117,7 @@ impl ProjectFiles {
         let paths: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
         let mut warnings = Vec::new();
         for path in &paths {
-            for other in ["yaml", "yml"].map(|ending| path.with_extension(ending)) {
+            for other in ["yaml", "yml"].map(|extension| path.with_extension(extension)) {
                 if other != *path && names.contains(&file::name(&other)) {
                     let reason = format!("`{}` is read instead", file::name(path));
                     warnings.push(file::left_out(&(other, reason)));

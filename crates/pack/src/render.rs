@@ -30,7 +30,7 @@ pub(crate) fn render(
 }
 
 fn render_within(
-    mut left: u64,
+    mut budget: u64,
     definitions: &Path,
     set: &[String],
     now: jiff::Timestamp,
@@ -51,19 +51,19 @@ fn render_within(
     let mut used = Used(BTreeSet::new());
     let mut found = LoadedSources::default();
     for path in files(definitions, path.as_deref(), &mut found.warnings)? {
-        let piece = decrypt(file::piece(&path)?)?;
-        let failed = |err| Error::Template { file: piece.file.clone(), source: Box::new(err) };
+        let source = decrypt(file::piece(&path)?)?;
+        let failed = |err| Error::Template { file: source.file.clone(), source: Box::new(err) };
         used.0.extend(
-            smr_template::check(&piece.text, Delimiters::Pack, false).map_err(failed)?.paths,
+            smr_template::check(&source.text, Delimiters::Pack, false).map_err(failed)?.paths,
         );
         let rendered =
-            smr_template::render(&piece.text, Delimiters::Pack, &context).map_err(failed)?;
+            smr_template::render(&source.text, Delimiters::Pack, &context).map_err(failed)?;
         // Every definition receives all variables, so charge their size each time.
-        left = match left.checked_sub(rendered.work + size) {
-            Some(left) => left,
-            None => return Err(Error::TooMuchWork { file: piece.file }),
+        budget = match budget.checked_sub(rendered.work + size) {
+            Some(budget) => budget,
+            None => return Err(Error::TooMuchWork { file: source.file }),
         };
-        found.pieces.push(SourceText { text: rendered.text, lines: rendered.lines, ..piece });
+        found.pieces.push(SourceText { text: rendered.text, lines: rendered.lines, ..source });
     }
     for (key, value) in &assignments {
         used.warn_if_suspicious(key, value, &written, &mut found.warnings);
@@ -100,8 +100,8 @@ fn read_variables(path: &Path, text: &str) -> Result<Variables, Error> {
 
 /// Parses `KEY=VALUE`, splitting the key at dots.
 pub(crate) fn assignment(text: &str) -> Result<(Vec<&str>, &str), Error> {
-    let wrong = || Error::Assignment { text: text.to_owned() };
-    let (key, value) = text.split_once('=').ok_or_else(wrong)?;
+    let invalid = || Error::Assignment { text: text.to_owned() };
+    let (key, value) = text.split_once('=').ok_or_else(invalid)?;
     Ok((key.trim().split('.').map(str::trim).collect(), value.trim()))
 }
 
@@ -147,16 +147,16 @@ impl Used {
         let name = key.join(".");
         if !self.has(key) {
             let known = self.0.iter().map(|path| path.join("."));
-            let meant = known
+            let suggestion = known
                 .map(|known| {
                     (strsim::osa_distance(&known.to_lowercase(), &name.to_lowercase()), known)
                 })
                 .filter(|(distance, known)| *distance <= 2 && !known.is_empty())
                 .min();
-            let meant = meant.map(|(_, known)| format!("; did you mean `{known}`?"));
+            let suggestion = suggestion.map(|(_, known)| format!("; did you mean `{known}`?"));
             warnings.push(format!(
                 "`--set {name}` has no effect: no definition uses `{name}`{}",
-                meant.unwrap_or_default()
+                suggestion.unwrap_or_default()
             ));
         }
         let second = value.split(',').skip(1).find_map(|part| {
@@ -200,7 +200,7 @@ mod tests {
             write(&format!("{number:02}.yaml"), "kind: configuration\na: {{ .short }}\n");
         }
         let read = |work| {
-            render_within(work, dir.path(), &[], jiff::Timestamp::UNIX_EPOCH, &|piece| Ok(piece))
+            render_within(work, dir.path(), &[], jiff::Timestamp::UNIX_EPOCH, &|source| Ok(source))
         };
         assert_eq!(read(300_000).unwrap().pieces.len(), 20);
         let refused = read(100_000).unwrap_err().to_string();

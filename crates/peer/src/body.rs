@@ -24,8 +24,8 @@ pub(crate) fn empty() -> Body {
 }
 
 /// Creates a body from a stream of chunks.
-pub(crate) fn from_stream(pieces: ImageStream) -> Body {
-    StreamBody::new(pieces.map_ok(Frame::data).map_err(BoxError::from)).boxed_unsync()
+pub(crate) fn from_stream(chunks: ImageStream) -> Body {
+    StreamBody::new(chunks.map_ok(Frame::data).map_err(BoxError::from)).boxed_unsync()
 }
 
 /// Wraps an incoming body.

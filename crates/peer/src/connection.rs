@@ -79,9 +79,9 @@ pub(crate) struct Link {
 }
 
 impl Connection {
-    pub(crate) fn new(patience: KeepAlive) -> Self {
+    pub(crate) fn new(keep_alive: KeepAlive) -> Self {
         let state = State { serial: 0, failures: 0, phase: Phase::Idle };
-        Self { patience, state: Mutex::new(state) }
+        Self { patience: keep_alive, state: Mutex::new(state) }
     }
 
     /// Sends a request and waits for the response headers, without a deadline.
@@ -91,7 +91,7 @@ impl Connection {
         request: Request<Body>,
     ) -> Result<Response<Incoming>, PeerError> {
         let mut request = request;
-        let mut is_second = false;
+        let mut is_retry = false;
         loop {
             let mut link = self.link(target).await?;
             let mut error = match link.sender.try_send_request(request).await {
@@ -103,10 +103,10 @@ impl Connection {
             };
             match error.take_message() {
                 // The connection closed while idle and nothing was sent: retry once.
-                Some(unsent) if !is_second && link.proven.load(Relaxed) => request = unsent,
+                Some(unsent) if !is_retry && link.proven.load(Relaxed) => request = unsent,
                 _ => return Err(link.failure(target.id, error.into_error())),
             }
-            is_second = true;
+            is_retry = true;
         }
     }
 
@@ -170,11 +170,11 @@ impl Connection {
         state.serial += 1;
         let serial = state.serial;
         state.phase = Phase::Connecting(result.clone());
-        let kept = self.clone();
+        let this = self.clone();
         tokio::spawn(async move {
-            let connected = open(&target, serial, &kept).await;
+            let connected = open(&target, serial, &this).await;
             {
-                let mut state = kept.state();
+                let mut state = this.state();
                 if state.serial == serial {
                     match &connected {
                         Ok(link) => state.phase = Phase::Open(link.clone()),
@@ -234,50 +234,50 @@ impl Link {
     }
 }
 
-pub(crate) fn failure(gauge: &ConnectionInfo, target: u64, error: hyper::Error) -> PeerError {
-    match gauge.alert.get() {
+pub(crate) fn failure(info: &ConnectionInfo, target: u64, error: hyper::Error) -> PeerError {
+    match info.alert.get() {
         Some(alert) => PeerError::Rejected { target, alert: Alert(*alert) },
         None => PeerError::Broken { target, source: Arc::new(error) },
     }
 }
 
-async fn open(target: &Target, serial: u64, kept: &Arc<Connection>) -> Result<Link, PeerError> {
-    let (stream, gauge) = target.dial(H2).await?;
-    let (sender, connection) = http(kept.patience)
+async fn open(target: &Target, serial: u64, owner: &Arc<Connection>) -> Result<Link, PeerError> {
+    let (stream, info) = target.dial(H2).await?;
+    let (sender, connection) = http(owner.patience)
         .handshake(TokioIo::new(stream))
         .await
-        .map_err(|error| failure(&gauge, target.id, error))?;
+        .map_err(|error| failure(&info, target.id, error))?;
     let proven = Arc::new(AtomicBool::new(false));
-    let link = Link { sender, gauge: gauge.clone(), proven: proven.clone(), serial };
+    let link = Link { sender, gauge: info.clone(), proven: proven.clone(), serial };
     let target = target.clone();
-    let kept = Arc::downgrade(kept);
-    // Use a weak reference: `kept` holds the sender, and the connection stays open while a sender
+    let owner = Arc::downgrade(owner);
+    // Use a weak reference: `owner` holds the sender, and the connection stays open while a sender
     // exists.
     tokio::spawn(async move {
-        let ended = connection.await;
-        if let Err(error) = &ended {
+        let result = connection.await;
+        if let Err(error) = &result {
             tracing::debug!(peer.id = target.id, %error, "connection to a peer closed");
         }
-        let error = match ended {
+        let error = match result {
             _ if proven.load(Relaxed) => None,
-            Err(error) => Some(failure(&gauge, target.id, error)),
+            Err(error) => Some(failure(&info, target.id, error)),
             Ok(()) => Some(target.unreachable(std::io::Error::other("connection closed by peer"))),
         };
-        if let Some(kept) = kept.upgrade() {
-            kept.ended(serial, error);
+        if let Some(owner) = owner.upgrade() {
+            owner.ended(serial, error);
         }
     });
     Ok(link)
 }
 
-fn http(patience: KeepAlive) -> Builder<TokioExecutor> {
+fn http(keep_alive: KeepAlive) -> Builder<TokioExecutor> {
     let mut http = Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(1 << 20)
-        .keep_alive_interval(patience.interval)
-        .keep_alive_timeout(patience.timeout)
+        .keep_alive_interval(keep_alive.interval)
+        .keep_alive_timeout(keep_alive.timeout)
         .keep_alive_while_idle(true);
     http
 }

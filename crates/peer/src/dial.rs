@@ -76,13 +76,13 @@ impl Target {
                 return Err(self.wrong("a server that is not a node of this cluster".to_owned()));
             }
         };
-        let gauge = Arc::new(ConnectionInfo { serial, ..ConnectionInfo::default() });
-        Ok((InstrumentedStream::new(stream, gauge.clone(), self.traffic.clone()), gauge))
+        let info = Arc::new(ConnectionInfo { serial, ..ConnectionInfo::default() });
+        Ok((InstrumentedStream::new(stream, info.clone(), self.traffic.clone()), info))
     }
 
     /// Returns whether the peer's certificate has been revoked since the connection was made.
-    pub(crate) fn is_revoked(&self, gauge: &ConnectionInfo) -> bool {
-        self.revoked.get().is_some_and(|revoked| revoked.is_revoked(&gauge.serial))
+    pub(crate) fn is_revoked(&self, info: &ConnectionInfo) -> bool {
+        self.revoked.get().is_some_and(|revoked| revoked.is_revoked(&info.serial))
     }
 
     fn wrong(&self, found: String) -> PeerError {

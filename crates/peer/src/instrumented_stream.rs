@@ -41,8 +41,8 @@ pub(crate) struct InstrumentedStream<S> {
 }
 
 impl<S> InstrumentedStream<S> {
-    pub(crate) fn new(inner: S, gauge: Arc<ConnectionInfo>, traffic: Arc<Traffic>) -> Self {
-        Self { inner, gauge, traffic, broken: None }
+    pub(crate) fn new(inner: S, info: Arc<ConnectionInfo>, traffic: Arc<Traffic>) -> Self {
+        Self { inner, gauge: info, traffic, broken: None }
     }
 
     fn note(&self, error: &io::Error) {
@@ -137,12 +137,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for InstrumentedStream<S> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         if self.broken.is_some() {
             return self.closing_alert(context).map(Err);
         }
-        let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(context, pieces));
+        let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(context, bufs));
         self.written(context, written)
     }
 

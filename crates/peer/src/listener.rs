@@ -95,8 +95,8 @@ impl Api {
     {
         Self(Arc::new(move |request| {
             // Not an `async` block: the compiler cannot prove that a generic one is `Send`.
-            Box::pin(service.clone().oneshot(request).map(|answered| {
-                let Ok(response) = answered;
+            Box::pin(service.clone().oneshot(request).map(|result| {
+                let Ok(response) = result;
                 response.map(|body| body.map_err(Into::into).boxed_unsync())
             }))
         }))
@@ -139,9 +139,9 @@ impl Listener {
         let connections = Arc::clone(&shared);
         let serve = move |connection| connection::serve(connection, Arc::clone(&connections));
         let tls = connection::with_protocols(config.tls);
-        let refused = "smr_peer_handshakes_refused_total";
+        let refused_metric = "smr_peer_handshakes_refused_total";
         let listener =
-            smr_listener::Listener::start(sockets, Some(tls), limits.into(), refused, serve);
+            smr_listener::Listener::start(sockets, Some(tls), limits.into(), refused_metric, serve);
         Ok(Self { listener, shared })
     }
 
@@ -178,8 +178,8 @@ impl Shared {
     /// Returns the shutdown signals for the connections of node `id`.
     fn ending_of(&self, id: u64, all: &ShutdownSignals) -> ShutdownSignals {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let cut = nodes.entry(id).or_insert_with(|| all.abort.child_token()).clone();
-        ShutdownSignals { closed: all.closed.clone(), abort: cut }
+        let abort_token = nodes.entry(id).or_insert_with(|| all.abort.child_token()).clone();
+        ShutdownSignals { closed: all.closed.clone(), abort: abort_token }
     }
 }
 

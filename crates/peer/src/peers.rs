@@ -174,8 +174,8 @@ impl Peers {
     pub fn heard_from(&self, id: u64) {
         if let Ok(peer) = self.inner.book.find(id) {
             peer.counters.heard();
-            for kept in [&peer.raft, &peer.snapshot, &peer.api] {
-                kept.reset_backoff();
+            for connection in [&peer.raft, &peer.snapshot, &peer.api] {
+                connection.reset_backoff();
             }
         }
     }
@@ -197,8 +197,8 @@ impl Peers {
 
     /// Dismisses a member's claim that turned out to be wrong. It is recorded again if it is
     /// repeated.
-    pub fn dismiss_removal(&self, by: u64) {
-        self.inner.withdraw_removal(by);
+    pub fn dismiss_removal(&self, claimant: u64) {
+        self.inner.withdraw_removal(claimant);
     }
 
     /// Returns statistics for every member and every node that has been called, sorted by ID.
@@ -217,9 +217,9 @@ impl Peers {
     pub async fn reach(&self, target: u64) -> ProbeResult {
         self.try_now(target);
         let started = Instant::now();
-        let answer = self.ask(target, protocol::ALIVE, Vec::new(), self.inner.deadlines.ping).await;
+        let result = self.ask(target, protocol::ALIVE, Vec::new(), self.inner.deadlines.ping).await;
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
-        match answer {
+        match result {
             Ok(_) => ProbeResult { reachable: true, message: String::new(), micros },
             Err(error) => ProbeResult { reachable: false, message: error.report(), micros },
         }
@@ -273,8 +273,8 @@ impl Peers {
         deadline: Duration,
     ) -> Result<Vec<u8>, PeerError> {
         let peer = self.inner.book.find(target)?;
-        let is_light = matches!(path, protocol::PING | protocol::ALIVE);
-        self.inner.exchange(&peer, &peer.raft, uri(path), body, deadline, is_light).await
+        let measure_rtt = matches!(path, protocol::PING | protocol::ALIVE);
+        self.inner.exchange(&peer, &peer.raft, uri(path), body, deadline, measure_rtt).await
     }
 }
 
@@ -289,15 +289,15 @@ impl Transport for Peers {
             let id = target.id;
             let peer = inner.book.for_store_member(target);
             let deadline = inner.deadline(rpc.kind, rpc.body.len());
-            let kept = match rpc.kind {
+            let connection = match rpc.kind {
                 RpcKind::InstallSnapshot => &peer.snapshot,
                 RpcKind::AppendEntries if rpc.body.len() >= LARGE => &peer.snapshot,
                 _ => &peer.raft,
             };
             let uri = inner.uri(rpc.kind);
-            let answer =
-                inner.exchange(&peer, kept, uri, rpc.body, deadline, is_light(rpc.kind)).await;
-            answer.map_err(|error| {
+            let result =
+                inner.exchange(&peer, connection, uri, rpc.body, deadline, is_light(rpc.kind)).await;
+            result.map_err(|error| {
                 let is_unsent = error.is_unsent();
                 let source = Box::new(error);
                 let source = if is_unsent { Box::new(NotSent(source)) as _ } else { source as _ };
@@ -318,8 +318,8 @@ impl Inner {
         let deadline = match kind {
             // The store gives up earlier if the peer stops answering heartbeats.
             RpcKind::AppendEntries if bytes >= LARGE => {
-                let carried = Duration::from_millis(bytes as u64 / SLOWEST_PER_MILLISECOND);
-                self.deadlines.snapshot + carried
+                let transfer_time = Duration::from_millis(bytes as u64 / SLOWEST_PER_MILLISECOND);
+                self.deadlines.snapshot + transfer_time
             }
             RpcKind::AppendEntries | RpcKind::Vote | RpcKind::PreVote | RpcKind::Probe => {
                 self.deadlines.raft
@@ -334,36 +334,36 @@ impl Inner {
     async fn exchange(
         &self,
         peer: &Peer,
-        kept: &Arc<Connection>,
+        connection: &Arc<Connection>,
         uri: Uri,
         body: Vec<u8>,
         deadline: Duration,
-        is_light: bool,
+        measure_rtt: bool,
     ) -> Result<Vec<u8>, PeerError> {
         let started = Instant::now();
-        let talk = async {
+        let round_trip = async {
             let request = self.request(peer.target.id, uri, body::full(body));
-            let response = kept.send(&peer.target, request).await?;
+            let response = connection.send(&peer.target, request).await?;
             self.receive(peer.target.id, response).await
         };
-        let answer = match tokio::time::timeout(deadline, talk).await {
-            Ok(answer) => answer,
+        let result = match tokio::time::timeout(deadline, round_trip).await {
+            Ok(result) => result,
             Err(_) => Err(PeerError::TimedOut { target: peer.target.id, after: deadline }),
         };
-        match &answer {
+        match &result {
             Ok(_) => {
-                peer.counters.answered(is_light.then(|| started.elapsed()));
+                peer.counters.answered(measure_rtt.then(|| started.elapsed()));
                 self.withdraw_removal(peer.target.id);
             }
             Err(error) => {
                 peer.counters.failed(error);
                 self.note_revocation(error);
                 if matches!(error, PeerError::Refused { refusal: Refusal::Expired, .. }) {
-                    kept.renew();
+                    connection.renew();
                 }
             }
         }
-        answer
+        result
     }
 
     /// Records a revocation alert as a removal claim. A removed node fails in the handshake, where
@@ -386,22 +386,22 @@ impl Inner {
 
     fn record_removal_claim(&self, removal: RemovalClaim) {
         self.removals.send_if_modified(|known| {
-            let is_news = known.get(&removal.by) != Some(&removal);
-            if is_news {
+            let changed = known.get(&removal.by) != Some(&removal);
+            if changed {
                 known.insert(removal.by, removal);
             }
-            is_news
+            changed
         });
     }
 
     /// Withdraws a member's claim after it answered a request. A claim that this node is a copy is
     /// kept: a copy may be detected only at registration, while heartbeats are still answered.
-    fn withdraw_removal(&self, by: u64) {
-        let is_over = |known: &BTreeMap<u64, RemovalClaim>| {
-            known.get(&by).is_some_and(|removal| removal.refusal != Refusal::Copy)
+    fn withdraw_removal(&self, claimant: u64) {
+        let can_withdraw = |known: &BTreeMap<u64, RemovalClaim>| {
+            known.get(&claimant).is_some_and(|removal| removal.refusal != Refusal::Copy)
         };
-        if is_over(&self.removals.borrow()) {
-            self.removals.send_if_modified(|known| is_over(known) && known.remove(&by).is_some());
+        if can_withdraw(&self.removals.borrow()) {
+            self.removals.send_if_modified(|known| can_withdraw(known) && known.remove(&claimant).is_some());
         }
     }
 
@@ -459,9 +459,9 @@ impl Inner {
                 PeerError::Removed { target, text }
             }
             Some(refusal @ Refusal::Revoked) => {
-                let why =
+                let reason =
                     format!("node `{target}` rejected this node's certificate as revoked: {text}");
-                self.record_removal_claim(RemovalClaim { by: target, refusal, text: why });
+                self.record_removal_claim(RemovalClaim { by: target, refusal, text: reason });
                 PeerError::Refused { target, refusal, text }
             }
             Some(refusal) => PeerError::Refused { target, refusal, text },

@@ -182,8 +182,8 @@ impl AuthoritySet {
         lifetime: Duration,
         now: Timestamp,
     ) -> Result<(Credentials, NodeOutcome), PkiError> {
-        if let Some(kept) = self.load_if_usable(path, subject, now)? {
-            return Ok((kept, NodeOutcome::Kept));
+        if let Some(existing) = self.load_if_usable(path, subject, now)? {
+            return Ok((existing, NodeOutcome::Kept));
         }
         let credentials = self.issue(subject, lifetime, now)?;
         credentials.save(path)?;
@@ -203,10 +203,10 @@ impl AuthoritySet {
         lifetime: Duration,
         now: Timestamp,
     ) -> Result<(Credentials, NodeOutcome), PkiError> {
-        if let Some(kept) = self.load_if_usable(path, subject, now)?
-            && kept.identity().key_id == key.id()
+        if let Some(existing) = self.load_if_usable(path, subject, now)?
+            && existing.identity().key_id == key.id()
         {
-            return Ok((kept, NodeOutcome::Kept));
+            return Ok((existing, NodeOutcome::Kept));
         }
         let signed = self.active.sign_node(&key.request(subject)?, subject, lifetime, now)?;
         let credentials = key.complete(&signed.pem, &self.trust().to_pem())?;
@@ -298,8 +298,8 @@ struct SealedAuthority {
 impl SealedAuthority {
     fn seal(authority: &Authority, key: &DataKey) -> Result<Self, SealError> {
         let pem = authority.key().to_pem();
-        let sealed = key.encrypt(&key_aad(&authority.hash()), pem.expose_secret().as_bytes())?;
-        Ok(Self { certificate: authority.certificate_pem(), key: sealed })
+        let encrypted = key.encrypt(&key_aad(&authority.hash()), pem.expose_secret().as_bytes())?;
+        Ok(Self { certificate: authority.certificate_pem(), key: encrypted })
     }
 
     fn open(&self, key: &DataKey) -> Result<Authority, AuthoritiesError> {

@@ -164,7 +164,7 @@ mod secret_text {
 
 /// Normalizes an address to `https://host:port`. The default port is 1443.
 pub(crate) fn normal_url(api: &str) -> Result<String, ContextError> {
-    let bad = || ContextError::BadUrl { url: api.to_owned() };
+    let invalid = || ContextError::BadUrl { url: api.to_owned() };
     let rest = api.strip_prefix("https://").or_else(|| api.strip_prefix("http://")).unwrap_or(api);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     let (host, port) = match rest.rsplit_once(':') {
@@ -172,11 +172,11 @@ pub(crate) fn normal_url(api: &str) -> Result<String, ContextError> {
         Some((host, port)) if !port.ends_with(']') => (host, port),
         _ => (rest, "1443"),
     };
-    let port: u16 = port.parse().map_err(|_| bad())?;
+    let port: u16 = port.parse().map_err(|_| invalid())?;
     let bare = match host.strip_prefix('[') {
         Some(v6) => {
-            let v6 = v6.strip_suffix(']').ok_or_else(bad)?;
-            v6.parse::<std::net::Ipv6Addr>().map_err(|_| bad())?;
+            let v6 = v6.strip_suffix(']').ok_or_else(invalid)?;
+            v6.parse::<std::net::Ipv6Addr>().map_err(|_| invalid())?;
             v6
         }
         None => host,
@@ -186,7 +186,7 @@ pub(crate) fn normal_url(api: &str) -> Result<String, ContextError> {
         && (host.starts_with('[')
             || bare.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)));
     if port == 0 || !is_host {
-        return Err(bad());
+        return Err(invalid());
     }
     Ok(format!("https://{host}:{port}"))
 }

@@ -94,16 +94,16 @@ impl Identity {
 
 /// Returns the node ID in a member's certificate.
 fn node_id(certificate: &X509Certificate<'_>, name: &str) -> Result<Option<u64>, PkiError> {
-    let bad = || PkiError::BadNodeId { name: name.to_owned() };
-    let Some(names) = certificate.subject_alternative_name().map_err(|_| bad())? else {
+    let invalid = || PkiError::BadNodeId { name: name.to_owned() };
+    let Some(names) = certificate.subject_alternative_name().map_err(|_| invalid())? else {
         return Ok(None);
     };
     let mut id = None;
     for general in &names.value.general_names {
         let GeneralName::URI(uri) = general else { continue };
-        let found: u64 = uri.strip_prefix(NODE_URI).and_then(|n| n.parse().ok()).ok_or_else(bad)?;
+        let found: u64 = uri.strip_prefix(NODE_URI).and_then(|n| n.parse().ok()).ok_or_else(invalid)?;
         if id.replace(found).is_some() || *uri != format!("{NODE_URI}{found}") {
-            return Err(bad());
+            return Err(invalid());
         }
     }
     Ok(id)

@@ -70,18 +70,18 @@ pub struct Pass {
 impl Pass {
     /// Signs the pass and returns the token for the browser.
     pub fn sign(&self, key: &PassKey) -> String {
-        let said = serde_json::to_vec(self).expect("a pass is plain data");
-        let signature = hmac::sign(&key.0, &said);
-        format!("{}.{}", URL_SAFE_NO_PAD.encode(&said), URL_SAFE_NO_PAD.encode(signature))
+        let payload = serde_json::to_vec(self).expect("a pass is plain data");
+        let signature = hmac::sign(&key.0, &payload);
+        format!("{}.{}", URL_SAFE_NO_PAD.encode(&payload), URL_SAFE_NO_PAD.encode(signature))
     }
 
     /// Verifies and decodes the output of [`Pass::sign`]. Does not check expiry or revocation.
     pub fn read(text: &str, key: &PassKey) -> Option<Self> {
-        let (said, signature) = text.split_once('.').filter(|_| text.len() <= LONGEST)?;
-        let said = URL_SAFE_NO_PAD.decode(said).ok()?;
+        let (payload, signature) = text.split_once('.').filter(|_| text.len() <= LONGEST)?;
+        let payload = URL_SAFE_NO_PAD.decode(payload).ok()?;
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-        hmac::verify(&key.0, &said, &signature).ok()?;
-        serde_json::from_slice(&said).ok()
+        hmac::verify(&key.0, &payload, &signature).ok()?;
+        serde_json::from_slice(&payload).ok()
     }
 
     /// Returns the identity for the browser's requests.

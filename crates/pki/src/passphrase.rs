@@ -125,23 +125,23 @@ impl KeyLock {
         }
         let mut salt = [0; SALT_LEN];
         random(&mut salt)?;
-        let recipe = KdfParams {
+        let params = KdfParams {
             algorithm: ALGORITHM.to_owned(),
             memory_kib: costs.memory_kib,
             passes: costs.passes,
             lanes: 1,
             salt: STANDARD.encode(salt),
         };
-        let key = recipe.key(passphrase)?;
-        Ok(Self { recipe, key })
+        let key = params.key(passphrase)?;
+        Ok(Self { recipe: params, key })
     }
 
     /// Serializes the lock as one word. Send it only over a mutually authenticated connection: its
     /// holder can decrypt anything it encrypts.
     pub fn expose_for_sealing(&self) -> Zeroizing<String> {
-        let recipe = serde_json::to_vec(&self.recipe).expect("a recipe is plain data");
+        let params = serde_json::to_vec(&self.recipe).expect("a recipe is plain data");
         let key = Zeroizing::new(STANDARD.encode(*self.key));
-        Zeroizing::new(format!("{}.{}", STANDARD.encode(recipe), *key))
+        Zeroizing::new(format!("{}.{}", STANDARD.encode(params), *key))
     }
 
     /// Parses the output of [`KeyLock::expose_for_sealing`].
@@ -150,12 +150,12 @@ impl KeyLock {
     /// [`LockError::Malformed`].
     pub fn parse(word: &str) -> Result<Self, LockError> {
         let malformed = || LockError::Malformed { what: "invalid format" };
-        let (recipe, key) = word.split_once('.').ok_or_else(malformed)?;
-        let recipe = STANDARD.decode(recipe).map_err(|_| malformed())?;
-        let recipe = serde_json::from_slice(&recipe).map_err(|_| malformed())?;
+        let (params, key) = word.split_once('.').ok_or_else(malformed)?;
+        let params = STANDARD.decode(params).map_err(|_| malformed())?;
+        let params = serde_json::from_slice(&params).map_err(|_| malformed())?;
         let bytes = STANDARD.decode(key).map(Zeroizing::new).map_err(|_| malformed())?;
         let key = <[u8; KEY_LEN]>::try_from(bytes.as_slice()).map_err(|_| malformed())?;
-        Ok(Self { recipe, key: Zeroizing::new(key) })
+        Ok(Self { recipe: params, key: Zeroizing::new(key) })
     }
 
     /// Encrypts the data key, bound to the associated data `aad`.
@@ -166,20 +166,20 @@ impl KeyLock {
         let mut nonce = [0; NONCE_LEN];
         random(&mut nonce)?;
         let mut text = Zeroizing::new(key.expose_for_join().as_bytes().to_vec());
-        let sealing = cipher(&self.key);
-        let tag = sealing
+        let aead = cipher(&self.key);
+        let tag = aead
             .seal_in_place_separate_tag(
                 Nonce::assume_unique_for_key(nonce),
                 Aad::from(aad.as_bytes()),
                 &mut text,
             )
             .map_err(|_| LockError::System { what: "an encrypted key" })?;
-        let mut sealed = text.to_vec();
-        sealed.extend_from_slice(tag.as_ref());
+        let mut ciphertext = text.to_vec();
+        ciphertext.extend_from_slice(tag.as_ref());
         Ok(LockedKey {
             recipe: self.recipe.clone(),
             nonce: STANDARD.encode(nonce),
-            sealed: STANDARD.encode(sealed),
+            sealed: STANDARD.encode(ciphertext),
         })
     }
 }

@@ -93,12 +93,12 @@ impl DataKey {
 
     /// Creates the key from 32 random bytes.
     pub fn from_bytes(bytes: &[u8; KEY_LEN]) -> Self {
-        let sealing = derive(bytes, b"smr seal v1");
+        let encryption = derive(bytes, b"smr seal v1");
         let fingerprint = derive(bytes, b"smr fingerprint v1");
-        let sealing = UnboundKey::new(&AES_256_GCM, &*sealing).expect("the key has 32 bytes");
+        let encryption = UnboundKey::new(&AES_256_GCM, &*encryption).expect("the key has 32 bytes");
         Self {
             bytes: Zeroizing::new(*bytes),
-            sealing: LessSafeKey::new(sealing),
+            sealing: LessSafeKey::new(encryption),
             fingerprint: hmac::Key::new(hmac::HMAC_SHA256, &*fingerprint),
         }
     }
@@ -112,7 +112,7 @@ impl DataKey {
             return Ok(());
         }
         match Self::load(path)? {
-            Some(there) if *there.bytes == *self.bytes => Ok(()),
+            Some(existing) if *existing.bytes == *self.bytes => Ok(()),
             _ => Err(PkiError::OtherDataKey { path: path.to_owned() }),
         }
     }
@@ -154,17 +154,17 @@ impl DataKey {
                 &mut text,
             )
             .map_err(|_| SealError::Malformed)?;
-        let mut sealed = Vec::with_capacity(1 + NONCE_LEN + text.len() + tag.as_ref().len());
-        sealed.push(VERSION);
-        sealed.extend_from_slice(&nonce);
-        sealed.extend_from_slice(&text);
-        sealed.extend_from_slice(tag.as_ref());
-        Ok(STANDARD.encode(sealed))
+        let mut encrypted = Vec::with_capacity(1 + NONCE_LEN + text.len() + tag.as_ref().len());
+        encrypted.push(VERSION);
+        encrypted.extend_from_slice(&nonce);
+        encrypted.extend_from_slice(&text);
+        encrypted.extend_from_slice(tag.as_ref());
+        Ok(STANDARD.encode(encrypted))
     }
 
     /// Decrypts the output of [`DataKey::encrypt`], given the same `aad`.
-    pub fn decrypt(&self, aad: &str, sealed: &str) -> Result<SecretBytes, SealError> {
-        let bytes = STANDARD.decode(sealed).map_err(|_| SealError::Malformed)?;
+    pub fn decrypt(&self, aad: &str, encrypted: &str) -> Result<SecretBytes, SealError> {
+        let bytes = STANDARD.decode(encrypted).map_err(|_| SealError::Malformed)?;
         let (&version, rest) = bytes.split_first().ok_or(SealError::Malformed)?;
         if version != VERSION {
             return Err(SealError::Version { found: version });
@@ -197,10 +197,10 @@ impl fmt::Debug for DataKey {
 }
 
 fn versioned_aad(version: u8, aad: &str) -> Vec<u8> {
-    let mut place = Vec::with_capacity(1 + aad.len());
-    place.push(version);
-    place.extend_from_slice(aad.as_bytes());
-    place
+    let mut bytes = Vec::with_capacity(1 + aad.len());
+    bytes.push(version);
+    bytes.extend_from_slice(aad.as_bytes());
+    bytes
 }
 
 fn derive(bytes: &[u8; KEY_LEN], purpose: &[u8]) -> Zeroizing<[u8; KEY_LEN]> {

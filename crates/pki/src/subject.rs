@@ -144,10 +144,10 @@ impl Subject {
 
 /// Rejects an invalid common name; see [`PkiError::BadName`].
 pub(crate) fn check_name(name: &str) -> Result<(), PkiError> {
-    let fits = (1..=63).contains(&name.len())
+    let is_valid = (1..=63).contains(&name.len())
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-    if fits { Ok(()) } else { Err(PkiError::BadName { name: name.to_owned() }) }
+    if is_valid { Ok(()) } else { Err(PkiError::BadName { name: name.to_owned() }) }
 }
 
 fn is_domain(domain: &str) -> bool {

@@ -67,8 +67,8 @@ impl Validity {
 /// Returns a certificate's renewal time, after two thirds of its lifetime. That leaves the last
 /// third to notice a node that cannot renew.
 pub fn renew_at(not_before: Timestamp, not_after: Timestamp) -> Timestamp {
-    let life = not_after.duration_since(not_before).max(SignedDuration::ZERO);
-    let seconds = life.as_secs() / 3 * 2;
+    let lifetime = not_after.duration_since(not_before).max(SignedDuration::ZERO);
+    let seconds = lifetime.as_secs() / 3 * 2;
     not_before.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(not_after)
 }
 

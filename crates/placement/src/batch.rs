@@ -65,48 +65,48 @@ impl AssignmentBatch {
 
     /// Returns whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.parts.values().all(|part| part.writes.is_empty() && part.events.is_empty())
+        self.parts.values().all(|object| object.writes.is_empty() && object.events.is_empty())
     }
 
     /// Returns the number of writes.
     pub fn len(&self) -> usize {
-        self.parts.values().map(|part| part.writes.len()).sum()
+        self.parts.values().map(|object| object.writes.len()).sum()
     }
 
-    /// Writes an assignment. `seen` is the revision of the one it replaces, 0 when there was none.
-    pub fn put(&mut self, replica: &ReplicaKey, assignment: &Assignment, seen: Revision) {
+    /// Writes an assignment. `revision` is the revision of the one it replaces, 0 when there was none.
+    pub fn put(&mut self, replica: &ReplicaKey, assignment: &Assignment, revision: Revision) {
         let value = serde_json::to_vec(assignment).expect("an assignment is plain data");
         let key = keyspace::assignment(replica);
-        self.part(&replica.group, &replica.name).put(key, value, seen);
+        self.part(&replica.group, &replica.name).put(key, value, revision);
     }
 
-    /// Removes the assignment that was last changed at revision `seen`.
-    pub fn delete(&mut self, replica: &ReplicaKey, seen: Revision) {
+    /// Removes the assignment that was last changed at revision `revision`.
+    pub fn delete(&mut self, replica: &ReplicaKey, revision: Revision) {
         let key = keyspace::assignment(replica);
-        self.part(&replica.group, &replica.name).delete(key, Some(seen));
+        self.part(&replica.group, &replica.name).delete(key, Some(revision));
     }
 
-    /// Writes a replica's volume locations, replacing the record at revision `seen`.
-    pub fn put_location(&mut self, replica: &ReplicaKey, volumes: &ReplicaVolumes, seen: Revision) {
+    /// Writes a replica's volume locations, replacing the record at revision `revision`.
+    pub fn put_location(&mut self, replica: &ReplicaKey, volumes: &ReplicaVolumes, revision: Revision) {
         let key = keyspace::location(replica);
-        let part = self.part(&replica.group, &replica.name);
+        let writes = self.part(&replica.group, &replica.name);
         if volumes.is_empty() {
-            return part.delete(key, Some(seen));
+            return writes.delete(key, Some(revision));
         }
         let value = serde_json::to_vec(volumes).expect("a record of volumes is plain data");
-        part.put(key, value, seen);
+        writes.put(key, value, revision);
     }
 
-    /// Writes the rollout of an object. `seen` is the revision of the one it replaces, 0 when there
+    /// Writes the rollout of an object. `revision` is the revision of the one it replaces, 0 when there
     /// was none.
-    pub fn put_rollout(&mut self, group: &str, name: &str, rollout: &Rollout, seen: Revision) {
+    pub fn put_rollout(&mut self, group: &str, name: &str, rollout: &Rollout, revision: Revision) {
         let value = serde_json::to_vec(rollout).expect("a rollout is plain data");
-        self.part(group, name).put(keyspace::rollout(group, name), value, seen);
+        self.part(group, name).put(keyspace::rollout(group, name), value, revision);
     }
 
-    /// Removes the rollout that was last changed at revision `seen`.
-    pub fn delete_rollout(&mut self, group: &str, name: &str, seen: Revision) {
-        self.part(group, name).delete(keyspace::rollout(group, name), Some(seen));
+    /// Removes the rollout that was last changed at revision `revision`.
+    pub fn delete_rollout(&mut self, group: &str, name: &str, revision: Revision) {
+        self.part(group, name).delete(keyspace::rollout(group, name), Some(revision));
     }
 
     /// Removes the restart token of a replica that is no longer wanted.
@@ -122,14 +122,14 @@ impl AssignmentBatch {
     }
 
     /// Makes an object's writes conditional on its revision; 0 means that it must not exist.
-    pub fn require(&mut self, object: &ObjectKey, seen: Revision) {
-        let compare = Compare::mod_revision(keyspace::object(object), CmpOp::Equal, seen);
+    pub fn require(&mut self, object: &ObjectKey, revision: Revision) {
+        let compare = Compare::mod_revision(keyspace::object(object), CmpOp::Equal, revision);
         self.part(&object.group, &object.name).require(compare);
     }
 
     /// Makes an object's writes conditional on the revision of another key.
-    pub fn require_key(&mut self, group: &str, name: &str, key: String, seen: Revision) {
-        self.part(group, name).require(Compare::mod_revision(key, CmpOp::Equal, seen));
+    pub fn require_key(&mut self, group: &str, name: &str, key: String, revision: Revision) {
+        self.part(group, name).require(Compare::mod_revision(key, CmpOp::Equal, revision));
     }
 
     /// Adds an event to commit with an object's writes.
@@ -143,37 +143,37 @@ impl AssignmentBatch {
 
     /// Groups the packs, in order, into as few transactions as possible.
     pub fn into_txn_groups(self) -> Vec<Vec<ObjectTxn>> {
-        let mut bins: Vec<Vec<ObjectTxn>> = Vec::new();
+        let mut groups: Vec<Vec<ObjectTxn>> = Vec::new();
         let mut size = Size::default();
-        for (object, part) in self.parts {
-            for pack in part.packs(&object) {
-                let both = size.with(pack.size());
-                match bins.last_mut() {
-                    Some(bin) if both.fits() => {
-                        size = both;
-                        bin.push(pack);
+        for (object, writes) in self.parts {
+            for txn in writes.packs(&object) {
+                let combined = size.with(txn.size());
+                match groups.last_mut() {
+                    Some(group) if combined.fits() => {
+                        size = combined;
+                        group.push(txn);
                     }
                     _ => {
-                        size = pack.size();
-                        bins.push(vec![pack]);
+                        size = txn.size();
+                        groups.push(vec![txn]);
                     }
                 }
             }
         }
-        bins
+        groups
     }
 }
 
 impl ObjectWrites {
-    fn put(&mut self, key: String, value: Vec<u8>, seen: Revision) {
+    fn put(&mut self, key: String, value: Vec<u8>, revision: Revision) {
         let bytes = 2 * key.len() + value.len();
-        let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, seen);
+        let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, revision);
         self.writes.push(Write { compare: Some(compare), op: Op::put(key, value), bytes });
     }
 
-    fn delete(&mut self, key: String, seen: Option<Revision>) {
+    fn delete(&mut self, key: String, revision: Option<Revision>) {
         let bytes = 2 * key.len();
-        let compare = seen.map(|seen| Compare::mod_revision(key.clone(), CmpOp::Equal, seen));
+        let compare = revision.map(|revision| Compare::mod_revision(key.clone(), CmpOp::Equal, revision));
         self.writes.push(Write { compare, op: Op::delete(key), bytes });
     }
 
@@ -192,26 +192,26 @@ impl ObjectWrites {
             txn: Txn { compares: conditions.clone(), ..Txn::new() },
             events: Vec::new(),
         };
-        let mut packs = vec![start()];
+        let mut txns = vec![start()];
         for write in writes {
-            let full = packs.last().is_none_or(|pack| {
-                pack.txn.then.len() + 1 > OPS
-                    || pack.txn.compares.len() + 1 > OPS
-                    || pack.bytes + write.bytes > BYTES
+            let full = txns.last().is_none_or(|current| {
+                current.txn.then.len() + 1 > OPS
+                    || current.txn.compares.len() + 1 > OPS
+                    || current.bytes + write.bytes > BYTES
             });
             if full {
-                packs.push(start());
+                txns.push(start());
             }
-            let Some(pack) = packs.last_mut() else { continue };
-            pack.bytes += write.bytes;
-            pack.txn.compares.extend(write.compare);
-            pack.txn.then.push(write.op);
+            let Some(current) = txns.last_mut() else { continue };
+            current.bytes += write.bytes;
+            current.txn.compares.extend(write.compare);
+            current.txn.then.push(write.op);
         }
-        if let Some(last) = packs.last_mut() {
+        if let Some(last) = txns.last_mut() {
             last.events = events;
             last.events.truncate(EVENTS);
         }
-        packs
+        txns
     }
 }
 

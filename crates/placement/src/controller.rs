@@ -219,9 +219,9 @@ impl Controller {
             return;
         };
         let Some(current) = object.current() else { return };
-        let former = found.filter(|it| it.uid == current.uid);
-        let former = former.and_then(|it| PreviousGeneration::new(it, current));
-        object.former.insert(generation, former);
+        let previous = found.filter(|it| it.uid == current.uid);
+        let previous = previous.and_then(|it| PreviousGeneration::new(it, current));
+        object.former.insert(generation, previous);
     }
 
     /// Marks an object as needing a new decision.
@@ -259,8 +259,8 @@ impl Controller {
     }
 
     fn apply_node(&mut self, key: &str, kv: Option<&KeyValue>) -> bool {
-        let touched = Arc::make_mut(&mut self.nodes).apply(key, kv);
-        match touched {
+        let changed = Arc::make_mut(&mut self.nodes).apply(key, kv);
+        match changed {
             None => return false,
             Some(Touched::Settings) => {}
             Some(Touched::Node(id)) => {
@@ -354,7 +354,7 @@ impl Controller {
             let Some(assignment) = parse::<Assignment>(kv) else { return };
             new = Some((assignment, kv.mod_revision));
         }
-        let is_mine = object.written.remove(&replica.index)
+        let is_own_write = object.written.remove(&replica.index)
             == Some(new.as_ref().map(|(assignment, _)| assignment.clone()));
         match new {
             Some(new) => drop(object.assignments.insert(replica.index, new)),
@@ -364,7 +364,7 @@ impl Controller {
         if object.is_gone() {
             self.objects.remove(&name);
         }
-        if !is_mine {
+        if !is_own_write {
             self.mark(name, Scope::Placement);
         }
     }
@@ -375,9 +375,9 @@ impl Controller {
         let written = object.written_rollout.take();
         object.rollout = kv.and_then(|kv| Some((parse::<Rollout>(kv)?, kv.mod_revision)));
         self.unremembered.insert(name.clone());
-        let is_mine =
+        let is_own_write =
             written.is_some() && written == object.rollout.as_ref().map(|(it, _)| it.clone());
-        if !is_mine {
+        if !is_own_write {
             self.mark(name, Scope::Rollout);
         }
     }
@@ -420,15 +420,15 @@ impl Controller {
         let statuses = object.statuses.entry(replica.index).or_default();
         let before = statuses.remove(&node);
         let new = kv.and_then(parse::<ReplicaStatus>);
-        let blocks =
+        let ports_changed =
             new.as_ref().is_some_and(|status| self.blocked.observe(&name, node, status, now));
         let new =
             new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
-        let had = before.as_ref().is_some_and(|seen| seen.has_container);
-        let has = new.as_ref().is_some_and(|seen| seen.has_container);
+        let had_container = before.as_ref().is_some_and(|observed| observed.has_container);
+        let has_container = new.as_ref().is_some_and(|observed| observed.has_container);
         let changed = before != new;
-        let ended = |seen: Option<&ObservedStatus>| seen.is_some_and(ObservedStatus::is_done);
-        let settled = ended(before.as_ref()) != ended(new.as_ref());
+        let finished = |observed: Option<&ObservedStatus>| observed.is_some_and(ObservedStatus::is_done);
+        let done_changed = finished(before.as_ref()) != finished(new.as_ref());
         if let Some(new) = new {
             statuses.insert(node, new);
         }
@@ -436,7 +436,7 @@ impl Controller {
             object.statuses.remove(&replica.index);
         }
         let is_pinned = object.current().is_some_and(|current| current.is_pinned);
-        if settled || blocks || (is_pinned && had != has) {
+        if done_changed || ports_changed || (is_pinned && had_container != has_container) {
             self.mark(name, Scope::Placement);
         } else if object.is_rolling && changed {
             self.mark(name, Scope::Rollout);

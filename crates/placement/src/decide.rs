@@ -50,11 +50,11 @@ struct GainedVolumes {
 }
 
 impl VolumeResults {
-    fn take(&mut self, index: u32, mut verdict: VolumePlacement) -> VolumePlacement {
-        self.searches.extend(verdict.search.take().map(|search| (index, search)));
-        self.unused.insert(index, std::mem::take(&mut verdict.unused));
-        self.wake_at = self.wake_at.into_iter().chain(verdict.wake_at).min();
-        verdict
+    fn take(&mut self, index: u32, mut placement: VolumePlacement) -> VolumePlacement {
+        self.searches.extend(placement.search.take().map(|search| (index, search)));
+        self.unused.insert(index, std::mem::take(&mut placement.unused));
+        self.wake_at = self.wake_at.into_iter().chain(placement.wake_at).min();
+        placement
     }
 }
 
@@ -75,7 +75,7 @@ impl Controller {
         }
         self.unsettled = false;
         let mut generations: BTreeMap<GroupName, Generations> = BTreeMap::new();
-        let mut touched = BTreeSet::new();
+        let mut changed = BTreeSet::new();
         for (name, scope) in std::mem::take(&mut self.dirty) {
             self.wakes.remove(&name);
             let Some(object) = self.objects.get_mut(&name) else {
@@ -89,16 +89,16 @@ impl Controller {
                     let found = self.step(&name, scope, now, &mut batch);
                     let searches = self.searching.contains_key(&name);
                     if scope == Scope::Placement || !found.assign.is_empty() || searches {
-                        touched.insert(name.clone());
+                        changed.insert(name.clone());
                     }
                     generations.insert(name, found);
                 }
             }
         }
         for change in self.scheduler.settle(now) {
-            touched.insert((change.key.group, change.key.name));
+            changed.insert((change.key.group, change.key.name));
         }
-        for name in touched {
+        for name in changed {
             let found = match generations.remove(&name) {
                 Some(found) => found,
                 None => self.generations(&name),
@@ -111,11 +111,11 @@ impl Controller {
     /// Returns the writes for one rebalancing move.
     pub fn balance(&mut self, now: Timestamp) -> AssignmentBatch {
         let mut batch = AssignmentBatch::new();
-        let onto = match self.nodes.cluster.rebalance {
+        let targets = match self.nodes.cluster.rebalance {
             smr_wire::Rebalance::Continuous => None,
             _ => Some(self.fresh.clone()),
         };
-        let moves = self.scheduler.rebalance(onto.as_ref(), 1);
+        let moves = self.scheduler.rebalance(targets.as_ref(), 1);
         if moves.is_empty() {
             self.fresh.clear();
         }
@@ -137,16 +137,16 @@ impl Controller {
         if !object.assignments.is_empty() || object.rollout.is_some() {
             batch.require(&ObjectKey::new(Kind::Containers, &name.0, &name.1), 0);
         }
-        for (index, (_, seen)) in &object.assignments {
+        for (index, (_, revision)) in &object.assignments {
             let replica = ReplicaKey::new(&name.0, &name.1, *index);
-            batch.delete(&replica, *seen);
+            batch.delete(&replica, *revision);
             object.written.insert(*index, None);
             if self.restarts.contains(&replica) {
                 batch.delete_restart(&replica);
             }
         }
-        if let Some((_, seen)) = &object.rollout {
-            batch.delete_rollout(&name.0, &name.1, *seen);
+        if let Some((_, revision)) = &object.rollout {
+            batch.delete_rollout(&name.0, &name.1, *revision);
         }
         if object.is_gone() {
             self.objects.remove(name);
@@ -172,8 +172,8 @@ impl Controller {
             let key = ObjectKey::new(Kind::Containers, &name.0, &name.1);
             batch.require(&key, current.revision);
             let before = object.rollout.as_ref().filter(|(it, _)| it.uid == record.uid);
-            let seen = object.rollout.as_ref().map_or(0, |(_, seen)| *seen);
-            batch.put_rollout(&name.0, &name.1, record, seen);
+            let stored_at = object.rollout.as_ref().map_or(0, |(_, stored_at)| *stored_at);
+            batch.put_rollout(&name.0, &name.1, record, stored_at);
             let is_new = before.is_none_or(|(it, _)| it.to != record.to || it.state.is_terminal());
             if is_new && !record.state.is_terminal() {
                 let message = format!("from generation {} to {}", record.from, record.to);
@@ -221,17 +221,17 @@ impl Controller {
             }
             let generation = assign.get(index).copied().unwrap_or(assignment.generation);
             let is_current = generation == current.generation;
-            let held = (!is_current).then(|| object.request(generation).unwrap_or_default());
-            let taken_on = found.taken_on.remove(index);
+            let old_request = (!is_current).then(|| object.request(generation).unwrap_or_default());
+            let gained = found.taken_on.remove(index);
             // If the new volumes are on another node, the replica must move rather than create
             // duplicates.
-            let volumes_on = taken_on.as_ref().and_then(|it| it.node);
+            let volumes_on = gained.as_ref().and_then(|it| it.node);
             let is_elsewhere = volumes_on.is_some_and(|node| Some(node) != assignment.node);
-            let volumes = match taken_on {
-                Some(taken_on) => taken_on.verdict,
+            let volumes = match gained {
+                Some(gained) => gained.verdict,
                 None => self.find_volumes(name, *index, generation, false, now),
             };
-            let VolumePlacement { data_on, hold, makes, .. } = found.take(*index, volumes);
+            let VolumePlacement { data_on, hold: blocked_reason, makes: creates_volumes, .. } = found.take(*index, volumes);
             replicas.push(Replica {
                 index: *index,
                 node: assignment.node.filter(|_| !is_elsewhere),
@@ -239,10 +239,10 @@ impl Controller {
                     && assignment.generation != generation
                     && !object.has_equal_definition(assignment.generation),
                 misplaced: assignment.is_misplaced(),
-                old_request: held.map(Box::new),
+                old_request: old_request.map(Box::new),
                 data_on,
-                blocked_reason: hold,
-                creates_volumes: makes,
+                blocked_reason,
+                creates_volumes,
                 done: assignment.node.is_some_and(|it| object.is_done(*index, it, generation)),
             });
         }
@@ -264,13 +264,13 @@ impl Controller {
                 let data_on = object.data_on(&self.nodes, index, generation);
                 VolumePlacement { data_on, ..VolumePlacement::default() }
             };
-            let VolumePlacement { data_on, hold, makes, .. } = found.take(index, volumes);
-            if data_on.is_some() || hold.is_some() || !makes.is_empty() {
+            let VolumePlacement { data_on, hold: blocked_reason, makes: creates_volumes, .. } = found.take(index, volumes);
+            if data_on.is_some() || blocked_reason.is_some() || !creates_volumes.is_empty() {
                 replicas.push(Replica {
                     index,
                     data_on,
-                    blocked_reason: hold,
-                    creates_volumes: makes,
+                    blocked_reason,
+                    creates_volumes,
                     ..Replica::default()
                 });
             }
@@ -309,7 +309,7 @@ impl Controller {
         // Several replicas may gain the same shared volume at once. It is created where the first
         // of them runs. That replica may move in this same decision, so the others are not pinned
         // to the node; the scheduler places them wherever it goes.
-        let mut making: BTreeMap<String, u64> = BTreeMap::new();
+        let mut creating: BTreeMap<String, u64> = BTreeMap::new();
         for (index, generation) in assign.clone() {
             let Some((before, _)) = object.assignments.get(&index) else { continue };
             let definitions =
@@ -326,22 +326,22 @@ impl Controller {
             if !is_new || before.node.is_none() {
                 continue;
             }
-            let verdict = self.find_volumes(name, index, generation, true, now);
-            if let Some(reason) = verdict.hold.clone() {
+            let placement = self.find_volumes(name, index, generation, true, now);
+            if let Some(reason) = placement.hold.clone() {
                 assign.remove(&index);
                 found.holds.insert(index, reason);
-                found.take(index, verdict);
+                found.take(index, placement);
                 continue;
             }
-            let mut node = verdict.data_on;
+            let mut node = placement.data_on;
             if node.is_none() {
-                let here = verdict.makes.iter().find_map(|volume| making.get(volume)).copied();
-                node = here.or_else(|| self.scheduler.node_creating_volumes(&verdict.makes));
-                let makes = verdict.makes.iter().cloned();
+                let planned = placement.makes.iter().find_map(|volume| creating.get(volume)).copied();
+                node = planned.or_else(|| self.scheduler.node_creating_volumes(&placement.makes));
+                let created = placement.makes.iter().cloned();
                 let creator = node.or(before.node);
-                making.extend(makes.filter_map(|volume| Some((volume, creator?))));
+                creating.extend(created.filter_map(|volume| Some((volume, creator?))));
             }
-            found.taken_on.insert(index, GainedVolumes { verdict, node });
+            found.taken_on.insert(index, GainedVolumes { verdict: placement, node });
         }
         found
     }
@@ -365,13 +365,13 @@ impl Controller {
         let key = ReplicaKey::new(&name.0, &name.1, index);
         let assignment = object.assignments.get(&index).map(|(it, _)| it);
         let assignment = assignment.filter(|it| it.uid == current.uid);
-        let stays = |node| self.nodes.node(node).is_some_and(|it| it.keeps_replicas());
-        let node = assignment.and_then(|it| it.node).filter(|node| !is_new && stays(*node));
+        let can_stay = |node| self.nodes.node(node).is_some_and(|it| it.keeps_replicas());
+        let node = assignment.and_then(|it| it.node).filter(|node| !is_new && can_stay(*node));
         let nodes = self.nodes.volume_nodes();
         let unrecorded = self.volumes.unrecorded(&key, definition);
         let mut unused = object.assigned_unused_volumes(&self.nodes, index).to_vec();
         unused.retain(|volume| unrecorded.contains(volume));
-        let newcomer = UnlocatedReplica {
+        let replica = UnlocatedReplica {
             key: &key,
             definition,
             home: if current.home == 0 { self.nodes.first() } else { current.home },
@@ -380,10 +380,10 @@ impl Controller {
             // Another node may have won the claim since the replica was assigned.
             bound: data_on.or_else(|| self.volumes.claimed_on(&key, &unused, &nodes)),
         };
-        let verdict = self.volumes.place(newcomer, &nodes, self.revision(), now);
+        let placement = self.volumes.place(replica, &nodes, self.revision(), now);
         let was_searched =
-            node.is_none() && verdict.hold.is_none() && self.nodes.all_list_volumes();
-        VolumePlacement { unused: if was_searched { unrecorded } else { unused }, ..verdict }
+            node.is_none() && placement.hold.is_none() && self.nodes.all_list_volumes();
+        VolumePlacement { unused: if was_searched { unrecorded } else { unused }, ..placement }
     }
 
     /// Returns the generations for an object that was changed only by the scheduler.
@@ -396,7 +396,7 @@ impl Controller {
     fn plan_rollout(&self, name: &GroupName, now: Timestamp) -> (RolloutStep, u64) {
         let Some(object) = self.objects.get(name) else { return Default::default() };
         let Some(current) = object.current() else { return Default::default() };
-        let mine = object.assignments.iter().filter(|(index, (assignment, _))| {
+        let assignments = object.assignments.iter().filter(|(index, (assignment, _))| {
             assignment.uid == current.uid && current.wants(**index)
         });
         let replica = |(index, (assignment, _)): (&u32, &(Assignment, u64))| {
@@ -410,12 +410,12 @@ impl Controller {
                 available_since: assignment.node.map_or(self.loaded_at, |node| {
                     self.nodes.available_since(node).max(self.loaded_at)
                 }),
-                status: status.map(|seen| seen.rollout.clone()),
+                status: status.map(|observed| observed.rollout.clone()),
             };
             (*index, replica)
         };
-        let replicas: BTreeMap<u32, RolloutReplica> = mine.map(replica).collect();
-        let (same, known) = object.kept();
+        let replicas: BTreeMap<u32, RolloutReplica> = assignments.map(replica).collect();
+        let (equivalent, retained) = object.kept();
         let step = rollout(
             now,
             &RolloutInput {
@@ -423,15 +423,15 @@ impl Controller {
                 generation: current.generation,
                 policy: &current.policy,
                 ready_within: self.ready_within + current.readiness,
-                equivalent_generations: &same,
-                retained_generations: &known,
+                equivalent_generations: &equivalent,
+                retained_generations: &retained,
                 record: object.rollout.as_ref().map(|(record, _)| record),
                 replicas: &replicas,
             },
         );
         let record = step.record.as_ref().or(object.rollout.as_ref().map(|(it, _)| it));
         let new =
-            generation_of_new(&current.uid, current.generation, &current.policy, &known, record);
+            generation_of_new(&current.uid, current.generation, &current.policy, &retained, record);
         (step, new)
     }
 
@@ -453,12 +453,12 @@ impl Controller {
         for index in indexes {
             let replica = ReplicaKey::new(&name.0, &name.1, index);
             let before = object.assignments.get(&index);
-            let seen = before.map_or(0, |(_, seen)| *seen);
+            let stored_at = before.map_or(0, |(_, stored_at)| *stored_at);
             let Some(decision) = self.scheduler.decision(&replica) else {
                 if before.is_none() {
                     continue;
                 }
-                batch.delete(&replica, seen);
+                batch.delete(&replica, stored_at);
                 object.written.insert(index, None);
                 writes += 1;
                 if self.restarts.contains(&replica) {
@@ -466,12 +466,12 @@ impl Controller {
                 }
                 continue;
             };
-            let mine = before.map(|(it, _)| it).filter(|it| it.uid == uid);
+            let previous = before.map(|(it, _)| it).filter(|it| it.uid == uid);
             let generation = generations
                 .assign
                 .get(&index)
                 .copied()
-                .or(mine.map(|it| it.generation))
+                .or(previous.map(|it| it.generation))
                 .unwrap_or(generations.new);
             let after = Assignment {
                 node: decision.node(),
@@ -480,25 +480,25 @@ impl Controller {
                 reason: decision.reason().or(object.holds.get(&index)).cloned(),
                 search: object.searches.get(&index).cloned(),
                 unused_volumes: object.unused_volumes.get(&index).cloned().unwrap_or_default(),
-                since: mine.map_or(now, |it| it.since),
+                since: previous.map_or(now, |it| it.since),
             };
-            if mine == Some(&after) {
+            if previous == Some(&after) {
                 continue;
             }
             let is_same = |one: u64, other: u64| {
-                let same =
+                let is_current =
                     |it: u64| it == current.generation || is_same_as_current(&object.former, it);
-                one == other || (same(one) && same(other))
+                one == other || (is_current(one) && is_current(other))
             };
-            let stays = mine.is_some_and(|it| {
+            let is_unchanged = previous.is_some_and(|it| {
                 it.node == after.node && is_same(it.generation, after.generation)
             });
-            let after = if stays { after } else { Assignment { since: now, ..after } };
-            if let Some(from) = mine.and_then(|it| it.node)
+            let after = if is_unchanged { after } else { Assignment { since: now, ..after } };
+            if let Some(from) = previous.and_then(|it| it.node)
                 && let Some(to) = after.node
                 && from != to
             {
-                let moved = mine.is_some_and(|it| it.generation != generation);
+                let moved = previous.is_some_and(|it| it.generation != generation);
                 let reason = reason(&self.nodes, from, moved, why);
                 let message = format!(
                     "moved from {} to {}, {reason}",
@@ -514,13 +514,13 @@ impl Controller {
                 && let Cow::Owned(kept) =
                     binding_volumes(known, |node| node != to && self.nodes.is_removed(node))
             {
-                let seen = object.located_at.get(&index).copied().unwrap_or_default();
-                batch.put_location(&replica, &kept, seen);
+                let stored_at = object.located_at.get(&index).copied().unwrap_or_default();
+                batch.put_location(&replica, &kept, stored_at);
                 let message = left_behind(known, &kept, &self.nodes, to);
                 let key = ObjectKey::new(Kind::Containers, &name.0, replica.generated_name());
                 batch.event(&name.0, &name.1, event(&self.name, now, "volume_left", key, message));
             }
-            batch.put(&replica, &after, seen);
+            batch.put(&replica, &after, stored_at);
             object.written.insert(index, Some(after));
             writes += 1;
         }
@@ -534,10 +534,10 @@ impl Object {
     /// Returns the generations that differ from the current one only in replica count, and all kept
     /// generations.
     fn kept(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
-        let kept = self.former.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
-        let same = kept.clone().filter(|(_, it)| it.is_same).map(|(id, _)| id).collect();
+        let retained = self.former.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
+        let equivalent = retained.clone().filter(|(_, it)| it.is_same).map(|(id, _)| id).collect();
         let current = self.current().map(|it| it.generation);
-        (same, kept.map(|(id, _)| id).chain(current).collect())
+        (equivalent, retained.map(|(id, _)| id).chain(current).collect())
     }
 
     /// Returns whether a previous generation has the current definition. A changed secret alone
@@ -547,19 +547,19 @@ impl Object {
     }
 
     fn request(&self, generation: u64) -> Option<Request> {
-        self.former.get(&generation)?.as_ref().map(|former| former.request.clone())
+        self.former.get(&generation)?.as_ref().map(|previous| previous.request.clone())
     }
 
     fn generation_of_new(&self) -> u64 {
         let Some(current) = self.current() else { return 0 };
-        let (_, known) = self.kept();
+        let (_, retained) = self.kept();
         let record = self.rollout.as_ref().map(|(record, _)| record);
-        generation_of_new(&current.uid, current.generation, &current.policy, &known, record)
+        generation_of_new(&current.uid, current.generation, &current.policy, &retained, record)
     }
 }
 
-fn is_same_as_current(former: &BTreeMap<u64, Option<PreviousGeneration>>, generation: u64) -> bool {
-    former.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_same)
+fn is_same_as_current(previous: &BTreeMap<u64, Option<PreviousGeneration>>, generation: u64) -> bool {
+    previous.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_same)
 }
 
 /// Describes why a replica is leaving a node.

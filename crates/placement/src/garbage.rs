@@ -34,9 +34,9 @@ impl Removal {
         Self { compare: Compare::exists(keyspace::removed(id)), op: Op::delete(key) }
     }
 
-    /// Deletes a key if it is unchanged since revision `seen`.
-    fn unchanged(key: String, seen: Revision) -> Self {
-        let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, seen);
+    /// Deletes a key if it is unchanged since revision `revision`.
+    fn unchanged(key: String, revision: Revision) -> Self {
+        let compare = Compare::mod_revision(key.clone(), CmpOp::Equal, revision);
         Self { compare, op: Op::delete(key) }
     }
 
@@ -89,8 +89,8 @@ pub fn garbage<E>(
         }
         let statuses = keys(keyspace::STATUSES)?.filter_map(|(key, _)| {
             let (replica, id) = keyspace::parse_status(&key)?;
-            let is_left = nodes.removed.contains(&id) && !has_ended(&replica, id);
-            is_left.then(|| Removal::of_node(id, key))
+            let is_orphaned = nodes.removed.contains(&id) && !has_ended(&replica, id);
+            is_orphaned.then(|| Removal::of_node(id, key))
         });
         removals.extend(statuses);
     }
@@ -111,11 +111,11 @@ pub fn garbage<E>(
         op: Op::delete_range(KeyRange::prefix(keyspace::history_of(&object))),
     }));
     // Restart tokens of replicas that no longer exist.
-    for (key, seen) in keys(keyspace::RESTARTS)? {
+    for (key, revision) in keys(keyspace::RESTARTS)? {
         let Some(replica) = keyspace::parse_restart(&key) else { continue };
         if !exists(keyspace::object(&replica.object()))? && !exists(keyspace::assignment(&replica))?
         {
-            removals.push(Removal::unchanged(key, seen));
+            removals.push(Removal::unchanged(key, revision));
         }
     }
     for kv in read(&RangeQuery::prefix(keyspace::TOKENS))?.kvs {
@@ -153,8 +153,8 @@ pub(crate) mod tests {
         nodes.removed.extend(removed);
         let now = "2026-03-03T00:00:00Z".parse().unwrap();
         let read = |query: &RangeQuery| smr_state::range(&view, query);
-        let ended = |replica: &ReplicaKey, _| replica.name == "done";
-        let found = garbage(&nodes, now, read, ended).unwrap();
+        let has_ended = |replica: &ReplicaKey, _| replica.name == "done";
+        let found = garbage(&nodes, now, read, has_ended).unwrap();
         for txn in Removal::transactions(found) {
             write(&mut view, txn);
         }
@@ -163,51 +163,51 @@ pub(crate) mod tests {
     }
 
     #[track_caller]
-    fn check(stays: &[(String, &str)], goes: &[(String, &str)], removed: &[u64]) {
-        let mut expected: Vec<String> = stays.iter().map(|(key, _)| key.clone()).collect();
+    fn check(kept: &[(String, &str)], deleted: &[(String, &str)], removed: &[u64]) {
+        let mut expected: Vec<String> = kept.iter().map(|(key, _)| key.clone()).collect();
         expected.sort();
-        assert_eq!(left(&[stays, goes].concat(), removed), expected);
+        assert_eq!(left(&[kept, deleted].concat(), removed), expected);
     }
 
     #[test]
     fn of_removed_nodes_only_what_has_ended_there_stays() {
         let status = |name, node| (keyspace::status(&ReplicaKey::new("g", name, 1), node), "{}");
-        let stays = [
+        let kept = [
             (keyspace::removed(2), ""),
             (keyspace::health(1), "{}"),
             (keyspace::node(1), "{}"),
             status("web", 1),
             status("done", 2),
         ];
-        let goes = [
+        let deleted = [
             (keyspace::health(2), "{}"),
             (keyspace::node(2), "{}"),
             (keyspace::node_settings(2), "{}"),
             status("web", 2),
         ];
-        check(&stays, &goes, &[2]);
+        check(&kept, &deleted, &[2]);
     }
 
     #[test]
     fn the_history_of_an_object_goes_with_it_and_old_tokens_go_after_a_day() {
-        let (here, gone) = (
+        let (live, removed) = (
             ObjectKey::new(Kind::Containers, "g", "a"),
             ObjectKey::new(Kind::Containers, "g", "b"),
         );
         let restart = |name| (keyspace::restart(&ReplicaKey::new("g", name, 1)), "x");
-        let stays = [
-            (keyspace::object(&here), "{}"),
-            (keyspace::history(&here, 1), "{}"),
+        let kept = [
+            (keyspace::object(&live), "{}"),
+            (keyspace::history(&live, 1), "{}"),
             (keyspace::history(&ObjectKey::new(Kind::Secret, "g", "deleted"), 1), "{}"),
             restart("a"),
             (keyspace::token("new"), r#"{"expires": "2026-03-02T01:00:00Z"}"#),
         ];
-        let goes = [
-            (keyspace::history(&gone, 1), "{}"),
-            (keyspace::history(&gone, 2), "{}"),
+        let deleted = [
+            (keyspace::history(&removed, 1), "{}"),
+            (keyspace::history(&removed, 2), "{}"),
             restart("b"),
             (keyspace::token("old"), r#"{"expires": "2026-03-01T23:00:00Z"}"#),
         ];
-        check(&stays, &goes, &[]);
+        check(&kept, &deleted, &[]);
     }
 }

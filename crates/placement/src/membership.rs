@@ -22,14 +22,14 @@ pub struct RaftMembers {
 impl Nodes {
     /// Returns the members whose health is monitored. Excludes those that joined but never started.
     pub fn standings(&self) -> BTreeMap<u64, MemberState> {
-        let is_judged =
+        let is_monitored =
             |(id, member): &(&u64, &Member)| member.epoch > 0 && !self.removed.contains(id);
-        let standing = |id: u64| MemberState {
+        let state_of = |id: u64| MemberState {
             verdict: self.health.get(&id).map(|(health, _)| health.state),
             down_by_engine: self.is_down_by_engine(id),
             engine_away: self.is_engine_away(id),
         };
-        self.members.iter().filter(is_judged).map(|(id, _)| (*id, standing(*id))).collect()
+        self.members.iter().filter(is_monitored).map(|(id, _)| (*id, state_of(*id))).collect()
     }
 
     /// Builds the transaction that stores a node's health. It fails if the health record changed or
@@ -39,9 +39,9 @@ impl Nodes {
     ///
     /// Fails if the record cannot be serialized.
     pub fn health_txn(&self, node: u64, health: &NodeHealth) -> Result<Txn, serde_json::Error> {
-        let seen = self.health.get(&node).map_or(0, |(_, seen)| *seen);
+        let revision = self.health.get(&node).map_or(0, |(_, revision)| *revision);
         Ok(Txn::new()
-            .when(Compare::mod_revision(keyspace::health(node), CmpOp::Equal, seen))
+            .when(Compare::mod_revision(keyspace::health(node), CmpOp::Equal, revision))
             .when(Compare::exists(keyspace::member(node)))
             .when(Compare::absent(keyspace::removed(node)))
             .then(Op::put(keyspace::health(node), serde_json::to_vec(health)?)))
@@ -49,7 +49,7 @@ impl Nodes {
 
     /// Returns the input for voter selection, or `None` until the leader itself has registered and
     /// the member records can be trusted.
-    pub fn electorate(&self, leader: u64, copies: RaftMembers) -> Option<MembershipState> {
+    pub fn electorate(&self, leader: u64, raft: RaftMembers) -> Option<MembershipState> {
         if !self.members.contains_key(&leader) && !self.removed.contains(&leader) {
             return None;
         }
@@ -60,9 +60,9 @@ impl Nodes {
             members: self.members.clone(),
             removed: self.removed.clone(),
             health: health.map(|(id, (health, _))| (*id, health.clone())).collect(),
-            voters: copies.voters,
-            learners: copies.learners,
-            caught_up: copies.caught_up,
+            voters: raft.voters,
+            learners: raft.learners,
+            caught_up: raft.caught_up,
         })
     }
 }

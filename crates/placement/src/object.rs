@@ -188,10 +188,10 @@ impl Object {
 
     /// Returns the definition of a generation, or the current one if that generation is not kept.
     pub(crate) fn definition(&self, generation: u64) -> Option<&Definition> {
-        let former = self.former.get(&generation).and_then(Option::as_ref);
+        let previous = self.former.get(&generation).and_then(Option::as_ref);
         let current = self.current()?;
-        Some(match former {
-            Some(former) if generation != current.generation => &former.definition,
+        Some(match previous {
+            Some(previous) if generation != current.generation => &previous.definition,
             _ => &current.definition,
         })
     }
@@ -203,35 +203,35 @@ impl Object {
         let assigned = self.assignments.get(&index).and_then(|(it, _)| it.node);
         let current = self.current();
         let has_volumes = |generation: u64| match (self.former.get(&generation), current) {
-            (Some(Some(former)), _) => shares_volumes(&former.definition, definition),
+            (Some(Some(previous)), _) => shares_volumes(&previous.definition, definition),
             (_, Some(current)) if current.generation == generation => {
                 shares_volumes(&current.definition, definition)
             }
             _ => true,
         };
-        let has = |id: &u64| {
-            let seen = statuses.get(id).filter(|seen| seen.has_container);
-            seen.is_some_and(|seen| has_volumes(seen.rollout.generation))
+        let has_match = |id: &u64| {
+            let observed = statuses.get(id).filter(|observed| observed.has_container);
+            observed.is_some_and(|observed| has_volumes(observed.rollout.generation))
         };
-        assigned.filter(has).or_else(|| statuses.keys().copied().find(has))
+        assigned.filter(has_match).or_else(|| statuses.keys().copied().find(has_match))
     }
 
     /// Returns whether a replica has finished on a node at this generation.
     pub(crate) fn is_done(&self, index: u32, node: u64, generation: u64) -> bool {
-        let seen = self.statuses.get(&index).and_then(|statuses| statuses.get(&node));
-        seen.is_some_and(|seen| seen.is_done() && seen.rollout.generation == generation)
+        let observed = self.statuses.get(&index).and_then(|statuses| statuses.get(&node));
+        observed.is_some_and(|observed| observed.is_done() && observed.rollout.generation == generation)
     }
 }
 
 impl PreviousGeneration {
     /// Summarizes a previous definition relative to the current one.
-    pub(crate) fn new(former: AppliedObject, current: &CurrentGeneration) -> Option<Self> {
-        let Spec::Containers(spec, _) = &former.definition.spec else { return None };
+    pub(crate) fn new(previous: AppliedObject, current: &CurrentGeneration) -> Option<Self> {
+        let Spec::Containers(spec, _) = &previous.definition.spec else { return None };
         let request = Request::from_spec(spec);
-        let beside = (&current.definition, current.turn);
-        let is_same = is_same_but_for_count((&former.definition, former.turn), beside);
-        let is_equal = former.definition == current.definition && former.home == current.home;
-        Some(Self { request, is_same, is_equal, definition: former.definition })
+        let other = (&current.definition, current.turn);
+        let is_equivalent = is_same_but_for_count((&previous.definition, previous.turn), other);
+        let is_equal = previous.definition == current.definition && previous.home == current.home;
+        Some(Self { request, is_same: is_equivalent, is_equal, definition: previous.definition })
     }
 }
 
@@ -283,28 +283,28 @@ impl CurrentGeneration {
 
 impl ObservedStatus {
     /// Summarizes a status received at `now`. Uses the leader's clock, because node clocks differ.
-    /// A status from the initial load (`was_there`) uses its own timestamp, capped at `now`.
+    /// A status from the initial load (`is_initial_load`) uses its own timestamp, capped at `now`.
     pub(crate) fn new(
         status: &ReplicaStatus,
         before: Option<&Self>,
         now: Timestamp,
-        was_there: bool,
+        is_initial_load: bool,
     ) -> Self {
         let state = rollout_state(status);
-        let like_before = before.filter(|it| {
+        let unchanged = before.filter(|it| {
             let it = &it.rollout;
             it.state == state && it.ready == status.ready && it.generation == status.generation
         });
         // Keep the timestamp if only the generation changed: a failure from before the update must
         // not count against it.
-        let like_before = like_before.or_else(|| {
+        let unchanged = unchanged.or_else(|| {
             let is_same =
                 |it: &&Self| it.rollout.state == state && it.rollout.ready == status.ready;
             before.filter(is_same).filter(|it| it.entered == status.since)
         });
-        let since = match like_before {
+        let since = match unchanged {
             Some(before) => before.rollout.since,
-            None if was_there => status.since.min(now),
+            None if is_initial_load => status.since.min(now),
             None => now,
         };
         let reason = status.reason.as_ref().filter(|_| state.is_attempt_outcome());

@@ -221,10 +221,10 @@ impl VolumeDirectory {
         revision: Revision,
         now: Timestamp,
     ) -> VolumePlacement {
-        let mut verdict = VolumePlacement { data_on: it.bound, ..VolumePlacement::default() };
-        let Spec::Containers(spec, _) = &it.definition.spec else { return verdict };
+        let mut placement = VolumePlacement { data_on: it.bound, ..VolumePlacement::default() };
+        let Spec::Containers(spec, _) = &it.definition.spec else { return placement };
         if keeps_one_each(spec) {
-            return verdict;
+            return placement;
         }
         let named = named_volumes(it.key, it.definition, self);
         if let Some(node) = it.node {
@@ -237,12 +237,12 @@ impl VolumeDirectory {
                 }
                 // The replica was placed here for this volume's data. Pin it, so that a move before
                 // its first start does not create a duplicate.
-                if verdict.data_on.is_none() && self.is_there(it.key, &volume.source, node, nodes) {
-                    verdict.data_on = Some(node);
+                if placement.data_on.is_none() && self.is_there(it.key, &volume.source, node, nodes) {
+                    placement.data_on = Some(node);
                 }
-                verdict.makes.push(volume.source);
+                placement.makes.push(volume.source);
             }
-            return verdict;
+            return placement;
         }
         let names: Vec<String> = named.iter().map(|volume| volume.source.clone()).collect();
         // A different set of volumes starts a new search.
@@ -250,10 +250,10 @@ impl VolumeDirectory {
             Some(search) => search.clone(),
             None => VolumeSearch { since: now, revision, volumes: names },
         };
-        let is_begun = it.search == Some(&search);
+        let is_published = it.search == Some(&search);
         let is_apart = |volume: &NamedVolume| is_apart(spec, volume);
-        let mut places: BTreeMap<u64, &str> = BTreeMap::new();
-        places.extend(it.bound.map(|node| (node, "")));
+        let mut locations: BTreeMap<u64, &str> = BTreeMap::new();
+        locations.extend(it.bound.map(|node| (node, "")));
         for volume in &named {
             let source = volume.source.as_str();
             let found = match self.recorded_on(it.key, source, is_apart(volume), nodes) {
@@ -265,57 +265,57 @@ impl VolumeDirectory {
                     let is_member = nodes.iter().any(|node| node.id == it.home);
                     if is_member { VolumeLocation::On(it.home) } else { VolumeLocation::Anywhere }
                 }
-                VolumeLocation::Nowhere => self.engine_of(volume, nodes, &search, is_begun, now),
+                VolumeLocation::Nowhere => self.engine_of(volume, nodes, &search, is_published, now),
                 found => found,
             };
             match found {
                 VolumeLocation::Anywhere => {}
                 VolumeLocation::On(node) => {
-                    let known = places.entry(node).or_insert(source);
+                    let known = locations.entry(node).or_insert(source);
                     if known.is_empty() {
                         *known = source;
                     }
                 }
-                VolumeLocation::Nowhere => verdict.makes.push(source.to_owned()),
+                VolumeLocation::Nowhere => placement.makes.push(source.to_owned()),
                 unclear => {
                     if let VolumeLocation::Waiting { until, .. } = &unclear {
-                        verdict.wake_at = Some(*until).filter(|until| *until > now);
+                        placement.wake_at = Some(*until).filter(|until| *until > now);
                     }
-                    verdict.hold = Some(explain(source, &unclear, nodes));
+                    placement.hold = Some(explain(source, &unclear, nodes));
                     break;
                 }
             }
         }
-        let mut all = places.iter();
-        if let (None, Some((one, first)), Some((other, second))) =
-            (&verdict.hold, all.next(), all.next())
+        let mut all = locations.iter();
+        if let (None, Some((first_node, first)), Some((second_node, second))) =
+            (&placement.hold, all.next(), all.next())
         {
-            let shown = |volume: &str, node: u64| match volume {
+            let describe = |volume: &str, node: u64| match volume {
                 "" => format!("other data on {}", name(nodes, node)),
                 volume => format!("`{volume}` on {}", name(nodes, node)),
             };
             let message = format!(
                 "its volumes are on different nodes: {}, {}; copy one to the other node and remove the original",
-                shown(first, *one),
-                shown(second, *other)
+                describe(first, *first_node),
+                describe(second, *second_node)
             );
-            verdict.hold = Some(Reason::new(VOLUME_UNCLEAR, message));
+            placement.hold = Some(Reason::new(VOLUME_UNCLEAR, message));
         }
-        if verdict.hold.is_some() {
-            verdict.data_on = None;
-            verdict.makes.clear();
-            verdict.search = Some(search);
+        if placement.hold.is_some() {
+            placement.data_on = None;
+            placement.makes.clear();
+            placement.search = Some(search);
         } else {
-            verdict.data_on = places.keys().next().copied();
+            placement.data_on = locations.keys().next().copied();
         }
-        verdict
+        placement
     }
 
     /// Returns whether a node has the volume with data, according to replica records or its own
     /// list.
     fn is_there(&self, key: &ReplicaKey, volume: &str, node: u64, nodes: &[VolumeNode]) -> bool {
         match self.recorded_on(key, volume, false, nodes) {
-            VolumeLocation::On(there) => there == node,
+            VolumeLocation::On(owner) => owner == node,
             _ => self
                 .listed(node, volume)
                 .is_some_and(|it| !it.is_forgotten && it.has_data.unwrap_or(true)),
@@ -337,13 +337,13 @@ impl VolumeDirectory {
         is_apart: bool,
         nodes: &[VolumeNode],
     ) -> VolumeLocation {
-        let own = (key.group.clone(), key.name.clone());
+        let own_object = (key.group.clone(), key.name.clone());
         let Some(objects) = self.recorded.get(source) else { return VolumeLocation::Nowhere };
-        let counts = |node: &u64| {
+        let is_valid = |node: &u64| {
             let is_forgotten = self.listed(*node, source).is_some_and(|it| it.is_forgotten);
             !is_forgotten && nodes.iter().any(|it| it.id == *node)
         };
-        if let Some(replicas) = objects.get(&own) {
+        if let Some(replicas) = objects.get(&own_object) {
             // A replica waits for its own data, wherever that is.
             if let Some(node) = replicas.get(&key.index) {
                 return VolumeLocation::On(*node);
@@ -352,18 +352,18 @@ impl VolumeDirectory {
                 return VolumeLocation::Anywhere;
             }
             // New replicas follow the first one; those already running elsewhere stay.
-            if let Some(first) = replicas.values().find(|node| counts(node)) {
+            if let Some(first) = replicas.values().find(|node| is_valid(node)) {
                 return VolumeLocation::On(*first);
             }
         }
         let mut all = BTreeSet::new();
         for replicas in objects.values() {
-            let of_object: BTreeSet<u64> = replicas.values().copied().filter(&counts).collect();
+            let of_object: BTreeSet<u64> = replicas.values().copied().filter(&is_valid).collect();
             if is_apart || of_object.len() > 1 {
                 // Each replica has its own volume of this name on a different node. A successor
                 // object inherits the volume with the same index.
-                let same = replicas.get(&key.index).filter(|node| is_apart && counts(node));
-                if let Some(node) = same {
+                let same_index = replicas.get(&key.index).filter(|node| is_apart && is_valid(node));
+                if let Some(node) = same_index {
                     return VolumeLocation::On(*node);
                 }
                 if of_object.len() > 1 {
@@ -382,40 +382,40 @@ impl VolumeDirectory {
         volume: &NamedVolume,
         nodes: &[VolumeNode],
         search: &VolumeSearch,
-        is_begun: bool,
+        is_published: bool,
         now: Timestamp,
     ) -> VolumeLocation {
         // With a single node there is nothing to choose.
         if nodes.len() < 2 && !volume.is_external {
             return VolumeLocation::Nowhere;
         }
-        let (mut full, mut empty, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
-        let mut never = None;
+        let (mut with_data, mut empty, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
+        let mut never_listed = None;
         for node in nodes.iter().filter(|node| node.lists) {
             let list = self.lists.get(&node.id).filter(|list| list.revision > 0);
             let listed = self.listed(node.id, &volume.source);
-            let is_asked = is_begun && list.is_some_and(|list| list.revision > search.revision);
-            let is_answer = is_asked && listed.is_none_or(|it| it.has_data.is_some());
+            let saw_search = is_published && list.is_some_and(|list| list.revision > search.revision);
+            let is_answer = saw_search && listed.is_none_or(|it| it.has_data.is_some());
             let may_answer = node.is_up && now < search.since + ANSWER;
             if list.is_none() {
-                never = never.or(Some(node.id));
+                never_listed = never_listed.or(Some(node.id));
                 waiting.push(node.id);
             } else if !is_answer && may_answer {
                 waiting.push(node.id);
             }
             match listed.filter(|it| !it.is_forgotten) {
                 // If the node did not check, assume that the volume has data.
-                Some(it) if it.has_data.unwrap_or(true) => full.push(node.id),
+                Some(it) if it.has_data.unwrap_or(true) => with_data.push(node.id),
                 Some(_) => empty.push(node.id),
                 None => {}
             }
         }
         if !waiting.is_empty() {
-            let until = search.since + if never.is_some() { FIRST_LIST } else { ANSWER };
-            let never = never.filter(|_| now >= until);
-            return VolumeLocation::Waiting { nodes: waiting, never, until };
+            let until = search.since + if never_listed.is_some() { FIRST_LIST } else { ANSWER };
+            let never_listed = never_listed.filter(|_| now >= until);
+            return VolumeLocation::Waiting { nodes: waiting, never: never_listed, until };
         }
-        match several(full) {
+        match several(with_data) {
             VolumeLocation::Nowhere if volume.is_external => match empty.first() {
                 Some(node) => VolumeLocation::On(*node),
                 None if nodes.iter().all(|node| node.lists) => VolumeLocation::Missing,

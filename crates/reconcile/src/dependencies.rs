@@ -69,13 +69,13 @@ pub fn is_job(spec: &ContainersSpec) -> bool {
     spec.restart != RestartPolicy::Always && spec.readiness.is_empty()
 }
 
-/// Checks the dependencies of `this` in order and reports the first one that is not ready.
+/// Checks the dependencies of `replica` in order and reports the first one that is not ready.
 ///
 /// `*` matches every replica of the group, a generated name matches that replica, and any other
 /// name matches every replica of that object. A required dependency without a match keeps the
 /// replica waiting, because it may still be applied.
 pub fn dependencies(
-    this: &ReplicaKey,
+    replica: &ReplicaKey,
     wanted: &[Dependency],
     peers: &dyn Peers,
 ) -> DependencyState {
@@ -89,9 +89,9 @@ pub fn dependencies(
                     || peer.key.name == dependency.name
             })
             // A replica never waits for its own object, so `*` in its own group means the others.
-            .filter(|peer| (&peer.key.group, &peer.key.name) != (&this.group, &this.name))
+            .filter(|peer| (&peer.key.group, &peer.key.name) != (&replica.group, &replica.name))
             .collect();
-        let shown = format!("{}/{}", dependency.group, dependency.name);
+        let label = format!("{}/{}", dependency.group, dependency.name);
         let default = |jobs| if jobs { JOB_TIMEOUT } else { DEFAULT_TIMEOUT };
         let waiting = |message, jobs| DependencyState::Waiting {
             message,
@@ -101,39 +101,39 @@ pub fn dependencies(
             continue;
         }
         if matching.is_empty() {
-            return waiting(format!("waiting for `{shown}`, which does not exist yet"), false);
+            return waiting(format!("waiting for `{label}`, which does not exist yet"), false);
         }
         let condition = dependency.condition;
-        let of = |standing| {
+        let peers_in = |standing| {
             matching.iter().filter(move |peer| self::standing(peer, condition) == standing)
         };
-        if of(DependencyProgress::Failed).next().is_some() {
+        if peers_in(DependencyProgress::Failed).next().is_some() {
             let message =
-                format!("`{shown}` has failed: {}", named(of(DependencyProgress::Failed)));
+                format!("`{label}` has failed: {}", named(peers_in(DependencyProgress::Failed)));
             return DependencyState::Failed { message };
         }
-        if of(DependencyProgress::Waits).next().is_some() {
-            let ends = condition == Condition::Completed;
-            let jobs = of(DependencyProgress::Waits)
-                .all(|peer| ends || peer.is_job && condition != Condition::Started);
+        if peers_in(DependencyProgress::Waits).next().is_some() {
+            let needs_completion = condition == Condition::Completed;
+            let jobs = peers_in(DependencyProgress::Waits)
+                .all(|peer| needs_completion || peer.is_job && condition != Condition::Started);
             let what = if jobs {
-                format!("waiting for `{shown}` to complete")
+                format!("waiting for `{label}` to complete")
             } else {
-                format!("waiting for `{shown}`")
+                format!("waiting for `{label}`")
             };
-            return waiting(format!("{what}: {}", named(of(DependencyProgress::Waits))), jobs);
+            return waiting(format!("{what}: {}", named(peers_in(DependencyProgress::Waits))), jobs);
         }
     }
     DependencyState::Solved
 }
 
 fn standing(peer: &Peer, condition: Condition) -> DependencyProgress {
-    let Some(seen) = peer.seen else { return DependencyProgress::Waits };
-    let is_present = seen.generation >= peer.generation;
-    match (condition, seen.state) {
-        (Condition::Ready, _) => is_ready(peer, seen),
-        (_, ReplicaState::Completed) if is_present => DependencyProgress::Ready,
-        (_, ReplicaState::Failed) if is_present => DependencyProgress::Failed,
+    let Some(status) = peer.seen else { return DependencyProgress::Waits };
+    let is_current = status.generation >= peer.generation;
+    match (condition, status.state) {
+        (Condition::Ready, _) => is_ready(peer, status),
+        (_, ReplicaState::Completed) if is_current => DependencyProgress::Ready,
+        (_, ReplicaState::Failed) if is_current => DependencyProgress::Failed,
         (
             Condition::Started,
             ReplicaState::ReadinessCheck | ReplicaState::ReadinessReady | ReplicaState::Running,
@@ -142,14 +142,14 @@ fn standing(peer: &Peer, condition: Condition) -> DependencyProgress {
     }
 }
 
-fn is_ready(peer: &Peer, seen: RemoteStatus) -> DependencyProgress {
-    match seen.state {
+fn is_ready(peer: &Peer, status: RemoteStatus) -> DependencyProgress {
+    match status.state {
         // A replica that completed successfully satisfies its dependents.
-        ReplicaState::Completed if !peer.is_job || seen.generation >= peer.generation => {
+        ReplicaState::Completed if !peer.is_job || status.generation >= peer.generation => {
             DependencyProgress::Ready
         }
-        ReplicaState::Failed if seen.generation >= peer.generation => DependencyProgress::Failed,
-        _ if seen.ready && peer.lost.is_none() && !peer.is_job => DependencyProgress::Ready,
+        ReplicaState::Failed if status.generation >= peer.generation => DependencyProgress::Failed,
+        _ if status.ready && peer.lost.is_none() && !peer.is_job => DependencyProgress::Ready,
         _ => DependencyProgress::Waits,
     }
 }
@@ -157,12 +157,12 @@ fn is_ready(peer: &Peer, seen: RemoteStatus) -> DependencyProgress {
 /// Lists the first few replicas with their states.
 fn named<'a>(peers: impl Iterator<Item = &'a Peer>) -> String {
     let mut peers = peers;
-    let one = |peer: &Peer| {
+    let describe = |peer: &Peer| {
         let name = peer.key.generated_name();
-        let state = peer.seen.map_or(ReplicaState::Created, |seen| seen.state);
+        let state = peer.seen.map_or(ReplicaState::Created, |status| status.state);
         match &peer.lost {
             Some(node) => format!("{name} ({node} is down)"),
-            None if peer.seen.is_some_and(|seen| seen.generation < peer.generation)
+            None if peer.seen.is_some_and(|status| status.generation < peer.generation)
                 && matches!(state, ReplicaState::Completed | ReplicaState::Failed) =>
             {
                 format!("{name} (previous generation)")
@@ -170,7 +170,7 @@ fn named<'a>(peers: impl Iterator<Item = &'a Peer>) -> String {
             None => format!("{name} ({state})"),
         }
     };
-    let mut names: Vec<String> = peers.by_ref().take(NAMED).map(one).collect();
+    let mut names: Vec<String> = peers.by_ref().take(NAMED).map(describe).collect();
     match peers.count() {
         0 => {}
         more => names.push(format!("{more} more")),

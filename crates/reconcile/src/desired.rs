@@ -52,10 +52,10 @@ pub enum Desired {
 impl Desired {
     /// Computes the desired state. `name` returns a node's display name.
     pub fn compute(view: &ReplicaView<'_>, name: impl Fn(u64) -> String) -> Self {
-        let ReplicaView { me, key, present, assigned, others, volumes, runs_here, .. } = *view;
+        let ReplicaView { me, key, present: current, assigned, others, volumes, runs_here, .. } = *view;
         let Some(assignment) = view.assignment else {
             // The object was just created, or was stored by a version without assignments.
-            return if runs_here && !present.is_global() && key.index <= present.replica_count() {
+            return if runs_here && !current.is_global() && key.index <= current.replica_count() {
                 Self::Unchanged(Reason::new("Unassigned", "not scheduled on a node yet"))
             } else {
                 Self::Absent
@@ -95,11 +95,11 @@ impl VolumeLocations {
         definition: Option<&Definition>,
         name: impl Fn(u64) -> String,
     ) -> Self {
-        let kept = definition.and_then(|definition| match &definition.spec {
+        let pinning = definition.and_then(|definition| match &definition.spec {
             Spec::Containers(spec, init) => pinning_volume(&volumes, spec, init.as_deref()),
             _ => None,
         });
-        let elsewhere = kept.filter(|volume| volume.node != me).map(|volume| {
+        let elsewhere = pinning.filter(|volume| volume.node != me).map(|volume| {
             let message = format!("its data (`{}`) is on {}", volume.source, name(volume.node));
             Reason::new(DATA_ELSEWHERE, message)
         });

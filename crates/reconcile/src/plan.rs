@@ -227,41 +227,41 @@ impl Planner<'_> {
                 status.container_id = previous.map(|it| it.id.clone()).unwrap_or_default();
             }
         }
-        let Some(wanted) = &replica.wanted else { return };
-        status.dependencies.clone_from(&wanted.dependency_names);
+        let Some(desired) = &replica.wanted else { return };
+        status.dependencies.clone_from(&desired.dependency_names);
         let has_containers = replica.main.is_some() || replica.previous.is_some();
-        match &wanted.target {
+        match &desired.target {
             Ok(target) => {
                 // A terminal state keeps its generation until work on the next one starts.
                 if !status.state.is_attempt_outcome() || status.spec_hash == target.main_hash {
-                    status.generation = wanted.generation;
+                    status.generation = desired.generation;
                 }
                 status.image.clone_from(&target.rendered.main.image);
                 status.ports.clone_from(&target.rendered.ports);
             }
             // Existing containers keep the generation they were created for.
             Err(_) if has_containers && status.generation != 0 => {}
-            Err(_) => status.generation = wanted.generation,
+            Err(_) => status.generation = desired.generation,
         }
         self.mark_outdated();
     }
 
     fn decide(&mut self) {
-        let Some(wanted) = self.replica.wanted.clone() else {
+        let Some(desired) = self.replica.wanted.clone() else {
             return self.unwanted();
         };
         if let Some((kind, hash)) = &self.replica.busy {
-            let answers =
+            let can_respond =
                 |main: &ObservedContainer| main.runs() && main.state != EngineState::Paused;
-            let ended = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
-                && !self.replica.main.as_ref().is_some_and(answers);
-            let stale = ended
+            let probe_is_moot = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
+                && !self.replica.main.as_ref().is_some_and(can_respond);
+            let stale = probe_is_moot
                 || self.replica.is_stopped
-                || wanted.restart_token != self.replica.status.restart_token
-                || wanted.target.as_ref().is_ok_and(|t| t.main_hash != *hash);
+                || desired.restart_token != self.replica.status.restart_token
+                || desired.target.as_ref().is_ok_and(|t| t.main_hash != *hash);
             self.plan.cancel = stale && kind.is_cancellable();
             if *kind == ActionKind::RemoveOld
-                && let Ok(target) = &wanted.target
+                && let Ok(target) = &desired.target
             {
                 self.expect_replacement(target);
             }
@@ -271,7 +271,7 @@ impl Planner<'_> {
             return;
         }
         if self.replica.is_stopped {
-            return self.stop(&wanted);
+            return self.stop(&desired);
         }
         if self.clears_stopped_container() {
             return;
@@ -284,16 +284,16 @@ impl Planner<'_> {
             };
             self.enter(state, Some(problem));
         }
-        if wanted.restart_token != self.replica.status.restart_token {
-            self.forget_delays_once(&format!("restart {}", wanted.restart_token));
+        if desired.restart_token != self.replica.status.restart_token {
+            self.forget_delays_once(&format!("restart {}", desired.restart_token));
             if self.replica.main.is_some() || self.replica.init.is_some() {
                 self.enter(ReplicaState::Restarting, None);
                 return self.remove_all(true);
             }
-            self.restart_done(&wanted.restart_token);
+            self.restart_done(&desired.restart_token);
         }
-        match &wanted.target {
-            Ok(target) => self.towards(&wanted, target),
+        match &desired.target {
+            Ok(target) => self.towards(&desired, target),
             Err(reason) => self.without_target(reason),
         }
     }
@@ -307,8 +307,8 @@ impl Planner<'_> {
         // While the engine is down, it may have containers that were never observed.
         let nothing_left = !self.has_containers() && self.replica.engine_down.is_none();
         let volumes = self.replica.located.image_volumes();
-        let discards = self.replica.located.is_removed && !volumes.is_empty();
-        if nothing_left && !discards {
+        let removes_volumes = self.replica.located.is_removed && !volumes.is_empty();
+        if nothing_left && !removes_volumes {
             self.plan.gone = true;
             return;
         }
@@ -349,14 +349,14 @@ impl Planner<'_> {
             self.replica.status.reason = Some(Reason::new(reason.code.clone(), message));
             return;
         }
-        let rests =
+        let is_finished =
             matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed);
-        if !rests {
+        if !is_finished {
             self.pend(reason);
         }
     }
 
-    fn towards(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) {
+    fn towards(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
         // A corrected definition does not inherit the backoff of the broken one.
         if self.replica.memory.failed_hash != target.main_hash {
             self.replica.memory.failed_hash.clone_from(&target.main_hash);
@@ -368,18 +368,18 @@ impl Planner<'_> {
                 self.replica.status.retry_at = None;
             }
         }
-        if self.settles_previous(wanted, target) {
+        if self.settles_previous(desired, target) {
             return;
         }
         let Some(main) = self.replica.main.clone() else {
-            return self.create(wanted, target);
+            return self.create(desired, target);
         };
         if main.spec_hash != target.main_hash
             || matches!(main.state, EngineState::Dead | EngineState::Removing)
         {
             self.forget_delays_once(&format!("replace by {}", target.main_hash));
-            if self.starts_first(wanted, &main) {
-                return self.replace_later(wanted, target);
+            if self.starts_first(desired, &main) {
+                return self.replace_later(desired, target);
             }
             self.enter(ReplicaState::Created, None);
             self.replica.status.quick_deaths = 0;
@@ -399,7 +399,7 @@ impl Planner<'_> {
                 self.ended(target, &main);
             }
             EngineState::Running | EngineState::Paused | EngineState::Restarting => {
-                self.runs(wanted, target, &main);
+                self.runs(desired, target, &main);
             }
         }
     }
@@ -407,7 +407,7 @@ impl Planner<'_> {
     /// Plans readiness and liveness probes for a running main container.
     fn runs(
         &mut self,
-        wanted: &DesiredReplica,
+        desired: &DesiredReplica,
         target: &Arc<RenderedTarget>,
         main: &ObservedContainer,
     ) {
@@ -428,7 +428,7 @@ impl Planner<'_> {
             return self.act(stop, &target.main_hash);
         }
         self.replica.status.retry_at = None;
-        if let Some(reason) = &wanted.cut_off {
+        if let Some(reason) = &desired.cut_off {
             // Remember the readiness result, so that no new probe is needed after reconnecting.
             if self.replica.status.ready {
                 self.replica.memory.ready_id = Some(main.id.clone());

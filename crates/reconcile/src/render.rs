@@ -160,12 +160,12 @@ fn rendered(
     scope.define("spec.configuration", &spec.configuration)?;
     for (i, reference) in spec.configurations.iter().enumerate() {
         let object = ObjectKey::new(Kind::Configuration, &reference.group, &reference.name);
-        let shown = object.short();
+        let label = object.short();
         let Some(Spec::Configuration(data)) = scope.object(object).map(|d| &d.spec) else {
-            let message = format!("spec.configurations[{i}]: object `{shown}` does not exist");
+            let message = format!("spec.configurations[{i}]: object `{label}` does not exist");
             return Err(Reason::new("MissingObject", message));
         };
-        scope.define(&shown, &data.data)?;
+        scope.define(&label, &data.data)?;
     }
     let mut needs = BTreeSet::new();
     let mut main = container(key, "spec", spec, scope, &mut needs)?;
@@ -424,21 +424,21 @@ fn files(at: &str, spec: &ContainersSpec, scope: &Scope<'_>) -> Result<Vec<Conta
     let mut files = Vec::new();
     for (i, mount) in spec.resources.iter().enumerate() {
         let object = ObjectKey::new(Kind::Resource, &mount.group, &mount.name);
-        let shown = object.short();
+        let label = object.short();
         let Some(Spec::Resource(data)) = scope.object(object).map(|d| &d.spec) else {
-            let message = format!("{at}.resources[{i}]: object `{shown}` does not exist");
+            let message = format!("{at}.resources[{i}]: object `{label}` does not exist");
             return Err(Reason::new("MissingObject", message));
         };
         let binary = data.binary_data.get(&mount.key);
         let Some(text) = data.data.get(&mount.key).or(binary) else {
-            let message = format!("{at}.resources[{i}].key: `{shown}` has no key `{}`", mount.key);
+            let message = format!("{at}.resources[{i}].key: `{label}` has no key `{}`", mount.key);
             return Err(Reason::new("MissingKey", message));
         };
         let content = if mount.raw || binary.is_some_and(|text| !text.contains("((")) {
             text.clone()
         } else {
             let field = if binary.is_some() { "binaryData" } else { "data" };
-            let rendered = scope.text(&format!("{shown} spec.{field}.{}", mount.key), text);
+            let rendered = scope.text(&format!("{label} spec.{field}.{}", mount.key), text);
             let rendered = rendered.map_err(|mut reason| {
                 if reason.code == "TemplateFailed" && binary.is_none() {
                     reason.message.push_str("; set `raw: true` to use the file without templating");
@@ -446,7 +446,7 @@ fn files(at: &str, spec: &ContainersSpec, scope: &Scope<'_>) -> Result<Vec<Conta
                 reason
             })?;
             if binary.is_some() && STANDARD.decode(&rendered).is_err() {
-                let message = format!("{shown} spec.binaryData.{}: invalid base64", mount.key);
+                let message = format!("{label} spec.binaryData.{}: invalid base64", mount.key);
                 return Err(Reason::new("InvalidDefinition", message));
             }
             rendered

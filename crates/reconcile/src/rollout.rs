@@ -55,10 +55,10 @@ impl RolloutInput<'_> {
         replica: &'r RolloutReplica,
         generation: u64,
     ) -> Option<&'r RolloutReplicaStatus> {
-        replica.status.as_ref().filter(|seen| {
-            seen.generation == generation
+        replica.status.as_ref().filter(|status| {
+            status.generation == generation
                 || (generation == self.generation
-                    && self.equivalent_generations.contains(&seen.generation))
+                    && self.equivalent_generations.contains(&status.generation))
         })
     }
 }
@@ -112,36 +112,36 @@ pub struct RolloutStep {
 /// definition sets a monitor time, until it has been ready for that long. The rollout ends once the
 /// last replica has been monitored for the configured or default time.
 #[must_use]
-pub fn rollout(now: Timestamp, it: &RolloutInput<'_>) -> RolloutStep {
+pub fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
     let mut step = RolloutStep::default();
-    let Some(record) = record::current(now, it) else {
-        for (index, replica) in it.replicas {
-            if replica.generation != it.generation
-                && it.equivalent_generations.contains(&replica.generation)
+    let Some(record) = record::current(now, input) else {
+        for (index, replica) in input.replicas {
+            if replica.generation != input.generation
+                && input.equivalent_generations.contains(&replica.generation)
             {
-                step.assign.insert(*index, it.generation);
+                step.assign.insert(*index, input.generation);
             }
         }
         return step;
     };
-    let mut course = RolloutPass { now, it, record, step };
-    course.adopt_equivalent();
+    let mut pass = RolloutPass { now, it: input, record, step };
+    pass.adopt_equivalent();
     if !matches!(
-        course.record.state,
+        pass.record.state,
         RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
     ) {
-        course.record_failures();
+        pass.record_failures();
     }
     if !matches!(
-        course.record.state,
+        pass.record.state,
         RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
     ) {
-        course.advance();
+        pass.advance();
     }
-    if it.record != Some(&course.record) {
-        course.step.record = Some(course.record);
+    if input.record != Some(&pass.record) {
+        pass.step.record = Some(pass.record);
     }
-    course.step
+    pass.step
 }
 
 /// Returns the generation for a replica without an assignment. This is the current generation,
@@ -151,13 +151,13 @@ pub fn generation_of_new(
     uid: &str,
     generation: u64,
     policy: &UpdatePolicy,
-    known: &BTreeSet<u64>,
+    retained: &BTreeSet<u64>,
     record: Option<&Rollout>,
 ) -> u64 {
     let Some(record) = record.filter(|record| record.uid == uid && record.to == generation) else {
         return generation;
     };
-    let on_trial = match record.state {
+    let is_unconfirmed = match record.state {
         RolloutState::Completed => false,
         RolloutState::Updating => canary(policy).is_some() && !record.promoted,
         RolloutState::Canary
@@ -165,7 +165,7 @@ pub fn generation_of_new(
         | RolloutState::RollingBack
         | RolloutState::RolledBack => true,
     };
-    if on_trial && known.contains(&record.from) { record.from } else { generation }
+    if is_unconfirmed && retained.contains(&record.from) { record.from } else { generation }
 }
 
 /// Returns whether two generations differ only in the replica count or in what the object's name
@@ -231,14 +231,14 @@ impl RolloutPass<'_> {
     fn changed(&self) -> Vec<(u32, Timestamp, Verdict)> {
         let target = self.target();
         let changed = self.record.changed.iter();
-        let there = changed.filter(|(index, _)| {
+        let at_target = changed.filter(|(index, _)| {
             self.it.replicas.contains_key(index) && self.generation(**index) == target
         });
-        let judged = there.map(|(index, at)| {
+        let verdicts = at_target.map(|(index, at)| {
             let replica = &self.it.replicas[index];
             (*index, *at, judge(self.now, self.it, replica, *at, self.record.since))
         });
-        judged.collect()
+        verdicts.collect()
     }
 
     /// Records failures of updated replicas. Too many failures pause the rollout or roll it back.
@@ -246,13 +246,13 @@ impl RolloutPass<'_> {
         if self.record.state == RolloutState::RollingBack {
             return;
         }
-        let mut said = None;
+        let mut message = None;
         for (index, _, verdict) in self.changed() {
             if let Verdict::Failed(why) = verdict
                 && !self.record.failed.contains(&index)
             {
                 self.record.failed.push(index);
-                said = Some(format!("replica {index} {why}"));
+                message = Some(format!("replica {index} {why}"));
             }
         }
         self.record.failed.sort_unstable();
@@ -260,25 +260,25 @@ impl RolloutPass<'_> {
             return;
         }
         let action = self.it.policy.on_failure.unwrap_or(FailureAction::Pause);
-        let said = said.unwrap_or_else(|| {
+        let message = message.unwrap_or_else(|| {
             format!("{} of {} replicas failed", self.record.failed.len(), self.it.replicas.len())
         });
         let from = self.record.from;
-        let can_go_back = self.it.retained_generations.contains(&from)
+        let can_roll_back = self.it.retained_generations.contains(&from)
             && !self.it.equivalent_generations.contains(&from);
         match action {
             FailureAction::Continue => {}
-            FailureAction::Rollback if can_go_back => {
+            FailureAction::Rollback if can_roll_back => {
                 self.record.changed.clear();
-                self.enter(RolloutState::RollingBack, said);
+                self.enter(RolloutState::RollingBack, message);
             }
             FailureAction::Rollback => {
                 let why = format!(
-                    "{said}; cannot roll back: generation {from} is no longer in the history"
+                    "{message}; cannot roll back: generation {from} is no longer in the history"
                 );
                 self.enter(RolloutState::Paused, why);
             }
-            FailureAction::Pause => self.enter(RolloutState::Paused, said),
+            FailureAction::Pause => self.enter(RolloutState::Paused, message),
         }
     }
 
@@ -290,25 +290,25 @@ impl RolloutPass<'_> {
     fn advance(&mut self) {
         let target = self.target();
         let changed = self.changed();
-        let (mut waiting, mut watched) = (0, 0);
+        let (mut waiting, mut monitored) = (0, 0);
         let (mut settled, mut stuck) = (None, Vec::new());
         for (index, at, verdict) in &changed {
             match verdict {
                 // A replica that fails during a rollback gets time to recover. Until it does, no
                 // further ready replicas are rolled back.
                 Verdict::Failed(why) if self.record.state == RolloutState::RollingBack => {
-                    let begin = (*at).max(self.it.replicas[index].assigned);
-                    let patience = after(begin, self.it.ready_within);
-                    if self.now < patience {
+                    let start = (*at).max(self.it.replicas[index].assigned);
+                    let deadline = after(start, self.it.ready_within);
+                    if self.now < deadline {
                         waiting += 1;
-                        self.wake(Some(patience));
+                        self.wake(Some(deadline));
                     } else {
                         stuck.push(format!("replica {index} {why}"));
                     }
                 }
                 Verdict::Good(since) => settled = settled.max(Some(*since)),
                 Verdict::Watched(since, until) => {
-                    watched += 1;
+                    monitored += 1;
                     settled = settled.max(Some(*since));
                     self.wake(Some(*until));
                 }
@@ -323,24 +323,24 @@ impl RolloutPass<'_> {
                 Verdict::Away => {}
             }
         }
-        let open = self.it.replicas.keys().copied();
-        let open: Vec<u32> = open.filter(|index| self.generation(*index) != target).collect();
+        let outdated = self.it.replicas.keys().copied();
+        let outdated: Vec<u32> = outdated.filter(|index| self.generation(*index) != target).collect();
         // Every replica has the target generation. Finish once none is pending or being monitored.
-        if open.is_empty() {
-            if waiting + watched == 0 {
+        if outdated.is_empty() {
+            if waiting + monitored == 0 {
                 self.finish();
             }
             return;
         }
-        let mut room = usize::MAX;
+        let mut budget = usize::MAX;
         if let Some(canary) = canary(self.it.policy)
             && !self.record.promoted
             && self.record.state != RolloutState::RollingBack
         {
-            room = canary.saturating_sub(changed.len());
+            budget = canary.saturating_sub(changed.len());
             // All canaries are updated. Once they have settled, wait for `promote`.
-            if room == 0 {
-                if waiting + watched == 0 && self.record.state == RolloutState::Updating {
+            if budget == 0 {
+                if waiting + monitored == 0 && self.record.state == RolloutState::Updating {
                     let message =
                         format!("{} replicas updated, waiting for `promote`", changed.len());
                     self.enter(RolloutState::Canary, message);
@@ -348,15 +348,15 @@ impl RolloutPass<'_> {
                 return;
             }
         }
-        let serves = |index: &u32| {
+        let is_serving = |index: &u32| {
             let replica = &self.it.replicas[index];
             let status = self.it.status(replica, replica.generation);
             replica.reachable && status.is_some_and(|status| status.ready)
         };
-        let (ready, unready): (Vec<u32>, Vec<u32>) = open.into_iter().partition(serves);
+        let (ready, unready): (Vec<u32>, Vec<u32>) = outdated.into_iter().partition(is_serving);
         // These replicas serve no traffic, so `parallelism` does not limit their update.
-        for index in unready.into_iter().take(room) {
-            room -= 1;
+        for index in unready.into_iter().take(budget) {
+            budget -= 1;
             waiting += usize::from(self.it.replicas[&index].reachable);
             self.change(index, target);
         }
@@ -375,14 +375,14 @@ impl RolloutPass<'_> {
         // Wait for the configured delay between batches.
         let pause = self.it.policy.delay.map_or(Duration::ZERO, |delay| delay.0);
         if let Some(settled) = settled
-            && slots.min(room) > 0
+            && slots.min(budget) > 0
             && !ready.is_empty()
             && self.now < after(settled, pause)
         {
             self.wake(Some(after(settled, pause)));
             return;
         }
-        for index in ready.into_iter().take(slots.min(room)) {
+        for index in ready.into_iter().take(slots.min(budget)) {
             self.change(index, target);
         }
     }

@@ -75,28 +75,28 @@ impl<'a> Scope<'a> {
         field: &str,
         texts: &BTreeMap<String, String>,
     ) -> Result<(), Reason> {
-        let mut open: BTreeMap<&String, &String> = texts.iter().collect();
-        while !open.is_empty() {
+        let mut pending: BTreeMap<&String, &String> = texts.iter().collect();
+        while !pending.is_empty() {
             let mut known = self.variables.clone();
-            known.retain(|name, _| !open.contains_key(name));
-            let mut progress = Vec::new();
+            known.retain(|name, _| !pending.contains_key(name));
+            let mut resolved = Vec::new();
             let mut failure = None;
-            for (name, text) in &open {
+            for (name, text) in &pending {
                 // A variable that refers to itself sees its previous value.
                 let mut visible = Cow::Borrowed(&known);
                 if let Some(before) = self.variables.get(*name) {
                     visible.to_mut().insert((*name).clone(), before.clone());
                 }
                 match self.text_with(&format!("{field}.{name}"), text, &visible) {
-                    Ok(value) => progress.push(((*name).clone(), value)),
+                    Ok(value) => resolved.push(((*name).clone(), value)),
                     Err(err) => failure = failure.or(Some(err)),
                 }
             }
-            if progress.is_empty() {
+            if resolved.is_empty() {
                 return Err(failure.expect("an open variable either renders or fails"));
             }
-            for (name, value) in progress {
-                open.remove(&name);
+            for (name, value) in resolved {
+                pending.remove(&name);
                 self.variables.insert(name, value);
             }
         }

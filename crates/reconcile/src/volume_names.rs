@@ -68,7 +68,7 @@ pub fn named_volumes(
         if found.iter().any(|it| it.source == source) {
             continue;
         }
-        let is_own = volume.name.contains("((");
+        let is_per_replica = volume.name.contains("((");
         let (is_external, is_shared) = (volume.external, volume.shared);
         found.push(NamedVolume {
             source,
@@ -76,7 +76,7 @@ pub fn named_volumes(
             mount_point: volume.mount_point.clone(),
             is_external,
             is_shared,
-            is_own,
+            is_own: is_per_replica,
             is_directory,
         });
     }
@@ -95,8 +95,8 @@ fn volumes<'a>(
     spec: &'a ContainersSpec,
     init: Option<&'a ContainersSpec>,
 ) -> impl Iterator<Item = &'a Volume> {
-    let both = spec.volumes.iter().chain(init.into_iter().flat_map(|init| &init.volumes));
-    both.filter(|volume| {
+    let all = spec.volumes.iter().chain(init.into_iter().flat_map(|init| &init.volumes));
+    all.filter(|volume| {
         volume.kind == VolumeType::Volume
             && !volume.movable
             && (volume.external || !volume.read_only)

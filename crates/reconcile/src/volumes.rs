@@ -42,13 +42,13 @@ pub struct VolumeLocations {
 impl VolumeSettings {
     /// Returns the data volumes of the main and the init container.
     pub(crate) fn from_specs(spec: &ContainersSpec, init: Option<&ContainersSpec>) -> Vec<Self> {
-        let both = spec.volumes.iter().chain(init.iter().flat_map(|init| &init.volumes));
-        let wanted = |volume: &Volume| Self {
+        let all = spec.volumes.iter().chain(init.iter().flat_map(|init| &init.volumes));
+        let settings = |volume: &Volume| Self {
             mount_point: volume.mount_point.clone(),
             name: name(volume).to_owned(),
             movable: volume.movable,
         };
-        both.filter(|volume| holds_data(volume)).map(wanted).collect()
+        all.filter(|volume| holds_data(volume)).map(settings).collect()
     }
 }
 
@@ -59,7 +59,7 @@ pub fn pinning_volume<'v>(
     init: Option<&ContainersSpec>,
 ) -> Option<&'v LocatedVolume> {
     let volumes = || spec.volumes.iter().chain(init.iter().flat_map(|init| &init.volumes));
-    let keeps = |known: &&LocatedVolume| match known.kind {
+    let pins = |known: &&LocatedVolume| match known.kind {
         // Pins the replica unless the definition mounts something else at that path.
         VolumeOrigin::Image => {
             volumes().all(|volume| volume.mount_point != known.mount_point)
@@ -67,14 +67,14 @@ pub fn pinning_volume<'v>(
         }
         VolumeOrigin::Bind | VolumeOrigin::Volume => volumes().any(|volume| {
             let is_bind = volume.kind == VolumeType::Bind;
-            let is_it = name(volume) == known.name || name(volume) == known.source;
+            let is_match = name(volume) == known.name || name(volume) == known.source;
             is_bind == (known.kind == VolumeOrigin::Bind)
-                && is_it
+                && is_match
                 && holds_data(volume)
                 && !volume.movable
         }),
     };
-    known.volumes.iter().filter(keeps).max_by_key(|volume| volume.since)
+    known.volumes.iter().filter(pins).max_by_key(|volume| volume.since)
 }
 
 /// Returns the volumes that pin a replica. An image-declared volume stops counting once its node is
@@ -83,12 +83,12 @@ pub fn binding_volumes(
     known: &ReplicaVolumes,
     is_removed: impl Fn(u64) -> bool,
 ) -> Cow<'_, ReplicaVolumes> {
-    let is_left =
+    let is_abandoned =
         |volume: &LocatedVolume| volume.kind == VolumeOrigin::Image && is_removed(volume.node);
-    if !known.volumes.iter().any(is_left) {
+    if !known.volumes.iter().any(is_abandoned) {
         return Cow::Borrowed(known);
     }
-    let kept = known.volumes.iter().filter(|volume| !is_left(volume));
+    let kept = known.volumes.iter().filter(|volume| !is_abandoned(volume));
     Cow::Owned(ReplicaVolumes { volumes: kept.cloned().collect() })
 }
 
@@ -148,14 +148,14 @@ impl VolumeLocations {
     /// Adds local volume state to a container spec: remounts earlier image-declared volumes, and
     /// marks previously used volumes as required to exist.
     pub(crate) fn prepare(&self, role: Role, spec: &mut EngineSpec) {
-        let here = self.volumes.volumes.iter().filter(|volume| volume.node == self.node);
-        for volume in here {
-            let is_it = |mount: &&mut Mount| match volume.kind {
+        let local = self.volumes.volumes.iter().filter(|volume| volume.node == self.node);
+        for volume in local {
+            let is_same_kind = |mount: &&mut Mount| match volume.kind {
                 VolumeOrigin::Bind => mount.kind == MountKind::Bind,
                 VolumeOrigin::Volume | VolumeOrigin::Image => mount.kind == MountKind::Volume,
             };
             if let Some(mount) =
-                spec.mounts.iter_mut().filter(is_it).find(|mount| plain(mount) == volume.source)
+                spec.mounts.iter_mut().filter(is_same_kind).find(|mount| plain(mount) == volume.source)
             {
                 mount.is_known = true;
                 continue;
@@ -181,21 +181,21 @@ impl VolumeLocations {
         now: Timestamp,
         container: &ObservedContainer,
         name: &str,
-        wanted: &[VolumeSettings],
+        settings: &[VolumeSettings],
     ) -> Vec<VolumeClaim> {
         let claim = |mount: &Mount| {
-            let asked = wanted.iter().find(|volume| volume.mount_point == mount.target);
-            let kind = match (origin(mount.kind)?, asked) {
+            let declared = settings.iter().find(|volume| volume.mount_point == mount.target);
+            let kind = match (origin(mount.kind)?, declared) {
                 (kind, Some(_)) => kind,
                 (VolumeOrigin::Volume, None) if is_of_image(mount, name) => VolumeOrigin::Image,
                 // Read-only, or not a data volume.
                 _ => return None,
             };
             let source = plain(mount).to_owned();
-            let named = asked.map(|volume| volume.name.clone()).unwrap_or_default();
+            let declared_name = declared.map(|volume| volume.name.clone()).unwrap_or_default();
             let volume = LocatedVolume {
                 kind,
-                name: if named == source { String::new() } else { named },
+                name: if declared_name == source { String::new() } else { declared_name },
                 source,
                 mount_point: mount.target.clone(),
                 node: self.node,
@@ -204,7 +204,7 @@ impl VolumeLocations {
             let known = self.volumes.find(&volume);
             let is_here =
                 known.is_some_and(|it| it.node == self.node && it.source == volume.source);
-            (!is_here).then(|| VolumeClaim { volume, movable: asked.is_some_and(|it| it.movable) })
+            (!is_here).then(|| VolumeClaim { volume, movable: declared.is_some_and(|it| it.movable) })
         };
         container.mounts.iter().filter_map(claim).collect()
     }
@@ -219,18 +219,18 @@ impl VolumeLocations {
 
     /// Returns the names of the image-declared volumes on this node.
     pub(crate) fn image_volumes(&self) -> Vec<String> {
-        let mine = |volume: &&LocatedVolume| {
+        let is_local_image = |volume: &&LocatedVolume| {
             volume.kind == VolumeOrigin::Image && volume.node == self.node
         };
-        self.volumes.volumes.iter().filter(mine).map(|volume| volume.source.clone()).collect()
+        self.volumes.volumes.iter().filter(is_local_image).map(|volume| volume.source.clone()).collect()
     }
 }
 
 /// Returns whether a volume is image-declared: its name was generated by [`image_volume`] or by the
 /// engine.
 fn is_of_image(mount: &Mount, container: &str) -> bool {
-    let made_up = mount.source.len() == 64 && mount.source.chars().all(|c| c.is_ascii_hexdigit());
-    made_up || mount.source == image_volume(container, &mount.target)
+    let is_anonymous = mount.source.len() == 64 && mount.source.chars().all(|c| c.is_ascii_hexdigit());
+    is_anonymous || mount.source == image_volume(container, &mount.target)
 }
 
 /// Returns the mount source as engines report it, without a trailing slash.

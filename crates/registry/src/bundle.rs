@@ -96,8 +96,8 @@ mod tests {
         std::fs::write(dir.path().join("Pack.yaml"), "name: a\nversion: 1").unwrap();
         std::fs::write(dir.path().join("definitions/a.yaml"), "kind: x").unwrap();
         let files = archive::pack(dir.path()).unwrap().compressed;
-        let description = PackMetadata { name: "a".into(), version: "1".into() };
-        let manifest = layout::manifest(&description, b"{}", &files);
+        let metadata = PackMetadata { name: "a".into(), version: "1".into() };
+        let manifest = layout::manifest(&metadata, b"{}", &files);
         Bundle { reference: "host/a:1".into(), manifest, files, signatures: Vec::new() }
     }
 

@@ -20,12 +20,12 @@ impl Challenge {
     /// Picks a challenge from the `WWW-Authenticate` headers, preferring Bearer over Basic.
     pub(crate) fn choose<'a>(headers: impl Iterator<Item = &'a str>) -> Option<Self> {
         let offers: Vec<Offer> = headers.flat_map(offers).collect();
-        let with = |scheme: &str| offers.iter().find(|it| it.scheme.eq_ignore_ascii_case(scheme));
-        let bearer = with("bearer").and_then(|offer| {
+        let find_scheme = |scheme: &str| offers.iter().find(|it| it.scheme.eq_ignore_ascii_case(scheme));
+        let bearer = find_scheme("bearer").and_then(|offer| {
             let [service, scope] = ["service", "scope"].map(|name| offer.parameter(name));
             Some(Self::Bearer { realm: offer.parameter("realm")?, service, scope })
         });
-        bearer.or_else(|| with("basic").map(|_| Self::Basic))
+        bearer.or_else(|| find_scheme("basic").map(|_| Self::Basic))
     }
 }
 

@@ -131,12 +131,12 @@ impl Client {
     }
 
     /// Sends a request, and resends it with credentials if the registry challenges it.
-    async fn send(&self, ask: &Request) -> Result<Response, Error> {
+    async fn send(&self, request: &Request) -> Result<Response, Error> {
         // Send credentials only to the registry, not to its blob storage.
-        let is_ours = ask.url.origin() == self.base.origin();
-        let known = if is_ours { self.authorization().clone() } else { None };
-        let response = self.send_once(ask, known).await?;
-        if response.status() != StatusCode::UNAUTHORIZED || !is_ours {
+        let is_same_origin = request.url.origin() == self.base.origin();
+        let known = if is_same_origin { self.authorization().clone() } else { None };
+        let response = self.send_once(request, known).await?;
+        if response.status() != StatusCode::UNAUTHORIZED || !is_same_origin {
             return Ok(response);
         }
         let headers = response.headers().get_all(WWW_AUTHENTICATE);
@@ -149,7 +149,7 @@ impl Client {
             }
             (Some(Challenge::Basic) | None, _) => return Err(self.unauthorized()),
         };
-        let response = self.send_once(ask, Some(authorization.clone())).await?;
+        let response = self.send_once(request, Some(authorization.clone())).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
             return Err(self.unauthorized());
         }
@@ -159,33 +159,33 @@ impl Client {
 
     async fn send_once(
         &self,
-        ask: &Request,
+        original: &Request,
         authorization: Option<HeaderValue>,
     ) -> Result<Response, Error> {
-        let mut request = self.http.request(ask.method.clone(), ask.url.clone());
-        request = request.timeout(ask.timeout);
-        if let Some(accept) = ask.accept {
+        let mut request = self.http.request(original.method.clone(), original.url.clone());
+        request = request.timeout(original.timeout);
+        if let Some(accept) = original.accept {
             request = request.header(ACCEPT, accept);
         }
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        if let Some((media_type, body)) = &ask.body {
+        if let Some((media_type, body)) = &original.body {
             request = request.header(CONTENT_TYPE, media_type).body(body.clone());
         }
         // reqwest omits the length of an empty body, which strict registries and proxies reject
         // with 411.
-        let is_empty = ask.body.as_ref().is_none_or(|(_, body)| body.is_empty());
-        if is_empty && matches!(ask.method, Method::POST | Method::PUT) {
+        let is_empty = original.body.as_ref().is_none_or(|(_, body)| body.is_empty());
+        if is_empty && matches!(original.method, Method::POST | Method::PUT) {
             request = request.header(CONTENT_LENGTH, 0);
         }
         let response = request.send().await;
         let response =
-            response.map_err(|err| transport::failure(&self.registry, ask.timeout, err))?;
+            response.map_err(|err| transport::failure(&self.registry, original.timeout, err))?;
         tracing::debug!(
             registry = self.registry,
-            method = %ask.method,
-            path = ask.url.path(),
+            method = %original.method,
+            path = original.url.path(),
             status = response.status().as_u16(),
             "registry request"
         );
@@ -238,28 +238,28 @@ impl Client {
         Err(Error::Redirect { registry: self.registry.clone(), source: Cause::new(NO_ENCRYPTION) })
     }
 
-    /// Reads a response body of at most `limit` bytes, passing each chunk to `each`.
+    /// Reads a response body of at most `limit` bytes, passing each chunk to `on_chunk`.
     async fn body(
         &self,
         response: Response,
         limit: u64,
         what: &str,
-        mut each: impl FnMut(&[u8]),
+        mut on_chunk: impl FnMut(&[u8]),
     ) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         let started = Instant::now();
         let mut parts = response.bytes_stream();
         let stalled = |_| Error::Timeout { registry: self.registry.clone(), after: self.timeout };
-        while let Some(part) =
+        while let Some(chunk) =
             tokio::time::timeout(self.timeout, parts.next()).await.map_err(stalled)?
         {
-            let part =
-                part.map_err(|err| transport::failure(&self.registry, started.elapsed(), err))?;
-            if bytes.len() as u64 + part.len() as u64 > limit {
+            let chunk =
+                chunk.map_err(|err| transport::failure(&self.registry, started.elapsed(), err))?;
+            if bytes.len() as u64 + chunk.len() as u64 > limit {
                 return Err(Error::TooLarge { what: what.to_owned(), limit });
             }
-            each(&part);
-            bytes.extend_from_slice(&part);
+            on_chunk(&chunk);
+            bytes.extend_from_slice(&chunk);
         }
         Ok(bytes)
     }
@@ -298,8 +298,8 @@ impl Client {
 
 fn basic(credential: &Credential) -> HeaderValue {
     let Credential { username, password } = credential;
-    let both = Zeroizing::new(format!("{username}:{}", password.expose_secret()));
-    let encoded = Zeroizing::new(BASE64_STANDARD.encode(both.as_bytes()));
+    let user_password = Zeroizing::new(format!("{username}:{}", password.expose_secret()));
+    let encoded = Zeroizing::new(BASE64_STANDARD.encode(user_password.as_bytes()));
     secret_header(&format!("Basic {}", *encoded)).expect("base64 has no letter that headers refuse")
 }
 

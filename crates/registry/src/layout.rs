@@ -17,20 +17,20 @@ const CREATED: &str = "1970-01-01T00:00:00Z";
 const AUTHOR: &str = "ocipack";
 
 /// Builds the config of a pack whose uncompressed archive has this digest.
-pub(crate) fn config(description: &PackMetadata, files: &Digest) -> Vec<u8> {
+pub(crate) fn config(metadata: &PackMetadata, files: &Digest) -> Vec<u8> {
     to_json(&json!({
         "created": CREATED,
         "author": AUTHOR,
         "architecture": "amd64",
         "os": "linux",
-        "config": {"Labels": annotations(description)},
+        "config": {"Labels": annotations(metadata)},
         "rootfs": {"type": "layers", "diff_ids": [files]},
         "history": [{"created": CREATED, "created_by": AUTHOR}],
     }))
 }
 
 /// Builds the manifest of a pack.
-pub(crate) fn manifest(description: &PackMetadata, config: &[u8], layer: &[u8]) -> Vec<u8> {
+pub(crate) fn manifest(metadata: &PackMetadata, config: &[u8], layer: &[u8]) -> Vec<u8> {
     to_json(&Manifest {
         schema_version: 2,
         media_type: IMAGE_MANIFEST.to_owned(),
@@ -38,12 +38,12 @@ pub(crate) fn manifest(description: &PackMetadata, config: &[u8], layer: &[u8]) 
         config: Descriptor::for_bytes(IMAGE_CONFIG, config),
         layers: vec![Descriptor::for_bytes(LAYER, layer)],
         subject: None,
-        annotations: annotations(description),
+        annotations: annotations(metadata),
     })
 }
 
-fn annotations(description: &PackMetadata) -> BTreeMap<String, String> {
-    let PackMetadata { name, version } = description;
+fn annotations(metadata: &PackMetadata) -> BTreeMap<String, String> {
+    let PackMetadata { name, version } = metadata;
     [
         ("org.opencontainers.image.title", name.clone()),
         ("org.opencontainers.image.version", version.clone()),
@@ -61,10 +61,10 @@ fn annotations(description: &PackMetadata) -> BTreeMap<String, String> {
 /// # Errors
 /// Fails unless the manifest has exactly one layer, of type gzipped tar.
 pub(crate) fn layer<'a>(manifest: &'a Manifest, reference: &str) -> Result<&'a Descriptor, Error> {
-    let wrong = |why| Error::NotAPack { reference: reference.to_owned(), why };
+    let not_a_pack = |why| Error::NotAPack { reference: reference.to_owned(), why };
     match manifest.layers.as_slice() {
         [layer] if [LAYER, DOCKER_LAYER].contains(&layer.media_type.as_str()) => Ok(layer),
-        [_] => Err(wrong("its layer is not a compressed tar archive")),
-        _ => Err(wrong("expected exactly one layer")),
+        [_] => Err(not_a_pack("its layer is not a compressed tar archive")),
+        _ => Err(not_a_pack("expected exactly one layer")),
     }
 }

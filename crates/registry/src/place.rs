@@ -22,13 +22,13 @@ static NUMBER: AtomicU64 = AtomicU64::new(0);
 impl StagingDir {
     /// Creates the staging directory in the nearest existing ancestor of `target`.
     pub(crate) fn beside(target: &Path, access: Access) -> Result<Self, Error> {
-        let mut near = target.parent().unwrap_or(target);
-        while !near.as_os_str().is_empty() && !near.is_dir() {
-            near = near.parent().unwrap_or(Path::new(""));
+        let mut ancestor = target.parent().unwrap_or(target);
+        while !ancestor.as_os_str().is_empty() && !ancestor.is_dir() {
+            ancestor = ancestor.parent().unwrap_or(Path::new(""));
         }
         loop {
             let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-            let temporary = near.join(format!(".smr-pack-{}-{number}", process::id()));
+            let temporary = ancestor.join(format!(".smr-pack-{}-{number}", process::id()));
             match fs::DirBuilder::new().mode(access.directory_mode()).create(&temporary) {
                 Ok(()) => return Ok(Self { temporary }),
                 Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
@@ -59,7 +59,7 @@ impl StagingDir {
 
     fn is_same(&self, target: &Path) -> bool {
         let files = |dir: &Path| archive::pack(dir).ok().map(|layer| layer.uncompressed);
-        files(target).is_some_and(|there| Some(there) == files(&self.temporary))
+        files(target).is_some_and(|existing| Some(existing) == files(&self.temporary))
     }
 }
 

@@ -163,10 +163,10 @@ impl fmt::Display for Version {
 /// Validates a tag.
 pub(crate) fn check_tag(tag: &str) -> Result<String, ReferenceError> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    let good = tag.len() <= 128
+    let is_valid = tag.len() <= 128
         && tag.bytes().next().is_some_and(is_word)
         && tag.bytes().all(|byte| is_word(byte) || matches!(byte, b'.' | b'-'));
-    if good { Ok(tag.to_owned()) } else { Err(ReferenceError::Tag { tag: tag.to_owned() }) }
+    if is_valid { Ok(tag.to_owned()) } else { Err(ReferenceError::Tag { tag: tag.to_owned() }) }
 }
 
 /// Normalizes a registry name given as `HOST[:PORT]` or as a URL.
@@ -174,19 +174,19 @@ pub(crate) fn check_tag(tag: &str) -> Result<String, ReferenceError> {
 /// # Errors
 /// Fails if the host or port is invalid.
 pub fn registry_name(text: &str) -> Result<String, ReferenceError> {
-    let wrong = || ReferenceError::Registry { registry: text.to_owned() };
+    let invalid = || ReferenceError::Registry { registry: text.to_owned() };
     let name = text.split_once("://").map_or(text, |(_, rest)| rest).trim_end_matches('/');
     let name = name.to_ascii_lowercase();
     let (host, port) = split_port(&name);
     if port.is_some_and(|port| port.parse::<u16>().is_err()) {
-        return Err(wrong());
+        return Err(invalid());
     }
     let is_address = host.starts_with('[') && address(host).is_some();
     let is_label = |label: &str| {
         let inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         !label.is_empty() && !label.starts_with('-') && label.bytes().all(inner)
     };
-    if is_address || host.split('.').all(is_label) { Ok(name) } else { Err(wrong()) }
+    if is_address || host.split('.').all(is_label) { Ok(name) } else { Err(invalid()) }
 }
 
 /// Returns whether a registry is on a loopback address.
@@ -221,8 +221,8 @@ fn is_repository(repository: &str) -> bool {
 fn is_part(part: &str) -> bool {
     let is_word = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let between = part.split(is_word).filter(|text| !text.is_empty());
-    let good = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|b| b == b'-');
-    part.starts_with(is_word) && part.ends_with(is_word) && between.into_iter().all(good)
+    let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|b| b == b'-');
+    part.starts_with(is_word) && part.ends_with(is_word) && between.into_iter().all(is_separator)
 }
 
 #[cfg(test)]

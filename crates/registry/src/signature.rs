@@ -84,7 +84,7 @@ pub fn verify_signatures<'a>(
     trusted: &'a [TrustedKey],
 ) -> SignatureStatus<'a> {
     let has_signed =
-        |it: &&TrustedKey| signatures.iter().any(|one| is_signed_by(digest, one, &it.key));
+        |it: &&TrustedKey| signatures.iter().any(|candidate| is_signed_by(digest, candidate, &it.key));
     if let Some(key) = trusted.iter().find(has_signed) {
         return SignatureStatus::Signed(key);
     }

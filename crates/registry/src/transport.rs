@@ -44,8 +44,8 @@ impl Default for Options {
 impl Options {
     /// Returns whether a registry is accessed over plain HTTP.
     pub(crate) fn is_plain(&self, registry: &str) -> bool {
-        let named = |name: &String| registry_name(name).is_ok_and(|name| name == registry);
-        self.plain_http.iter().any(named) || (self.authorities.is_none() && is_loopback(registry))
+        let is_this_registry = |name: &String| registry_name(name).is_ok_and(|name| name == registry);
+        self.plain_http.iter().any(is_this_registry) || (self.authorities.is_none() && is_loopback(registry))
     }
 }
 
@@ -124,8 +124,8 @@ fn is_tls(err: &reqwest::Error) -> bool {
 /// does not expose it through `source()`.
 fn is_handshake(err: &(dyn StdError + 'static)) -> bool {
     err.downcast_ref::<io::Error>().is_some_and(|err| {
-        let carried = err.get_ref().is_some_and(|carried| is_handshake(carried));
-        carried || err.kind() == io::ErrorKind::InvalidData
+        let wrapped = err.get_ref().is_some_and(|wrapped| is_handshake(wrapped));
+        wrapped || err.kind() == io::ErrorKind::InvalidData
     })
 }
 

@@ -104,8 +104,8 @@ impl Cluster {
             if node == self.me {
                 return Effect::Nothing;
             }
-            let Some(brief) = read::<StatusSummary>(kv) else { return Effect::Nothing };
-            let StatusSummary { state, ready, generation, engine_state, container_id } = brief;
+            let Some(summary) = read::<StatusSummary>(kv) else { return Effect::Nothing };
+            let StatusSummary { state, ready, generation, engine_state, container_id } = summary;
             let container = has_container(state, engine_state, &container_id);
             let status = RemoteStatus { state, ready, generation, container };
             let of_replica = self.statuses.entry(replica.clone()).or_default();
@@ -113,8 +113,8 @@ impl Cluster {
             if before == Some(status) {
                 return Effect::Nothing;
             }
-            let matters = before.as_ref().map(as_dependency) != Some(as_dependency(&status));
-            return Effect::Reported(replica, matters);
+            let affects_dependents = before.as_ref().map(as_dependency) != Some(as_dependency(&status));
+            return Effect::Reported(replica, affects_dependents);
         }
         if let Some(replica) = keyspace::parse_assignment(&kv.key) {
             let Some(assignment) = read::<Assignment>(kv) else { return Effect::Nothing };
@@ -177,8 +177,8 @@ impl Cluster {
 
     /// Returns an effect that lists the replicas `node` has a status for.
     fn node_health_effect(&self, node: u64) -> Effect {
-        let seen = self.statuses.iter().filter(|(_, by)| by.contains_key(&node));
-        Effect::Node(seen.map(|(replica, _)| replica.clone()).collect())
+        let affected = self.statuses.iter().filter(|(_, by_node)| by_node.contains_key(&node));
+        Effect::Node(affected.map(|(replica, _)| replica.clone()).collect())
     }
 
     /// Returns the volumes being searched for, if they changed since the last call.
@@ -200,10 +200,10 @@ impl Cluster {
 
     /// Returns the replicas that have a volume with this name on `node`.
     pub(crate) fn with_volume(&self, node: u64, source: &str) -> Vec<ReplicaKey> {
-        let has = |volumes: &ReplicaVolumes| {
+        let has_volume = |volumes: &ReplicaVolumes| {
             volumes.volumes.iter().any(|it| is_volume(it, source) && it.node == node)
         };
-        let found = self.located.iter().filter(|(_, volumes)| has(volumes));
+        let found = self.located.iter().filter(|(_, volumes)| has_volume(volumes));
         found.map(|(replica, _)| replica.clone()).collect()
     }
 
@@ -223,8 +223,8 @@ impl Cluster {
     /// `revision`. An older assignment is about to be updated. A newer one may lag on purpose, for
     /// example after a rollback.
     pub(crate) fn generation(&self, replica: &ReplicaKey, current: u64, revision: u64) -> u64 {
-        let follows = self.assigned_at.get(replica).is_some_and(|at| *at > revision);
-        let assigned = self.assignments.get(replica).filter(|_| follows);
+        let is_newer = self.assigned_at.get(replica).is_some_and(|at| *at > revision);
+        let assigned = self.assignments.get(replica).filter(|_| is_newer);
         assigned.map_or(current, |assignment| assignment.generation)
     }
 
@@ -260,11 +260,11 @@ pub fn is_volume(volume: &LocatedVolume, name: &str) -> bool {
 
 /// Reduces a status to the parts that affect dependents. Intermediate startup states are dropped,
 /// and the generation is kept only for finished replicas.
-pub(crate) fn as_dependency(it: &RemoteStatus) -> (bool, Option<ReplicaState>, Option<u64>) {
-    let state = it.state;
-    let matters = state.needs_attention() || state.is_done() || state == ReplicaState::Pending;
-    let ended = matches!(state, ReplicaState::Completed | ReplicaState::Failed);
-    (it.ready, matters.then_some(state), ended.then_some(it.generation))
+pub(crate) fn as_dependency(status: &RemoteStatus) -> (bool, Option<ReplicaState>, Option<u64>) {
+    let state = status.state;
+    let is_relevant = state.needs_attention() || state.is_done() || state == ReplicaState::Pending;
+    let is_finished = matches!(state, ReplicaState::Completed | ReplicaState::Failed);
+    (status.ready, is_relevant.then_some(state), is_finished.then_some(status.generation))
 }
 
 fn name_of(key: &str) -> Option<u64> {

@@ -62,14 +62,14 @@ impl<R: Records> Controller<R> {
     /// Creates the controller of node `id`. `kvs` holds all keys under
     /// [`PREFIXES`](crate::PREFIXES) at `revision`.
     pub fn new(id: u64, name: &str, revision: u64, kvs: &[KeyValue], records: &R) -> Self {
-        let mut world = NodeState::new(id, name);
-        world.load(revision, kvs, records);
-        world.load_statuses(kvs);
+        let mut state = NodeState::new(id, name);
+        state.load(revision, kvs, records);
+        state.load_statuses(kvs);
         // Replicas with a stored status have nothing to report until the engine responds.
-        let mut dirty = world.all_replicas();
-        dirty.retain(|key| !world.slots.contains_key(key));
+        let mut dirty = state.all_replicas();
+        dirty.retain(|key| !state.slots.contains_key(key));
         Self {
-            world,
+            world: state,
             dirty,
             wakes: BTreeSet::new(),
             commands: Vec::new(),
@@ -92,7 +92,7 @@ impl<R: Records> Controller<R> {
 
     /// Returns the statuses of this node's replicas.
     pub fn statuses(&self) -> impl Iterator<Item = (&ReplicaKey, &ReplicaStatus)> {
-        self.world.slots.iter().map(|(key, slot)| (key, &slot.replica.status))
+        self.world.slots.iter().map(|(key, entry)| (key, &entry.replica.status))
     }
 
     /// Returns the definitions of all readable objects.
@@ -130,8 +130,8 @@ impl<R: Records> Controller<R> {
     /// addresses by network, ready or not.
     pub fn take_address_changes(&mut self) -> Vec<(ReplicaKey, Vec<BTreeMap<String, String>>)> {
         let addresses = |key: &ReplicaKey| {
-            let slot = self.world.slots.get(key);
-            slot.into_iter().flat_map(|slot| slot.addresses.values().cloned()).collect()
+            let entry = self.world.slots.get(key);
+            entry.into_iter().flat_map(|entry| entry.addresses.values().cloned()).collect()
         };
         let moved = std::mem::take(&mut self.moved).into_iter();
         moved.map(|key| (key.clone(), addresses(&key))).collect()
@@ -191,8 +191,8 @@ impl<R: Records> Controller<R> {
                         groups.insert(replica.group.clone());
                         self.dirty.insert(replica);
                     }
-                    Effect::Reported(replica, matters) => {
-                        if matters {
+                    Effect::Reported(replica, affects_dependents) => {
+                        if affects_dependents {
                             groups.insert(replica.group.clone());
                         }
                         self.dirty.insert(replica);
@@ -250,8 +250,8 @@ impl<R: Records> Controller<R> {
             EventKind::Delete => {
                 self.world.restarts.remove(&key);
                 // Deleting a request must not trigger a restart.
-                if let Some(slot) = self.world.slots.get_mut(&key) {
-                    slot.replica.status.restart_token.clear();
+                if let Some(entry) = self.world.slots.get_mut(&key) {
+                    entry.replica.status.restart_token.clear();
                 }
             }
             EventKind::Put => {
@@ -280,11 +280,11 @@ impl<R: Records> Controller<R> {
     ) {
         self.touched += 1;
         self.cancelled.remove(key);
-        let Some(slot) = self.world.slots.get_mut(key) else { return };
-        slot.touched = self.touched;
-        slot.ending.clear();
-        if slot.replica.status.reason.as_ref().is_some_and(|reason| reason.code == PULLING) {
-            slot.replica.status.reason = None;
+        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        entry.touched = self.touched;
+        entry.ending.clear();
+        if entry.replica.status.reason.as_ref().is_some_and(|reason| reason.code == PULLING) {
+            entry.replica.status.reason = None;
         }
         if needs_relist(kind, &outcome) {
             self.commands.push(Command::List(Duration::ZERO));
@@ -300,7 +300,7 @@ impl<R: Records> Controller<R> {
             }
             _ => {}
         }
-        record_outcome(now, &mut slot.replica, kind, outcome);
+        record_outcome(now, &mut entry.replica, kind, outcome);
         self.dirty.insert(key.clone());
     }
 
@@ -316,8 +316,8 @@ impl<R: Records> Controller<R> {
         }
         while self.wakes.first().is_some_and(|(at, _)| *at <= now) {
             let Some((_, key)) = self.wakes.pop_first() else { break };
-            if let Some(slot) = self.world.slots.get_mut(&key) {
-                slot.wake_at = None;
+            if let Some(entry) = self.world.slots.get_mut(&key) {
+                entry.wake_at = None;
             }
             self.dirty.insert(key);
         }
@@ -352,27 +352,27 @@ impl<R: Records> Controller<R> {
         tracing::trace!(target: "smr_agent::visit", replica = %key, "planning");
         let (_, is_new) = self.world.slot(key, now);
         self.world.refresh_wanted(records, key);
-        let slot = self.world.slots.get_mut(key).expect("inserted above");
-        let before = RemoteStatus::from_status(&slot.replica.status);
-        slot.replica.engine_down.clone_from(&self.engine_down);
-        slot.adopt_unpinned();
-        let Plan { action, cancel, passed, wake_at, gone } = plan(now, &mut slot.replica);
-        if slot.wake_at != wake_at {
-            if let Some(at) = std::mem::replace(&mut slot.wake_at, wake_at) {
+        let entry = self.world.slots.get_mut(key).expect("inserted above");
+        let before = RemoteStatus::from_status(&entry.replica.status);
+        entry.replica.engine_down.clone_from(&self.engine_down);
+        entry.adopt_unpinned();
+        let Plan { action, cancel, passed: transitions, wake_at, gone: is_removed } = plan(now, &mut entry.replica);
+        if entry.wake_at != wake_at {
+            if let Some(at) = std::mem::replace(&mut entry.wake_at, wake_at) {
                 self.wakes.remove(&(at, key.clone()));
             }
             self.wakes.extend(wake_at.map(|at| (at, key.clone())));
         }
         let created = is_new.then(|| event(key, now, ReplicaState::Created.as_str(), ""));
         let mut events: Vec<Event> = created.into_iter().collect();
-        events.extend(passed.into_iter().map(|(state, reason)| {
+        events.extend(transitions.into_iter().map(|(state, reason)| {
             let message = reason.map(|reason| reason.message).unwrap_or_default();
             event(key, now, state.as_str(), &message)
         }));
         if cancel && self.cancelled.insert(key.clone()) {
             self.commands.push(Command::Cancel(key.clone()));
         }
-        if gone {
+        if is_removed {
             tracing::info!(target: "smr_agent", replica = %key, "{key} was removed");
             events.push(event(key, now, "deleted", ""));
             self.remove(key);
@@ -382,28 +382,28 @@ impl<R: Records> Controller<R> {
             return self.commands.push(Command::Report(report));
         }
         if let Some(action) = &action {
-            slot.ending = ended_by(action);
-            slot.touched = self.touched;
+            entry.ending = ended_by(action);
+            entry.touched = self.touched;
         }
-        slot.update_serving();
-        slot.update_image();
-        if slot.published_addresses != slot.addresses {
-            slot.published_addresses.clone_from(&slot.addresses);
+        entry.update_serving();
+        entry.update_image();
+        if entry.published_addresses != entry.addresses {
+            entry.published_addresses.clone_from(&entry.addresses);
             self.moved.insert(key.clone());
         }
-        let status = &slot.replica.status;
+        let status = &entry.replica.status;
         let after = RemoteStatus::from_status(status);
-        let is_turn = is_new || (before.ready, before.state) != (after.ready, after.state);
-        if is_turn && (status.state == ReplicaState::Running || status.state.needs_attention()) {
+        let is_transition = is_new || (before.ready, before.state) != (after.ready, after.state);
+        if is_transition && (status.state == ReplicaState::Running || status.state.needs_attention()) {
             let reason = status.reason.as_ref().map_or("", |reason| reason.message.as_str());
             tracing::info!(target: "smr_agent", replica = %key, state = %status.state, reason,
                 "{key} is {}", status.state);
         }
-        let is_news = slot.reported.as_ref() != Some(status) || !events.is_empty();
+        let should_report = entry.reported.as_ref() != Some(status) || !events.is_empty();
         if is_new || as_dependency(&before) != as_dependency(&after) {
             self.wake_dependents(&key.group);
         }
-        if is_news {
+        if should_report {
             self.report(key, events);
         }
         // Queue the action after the report, because a stop waits for that report.
@@ -414,16 +414,16 @@ impl<R: Records> Controller<R> {
     }
 
     fn remove(&mut self, key: &ReplicaKey) {
-        if let Some(at) = self.world.slots.remove(key).and_then(|slot| slot.wake_at) {
+        if let Some(at) = self.world.slots.remove(key).and_then(|entry| entry.wake_at) {
             self.wakes.remove(&(at, key.clone()));
         }
     }
 
     /// Queues a report of the replica's current status.
     pub(crate) fn report(&mut self, key: &ReplicaKey, events: Vec<Event>) {
-        let Some(slot) = self.world.slots.get_mut(key) else { return };
-        let status = slot.replica.status.clone();
-        slot.reported = Some(status.clone());
+        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let status = entry.replica.status.clone();
+        entry.reported = Some(status.clone());
         let status = Some(Box::new(status));
         self.commands.push(Command::Report(Report { key: key.clone(), status, events }));
     }
@@ -437,24 +437,24 @@ impl<R: Records> Controller<R> {
     /// Begins shutdown by cancelling all cancellable actions. Call [`finish`](Self::finish) after
     /// the last action has finished.
     pub fn stop(&mut self) {
-        let busy = self.world.slots.iter().filter(|(_, slot)| {
-            slot.replica.busy.as_ref().is_some_and(|(kind, _)| kind.is_cancellable())
+        let busy = self.world.slots.iter().filter(|(_, entry)| {
+            entry.replica.busy.as_ref().is_some_and(|(kind, _)| kind.is_cancellable())
         });
         self.commands.extend(busy.map(|(key, _)| Command::Cancel(key.clone())));
     }
 
     /// Returns the final reports, for statuses that the last actions changed.
     pub fn finish(&mut self) -> Vec<Report> {
-        let is_news = |slot: &ReplicaEntry| {
-            slot.reported.as_ref().is_some_and(|reported| *reported != slot.replica.status)
+        let is_unreported = |entry: &ReplicaEntry| {
+            entry.reported.as_ref().is_some_and(|reported| *reported != entry.replica.status)
         };
-        let slots = self.world.slots.iter().filter(|(_, slot)| is_news(slot));
-        let report = |(key, slot): (&ReplicaKey, &ReplicaEntry)| Report {
+        let entries = self.world.slots.iter().filter(|(_, entry)| is_unreported(entry));
+        let report = |(key, entry): (&ReplicaKey, &ReplicaEntry)| Report {
             key: key.clone(),
-            status: Some(Box::new(slot.replica.status.clone())),
+            status: Some(Box::new(entry.replica.status.clone())),
             events: Vec::new(),
         };
-        slots.map(report).collect()
+        entries.map(report).collect()
     }
 }
 

@@ -83,56 +83,56 @@ impl<R: Records> Controller<R> {
         self.touched
     }
 
-    /// Applies a full container list that was requested when the change counter was `touched`.
+    /// Applies a full container list that was requested when the change counter was `listed_at`.
     /// Replicas that changed since then keep their newer state. Returns whether the engine was
     /// unavailable before.
     pub fn apply_container_list(
         &mut self,
         now: Timestamp,
-        touched: u64,
+        listed_at: u64,
         containers: &[ListedContainer],
     ) -> bool {
         self.rejoin(containers);
         let mut is_partial = false;
-        let mut present = BTreeSet::new();
+        let mut listed = BTreeSet::new();
         for container in containers {
-            let ListedContainer { replica, part, seen, addresses, images } = container;
-            present.insert((replica, *part));
-            let (slot, _) = self.world.slot(replica, now);
+            let ListedContainer { replica, part, seen: observed, addresses, images } = container;
+            listed.insert((replica, *part));
+            let (entry, _) = self.world.slot(replica, now);
             if let Some(images) = images
-                && slot.set_image(&seen.id, images.clone())
+                && entry.set_image(&observed.id, images.clone())
             {
                 self.dirty.insert(replica.clone());
             }
-            if slot.touched > touched || slot.replica.is_changing() {
-                is_partial |= slot.replica.part(*part) != Some(seen)
-                    || slot.addresses.get(&seen.id) != Some(addresses);
+            if entry.touched > listed_at || entry.replica.is_changing() {
+                is_partial |= entry.replica.part(*part) != Some(observed)
+                    || entry.addresses.get(&observed.id) != Some(addresses);
                 continue;
             }
-            let mut is_news = false;
-            if *part == ContainerSlot::Main && slot.replica.status.addresses != *addresses {
-                slot.replica.status.addresses.clone_from(addresses);
-                is_news = true;
+            let mut changed = false;
+            if *part == ContainerSlot::Main && entry.replica.status.addresses != *addresses {
+                entry.replica.status.addresses.clone_from(addresses);
+                changed = true;
             }
-            is_news |= slot.set_addresses(&seen.id, addresses.clone());
-            is_news |= slot.replica.apply_listed(*part, Some(seen.clone()), self.was_down);
-            if is_news {
+            changed |= entry.set_addresses(&observed.id, addresses.clone());
+            changed |= entry.replica.apply_listed(*part, Some(observed.clone()), self.was_down);
+            if changed {
                 self.dirty.insert(replica.clone());
             }
         }
-        for (key, slot) in &mut self.world.slots {
-            let is_gone = |part| !present.contains(&(key, part));
-            if slot.touched > touched || slot.replica.is_changing() {
+        for (key, entry) in &mut self.world.slots {
+            let is_gone = |part| !listed.contains(&(key, part));
+            if entry.touched > listed_at || entry.replica.is_changing() {
                 is_partial |= ContainerSlot::ALL
                     .into_iter()
-                    .any(|it| slot.replica.part(it).is_some() && is_gone(it));
+                    .any(|it| entry.replica.part(it).is_some() && is_gone(it));
                 continue;
             }
             for part in ContainerSlot::ALL {
                 if is_gone(part)
-                    && let Some(gone) = slot.replica.part_mut(part).take()
+                    && let Some(removed) = entry.replica.part_mut(part).take()
                 {
-                    slot.addresses.remove(&gone.id);
+                    entry.addresses.remove(&removed.id);
                     self.dirty.insert(key.clone());
                 }
             }
@@ -155,49 +155,49 @@ impl<R: Records> Controller<R> {
         let Some((key, part)) = self.find(event) else { return };
         self.touched += 1;
         let id = &event.container;
-        let Some(slot) = self.world.slots.get_mut(&key) else { return };
-        let is_ours = slot.replica.is_changing();
-        let Some(seen) = slot.replica.part_mut(part).as_mut() else { return };
+        let Some(entry) = self.world.slots.get_mut(&key) else { return };
+        let is_expected = entry.replica.is_changing();
+        let Some(observed) = entry.replica.part_mut(part).as_mut() else { return };
         match event.change {
             ContainerChange::Started => {
                 // If the container is already known to be running, keep the more accurate observed
                 // data.
-                if seen.state != EngineState::Running {
-                    seen.started_at = Some(event.time);
-                    seen.oom_killed = false;
-                    if !is_ours {
+                if observed.state != EngineState::Running {
+                    observed.started_at = Some(event.time);
+                    observed.oom_killed = false;
+                    if !is_expected {
                         self.commands.push(Command::MakeRoutes(id.clone()));
                     }
                 }
-                seen.state = EngineState::Running;
-                seen.exit_code = None;
-                seen.finished_at = None;
+                observed.state = EngineState::Running;
+                observed.exit_code = None;
+                observed.finished_at = None;
             }
             ContainerChange::Died(code) => {
-                seen.state = EngineState::Exited;
-                seen.exit_code = Some(code);
-                seen.finished_at = Some(event.time);
+                observed.state = EngineState::Exited;
+                observed.exit_code = Some(code);
+                observed.finished_at = Some(event.time);
                 // The engine may now reassign these addresses.
-                slot.addresses.remove(id);
+                entry.addresses.remove(id);
             }
             ContainerChange::Signalled => {
                 if part == ContainerSlot::Main {
-                    slot.replica.memory.signalled(id);
+                    entry.replica.memory.signalled(id);
                 }
                 return;
             }
-            ContainerChange::OutOfMemory => seen.oom_killed = true,
-            ContainerChange::Removed => *slot.replica.part_mut(part) = None,
-            ContainerChange::Paused => seen.state = EngineState::Paused,
-            ContainerChange::Unpaused => seen.state = EngineState::Running,
-            ContainerChange::Connected if !is_ours && seen.state == EngineState::Running => {
+            ContainerChange::OutOfMemory => observed.oom_killed = true,
+            ContainerChange::Removed => *entry.replica.part_mut(part) = None,
+            ContainerChange::Paused => observed.state = EngineState::Paused,
+            ContainerChange::Unpaused => observed.state = EngineState::Running,
+            ContainerChange::Connected if !is_expected && observed.state == EngineState::Running => {
                 self.commands.push(Command::MakeRoutes(id.clone()));
             }
             ContainerChange::Connected | ContainerChange::Disconnected => {
                 self.commands.push(Command::ForgetRoutes(id.clone()));
             }
         }
-        slot.touched = self.touched;
+        entry.touched = self.touched;
         if matches!(
             event.change,
             ContainerChange::Started | ContainerChange::Connected | ContainerChange::Disconnected
@@ -210,46 +210,46 @@ impl<R: Records> Controller<R> {
     /// Finds the replica and part that an event refers to. It matches by container id, because
     /// network events carry nothing else and containers get renamed.
     fn find(&self, event: &ContainerEvent) -> Option<(ReplicaKey, ContainerSlot)> {
-        let part_of = |slot: &ReplicaEntry| {
-            let is_it = |part: &ContainerSlot| {
-                slot.replica.part(*part).is_some_and(|it| it.id == event.container)
+        let slot_of = |entry: &ReplicaEntry| {
+            let is_match = |part: &ContainerSlot| {
+                entry.replica.part(*part).is_some_and(|it| it.id == event.container)
             };
-            ContainerSlot::ALL.into_iter().find(is_it)
+            ContainerSlot::ALL.into_iter().find(is_match)
         };
         if let Some(replica) = &event.replica {
-            let slot = self.world.slots.get(replica)?;
-            return Some((replica.clone(), part_of(slot)?));
+            let entry = self.world.slots.get(replica)?;
+            return Some((replica.clone(), slot_of(entry)?));
         }
-        let mut slots = self.world.slots.iter();
-        slots.find_map(|(key, slot)| Some((key.clone(), part_of(slot)?)))
+        let mut entries = self.world.slots.iter();
+        entries.find_map(|(key, entry)| Some((key.clone(), slot_of(entry)?)))
     }
 
     /// Applies the state of a newly started container before its start action finishes.
     pub fn container_started(&mut self, container: &ListedContainer) {
-        if let Some(slot) = self.world.slots.get_mut(&container.replica) {
-            slot.started(container);
+        if let Some(entry) = self.world.slots.get_mut(&container.replica) {
+            entry.started(container);
         }
     }
 
     /// Reports the progress of a pull, if it is still in progress.
     pub fn report_pull_progress(&mut self, key: &ReplicaKey, progress: String) {
-        let Some(slot) = self.world.slots.get_mut(key) else { return };
-        if !slot.replica.busy.as_ref().is_some_and(|(kind, _)| matches!(kind, ActionKind::Pull(_)))
+        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        if !entry.replica.busy.as_ref().is_some_and(|(kind, _)| matches!(kind, ActionKind::Pull(_)))
         {
             return;
         }
-        slot.replica.status.reason = Some(Reason::new(PULLING, progress));
+        entry.replica.status.reason = Some(Reason::new(PULLING, progress));
         self.report(key, Vec::new());
     }
 
     /// Sets or clears the warnings that the engine returned when it created a container.
     pub fn set_warnings(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Vec<String>) {
-        let Some(slot) = self.world.slots.get_mut(key) else { return };
-        if slot.replica.status.warnings == warnings {
+        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        if entry.replica.status.warnings == warnings {
             return;
         }
         let events = warnings.iter().map(|text| event(key, now, "warning", text)).collect();
-        slot.replica.status.warnings = warnings;
+        entry.replica.status.warnings = warnings;
         self.report(key, events);
     }
 
@@ -259,9 +259,9 @@ impl<R: Records> Controller<R> {
     ///
     /// Returns the reason that such a container cannot run now.
     pub fn one_off(&self, key: &ReplicaKey) -> Result<OneOff, Reason> {
-        let slot = self.world.slots.get(key);
+        let entry = self.world.slots.get(key);
         OneOff::new(
-            &slot.ok_or_else(|| Reason::new("NotHere", "it is not running on any node"))?.replica,
+            &entry.ok_or_else(|| Reason::new("NotHere", "it is not running on any node"))?.replica,
         )
     }
 
@@ -273,10 +273,10 @@ impl<R: Records> Controller<R> {
         id: &str,
         addresses: Option<BTreeMap<String, String>>,
     ) {
-        let Some(slot) = self.world.slots.get_mut(key) else { return };
+        let Some(entry) = self.world.slots.get_mut(key) else { return };
         match addresses {
-            Some(addresses) => drop(slot.set_addresses(id, addresses)),
-            None => drop(slot.addresses.remove(id)),
+            Some(addresses) => drop(entry.set_addresses(id, addresses)),
+            None => drop(entry.addresses.remove(id)),
         }
         self.dirty.insert(key.clone());
     }

@@ -27,11 +27,11 @@ impl<R: Records> Objects for GenerationObjects<'_, R> {
 impl<'a, R: Records> GenerationObjects<'a, R> {
     /// Builds the view for `object`'s generation, or returns the reason it cannot be determined.
     pub(crate) fn for_object(
-        world: &'a NodeState<R>,
+        state: &'a NodeState<R>,
         records: &R,
         object: &R::Object,
     ) -> Result<Self, Reason> {
-        Ok(Self { world, own: records.lookups_at(object)? })
+        Ok(Self { world: state, own: records.lookups_at(object)? })
     }
 
     /// Returns a reason if the pinned version of an object in `used` is unavailable.

@@ -33,21 +33,21 @@ impl<R: Records> NodeState<R> {
     /// Resets the backoff of all failed pulls after registry credentials changed. Returns the
     /// affected replicas.
     pub(crate) fn pull_again(&mut self) -> Vec<ReplicaKey> {
-        let failed = |slot: &ReplicaEntry| slot.replica.status.image_state == ImageState::Failed;
-        let slots = self.slots.iter_mut().filter(|(_, slot)| failed(slot));
-        let again = slots.map(|(key, slot)| {
-            slot.replica.reset_backoff();
+        let failed = |entry: &ReplicaEntry| entry.replica.status.image_state == ImageState::Failed;
+        let entries = self.slots.iter_mut().filter(|(_, entry)| failed(entry));
+        let keys = entries.map(|(key, entry)| {
+            entry.replica.reset_backoff();
             key.clone()
         });
-        again.collect()
+        keys.collect()
     }
 }
 
 impl ReplicaEntry {
     /// Sets the digests of a container's image and returns whether they changed.
     pub(crate) fn set_image(&mut self, container: &str, digests: Vec<String>) -> bool {
-        let parts = [&self.replica.main, &self.replica.init, &self.replica.previous];
-        let ids: Vec<&str> = parts.into_iter().flatten().map(|seen| seen.id.as_str()).collect();
+        let containers = [&self.replica.main, &self.replica.init, &self.replica.previous];
+        let ids: Vec<&str> = containers.into_iter().flatten().map(|observed| observed.id.as_str()).collect();
         self.images.retain(|id, _| id == container || ids.contains(&id.as_str()));
         self.images.insert(container.to_owned(), digests.clone()) != Some(digests)
     }
@@ -56,14 +56,14 @@ impl ReplicaEntry {
     /// image.
     pub(crate) fn adopt_unpinned(&mut self) {
         let Some(rendering) = &self.rendering else { return };
-        let (Ok(target), Some(plain)) = (&rendering.target, &rendering.plain_hash) else { return };
+        let (Ok(target), Some(unpinned)) = (&rendering.target, &rendering.plain_hash) else { return };
         let wanted = digest(&target.rendered.main.image);
-        for seen in [&mut self.replica.main, &mut self.replica.previous].into_iter().flatten() {
-            let images = self.images.get(&seen.id);
+        for observed in [&mut self.replica.main, &mut self.replica.previous].into_iter().flatten() {
+            let images = self.images.get(&observed.id);
             // Keep the container while its image is unknown.
-            let runs = images.is_none_or(|images| images.iter().any(|it| digest(it) == wanted));
-            if seen.spec_hash == *plain && (runs || wanted.is_none()) {
-                seen.spec_hash.clone_from(&target.main_hash);
+            let has_digest = images.is_none_or(|images| images.iter().any(|it| digest(it) == wanted));
+            if observed.spec_hash == *unpinned && (has_digest || wanted.is_none()) {
+                observed.spec_hash.clone_from(&target.main_hash);
             }
         }
     }
@@ -81,10 +81,10 @@ impl ReplicaEntry {
             status.image = image.to_owned();
         }
         let main = self.replica.main.as_ref();
-        let own = target.filter(|it| main.is_some_and(|main| main.spec_hash == it.main_hash));
-        let own = own.and_then(|it| digest(&it.rendered.main.image));
+        let pinned = target.filter(|it| main.is_some_and(|main| main.spec_hash == it.main_hash));
+        let pinned = pinned.and_then(|it| digest(&it.rendered.main.image));
         let images = main.and_then(|main| self.images.get(&main.id));
-        let found = own.or_else(|| digest(images?.first()?));
+        let found = pinned.or_else(|| digest(images?.first()?));
         status.image_digest = found.unwrap_or_default().to_owned();
     }
 }

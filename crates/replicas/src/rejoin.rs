@@ -15,13 +15,13 @@ impl<R: Records> Controller<R> {
         let mut is_any_disconnected = false;
         for container in containers.iter().filter(|it| it.part != ContainerSlot::Init) {
             let key = &container.replica;
-            let Some(slot) = self.world.slots.get(key) else { continue };
-            let wanted = slot.replica.wanted.as_ref();
-            let target = wanted.and_then(|wanted| wanted.target.as_ref().ok()).cloned();
+            let Some(entry) = self.world.slots.get(key) else { continue };
+            let desired = entry.replica.wanted.as_ref();
+            let target = desired.and_then(|desired| desired.target.as_ref().ok()).cloned();
             let Some(target) = target.filter(|it| it.main_hash == container.seen.spec_hash) else {
                 continue;
             };
-            let networks = if slot.replica.is_changing() {
+            let networks = if entry.replica.is_changing() {
                 Vec::new()
             } else {
                 self.world.left_networks(container, &target)
@@ -29,10 +29,10 @@ impl<R: Records> Controller<R> {
             let disconnected = (!networks.is_empty()).then(|| {
                 format!("the container was disconnected from network `{}`", networks.join("`, `"))
             });
-            if let Some(slot) = self.world.slots.get_mut(key)
-                && slot.disconnected != disconnected
+            if let Some(entry) = self.world.slots.get_mut(key)
+                && entry.disconnected != disconnected
             {
-                slot.disconnected = disconnected;
+                entry.disconnected = disconnected;
                 self.dirty.insert(key.clone());
             }
             if networks.is_empty() {
@@ -68,8 +68,8 @@ impl<R: Records> NodeState<R> {
     /// Returns the managed networks that a running container should be connected to but is not.
     fn left_networks(&self, container: &ListedContainer, target: &RenderedTarget) -> Vec<String> {
         let mode = target.rendered.main.network_mode.as_str();
-        let is_plain = !matches!(mode, "host" | "none") && !mode.starts_with("container:");
-        if container.seen.state != EngineState::Running || !is_plain {
+        let is_attachable = !matches!(mode, "host" | "none") && !mode.starts_with("container:");
+        if container.seen.state != EngineState::Running || !is_attachable {
             return Vec::new();
         }
         // With other drivers, a connected container may have no address.
@@ -77,12 +77,12 @@ impl<R: Records> NodeState<R> {
             Some(Spec::Network(spec)) => matches!(spec.driver.as_str(), "" | "bridge" | "overlay"),
             _ => false,
         };
-        let is_there = |name: &str| {
+        let exists = |name: &str| {
             target.rendered.needs.iter().any(|it| {
                 it.name == name && has_addresses(it) && self.infrastructure.get(it) == Some(&Ok(()))
             })
         };
         let listed = target.rendered.main.networks.iter().map(|it| it.network.clone());
-        listed.filter(|name| !container.addresses.contains_key(name) && is_there(name)).collect()
+        listed.filter(|name| !container.addresses.contains_key(name) && exists(name)).collect()
     }
 }

@@ -14,33 +14,33 @@ impl<R: Records> Controller<R> {
     /// Queues a sync of the replica's seeds, unless they were already synced for the current
     /// rendering.
     pub(crate) fn sync_seeds(&mut self, key: &ReplicaKey) {
-        let Some(slot) = self.world.slots.get_mut(key) else { return };
-        let Some(target) = slot.replica.wanted.as_ref().and_then(|it| it.target.as_ref().ok())
+        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let Some(target) = entry.replica.wanted.as_ref().and_then(|it| it.target.as_ref().ok())
         else {
             return;
         };
-        let runs = slot.replica.main.as_ref().is_some_and(|main| {
+        let is_running = entry.replica.main.as_ref().is_some_and(|main| {
             main.state == EngineState::Running && main.spec_hash == target.main_hash
         });
-        let is_done = slot.seeded.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
-        if target.rendered.main.seeds.is_empty() || !runs || is_done || slot.replica.is_changing() {
+        let is_done = entry.seeded.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
+        if target.rendered.main.seeds.is_empty() || !is_running || is_done || entry.replica.is_changing() {
             return;
         }
-        slot.seeded = Some(Arc::clone(target));
+        entry.seeded = Some(Arc::clone(target));
         let spec = Box::new(target.rendered.main.clone());
         self.commands.push(Command::SyncSeeds { key: key.clone(), spec });
     }
 
-    /// Records the result of a seed sync. `kept` holds warnings about files that were left
+    /// Records the result of a seed sync. `warnings` holds warnings about files that were left
     /// unchanged. `None` means that the sync failed; it is retried when the replica is next
     /// reconciled.
-    pub fn seeds_synced(&mut self, now: Timestamp, key: &ReplicaKey, kept: Option<Vec<String>>) {
-        let Some(slot) = self.world.slots.get_mut(key) else { return };
-        match kept {
-            None => slot.seeded = None,
-            Some(kept) if kept.is_empty() => {}
-            Some(kept) => {
-                let events = kept.iter().map(|text| event(key, now, "warning", text)).collect();
+    pub fn seeds_synced(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Option<Vec<String>>) {
+        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        match warnings {
+            None => entry.seeded = None,
+            Some(warnings) if warnings.is_empty() => {}
+            Some(warnings) => {
+                let events = warnings.iter().map(|text| event(key, now, "warning", text)).collect();
                 self.report(key, events);
             }
         }

@@ -81,15 +81,15 @@ impl ReplicaEntry {
 
     /// Applies the observed state of a started container before the start's outcome arrives.
     pub(crate) fn started(&mut self, container: &ListedContainer) {
-        let seen = &container.seen;
-        self.set_addresses(&seen.id, container.addresses.clone());
-        let main = self.replica.main.as_mut().filter(|main| main.id == seen.id);
-        let begins = |state| matches!(state, EngineState::Created | EngineState::Running);
-        if let Some(main) = main.filter(|main| begins(main.state))
-            && seen.state == EngineState::Running
+        let observed = &container.seen;
+        self.set_addresses(&observed.id, container.addresses.clone());
+        let main = self.replica.main.as_mut().filter(|main| main.id == observed.id);
+        let is_starting = |state| matches!(state, EngineState::Created | EngineState::Running);
+        if let Some(main) = main.filter(|main| is_starting(main.state))
+            && observed.state == EngineState::Running
         {
-            main.state = seen.state;
-            main.started_at = seen.started_at;
+            main.state = observed.state;
+            main.started_at = observed.started_at;
         }
     }
 

@@ -15,13 +15,13 @@ use crate::{
 impl<R: Records> NodeState<R> {
     /// Updates the desired state and volume locations in a replica's slot, if it has one.
     pub(crate) fn refresh_wanted(&mut self, records: &R, key: &ReplicaKey) {
-        let wanted = self.wanted(records, key);
-        let located = self.located(key);
+        let desired = self.wanted(records, key);
+        let locations = self.located(key);
         let is_stopped = self.is_stopped(key);
-        if let Some(slot) = self.slots.get_mut(key) {
-            slot.replica.wanted = wanted;
-            slot.replica.is_stopped = is_stopped;
-            slot.replica.located = located;
+        if let Some(entry) = self.slots.get_mut(key) {
+            entry.replica.wanted = desired;
+            entry.replica.is_stopped = is_stopped;
+            entry.replica.located = locations;
         }
     }
 
@@ -36,9 +36,9 @@ impl<R: Records> NodeState<R> {
         let definition =
             self.object(&owner).map(|object| of_replica(object.uid).unwrap_or(object).definition);
         let name = |node| self.cluster.name(node);
-        let mut located = VolumeLocations::new(self.node_id, volumes, definition, name);
-        located.is_removed &= !self.unreadable.contains(&owner);
-        located
+        let mut locations = VolumeLocations::new(self.node_id, volumes, definition, name);
+        locations.is_removed &= !self.unreadable.contains(&owner);
+        locations
     }
 
     /// Returns whether the replica is assigned to this node.
@@ -55,9 +55,9 @@ impl<R: Records> NodeState<R> {
 
     /// Loads the definition of a generation unless it is current or already cached.
     fn fetch(&mut self, records: &R, owner: &ObjectKey, generation: u64) {
-        let is_present = self.object(owner).is_some_and(|it| it.generation == generation);
+        let is_current = self.object(owner).is_some_and(|it| it.generation == generation);
         let id = (owner.clone(), generation);
-        if is_present || self.former.contains_key(&id) {
+        if is_current || self.former.contains_key(&id) {
             return;
         }
         if let Some(object) = records.at_generation(owner, generation) {
@@ -67,8 +67,8 @@ impl<R: Records> NodeState<R> {
 
     /// Returns an object at a generation, if it is current or cached.
     fn version(&self, owner: &ObjectKey, uid: &str, generation: u64) -> Option<&R::Object> {
-        let present = self.objects.get(owner).filter(|it| R::view(it).generation == generation);
-        let found = present.or_else(|| self.former.get(&(owner.clone(), generation)))?;
+        let current = self.objects.get(owner).filter(|it| R::view(it).generation == generation);
+        let found = current.or_else(|| self.former.get(&(owner.clone(), generation)))?;
         (R::view(found).uid == uid).then_some(found)
     }
 
@@ -93,7 +93,7 @@ impl<R: Records> NodeState<R> {
             assigned,
             others: &self.cluster.others(key),
             volumes: &self.cluster.volumes(key),
-            runs_here: self.slots.get(key).is_some_and(|slot| slot.replica.runs()),
+            runs_here: self.slots.get(key).is_some_and(|entry| entry.replica.runs()),
         };
         let (generation, order, transfer) =
             match Desired::compute(&view, |node| self.cluster.name(node)) {
@@ -106,9 +106,9 @@ impl<R: Records> NodeState<R> {
         if let Ok(target) = &target {
             self.note_needs(target);
         }
-        let waits = self.dependency_state(key, &depends, generation);
-        if let Some(slot) = self.slots.get_mut(key) {
-            slot.depends = depends.iter().map(|d| d.group.clone()).collect();
+        let state = self.dependency_state(key, &depends, generation);
+        if let Some(entry) = self.slots.get_mut(key) {
+            entry.depends = depends.iter().map(|d| d.group.clone()).collect();
         }
         Some(DesiredReplica {
             generation,
@@ -118,7 +118,7 @@ impl<R: Records> NodeState<R> {
             target,
             order,
             restart_token: self.restarts.get(key).cloned().unwrap_or_default(),
-            dependencies: waits,
+            dependencies: state,
             dependency_names: depends.iter().map(|d| format!("{}.{}", d.group, d.name)).collect(),
         })
     }
@@ -151,49 +151,49 @@ impl<R: Records> NodeState<R> {
         uid: &str,
         generation: u64,
     ) -> Option<Result<Arc<RenderedTarget>, Reason>> {
-        let kept = self.slots.get(key).and_then(|slot| slot.rendering.as_ref());
-        if let Some(kept) = kept
-            && kept.uid == uid
-            && kept.generation == generation
+        let cached = self.slots.get(key).and_then(|entry| entry.rendering.as_ref());
+        if let Some(cached) = cached
+            && cached.uid == uid
+            && cached.generation == generation
         {
-            return Some(kept.target.clone());
+            return Some(cached.target.clone());
         }
         let object = self.version(&key.object(), uid, generation)?;
-        let known = match GenerationObjects::for_object(self, records, object) {
-            Ok(known) => known,
+        let objects = match GenerationObjects::for_object(self, records, object) {
+            Ok(objects) => objects,
             Err(reason) => return Some(Err(reason)),
         };
         let object = R::view(object);
         let node = NodeFacts { is_origin: object.applied_at == self.node_id, ..self.node.clone() };
-        let (rendered, used) = render(key, object.definition, &known, &node, object.updated);
+        let (rendered, used) = render(key, object.definition, &objects, &node, object.updated);
         // Rendering treats an unreadable object, such as a volume, as absent, which would yield a
         // different container.
         let unreadable = used.iter().find(|key| self.unreadable.contains(key));
-        let rendered = match (unreadable, known.missing(&used)) {
+        let rendered = match (unreadable, objects.missing(&used)) {
             (Some(unreadable), _) => Err(unreadable_object(unreadable)),
             (None, Some(missing)) => Err(missing),
             (None, None) => rendered,
         };
         let ObjectView { restart, images, .. } = object;
-        let mut plain_hash = None;
+        let mut unpinned_hash = None;
         let target = rendered.map(|mut rendered| {
-            let plain = (!images.is_empty()).then(|| digests(records, &rendered, restart).0);
-            plain_hash = plain.filter(|_| image::pin(&mut rendered, images));
+            let unpinned = (!images.is_empty()).then(|| digests(records, &rendered, restart).0);
+            unpinned_hash = unpinned.filter(|_| image::pin(&mut rendered, images));
             let (main_hash, init_hash) = digests(records, &rendered, restart);
             Arc::new(RenderedTarget { rendered, main_hash, init_hash })
         });
-        if let Some(slot) = self.slots.get_mut(key) {
+        if let Some(entry) = self.slots.get_mut(key) {
             if let Ok(target) = &target {
-                slot.replica.last_stop_timeout = Some(target.rendered.stop_timeout);
+                entry.replica.last_stop_timeout = Some(target.rendered.stop_timeout);
             }
             // The user may have fixed the credentials or pull policy, which are not part of the
             // digest.
-            if slot.rendering.is_some() {
-                slot.replica.reset_backoff();
+            if entry.rendering.is_some() {
+                entry.replica.reset_backoff();
             }
             let uid = uid.to_owned();
             let target = target.clone();
-            slot.rendering = Some(Rendering { uid, generation, used, target, plain_hash });
+            entry.rendering = Some(Rendering { uid, generation, used, target, plain_hash: unpinned_hash });
         }
         Some(target)
     }
@@ -201,7 +201,7 @@ impl<R: Records> NodeState<R> {
     /// Evicts the cached generations of an object that was deleted or recreated.
     pub(crate) fn forget_former(&mut self, object: &ObjectKey) {
         let uid = self.objects.get(object).map(|object| R::view(object).uid);
-        self.former.retain(|(key, _), former| key != object || Some(R::view(former).uid) == uid);
+        self.former.retain(|(key, _), cached| key != object || Some(R::view(cached).uid) == uid);
     }
 
     /// Records the volumes that this node must create and the overlay networks it needs a subnet

@@ -144,10 +144,10 @@ impl<R: Records> NodeState<R> {
             }
         }
         // Any object may have changed, so invalidate all renderings.
-        for slot in self.slots.values_mut() {
-            slot.rendering = None;
-            if !self.restarts.contains_key(&slot.replica.status.key) {
-                slot.replica.status.restart_token.clear();
+        for entry in self.slots.values_mut() {
+            entry.rendering = None;
+            if !self.restarts.contains_key(&entry.replica.status.key) {
+                entry.replica.status.restart_token.clear();
             }
         }
     }
@@ -162,9 +162,9 @@ impl<R: Records> NodeState<R> {
             }
             match serde_json::from_slice::<ReplicaStatus>(&kv.value) {
                 Ok(status) => {
-                    let mut slot = ReplicaEntry::new(status.clone());
-                    slot.reported = Some(status);
-                    self.slots.insert(key, slot);
+                    let mut entry = ReplicaEntry::new(status.clone());
+                    entry.reported = Some(status);
+                    self.slots.insert(key, entry);
                 }
                 Err(error) => {
                     tracing::error!(key = %kv.key, %error, "cannot decode a replica status")
@@ -192,23 +192,23 @@ impl<R: Records> NodeState<R> {
     /// Returns all replicas that are assigned to this node or have a slot.
     pub(crate) fn all_replicas(&self) -> BTreeSet<ReplicaKey> {
         let mut keys: BTreeSet<_> = self.slots.keys().cloned().collect();
-        let here = self.cluster.assignments.iter().filter(|(_, a)| a.node == Some(self.node_id));
-        keys.extend(here.map(|(key, _)| key.clone()));
+        let local = self.cluster.assignments.iter().filter(|(_, a)| a.node == Some(self.node_id));
+        keys.extend(local.map(|(key, _)| key.clone()));
         keys
     }
 
     /// Returns the replicas of `object` that are assigned to this node.
     pub(crate) fn replicas_of(&self, object: &ObjectKey) -> Vec<ReplicaKey> {
         let assigned = self.cluster.assigned(&object.group, &object.name);
-        let here = assigned.filter(|(_, a)| a.node == Some(self.node_id));
-        here.map(|(key, _)| key.clone()).collect()
+        let local = assigned.filter(|(_, a)| a.node == Some(self.node_id));
+        local.map(|(key, _)| key.clone()).collect()
     }
 
     /// Returns a replica's status on its assigned node.
     fn status(&self, key: &ReplicaKey) -> Option<RemoteStatus> {
         let node = self.cluster.assignments.get(key)?.node?;
         if node == self.node_id {
-            return self.slots.get(key).map(|slot| RemoteStatus::from_status(&slot.replica.status));
+            return self.slots.get(key).map(|entry| RemoteStatus::from_status(&entry.replica.status));
         }
         self.cluster.status(key, node)
     }
@@ -220,9 +220,9 @@ impl<R: Records> NodeState<R> {
             keys.extend(self.replicas_of(object));
             keys.extend(self.dependents_of(&object.group));
         }
-        for (key, slot) in &self.slots {
+        for (key, entry) in &self.slots {
             let of_object = key.object() == *object;
-            if of_object || slot.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
+            if of_object || entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
                 keys.insert(key.clone());
             }
         }
@@ -232,38 +232,38 @@ impl<R: Records> NodeState<R> {
     /// Returns the replicas that are waiting for a dependency in `group`. Others check their
     /// dependencies when they reach that step.
     pub(crate) fn dependents_of(&self, group: &str) -> Vec<ReplicaKey> {
-        let waits = |slot: &ReplicaEntry| {
+        let is_waiting = |entry: &ReplicaEntry| {
             matches!(
-                slot.replica.status.state,
+                entry.replica.status.state,
                 ReplicaState::DependsChecking | ReplicaState::DependsFailed
             )
         };
         self.slots
             .iter()
-            .filter(|(_, slot)| waits(slot) && slot.depends.contains(group))
+            .filter(|(_, entry)| is_waiting(entry) && entry.depends.contains(group))
             .map(|(key, _)| key.clone())
             .collect()
     }
 
     /// Invalidates the renderings that used `object`.
     pub(crate) fn forget_renderings(&mut self, object: &ObjectKey) {
-        for slot in self.slots.values_mut() {
-            if slot.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
-                slot.rendering = None;
-                slot.replica.reset_backoff();
+        for entry in self.slots.values_mut() {
+            if entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
+                entry.rendering = None;
+                entry.replica.reset_backoff();
             }
         }
     }
 
     /// Returns a replica's slot, creating it if needed, and whether it was created.
     pub(crate) fn slot(&mut self, key: &ReplicaKey, now: Timestamp) -> (&mut ReplicaEntry, bool) {
-        let fresh = !self.slots.contains_key(key);
-        if fresh {
+        let is_new = !self.slots.contains_key(key);
+        if is_new {
             let mut status = ReplicaStatus::new(key.clone(), &self.node.name, self.node_id, now);
             // Ignore restart requests that predate the replica.
             status.restart_token = self.restarts.get(key).cloned().unwrap_or_default();
             self.slots.insert(key.clone(), ReplicaEntry::new(status));
         }
-        (self.slots.get_mut(key).expect("inserted just now if it was not there"), fresh)
+        (self.slots.get_mut(key).expect("inserted just now if it was not there"), is_new)
     }
 }

@@ -41,8 +41,8 @@ impl OwnImages {
     ///
     /// # Errors
     /// Fails if the engine is unreachable.
-    pub async fn offers(&self, question: &ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
-        image_offers(&*self.engine, question).await.map_err(failed)
+    pub async fn offers(&self, query: &ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
+        image_offers(&*self.engine, query).await.map_err(failed)
     }
 
     /// Streams an image, first waiting for a free export slot.
@@ -50,14 +50,14 @@ impl OwnImages {
     /// # Errors
     /// Fails if the image is missing, the engine is unreachable or the node is stopping.
     pub async fn open(&self, request: &ImageRequest) -> Result<ImageStream, ServiceError> {
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let turn = turn.map_err(|_| ServiceError("the node is stopping".to_owned()))?;
-        let without = usize::try_from(request.without).unwrap_or(0);
-        let pieces = self.engine.save_image(&request.id, without).await.map_err(failed)?;
-        Ok(pieces
-            .map(move |piece| {
-                let _held = &turn;
-                piece.map_err(|error| io::Error::other(error.full_message()))
+        let permit = Arc::clone(&self.turns).acquire_owned().await;
+        let permit = permit.map_err(|_| ServiceError("the node is stopping".to_owned()))?;
+        let skip_layers = usize::try_from(request.without).unwrap_or(0);
+        let chunks = self.engine.save_image(&request.id, skip_layers).await.map_err(failed)?;
+        Ok(chunks
+            .map(move |chunk| {
+                let _held = &permit;
+                chunk.map_err(|error| io::Error::other(error.full_message()))
             })
             .boxed())
     }
@@ -77,12 +77,12 @@ pub struct PeerImages {
 
 impl PeerImages {
     /// Queries every other member. A member that does not respond gives `None`.
-    async fn ask(&self, question: &ImageQuery) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
+    async fn ask(&self, query: &ImageQuery) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
         let members = self.control.members().unwrap_or_default();
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
-        let ask = |member: smr_model::Member| async move {
+        let query_member = |member: smr_model::Member| async move {
             let holder = ImageHolder { id: member.id, name: member.name };
-            let offers = match self.peers.images(holder.id, question).await {
+            let offers = match self.peers.images(holder.id, query).await {
                 Ok(offers) => Some(offers),
                 // A node of the previous release cannot serve images.
                 Err(PeerError::Refused { refusal: Refusal::Path, .. }) => Some(Vec::new()),
@@ -93,36 +93,36 @@ impl PeerImages {
             };
             (holder, offers)
         };
-        join_all(others.map(ask)).await
+        join_all(others.map(query_member)).await
     }
 }
 
 #[async_trait]
 impl OtherNodesImages for PeerImages {
-    async fn find(&self, question: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)> {
-        let found = self.ask(question).await.into_iter();
+    async fn find(&self, query: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)> {
+        let found = self.ask(query).await.into_iter();
         found.filter_map(|(holder, offers)| Some((holder, offers?))).collect()
     }
 
     async fn open(&self, node: u64, request: &ImageRequest) -> Result<Archive<io::Error>, String> {
-        let pieces = self.peers.image(node, request).await.map_err(|error| error.report())?;
-        Ok(with_idle_timeout(pieces))
+        let chunks = self.peers.image(node, request).await.map_err(|error| error.report())?;
+        Ok(with_idle_timeout(chunks))
     }
 }
 
 /// Wraps a stream with an idle timeout.
-fn with_idle_timeout(pieces: ImageStream) -> Archive<io::Error> {
-    let next = |pieces: Option<ImageStream>| async move {
-        let mut pieces = pieces?;
-        match tokio::time::timeout(SILENCE, pieces.next()).await {
-            Ok(piece) => Some((piece?, Some(pieces))),
+fn with_idle_timeout(chunks: ImageStream) -> Archive<io::Error> {
+    let next = |chunks: Option<ImageStream>| async move {
+        let mut chunks = chunks?;
+        match tokio::time::timeout(SILENCE, chunks.next()).await {
+            Ok(chunk) => Some((chunk?, Some(chunks))),
             Err(_) => {
                 let text = format!("no data received for {} s", SILENCE.as_secs());
                 Some((Err(io::Error::new(io::ErrorKind::TimedOut, text)), None))
             }
         }
     };
-    stream::unfold(Some(pieces), next).boxed()
+    stream::unfold(Some(chunks), next).boxed()
 }
 
 /// The image operations of the control API.
@@ -138,9 +138,9 @@ pub struct NodeImages {
 #[async_trait]
 impl Images for NodeImages {
     async fn stored(&self) -> Result<StoredImageList, ApiError> {
-        let question = ImageQuery::default();
+        let query = ImageQuery::default();
         let (own, others) =
-            tokio::join!(image_offers(&*self.engine, &question), self.others.ask(&question));
+            tokio::join!(image_offers(&*self.engine, &query), self.others.ask(&query));
         let name = self.control.node_name().to_owned();
         let own = own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
         let nodes = std::iter::once((name, own.ok()));
@@ -160,18 +160,18 @@ impl Images for NodeImages {
             );
             return Err(ApiError::new(Code::TooLarge, message).hint("push it to a registry"));
         }
-        let present = match push.id.as_str() {
+        let existing = match push.id.as_str() {
             "" => None,
             id => self.engine.image_content(id).await.map_err(unavailable)?,
         };
-        let layers = match present {
+        let layers = match existing {
             Some(_) => push.layers.len(),
             None => self.engine.layers_present(&push.layers).await.map_err(unavailable)?,
         };
         let info = self.engine.info().await.map_err(unavailable)?;
         Ok(ImagePushPlan {
             node: self.control.node_name().to_owned(),
-            present: present.is_some(),
+            present: existing.is_some(),
             layers: u32::try_from(layers).unwrap_or(0),
             warning: arch_warning(&push.image, &push.arch, &info.arch),
         })
@@ -187,22 +187,22 @@ impl Images for NodeImages {
         let id = match &query.present {
             Some(id) => {
                 let found = self.engine.image_content(id).await.map_err(unavailable)?;
-                let gone = || {
+                let missing = || {
                     let message = format!("`{id}` is no longer on this node");
                     ApiError::new(Code::Conflict, message).hint("push it again")
                 };
-                found.ok_or_else(gone)?.id
+                found.ok_or_else(missing)?.id
             }
             None => {
                 let mut bytes = 0;
-                let pieces = archive.map_err(|error| io::Error::other(error.message));
-                let pieces = pieces.map(move |piece| {
-                    let piece = piece?;
-                    bytes += piece.len() as u64;
+                let chunks = archive.map_err(|error| io::Error::other(error.message));
+                let chunks = chunks.map(move |chunk| {
+                    let chunk = chunk?;
+                    bytes += chunk.len() as u64;
                     let too_large = || io::Error::other("the archive is too large");
-                    if bytes > LARGEST { Err(too_large()) } else { Ok(piece) }
+                    if bytes > LARGEST { Err(too_large()) } else { Ok(chunk) }
                 });
-                self.engine.load_image(pieces.boxed()).await.map_err(refused)?
+                self.engine.load_image(chunks.boxed()).await.map_err(refused)?
             }
         };
         self.engine.tag_image(&id, &query.image).await.map_err(unavailable)?;
@@ -269,8 +269,8 @@ fn stored(
         };
         for offer in offers {
             // Hide the internal tags of copied images.
-            let named = offer.references.iter().filter(|name| copied_digest(name).is_none());
-            for name in named {
+            let tags = offer.references.iter().filter(|name| copied_digest(name).is_none());
+            for name in tags {
                 let item = items.entry((name.clone(), offer.digest.clone())).or_insert_with(|| {
                     let known = pushed.get(&full_image_name(name));
                     StoredImage {

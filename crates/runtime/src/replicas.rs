@@ -26,9 +26,9 @@ impl AllReplicas {
         &self,
         replica: &ReplicaKey,
         need: Need,
-        handed_on: bool,
+        is_forwarded: bool,
     ) -> Result<Option<Client>, ApiError> {
-        if handed_on {
+        if is_forwarded {
             return Ok(None);
         }
         node_of(&self.others, replica, need)
@@ -41,10 +41,10 @@ impl ReplicaStreams for AllReplicas {
         &self,
         replica: &ReplicaKey,
         query: &LogQuery,
-        handed_on: bool,
+        is_forwarded: bool,
     ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError> {
         let need = if query.previous { Need::Nothing } else { Need::Container };
-        match self.node_of(replica, need, handed_on)? {
+        match self.node_of(replica, need, is_forwarded)? {
             Some(node) => logs(&node, replica, query).await,
             None => self.local.logs(replica, query, true).await,
         }
@@ -54,9 +54,9 @@ impl ReplicaStreams for AllReplicas {
         &self,
         replica: &ReplicaKey,
         query: &LogQuery,
-        handed_on: bool,
+        is_forwarded: bool,
     ) -> Result<BoxStream<'static, Bytes>, ApiError> {
-        match self.node_of(replica, Need::Container, handed_on)? {
+        match self.node_of(replica, Need::Container, is_forwarded)? {
             Some(node) => debug_log(&node, replica, query).await,
             None => self.local.debug_log(replica, query, true).await,
         }
@@ -66,9 +66,9 @@ impl ReplicaStreams for AllReplicas {
         &self,
         replica: &ReplicaKey,
         query: &ExecQuery,
-        handed_on: bool,
+        is_forwarded: bool,
     ) -> Result<ExecSession, ApiError> {
-        match self.node_of(replica, Need::Container, handed_on)? {
+        match self.node_of(replica, Need::Container, is_forwarded)? {
             Some(node) => relay(node.exec(&replica.group, &replica.generated_name(), query).await),
             None => self.local.exec(replica, query, true).await,
         }
@@ -78,9 +78,9 @@ impl ReplicaStreams for AllReplicas {
         &self,
         replica: &ReplicaKey,
         query: &ExecQuery,
-        handed_on: bool,
+        is_forwarded: bool,
     ) -> Result<ExecSession, ApiError> {
-        match self.node_of(replica, Need::Nothing, handed_on)? {
+        match self.node_of(replica, Need::Nothing, is_forwarded)? {
             Some(node) => relay(node.run(&replica.group, &replica.generated_name(), query).await),
             None => self.local.run(replica, query, true).await,
         }
@@ -144,7 +144,7 @@ async fn debug_log(
 ) -> Result<BoxStream<'static, Bytes>, ApiError> {
     let text = client.debug(&replica.group, &replica.generated_name(), query).await;
     // An error ends the text, like a lost connection.
-    Ok(text.map_err(forwarded_error)?.filter_map(|part| std::future::ready(part.ok())).boxed())
+    Ok(text.map_err(forwarded_error)?.filter_map(|chunk| std::future::ready(chunk.ok())).boxed())
 }
 
 /// Wraps an exec session on another node as a local one.

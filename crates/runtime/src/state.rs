@@ -36,35 +36,35 @@ impl RunningNode {
     async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), ApiError> {
         use smr_store::Error;
         let store = self.control.store();
-        let handed = match to {
+        let result = match to {
             Some(to) => store.transfer(to).await,
             None => store.step_down().await,
         };
-        let refused = |code, message: String| {
+        let fail = |code, message: String| {
             Err(ApiError::new(code, message).hint("`smrctl cluster status` shows the voters"))
         };
-        let named = |id: u64| match self.control.member(id) {
+        let describe = |id: u64| match self.control.member(id) {
             Ok(Some(member)) => format!("node `{}`", member.name),
             _ => format!("node `{id}`"),
         };
-        match handed {
+        match result {
             Ok(()) => {}
             Err(Error::Membership) => {
-                let message = format!("{} is not a voter", named(to.unwrap_or_default()));
-                return refused(Code::Conflict, message);
+                let message = format!("{} is not a voter", describe(to.unwrap_or_default()));
+                return fail(Code::Conflict, message);
             }
             Err(Error::Unreachable { id }) => {
-                let message = format!("{} is unreachable or lags too far behind", named(id));
-                return refused(Code::Unavailable, message);
+                let message = format!("{} is unreachable or lags too far behind", describe(id));
+                return fail(Code::Unavailable, message);
             }
             Err(Error::NotTransferred) => {
                 let message = "the leadership transfer timed out".to_owned();
-                return refused(Code::Unavailable, message);
+                return fail(Code::Unavailable, message);
             }
             Err(error) => return Err(smr_control::Error::from(error).into()),
         }
         if to.is_none() && store.status().leader == Some(self.control.node_id()) {
-            return refused(Code::Conflict, "no other voter could take over leadership".to_owned());
+            return fail(Code::Conflict, "no other voter could take over leadership".to_owned());
         }
         Ok(())
     }
@@ -133,11 +133,11 @@ impl NodeState for RunningNode {
 
     async fn reach_members(&self) -> BTreeMap<u64, String> {
         let members = self.peers.stats().into_iter().map(|peer| peer.id);
-        let asked = members.map(|id| async move {
-            let answer = self.peers.reach(id).await;
-            (id, if answer.reachable { String::new() } else { answer.message })
+        let probes = members.map(|id| async move {
+            let result = self.peers.reach(id).await;
+            (id, if result.reachable { String::new() } else { result.message })
         });
-        join_all(asked).await.into_iter().collect()
+        join_all(probes).await.into_iter().collect()
     }
 
     fn version(&self) -> Version {

@@ -87,16 +87,16 @@ impl UsageSampler {
 
     /// Takes readings until there have been no requests for a while.
     async fn read(self) {
-        let begin = Instant::now();
+        let start = Instant::now();
         loop {
-            let readings = self.readings_at(begin).await;
+            let readings = self.readings_at(start).await;
             {
                 let mut known = self.known();
                 known.series.retain(|name, _| readings.iter().any(|(read, _)| read == name));
                 for (name, reading) in readings {
                     known.series.entry(name).or_default().add(reading);
                 }
-                if known.asked.is_none_or(|asked| asked.elapsed() > IDLE) {
+                if known.asked.is_none_or(|last_request| last_request.elapsed() > IDLE) {
                     *known = SamplerState::default();
                     return;
                 }
@@ -110,10 +110,10 @@ impl UsageSampler {
         }
     }
 
-    async fn readings_at(&self, begin: Instant) -> Vec<(String, Reading)> {
+    async fn readings_at(&self, start: Instant) -> Vec<(String, Reading)> {
         let reading = |source: String, cpu, memory| Reading {
             source,
-            clock: begin.elapsed(),
+            clock: start.elapsed(),
             time: Timestamp::now(),
             cpu,
             memory,
@@ -125,7 +125,7 @@ impl UsageSampler {
             }
             Err(error) => tracing::debug!(%error, "cannot read the machine's resource usage"),
         }
-        let looks: Vec<_> = self
+        let requests: Vec<_> = self
             .replicas()
             .await
             .into_iter()
@@ -134,8 +134,8 @@ impl UsageSampler {
                 (status, used)
             })
             .collect();
-        let mut looks = stream::iter(looks).buffer_unordered(PARALLEL);
-        while let Some((status, used)) = looks.next().await {
+        let mut requests = stream::iter(requests).buffer_unordered(PARALLEL);
+        while let Some((status, used)) = requests.next().await {
             match used {
                 Ok(Some(used)) => {
                     let reading = reading(status.container_id, used.cpu, used.memory);
@@ -217,8 +217,8 @@ impl UsageSampler {
         }
         let (client, _) = self.others.client(node.status.id)?;
         let query = UsageQuery { local: true, ..query.clone() };
-        let late = || ApiError::new(smr_wire::Code::Unavailable, "it is not responding");
-        timeout(PATIENCE, client.usage(&query)).await.map_err(|_| late())?.map_err(forwarded_error)
+        let timed_out = || ApiError::new(smr_wire::Code::Unavailable, "it is not responding");
+        timeout(PATIENCE, client.usage(&query)).await.map_err(|_| timed_out())?.map_err(forwarded_error)
     }
 }
 
@@ -234,10 +234,10 @@ impl ResourceUsage for UsageSampler {
             let holders = self.control.replicas(&wanted).await?.items;
             nodes.retain(|node| holders.iter().any(|status| status.node_id == node.status.id));
         }
-        let asked = nodes.iter().map(|node| self.node_usage(node, query, &scope));
+        let requests = nodes.iter().map(|node| self.node_usage(node, query, &scope));
         let mut all = UsageList::default();
-        for (node, answer) in nodes.iter().zip(join_all(asked).await) {
-            match answer {
+        for (node, response) in nodes.iter().zip(join_all(requests).await) {
+            match response {
                 Ok(list) => {
                     all.nodes.extend(list.nodes);
                     all.replicas.extend(list.replicas);

@@ -23,9 +23,9 @@ pub fn chunk_of(index: u32, replicas: u32, targets: usize) -> Option<usize> {
         return None;
     }
     let (base, extra) = (replicas / count, replicas % count);
-    let long = extra * (base + 1);
+    let in_long_chunks = extra * (base + 1);
     let position =
-        if index <= long { (index - 1) / (base + 1) } else { extra + (index - 1 - long) / base };
+        if index <= in_long_chunks { (index - 1) / (base + 1) } else { extra + (index - 1 - in_long_chunks) / base };
     Some(position as usize)
 }
 

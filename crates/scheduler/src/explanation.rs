@@ -63,8 +63,8 @@ impl fmt::Display for Explanation {
             write!(f, "; {}", reason.message)?;
         }
         for node in &self.nodes {
-            let mark = if node.chosen { '*' } else { ' ' };
-            write!(f, "\n{mark} {} ({}): ", node.name, node.id)?;
+            let marker = if node.chosen { '*' } else { ' ' };
+            write!(f, "\n{marker} {} ({}): ", node.name, node.id)?;
             if node.refused.is_empty() {
                 write!(f, "fits: {}", node.score)?;
             } else {

@@ -157,9 +157,9 @@ fn version(
     }
     let split =
         |text: &str| -> Vec<String> { text.split(['.', '-', '+']).map(str::to_owned).collect() };
-    let (have, wanted) = (split(version), split(wanted));
+    let (actual, wanted) = (split(version), split(wanted));
     for (position, part) in wanted.iter().enumerate() {
-        let order = natural_cmp(have.get(position).map_or("", String::as_str), part);
+        let order = natural_cmp(actual.get(position).map_or("", String::as_str), part);
         if order != Ordering::Equal {
             return operator.holds(order);
         }
@@ -197,8 +197,8 @@ pub(crate) fn runs_on(node: &Node, platform: &str) -> bool {
         None if ["linux", "windows"].contains(&first) => (first, ""),
         None => ("", first),
     };
-    let same = |wanted: &str, have: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(have);
-    same(os, platform_os(&node.os)) && same(platform_arch(arch), platform_arch(&node.arch))
+    let is_match = |wanted: &str, actual: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(actual);
+    is_match(os, platform_os(&node.os)) && is_match(platform_arch(arch), platform_arch(&node.arch))
 }
 
 /// Maps the engine's OS name to the name used in image platforms.
@@ -233,12 +233,12 @@ fn contains(network: IpAddr, bits: u8, address: IpAddr) -> bool {
     let bits = u32::from(bits);
     match (network, address) {
         (IpAddr::V4(network), IpAddr::V4(address)) => {
-            let differ = u32::from(network) ^ u32::from(address);
-            differ.checked_shr(32 - bits).unwrap_or(0) == 0
+            let diff = u32::from(network) ^ u32::from(address);
+            diff.checked_shr(32 - bits).unwrap_or(0) == 0
         }
         (IpAddr::V6(network), IpAddr::V6(address)) => {
-            let differ = u128::from(network) ^ u128::from(address);
-            differ.checked_shr(128 - bits).unwrap_or(0) == 0
+            let diff = u128::from(network) ^ u128::from(address);
+            diff.checked_shr(128 - bits).unwrap_or(0) == 0
         }
         _ => false,
     }

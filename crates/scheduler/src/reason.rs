@@ -130,10 +130,10 @@ impl RefusalFormatter<'_> {
         text
     }
 
-    fn predicate(&self, refusal: Refusal, one: bool, free: u64) -> String {
-        let is = if one { "is" } else { "are" };
-        let does = |verb: &str| if one { format!("{verb}s") } else { verb.to_owned() };
-        let has = if one { "has" } else { "have" };
+    fn predicate(&self, refusal: Refusal, singular: bool, free: u64) -> String {
+        let is = if singular { "is" } else { "are" };
+        let does = |verb: &str| if singular { format!("{verb}s") } else { verb.to_owned() };
+        let has = if singular { "has" } else { "have" };
         match refusal {
             Refusal::Removed => format!("{is} no longer in the cluster"),
             Refusal::Down => format!("{is} down"),
@@ -151,25 +151,25 @@ impl RefusalFormatter<'_> {
             Refusal::Constraint(position) => {
                 let test = self.rules.tests.get(usize::from(position));
                 let text = test.map_or("", |it| it.text.as_str());
-                format!("{} not match `{}`", does_not(one), short(text))
+                format!("{} not match `{}`", does_not(singular), short(text))
             }
             Refusal::Platform => {
                 format!("{is} not {}", short(&self.rules.platforms.join(" or ")))
             }
-            Refusal::Data(node) => format!("{} not have its data (on node {node})", does_not(one)),
+            Refusal::Data(node) => format!("{} not have its data (on node {node})", does_not(singular)),
             Refusal::Affinity(position) => {
                 let target = self.rules.affinity.get(usize::from(position));
                 let text = target.map_or("", |it| it.text.as_str());
                 if target.is_some_and(|it| it.anti) {
                     format!("{} `{}`", does("run"), short(text))
                 } else {
-                    format!("{} not run `{}`", does_not(one), short(text))
+                    format!("{} not run `{}`", does_not(singular), short(text))
                 }
             }
             Refusal::Guarded => format!("{} a replica with anti-affinity to it", does("run")),
             Refusal::MaxPerNode => {
-                let most = self.rules.max_per_node.unwrap_or_default();
-                format!("{has} reached the limit of {most} per node")
+                let limit = self.rules.max_per_node.unwrap_or_default();
+                format!("{has} reached the limit of {limit} per node")
             }
             Refusal::Foreign => format!("{has} the host port in use by another program"),
             Refusal::Port(protocol, port) => match protocol {
@@ -178,22 +178,22 @@ impl RefusalFormatter<'_> {
             },
             Refusal::Cpu { .. } => {
                 let (need, free) = (Cpus(self.cpu_millis), Cpus(free));
-                format!("{} CPU (need {need}, {}free {free})", does("lack"), at_most(one))
+                format!("{} CPU (need {need}, {}free {free})", does("lack"), at_most(singular))
             }
             Refusal::Memory { .. } => {
                 let (need, free) = (size(self.memory), size(free));
-                format!("{} memory (need {need}, {}free {free})", does("lack"), at_most(one))
+                format!("{} memory (need {need}, {}free {free})", does("lack"), at_most(singular))
             }
         }
     }
 }
 
-fn does_not(one: bool) -> &'static str {
-    if one { "does" } else { "do" }
+fn does_not(singular: bool) -> &'static str {
+    if singular { "does" } else { "do" }
 }
 
-fn at_most(one: bool) -> &'static str {
-    if one { "" } else { "at most " }
+fn at_most(singular: bool) -> &'static str {
+    if singular { "" } else { "at most " }
 }
 
 /// Formats a size with at most one decimal.

@@ -25,10 +25,10 @@ pub struct HostPort {
 impl HostPort {
     /// Returns whether the two ports conflict on the same node.
     pub fn overlaps(&self, other: &Self) -> bool {
-        let everywhere = self.address.is_none() || other.address.is_none();
+        let is_wildcard = self.address.is_none() || other.address.is_none();
         self.protocol == other.protocol
             && self.port == other.port
-            && (everywhere || self.address == other.address)
+            && (is_wildcard || self.address == other.address)
     }
 }
 
@@ -47,14 +47,14 @@ impl Request {
     /// Returns the resources that a replica of this definition reserves. With host networking, its
     /// container ports count as host ports. Ports that the engine picks do not count.
     pub fn from_spec(spec: &ContainersSpec) -> Self {
-        let own_host = spec.network_mode == "host";
+        let is_host_network = spec.network_mode == "host";
         let mut host_ports: Vec<HostPort> = ports(spec)
             .unwrap_or_default()
             .into_iter()
             .filter_map(|binding| {
-                let port = if own_host { Some(binding.container) } else { binding.host }?;
+                let port = if is_host_network { Some(binding.container) } else { binding.host }?;
                 let address: Option<IpAddr> = binding.host_ip.parse().ok();
-                let address = address.filter(|it| !own_host && !it.is_unspecified());
+                let address = address.filter(|it| !is_host_network && !it.is_unspecified());
                 (port != 0).then_some(HostPort { protocol: binding.protocol, port, address })
             })
             .collect();
@@ -116,8 +116,8 @@ pub fn runs_where_applied(spec: &ContainersSpec) -> bool {
 
 impl Rules {
     pub(crate) fn from_spec(spec: &ContainersSpec) -> Self {
-        let none = Placement::default();
-        let placement = spec.placement.as_ref().unwrap_or(&none);
+        let default_placement = Placement::default();
+        let placement = spec.placement.as_ref().unwrap_or(&default_placement);
         let mode = match (&spec.spread, &spec.placement) {
             (Some(spread), _) if spread.spread == SpreadKind::Uniform => Mode::Uniform,
             (Some(spread), _) if !spread.agents.is_empty() => {
@@ -158,7 +158,7 @@ impl Rules {
                 .filter_map(|text| Attribute::parse(text).ok())
                 .take(LEVELS)
                 .collect(),
-            max_per_node: placement.max_per_node.filter(|most| *most > 0),
+            max_per_node: placement.max_per_node.filter(|limit| *limit > 0),
             reschedule: spec.reschedule,
             grace: spec.reschedule_grace.map_or(Duration::ZERO, |it| it.0),
             pinned: spec.volumes.iter().any(|volume| {

@@ -84,7 +84,7 @@ impl Scheduler {
     }
 
     fn change_node(&mut self, at: u32, node: Option<Node>) {
-        let facts = |node: &Node| Node {
+        let static_fields = |node: &Node| Node {
             health: Health::default(),
             availability: Availability::default(),
             stops_all: false,
@@ -94,12 +94,12 @@ impl Scheduler {
         };
         // Keep the cache across health changes, which are frequent. The other properties rarely
         // change.
-        if self.nodes.info(at).map(facts) != node.as_ref().map(facts) {
+        if self.nodes.info(at).map(static_fields) != node.as_ref().map(static_fields) {
             self.cache.clear();
         }
         self.cache.forget_open();
         self.nodes.set(at, node);
-        self.dirty.extend(self.nodes.slots[at as usize].replicas.iter().map(|(job, _)| *job));
+        self.dirty.extend(self.nodes.slots[at as usize].replicas.iter().map(|(entry, _)| *entry));
         self.dirty.extend(&self.jobs.global);
         self.retry_unsettled = true;
     }
@@ -111,7 +111,7 @@ impl Scheduler {
             .find(&workload.group, &workload.name)
             .map(|at| self.take_job(at))
             .unwrap_or_default();
-        let mut said: BTreeMap<u32, ReplicaEntry> =
+        let mut previous: BTreeMap<u32, ReplicaEntry> =
             before.into_iter().map(|item| (item.index, item)).collect();
         let mut replicas = std::mem::take(&mut workload.replicas);
         replicas.sort_by_key(|replica| replica.index);
@@ -120,22 +120,22 @@ impl Scheduler {
         for (position, replica) in replicas.into_iter().enumerate() {
             let (mut item, node) = ReplicaEntry::new(replica);
             // Keep the previous decision as long as it matches the actual assignment.
-            item.decision = said
+            item.decision = previous
                 .remove(&item.index)
                 .and_then(|before| before.decision)
                 .filter(|decision| decision.node() == node);
             item.node = node.map(|node| self.nodes.position(node));
-            let Some(job) = self.jobs.get_mut(at) else { continue };
-            job.items.push(item);
-            let item = &job.items[position];
+            let Some(entry) = self.jobs.get_mut(at) else { continue };
+            entry.items.push(item);
+            let item = &entry.items[position];
             if let Some(node) = item.node {
-                self.nodes.add(node, (at, position as u32), job.request(item));
+                self.nodes.add(node, (at, position as u32), entry.request(item));
                 self.nodes.begin_making(node, &item.makes);
             }
         }
-        let Some(job) = self.jobs.get(at) else { return };
-        let lost = said.into_values().filter(|item| item.decision.is_some());
-        self.gone.extend(lost.map(|item| job.key(&item)));
+        let Some(entry) = self.jobs.get(at) else { return };
+        let dropped = previous.into_values().filter(|item| item.decision.is_some());
+        self.gone.extend(dropped.map(|item| entry.key(&item)));
         self.dirty.insert(at);
         self.retry_unsettled = true;
     }
@@ -151,19 +151,19 @@ impl Scheduler {
 
     /// Removes an object, releases its replicas' reservations and returns the replicas.
     fn take_job(&mut self, at: u32) -> Vec<ReplicaEntry> {
-        let Some(job) = self.jobs.remove(at) else { return Vec::new() };
-        for (position, item) in job.items.iter().enumerate() {
+        let Some(entry) = self.jobs.remove(at) else { return Vec::new() };
+        for (position, item) in entry.items.iter().enumerate() {
             if let Some(node) = item.node {
-                self.nodes.remove(node, (at, position as u32), job.request(item));
+                self.nodes.remove(node, (at, position as u32), entry.request(item));
                 self.nodes.end_making(node, &item.makes);
             }
         }
         self.dirty.remove(&at);
         self.unsettled.remove(&at);
         if !self.timers.is_empty() {
-            self.timers.retain(|(_, job)| *job != at);
+            self.timers.retain(|(_, entry)| *entry != at);
         }
-        job.items
+        entry.items
     }
 
     /// Returns the node on which a replica is creating one of these volumes.
@@ -173,16 +173,16 @@ impl Scheduler {
 
     /// Returns the last decision for a replica.
     pub fn decision(&self, key: &ReplicaKey) -> Option<&Decision> {
-        let job = self.jobs.get(self.jobs.find(&key.group, &key.name)?)?;
-        let at = job.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
-        job.items[at].decision.as_ref()
+        let entry = self.jobs.get(self.jobs.find(&key.group, &key.name)?)?;
+        let at = entry.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
+        entry.items[at].decision.as_ref()
     }
 
     /// Returns the last decisions for all replicas.
     pub fn placement(&self) -> Placement {
         let jobs = self.jobs.positions().filter_map(|at| self.jobs.get(at));
-        let decisions = jobs.flat_map(|job| {
-            job.items.iter().filter_map(|item| Some((job.key(item), item.decision.clone()?)))
+        let decisions = jobs.flat_map(|entry| {
+            entry.items.iter().filter_map(|item| Some((entry.key(item), item.decision.clone()?)))
         });
         Placement { decisions: decisions.collect(), recheck: self.recheck() }
     }
@@ -196,12 +196,12 @@ impl Scheduler {
     /// Returns the sorted replicas on a node.
     pub fn replicas_on(&self, node: u64) -> Vec<ReplicaKey> {
         let Some(at) = self.nodes.find(node) else { return Vec::new() };
-        let seats = &self.nodes.slots[at as usize].replicas;
-        let mut keys: Vec<ReplicaKey> = seats
+        let refs = &self.nodes.slots[at as usize].replicas;
+        let mut keys: Vec<ReplicaKey> = refs
             .iter()
-            .filter_map(|(job, position)| {
-                let job = self.jobs.get(*job)?;
-                Some(job.key(job.items.get(*position as usize)?))
+            .filter_map(|(entry, position)| {
+                let entry = self.jobs.get(*entry)?;
+                Some(entry.key(entry.items.get(*position as usize)?))
             })
             .collect();
         keys.sort_unstable();

@@ -122,24 +122,24 @@ async fn trace(request: Request, next: Next) -> Response {
         peer.name = peer.map(|peer| peer.name.as_str()),
     );
     async move {
-        let begin = Instant::now();
-        let answered = AssertUnwindSafe(next.run(request)).catch_unwind().await;
-        let mut response = answered.unwrap_or_else(|_| {
+        let start = Instant::now();
+        let result = AssertUnwindSafe(next.run(request)).catch_unwind().await;
+        let mut response = result.unwrap_or_else(|_| {
             tracing::error!("request handler panicked");
             Failure::new(Code::Internal, "the node failed to handle the request; this is a bug")
                 .hint("see the node's log for details")
                 .into_response()
         });
-        let took = begin.elapsed();
+        let duration = start.elapsed();
         let status = response.status();
-        tracing::debug!(status = status.as_u16(), duration_ms = took.as_millis(), "answered");
+        tracing::debug!(status = status.as_u16(), duration_ms = duration.as_millis(), "answered");
         let labels = [
             ("method", method.to_string()),
             ("route", route.clone()),
             ("status", status.as_str().to_owned()),
         ];
         metrics::counter!("smr_api_requests_total", &labels).increment(1);
-        metrics::histogram!("smr_api_request_seconds", "route" => route).record(took.as_secs_f64());
+        metrics::histogram!("smr_api_request_seconds", "route" => route).record(duration.as_secs_f64());
         if let Ok(id) = HeaderValue::from_str(&id) {
             response.headers_mut().insert(REQUEST_ID, id);
         }

@@ -14,26 +14,26 @@ const MOST: usize = 256 << 10;
 
 /// Returns the same bytes in fewer chunks. The first chunk after a pause is forwarded immediately.
 pub(crate) fn coalesce(
-    pieces: impl Stream<Item = Bytes> + Send + 'static,
+    chunks: impl Stream<Item = Bytes> + Send + 'static,
 ) -> impl Stream<Item = Bytes> + Send + 'static {
-    let state = (pieces.fuse().boxed(), None::<Instant>);
-    stream::unfold(state, |(mut pieces, last)| async move {
-        let first = pieces.next().await?;
+    let state = (chunks.fuse().boxed(), None::<Instant>);
+    stream::unfold(state, |(mut chunks, last)| async move {
+        let first = chunks.next().await?;
         let now = Instant::now();
         if last.is_none_or(|last| now.duration_since(last) >= MOMENT) {
-            return Some((first, (pieces, Some(now))));
+            return Some((first, (chunks, Some(now))));
         }
         let mut all = BytesMut::from(first);
         let gathered = timeout_at(now + MOMENT, async {
             while all.len() < MOST
-                && let Some(piece) = pieces.next().await
+                && let Some(chunk) = chunks.next().await
             {
-                all.extend_from_slice(&piece);
+                all.extend_from_slice(&chunk);
             }
         });
         // Stops when the window ends or the chunk is large enough.
         let _ = gathered.await;
-        Some((all.freeze(), (pieces, Some(Instant::now()))))
+        Some((all.freeze(), (chunks, Some(Instant::now()))))
     })
 }
 

@@ -33,8 +33,8 @@ pub(crate) fn serve(
     };
     let tls = tls.map(|tls| Arc::new(move || Arc::clone(&tls)) as smr_listener::Tls);
     let http = http(config);
-    let refused = "smr_api_handshakes_refused_total";
-    Listener::start(sockets, tls, limits, refused, move |connection| {
+    let metric = "smr_api_handshakes_refused_total";
+    Listener::start(sockets, tls, limits, metric, move |connection| {
         answer(connection, Arc::clone(&http), router.clone())
     })
 }

@@ -22,14 +22,14 @@ impl<T: DeserializeOwned + Send> FromRequestParts<Api> for Query<T> {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Failure> {
-        let refused = |rejection: axum::extract::rejection::QueryRejection| {
+        let bad_query = |rejection: axum::extract::rejection::QueryRejection| {
             Failure::new(
                 Code::BadRequest,
                 format!("cannot read the query: {}", rejection.body_text()),
             )
             .hint("the API description at `/api/v1/openapi.json` lists the parameters")
         };
-        axum::extract::Query::try_from_uri(&parts.uri).map(|query| Self(query.0)).map_err(refused)
+        axum::extract::Query::try_from_uri(&parts.uri).map(|query| Self(query.0)).map_err(bad_query)
     }
 }
 

@@ -27,15 +27,15 @@ pub(crate) async fn discard(request: Request, next: Next) -> Response {
         return next.run(request).await;
     }
     // With `Expect`, the client sends nothing until the body is first read.
-    let asks = request.headers().contains_key(header::EXPECT);
+    let has_expect = request.headers().contains_key(header::EXPECT);
     let (parts, body) = request.into_parts();
     let shared = Arc::new(Mutex::new(Inner { body, begun: false }));
     let body = Body::new(Shared(shared.clone()));
     let response = next.run(Request::from_parts(parts, body)).await;
     let status = response.status();
     // Do not wait any longer for a request that has already timed out.
-    let refused = status.is_client_error() || status.is_server_error();
-    if refused && status != StatusCode::GATEWAY_TIMEOUT && (!asks || begun(&shared)) {
+    let is_error = status.is_client_error() || status.is_server_error();
+    if is_error && status != StatusCode::GATEWAY_TIMEOUT && (!has_expect || begun(&shared)) {
         drain(Body::new(Shared(shared))).await;
     }
     response

@@ -127,10 +127,10 @@ pub(crate) fn frames(
 }
 
 /// Streams text until the stream ends or the caller loses access.
-pub(crate) fn text(pieces: impl Stream<Item = Bytes> + Send + 'static, end: StreamEnd) -> Response {
+pub(crate) fn text(chunks: impl Stream<Item = Bytes> + Send + 'static, end: StreamEnd) -> Response {
     let last = |error: ApiError| Bytes::from(format!("({error})\n"));
-    let pieces = until(pieces, end, last).map(Ok::<_, Infallible>);
-    typed(StatusCode::OK, "text/plain; charset=utf-8", Body::from_stream(pieces))
+    let chunks = until(chunks, end, last).map(Ok::<_, Infallible>);
+    typed(StatusCode::OK, "text/plain; charset=utf-8", Body::from_stream(chunks))
 }
 
 fn frame(stream: u8, data: &[u8]) -> Bytes {

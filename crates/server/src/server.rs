@@ -35,12 +35,12 @@ impl Server {
         let stop = CancellationToken::new();
         let router = api::router(control, runtime, config.clone(), stop.clone());
         let listener = connection::serve(sockets, Some(tls), &config, router.clone());
-        let ending = listener.ending().clone();
-        let within = InProcessApi { router, http: connection::http(&config), ending };
+        let signals = listener.ending().clone();
+        let in_process = InProcessApi { router, http: connection::http(&config), ending: signals };
         for address in listener.addresses() {
             tracing::info!(%address, "serving the control API");
         }
-        Ok(Self { listener, within, stop, drain_timeout: config.drain_timeout })
+        Ok(Self { listener, within: in_process, stop, drain_timeout: config.drain_timeout })
     }
 
     /// Returns the bound addresses, with the actual ports for port 0.

@@ -79,16 +79,16 @@ impl Telemetry {
     }
 }
 
-async fn metrics(State(parts): State<TelemetryState>) -> Response {
-    typed(StatusCode::OK, "text/plain; version=0.0.4", Body::from((parts.render)()))
+async fn metrics(State(state): State<TelemetryState>) -> Response {
+    typed(StatusCode::OK, "text/plain; version=0.0.4", Body::from((state.render)()))
 }
 
 async fn healthz() -> &'static str {
     "the node answers\n"
 }
 
-async fn readyz(State(parts): State<TelemetryState>) -> Response {
-    let health = parts.runtime.node.health().await;
+async fn readyz(State(state): State<TelemetryState>) -> Response {
+    let health = state.runtime.node.health().await;
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     json(status, &health)
 }

@@ -72,7 +72,7 @@ pub async fn start_webhook_with_timeout(
     address: SocketAddr,
     secret: &str,
     control: Control,
-    time: Duration,
+    timeout: Duration,
 ) -> Result<Telemetry, Error> {
     let sockets = smr_listener::bind(&[address])?;
     let router = Router::new()
@@ -84,14 +84,14 @@ pub async fn start_webhook_with_timeout(
         handshakes: CONNECTIONS,
         handshakes_per_address: OF_ONE_ADDRESS,
         waiting_per_address: 0,
-        handshake_timeout: time,
+        handshake_timeout: timeout,
         connections: CONNECTIONS,
     };
-    let http = Arc::new(Http::new(time).for_one_request());
+    let http = Arc::new(Http::new(timeout).for_one_request());
     let callers = Callers::default();
-    let refused = "smr_webhook_handshakes_refused_total";
-    let listener = Listener::start(sockets, None, limits, refused, move |connection| {
-        answer(connection, time, callers.clone(), Arc::clone(&http), router.clone())
+    let metric = "smr_webhook_handshakes_refused_total";
+    let listener = Listener::start(sockets, None, limits, metric, move |connection| {
+        answer(connection, timeout, callers.clone(), Arc::clone(&http), router.clone())
     });
     tracing::info!(%address, "listening for Git webhooks");
     Ok(Telemetry::new(listener, address))
@@ -111,8 +111,8 @@ async fn answer(
         return;
     };
     let Ok(Some(_place)) = tokio::time::timeout(time, connection.admit()).await else { return };
-    let Connection { stream, ending, .. } = connection;
-    let served = http.serve_stream(stream, ending, connection::service(None, router));
+    let Connection { stream, ending: signals, .. } = connection;
+    let served = http.serve_stream(stream, signals, connection::service(None, router));
     if tokio::time::timeout(time, served).await.is_err() {
         tracing::debug!(peer.address = %address, "webhook request timed out");
     }
@@ -154,29 +154,29 @@ impl Drop for RequestSlot {
 }
 
 async fn receive(
-    State(parts): State<WebhookState>,
+    State(state): State<WebhookState>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Failure> {
-    let mut proof = Verifier::new(&headers, &parts.secret, Timestamp::now()).map_err(refusal)?;
-    let (mut begin, mut size) = (PayloadBuffer::default(), 0_usize);
+    let mut verifier = Verifier::new(&headers, &state.secret, Timestamp::now()).map_err(refusal)?;
+    let (mut payload, mut size) = (PayloadBuffer::default(), 0_usize);
     let mut body = body.into_data_stream();
-    while let Some(part) = body.next().await {
-        let part =
-            part.map_err(|_| Failure::new(Code::BadRequest, "the request body is incomplete"))?;
-        size += part.len();
+    while let Some(chunk) = body.next().await {
+        let chunk =
+            chunk.map_err(|_| Failure::new(Code::BadRequest, "the request body is incomplete"))?;
+        size += chunk.len();
         if size > LARGEST {
             let message = format!("the payload is larger than {} MiB", LARGEST >> 20);
             return Err(Failure::new(Code::TooLarge, message));
         }
-        proof.update(&part);
-        begin.add(&part);
+        verifier.update(&chunk);
+        payload.add(&chunk);
     }
-    if !proof.holds() {
+    if !verifier.holds() {
         return Err(refusal(Rejection::Unsigned));
     }
     // If the payload was too large to buffer, its repository is unknown, so refresh all of them.
-    let named = match begin.whole() {
+    let urls = match payload.whole() {
         None => None,
         Some(message) => {
             let message: Value = serde_json::from_slice(&message).map_err(|_| {
@@ -186,30 +186,30 @@ async fn receive(
             Some(addresses(&message))
         }
     };
-    let mut asked = Vec::new();
-    for view in parts.control.gitops(None).await?.items {
-        if named.as_ref().is_none_or(|named| named.contains(&normalize_url(&view.repository))) {
+    let mut refreshed = Vec::new();
+    for view in state.control.gitops(None).await?.items {
+        if urls.as_ref().is_none_or(|urls| urls.contains(&normalize_url(&view.repository))) {
             let (group, name) = (&view.key.group, &view.key.name);
             let actor = Actor::node("webhook");
-            parts.control.request_gitops(group, name, GitopsAction::Refresh, &actor).await?;
-            asked.push(view.key.to_string());
+            state.control.request_gitops(group, name, GitopsAction::Refresh, &actor).await?;
+            refreshed.push(view.key.to_string());
         }
     }
-    let mut answer = serde_json::json!({ "refreshed": asked });
-    if let Some(address) = named.iter().flatten().next().filter(|_| asked.is_empty()) {
-        answer["note"] = note_unmatched(&parts, address).into();
+    let mut response = serde_json::json!({ "refreshed": refreshed });
+    if let Some(address) = urls.iter().flatten().next().filter(|_| refreshed.is_empty()) {
+        response["note"] = note_unmatched(&state, address).into();
     }
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json(StatusCode::OK, &response))
 }
 
 /// Returns a note that no object matches the repository, and logs it once. This is not an error: an
 /// organization's webhook reports all its repositories, and Git hosts disable webhooks that fail.
-fn note_unmatched(parts: &WebhookState, address: &str) -> String {
+fn note_unmatched(state: &WebhookState, address: &str) -> String {
     let address: String = address.chars().filter(|it| !it.is_control()).take(ADDRESS).collect();
     let note = format!(
         "no `gitops` object has the repository `{address}`; if it was renamed, update `repoURL`"
     );
-    let mut logged = parts.unmatched.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut logged = state.unmatched.lock().unwrap_or_else(PoisonError::into_inner);
     if logged.len() < UNMATCHED && logged.insert(address) {
         tracing::warn!("a webhook refreshed nothing: {note}");
     }

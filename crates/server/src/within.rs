@@ -24,10 +24,10 @@ impl InProcessApi {
     /// Opens a plain HTTP connection authenticated as `identity`. Its requests undergo the same
     /// revocation, expiry and role checks as those on a TLS connection.
     pub fn connect(&self, identity: Identity) -> DuplexStream {
-        let (ours, theirs) = tokio::io::duplex(BUFFER);
+        let (server, client) = tokio::io::duplex(BUFFER);
         let service = connection::service(Some(Ok(Arc::new(identity))), self.router.clone());
-        let (http, ending) = (Arc::clone(&self.http), self.ending.clone());
-        tokio::spawn(async move { http.serve_stream(ours, ending, service).await });
-        theirs
+        let (http, signals) = (Arc::clone(&self.http), self.ending.clone());
+        tokio::spawn(async move { http.serve_stream(server, signals, service).await });
+        client
     }
 }

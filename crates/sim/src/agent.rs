@@ -129,9 +129,9 @@ impl Agent {
         cx: &mut Context<'_>,
     ) {
         self.observe(engine);
-        if let Some((touched, containers)) = self.list.take()
+        if let Some((change_counter, containers)) = self.list.take()
             && engine.up
-            && self.controller.apply_container_list(clock, touched, &containers)
+            && self.controller.apply_container_list(clock, change_counter, &containers)
         {
             self.reporter.engine_is(true);
         }
@@ -172,8 +172,8 @@ impl Agent {
         engine: &Engine,
         cx: &Context<'_>,
     ) {
-        let is_told = cx.bug != Some(Bug::HideVolumes);
-        let volumes = engine.volumes.iter().filter(|_| is_told).map(|(name, count)| {
+        let is_reported = cx.bug != Some(Bug::HideVolumes);
+        let volumes = engine.volumes.iter().filter(|_| is_reported).map(|(name, count)| {
             let has_data = searched.contains(name).then_some(*count > 0);
             (name.clone(), ListedVolume { has_data, is_forgotten: false })
         });
@@ -195,7 +195,7 @@ impl Agent {
             return self.reporter.engine_is(false);
         }
         self.list_at = cx.now + RESYNC;
-        let ours = engine.containers.values().filter_map(|container| {
+        let managed = engine.containers.values().filter_map(|container| {
             let replica = match &container.labels {
                 Some(labels) if labels.node == self.me => labels.replica.clone(),
                 None if cx.bug == Some(Bug::ForgetOwnership) => by_name(&container.name)?,
@@ -210,7 +210,7 @@ impl Agent {
                 images: None,
             })
         });
-        self.list = Some((self.controller.change_counter(), ours.collect()));
+        self.list = Some((self.controller.change_counter(), managed.collect()));
     }
 
     fn carry_out(&mut self, command: Command, clock: Timestamp, cx: &mut Context<'_>) {

@@ -58,8 +58,8 @@ impl World {
                 );
             }
             for container in node.engine.containers.values() {
-                let wrong = container.labels.as_ref().is_some_and(|it| it.node != node.id);
-                if wrong {
+                let is_mislabeled = container.labels.as_ref().is_some_and(|it| it.node != node.id);
+                if is_mislabeled {
                     self.judge.fail(
                         Check::OwnLabels,
                         format!("a container on n{} has another's label", node.id),
@@ -88,20 +88,20 @@ impl World {
     pub(crate) fn settle(&mut self) {
         self.repair_all();
         let end = self.now + PATIENCE;
-        let mut look = self.now + 1000;
+        let mut next_check = self.now + 1000;
         loop {
-            while self.now < look {
+            while self.now < next_check {
                 if !self.advance() {
                     return;
                 }
             }
-            look = self.now + 1000;
+            next_check = self.now + 1000;
             match self.unsettled() {
                 None => break,
-                Some(why) if self.now >= end => {
+                Some(reason) if self.now >= end => {
                     let seconds = PATIENCE / 1000;
-                    let what = format!("{seconds} s after all faults: {}", why.what);
-                    return self.judge.fail(why.check, what);
+                    let message = format!("{seconds} s after all faults: {}", reason.what);
+                    return self.judge.fail(reason.check, message);
                 }
                 Some(_) => {}
             }
@@ -112,47 +112,47 @@ impl World {
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.users_lose(id);
         }
-        if let Some(why) = self.users.history.violation() {
-            self.judge.fail(Check::UsersSeeOneOrder, why);
+        if let Some(reason) = self.users.history.violation() {
+            self.judge.fail(Check::UsersSeeOneOrder, reason);
         }
     }
 
     /// Returns the first way in which the cluster has not converged yet.
     fn unsettled(&self) -> Option<Failure> {
-        let fails = |what: String| Some(Failure { check: Check::ClusterIsWhole, what });
+        let fail = |message: String| Some(Failure { check: Check::ClusterIsWhole, what: message });
         let leader = self.nodes.values().filter(|it| it.up && it.raft.is_leader());
         let Some(leader) = leader.max_by_key(|it| it.raft.term) else {
-            let of = |(id, node): (&u64, &Node)| format!("n{id}: {}", node.raft.describe(node.up));
-            let who: Vec<String> = self.nodes.iter().map(of).collect();
-            return fails(format!("nobody leads; {}", who.join("; ")));
+            let describe_node = |(id, node): (&u64, &Node)| format!("n{id}: {}", node.raft.describe(node.up));
+            let states: Vec<String> = self.nodes.iter().map(describe_node).collect();
+            return fail(format!("nobody leads; {}", states.join("; ")));
         };
         let mirror = Mirror::load(&leader.state.view);
         let members: BTreeSet<u64> = mirror.members.keys().copied().collect();
         for id in &members {
             let Some(node) = self.nodes.get(id) else { continue };
             if !node.up {
-                return fails(format!("member n{id} does not run"));
+                return fail(format!("member n{id} does not run"));
             }
             if node.state.applied != self.judge.length() {
-                return fails(format!("n{id} has not applied everything"));
+                return fail(format!("n{id} has not applied everything"));
             }
             if mirror.is_down(*id) {
-                return fails(format!("n{id} counts as down"));
+                return fail(format!("n{id} counts as down"));
             }
             if !node.agent.reporter.is_idle() {
-                return fails(format!("n{id} has something to report"));
+                return fail(format!("n{id} has something to report"));
             }
         }
         let may_vote =
             |id: &&u64| mirror.members.get(*id).is_some_and(|(it, _)| it.role == NodeRole::Voter);
-        let fit: BTreeSet<u64> = members.iter().filter(may_vote).copied().collect();
+        let eligible: BTreeSet<u64> = members.iter().filter(may_vote).copied().collect();
         let config = &leader.raft.config;
-        let count = [0, 1, 1, 3, 3, 5][fit.len().min(5)];
-        if config.is_joint() || !config.voters.is_subset(&fit) || config.voters.len() != count {
-            return fails(format!("of {fit:?} {count} are to vote, and there is {config:?}"));
+        let count = [0, 1, 1, 3, 3, 5][eligible.len().min(5)];
+        if config.is_joint() || !config.voters.is_subset(&eligible) || config.voters.len() != count {
+            return fail(format!("of {eligible:?} {count} are to vote, and there is {config:?}"));
         }
         if config.all().collect::<BTreeSet<u64>>() != members {
-            return fails(format!("the members are {members:?}, and there is {config:?}"));
+            return fail(format!("the members are {members:?}, and there is {config:?}"));
         }
         let objects = mirror.objects.values();
         objects
@@ -169,17 +169,17 @@ impl World {
         mirror: &Mirror,
         members: &BTreeSet<u64>,
     ) -> Option<Failure> {
-        let fails = |what: String| Some(Failure { check: Check::WantedRuns, what });
+        let fail = |message: String| Some(Failure { check: Check::WantedRuns, what: message });
         let spec = object.spec()?;
         let meta = &object.definition.meta;
         let name = (meta.group.clone(), meta.name.clone());
         if let Some((rollout, _)) = mirror.rollouts.get(&name) {
-            let rests = rollout.state.is_terminal()
+            let is_settled = rollout.state.is_terminal()
                 || (matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
                     && !rollout.message.is_empty());
-            if !rests {
-                let what = format!("the rollout of {name:?} is {}", rollout.state.as_str());
-                return Some(Failure { check: Check::RolloutsEnd, what });
+            if !is_settled {
+                let message = format!("the rollout of {name:?} is {}", rollout.state.as_str());
+                return Some(Failure { check: Check::RolloutsEnd, what: message });
             }
         }
         let indexes: Vec<u32> =
@@ -187,12 +187,12 @@ impl World {
         for index in indexes {
             let key = ReplicaKey::new(&name.0, &name.1, index);
             match mirror.assignments.get(&key) {
-                None => return fails(format!("{key} has no assignment")),
+                None => return fail(format!("{key} has no assignment")),
                 Some((it, _)) if it.uid != object.uid => {
-                    return fails(format!("{key} is assigned for an object of the past"));
+                    return fail(format!("{key} is assigned for an object of the past"));
                 }
                 Some((it, _)) if it.node.is_none() && it.reason.is_none() => {
-                    return fails(format!("{key} has no node and no reason"));
+                    return fail(format!("{key} has no node and no reason"));
                 }
                 Some(_) => {}
             }
@@ -202,10 +202,10 @@ impl World {
         for (key, (it, _)) in mirror.assignments.range(range) {
             let Some(id) = it.node else { continue };
             if !members.contains(&id) {
-                return fails(format!("{key} is assigned to n{id}, which is no member"));
+                return fail(format!("{key} is assigned to n{id}, which is no member"));
             }
             let Some(wanted) = mirror.at(&key.object(), &it.uid, it.generation) else {
-                return fails(format!("the definition of {key} is not known: {it:?}"));
+                return fail(format!("the definition of {key} is not known: {it:?}"));
             };
             let Some(wanted) = wanted.spec().filter(|it| it.image == "app") else { continue };
             let Some(node) = self.nodes.get(&id) else { continue };
@@ -214,11 +214,11 @@ impl World {
             }
             let running: Vec<&str> = node.engine.running(key).map(|it| it.image.as_str()).collect();
             if running != [wanted.image_reference().as_str()] {
-                return fails(format!("{key} is to run once on n{id} and there is {running:?}"));
+                return fail(format!("{key} is to run once on n{id} and there is {running:?}"));
             }
-            let status = mirror.statuses.get(key).and_then(|by| by.get(&id));
+            let status = mirror.statuses.get(key).and_then(|by_node| by_node.get(&id));
             if !status.is_some_and(|(it2, _)| it2.ready && it2.generation == it.generation) {
-                return fails(format!("the status of {key} on n{id} is not true: {status:?}"));
+                return fail(format!("the status of {key} on n{id} is not true: {status:?}"));
             }
         }
         None
@@ -226,22 +226,22 @@ impl World {
 
     /// Returns the first assignment, status or container that should not exist.
     fn find_surplus(&self, mirror: &Mirror, members: &BTreeSet<u64>) -> Option<Failure> {
-        let fails = |what: String| Some(Failure { check: Check::NothingElseRuns, what });
+        let fail = |message: String| Some(Failure { check: Check::NothingElseRuns, what: message });
         for (key, (it, _)) in &mirror.assignments {
             let object = mirror.objects.get(&key.object());
-            let counts = object
+            let is_desired = object
                 .and_then(Object::spec)
                 .is_some_and(|spec| spec.is_global() || key.index <= spec.replica_count());
-            if !counts || object.is_none_or(|object| object.uid != it.uid) {
-                return fails(format!("{key} is assigned and nobody wants it"));
+            if !is_desired || object.is_none_or(|object| object.uid != it.uid) {
+                return fail(format!("{key} is assigned and nobody wants it"));
             }
         }
-        for (key, by) in &mirror.statuses {
+        for (key, by_node) in &mirror.statuses {
             let assigned = mirror.assignments.get(key).and_then(|(it, _)| it.node);
-            for id in by.keys() {
+            for id in by_node.keys() {
                 if assigned != Some(*id) && !may_stay(key, mirror) {
                     let it = mirror.assignments.get(key).map(|(it, _)| it);
-                    return fails(format!(
+                    return fail(format!(
                         "n{id} has a status of {key}, which is not its own: {it:?}"
                     ));
                 }
@@ -254,7 +254,7 @@ impl World {
                 let assigned = mirror.assignments.get(key).and_then(|(it, _)| it.node);
                 if assigned != Some(node.id) && !may_stay(key, mirror) {
                     let id = node.id;
-                    return fails(format!("n{id} has a container of {key}, which is not its own"));
+                    return fail(format!("n{id} has a container of {key}, which is not its own"));
                 }
             }
         }

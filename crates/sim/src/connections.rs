@@ -58,13 +58,13 @@ impl World {
         }
         let ids = stop.job.what.containers().iter();
         for container in ids.filter_map(|id| node.engine.containers.get(id)) {
-            let leads_there = informed.iter().find(|it| {
+            let still_routing = informed.iter().find(|it| {
                 it.agent.endpoints().any(|endpoint| endpoint.address == container.address)
             });
-            if let Some(client) = leads_there.filter(|_| container.seen.runs()) {
+            if let Some(client) = still_routing.filter(|_| container.seen.runs()) {
                 let (client, id, key) = (client.id, &container.seen.id, &stop.key);
-                let what = format!("n{client} leads to {id} of {key}, which gets its signal");
-                self.judge.fail(Check::ConnectionsMeetReady, what);
+                let message = format!("n{client} leads to {id} of {key}, which gets its signal");
+                self.judge.fail(Check::ConnectionsMeetReady, message);
             }
         }
         self.begin(stop.node, stop.key, stop.job);
@@ -80,8 +80,8 @@ impl World {
                 let container = containers.find(|it| it.address == endpoint.address);
                 if let Some(container) = container.filter(|it| it.awaits_check) {
                     let (client, id, key) = (client.id, &container.seen.id, endpoint.replica);
-                    let what = format!("n{client} leads to {id} of {key}, which was never ready");
-                    self.judge.fail(Check::ConnectionsMeetReady, what);
+                    let message = format!("n{client} leads to {id} of {key}, which was never ready");
+                    self.judge.fail(Check::ConnectionsMeetReady, message);
                 }
             }
         }
@@ -100,10 +100,10 @@ impl World {
         let ready: BTreeSet<IpAddr> = ready.map(|it| it.address).collect();
         let running: BTreeSet<IpAddr> = running().map(|it| it.address).collect();
         members().find_map(|node| {
-            let led: BTreeSet<IpAddr> = node.agent.endpoints().map(|it| it.address).collect();
-            (!ready.is_subset(&led) || !led.is_subset(&running)).then(|| Failure {
+            let routed: BTreeSet<IpAddr> = node.agent.endpoints().map(|it| it.address).collect();
+            (!ready.is_subset(&routed) || !routed.is_subset(&running)).then(|| Failure {
                 check: Check::ConnectionsMeetReady,
-                what: format!("n{} leads to {led:?}, and {ready:?} are ready", node.id),
+                what: format!("n{} leads to {routed:?}, and {ready:?} are ready", node.id),
             })
         })
     }

@@ -51,11 +51,11 @@ impl Context<'_> {
         self.out.push(WorldEffect::Send { from, to, message });
     }
 
-    pub(crate) fn log(&mut self, who: u64, line: impl FnOnce() -> String) {
-        self.story.log(self.now, who, line);
+    pub(crate) fn log(&mut self, node: u64, line: impl FnOnce() -> String) {
+        self.story.log(self.now, node, line);
     }
 
-    pub(crate) fn fail(&mut self, check: Check, why: String) {
-        self.judge.fail(check, why);
+    pub(crate) fn fail(&mut self, check: Check, message: String) {
+        self.judge.fail(check, message);
     }
 }

@@ -54,19 +54,19 @@ pub fn lost_link(options: Options) -> Report {
     let Some(old) = until(&mut world, 60_000, all_vote) else { return lost(world, "no voters") };
     run(&mut world, 5000);
     let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
-    let Some(apart) = world.random.pick(&others).copied() else { return lost(world, "no others") };
-    world.network.sever(old, apart);
+    let Some(isolated) = world.random.pick(&others).copied() else { return lost(world, "no others") };
+    world.network.sever(old, isolated);
     world.user_wants(old, "/kv/a", UserOperation::Put(1));
     let heals = |world: &World| {
-        let has_all = world.nodes[&apart].state.applied == world.judge.length();
-        leader(world).filter(|id| ![old, apart].contains(id) && has_all)
+        let has_all = world.nodes[&isolated].state.applied == world.judge.length();
+        leader(world).filter(|id| ![old, isolated].contains(id) && has_all)
     };
     let Some(new) = until(&mut world, 10_000, heals) else {
-        let what = format!("10 s after the link from n{old} to n{apart} nobody leads for both");
-        world.judge.fail(Check::LeaderReachesAll, what);
+        let message = format!("10 s after the link from n{old} to n{isolated} nobody leads for both");
+        world.judge.fail(Check::LeaderReachesAll, message);
         return report(world);
     };
-    world.user_wants(apart, "/kv/a", UserOperation::Put(2));
+    world.user_wants(isolated, "/kv/a", UserOperation::Put(2));
     leads_on(world, new)
 }
 
@@ -96,8 +96,8 @@ fn leads_on(mut world: World, id: u64) -> Report {
         newest.filter(|newest| *newest != term)
     };
     if until(&mut world, 60_000, changed).is_some() {
-        let what = format!("n{id} leads, nobody reaches more, and there is an election");
-        world.judge.fail(Check::LeadStays, what);
+        let message = format!("n{id} leads, nobody reaches more, and there is an election");
+        world.judge.fail(Check::LeadStays, message);
     }
     report(world)
 }
@@ -116,13 +116,13 @@ fn leader(world: &World) -> Option<u64> {
     leaders.max_by_key(|it| it.raft.term).map(|it| it.id)
 }
 
-fn run(world: &mut World, long: Ms) {
-    let end = world.now + long;
+fn run(world: &mut World, duration: Ms) {
+    let end = world.now + duration;
     while world.now < end && world.advance() {}
 }
 
-fn until(world: &mut World, long: Ms, mut found: impl FnMut(&World) -> Option<u64>) -> Option<u64> {
-    let end = world.now + long;
+fn until(world: &mut World, timeout: Ms, mut found: impl FnMut(&World) -> Option<u64>) -> Option<u64> {
+    let end = world.now + timeout;
     while world.now < end && world.advance() {
         if let Some(it) = found(world) {
             return Some(it);
@@ -132,7 +132,7 @@ fn until(world: &mut World, long: Ms, mut found: impl FnMut(&World) -> Option<u6
 }
 
 /// Fails a scenario whose setup did not work out.
-fn lost(mut world: World, why: &str) -> Report {
-    world.judge.fail(Check::ClusterIsWhole, format!("the story ends early: {why}"));
+fn lost(mut world: World, reason: &str) -> Report {
+    world.judge.fail(Check::ClusterIsWhole, format!("the story ends early: {reason}"));
     report(world)
 }

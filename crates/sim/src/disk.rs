@@ -148,8 +148,8 @@ impl Config {
 
     /// Returns the joint configuration that moves to `voters`. Removed voters become learners.
     pub(crate) fn towards(&self, voters: BTreeSet<u64>) -> Self {
-        let everybody: BTreeSet<u64> = self.all().collect();
-        let learners = &everybody - &voters;
+        let members: BTreeSet<u64> = self.all().collect();
+        let learners = &members - &voters;
         Self { voters, outgoing: self.voters.clone(), learners }
     }
 
@@ -159,9 +159,9 @@ impl Config {
     }
 
     /// Returns whether the selected nodes are a majority of both the old and the new voters.
-    pub(crate) fn majority(&self, is: impl Fn(u64) -> bool) -> bool {
-        let of =
-            |voters: &BTreeSet<u64>| voters.iter().filter(|id| is(**id)).count() * 2 > voters.len();
-        of(&self.voters) && (self.outgoing.is_empty() || of(&self.outgoing))
+    pub(crate) fn majority(&self, agrees: impl Fn(u64) -> bool) -> bool {
+        let has_majority =
+            |voters: &BTreeSet<u64>| voters.iter().filter(|id| agrees(**id)).count() * 2 > voters.len();
+        has_majority(&self.voters) && (self.outgoing.is_empty() || has_majority(&self.outgoing))
     }
 }

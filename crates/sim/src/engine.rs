@@ -167,8 +167,8 @@ impl Engine {
     }
 
     /// Returns how long an operation takes.
-    pub(crate) fn duration(&self, what: &EngineOp, random: &mut Random) -> Ms {
-        let base = match what {
+    pub(crate) fn duration(&self, op: &EngineOp, random: &mut Random) -> Ms {
+        let base = match op {
             EngineOp::Pull(_) => random.between(100, 1500),
             EngineOp::Create { .. } => random.between(20, 200),
             EngineOp::Start(_) => random.between(50, 400),
@@ -185,7 +185,7 @@ impl Engine {
         &mut self,
         now: Timestamp,
         key: &ReplicaKey,
-        what: &EngineOp,
+        op: &EngineOp,
         random: &mut Random,
     ) -> Outcome {
         if !self.up {
@@ -195,12 +195,12 @@ impl Engine {
         if fails && random.chance(500) {
             return failed(ActionErrorKind::Refused, "EngineFailed");
         }
-        let outcome = self.work(now, key, what);
+        let outcome = self.work(now, key, op);
         if fails { failed(ActionErrorKind::Refused, "EngineFailed") } else { outcome }
     }
 
-    fn work(&mut self, now: Timestamp, key: &ReplicaKey, what: &EngineOp) -> Outcome {
-        match what {
+    fn work(&mut self, now: Timestamp, key: &ReplicaKey, op: &EngineOp) -> Outcome {
+        match op {
             EngineOp::Pull(image) if image.starts_with("missing") => {
                 failed(ActionErrorKind::PullFailed, "ImagePullFailed")
             }

@@ -27,15 +27,15 @@ impl World {
     fn fault(&mut self) {
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         let Some(id) = self.random.pick(&ids).copied() else { return };
-        let long: Ms = self.random.between(500, 15_000);
+        let duration: Ms = self.random.between(500, 15_000);
         match self.random.below(100) {
             0..18 => {
-                let with_power = self.random.chance(500);
-                self.crash(id, with_power, long);
+                let power_loss = self.random.chance(500);
+                self.crash(id, power_loss, duration);
             }
             // A power cut on all nodes.
-            18..20 => ids.iter().for_each(|id| self.crash(*id, true, long)),
-            20..42 => self.partition(&ids, long),
+            18..20 => ids.iter().for_each(|id| self.crash(*id, true, duration)),
+            20..42 => self.partition(&ids, duration),
             42..45 => self.lose_link(id, &ids),
             45..60 => {
                 self.network.loss = [20, 100, 300][self.random.below(3) as usize];
@@ -43,7 +43,7 @@ impl World {
                 self.network.delay = [20, 100, 400][self.random.below(3) as usize];
                 let (loss, delay) = (self.network.loss, self.network.delay);
                 self.log(|| format!("the network loses {loss}/1000 and takes up to {delay} ms"));
-                self.schedule(long, Event::Repair(Repair::Network));
+                self.schedule(duration, Event::Repair(Repair::Network));
             }
             60..68 => {
                 let full = self.random.chance(400);
@@ -52,9 +52,9 @@ impl World {
                     let disk = &mut node.raft.disk;
                     (disk.full, disk.slow) = (disk.full || full, disk.slow || !full);
                 });
-                self.schedule(long, Event::Repair(Repair::Disk(id)));
+                self.schedule(duration, Event::Repair(Repair::Disk(id)));
             }
-            68..88 => self.trouble_engine(id, long),
+            68..88 => self.trouble_engine(id, duration),
             _ => {
                 let jump = self.random.between(0, 120_000) as i64 - 60_000;
                 self.log(|| format!("the clock of n{id} jumps by {jump} ms"));
@@ -63,60 +63,60 @@ impl World {
         }
     }
 
-    pub(crate) fn crash(&mut self, id: u64, with_power: bool, long: Ms) {
+    pub(crate) fn crash(&mut self, id: u64, power_loss: bool, duration: Ms) {
         if !self.nodes.get(&id).is_some_and(|node| node.up) {
             return;
         }
-        self.with_node(id, |node, cx| node.crash(with_power, cx));
+        self.with_node(id, |node, cx| node.crash(power_loss, cx));
         self.users_lose(id);
-        self.schedule(long, Event::Repair(Repair::Start(id)));
+        self.schedule(duration, Event::Repair(Repair::Start(id)));
     }
 
-    fn partition(&mut self, ids: &[u64], long: Ms) {
+    fn partition(&mut self, ids: &[u64], duration: Ms) {
         let one_way = self.random.chance(300);
-        let side: Vec<bool> = ids.iter().map(|_| self.random.chance(500)).collect();
-        for (from, of) in ids.iter().zip(&side) {
-            for (to, other) in ids.iter().zip(&side) {
-                if of != other && (*of || !one_way) {
+        let sides: Vec<bool> = ids.iter().map(|_| self.random.chance(500)).collect();
+        for (from, from_side) in ids.iter().zip(&sides) {
+            for (to, to_side) in ids.iter().zip(&sides) {
+                if from_side != to_side && (*from_side || !one_way) {
                     self.network.cut(*from, *to);
                 }
             }
         }
-        let one: Vec<u64> =
-            ids.iter().zip(&side).filter(|(_, it)| **it).map(|(id, _)| *id).collect();
-        let how = if one_way { "cannot send to" } else { "is cut from" };
-        self.log(|| format!("{one:?} {how} the others"));
-        self.schedule(long, Event::Repair(Repair::Network));
+        let group: Vec<u64> =
+            ids.iter().zip(&sides).filter(|(_, it)| **it).map(|(id, _)| *id).collect();
+        let verb = if one_way { "cannot send to" } else { "is cut from" };
+        self.log(|| format!("{group:?} {verb} the others"));
+        self.schedule(duration, Event::Repair(Repair::Network));
     }
 
     /// Cuts the link between two nodes for long enough that, if one is the leader, leadership must
     /// move.
-    fn lose_link(&mut self, one: u64, ids: &[u64]) {
-        let others: Vec<u64> = ids.iter().copied().filter(|id| *id != one).collect();
+    fn lose_link(&mut self, node: u64, ids: &[u64]) {
+        let others: Vec<u64> = ids.iter().copied().filter(|id| *id != node).collect();
         let Some(other) = self.random.pick(&others).copied() else { return };
-        let long = self.random.between(10_000, 40_000);
-        self.log(|| format!("the link between n{one} and n{other} is cut"));
-        self.network.sever(one, other);
-        self.schedule(long, Event::Repair(Repair::Link(one, other)));
+        let duration = self.random.between(10_000, 40_000);
+        self.log(|| format!("the link between n{node} and n{other} is cut"));
+        self.network.sever(node, other);
+        self.schedule(duration, Event::Repair(Repair::Link(node, other)));
     }
 
-    fn trouble_engine(&mut self, id: u64, long: Ms) {
-        let (what, ends) = (self.random.below(3), self.random.chance(500));
-        self.with_node(id, |node, cx| match what {
+    fn trouble_engine(&mut self, id: u64, duration: Ms) {
+        let (kind, kill_containers) = (self.random.below(3), self.random.chance(500));
+        self.with_node(id, |node, cx| match kind {
             0 => node.engine.slow = true,
             1 => node.engine.failing = 300,
             _ => {
                 node.engine.up = false;
                 node.engine.has_returned = true;
-                if ends {
+                if kill_containers {
                     let clock = node.clock(cx.now);
                     node.engine.end_all(clock);
                 }
             }
         });
-        let how = ["slow", "failing", "away"][what as usize];
-        self.log(|| format!("the engine of n{id} is {how}"));
-        self.schedule(long, Event::Repair(Repair::Engine(id)));
+        let label = ["slow", "failing", "away"][kind as usize];
+        self.log(|| format!("the engine of n{id} is {label}"));
+        self.schedule(duration, Event::Repair(Repair::Engine(id)));
     }
 
     fn a_container_dies(&mut self) {
@@ -124,9 +124,9 @@ impl World {
             .nodes
             .values()
             .flat_map(|node| {
-                let ours = node.engine.containers.values();
-                let ours = ours.filter(|it| it.labels.is_some() && it.seen.runs());
-                ours.map(|it| (node.id, it.seen.id.clone()))
+                let managed = node.engine.containers.values();
+                let managed = managed.filter(|it| it.labels.is_some() && it.seen.runs());
+                managed.map(|it| (node.id, it.seen.id.clone()))
             })
             .collect();
         let Some((id, container)) = self.random.pick(&running).cloned() else { return };
@@ -157,9 +157,9 @@ impl World {
                 (self.network.loss, self.network.twice, self.network.delay) = (0, 0, 5);
                 self.log(|| "the network is whole".to_owned());
             }
-            Repair::Link(one, other) => {
-                self.network.mend(one, other);
-                self.log(|| format!("the link between n{one} and n{other} is whole"));
+            Repair::Link(first, other) => {
+                self.network.mend(first, other);
+                self.log(|| format!("the link between n{first} and n{other} is whole"));
             }
             Repair::Disk(id) => {
                 self.with_node(id, |node, _| {

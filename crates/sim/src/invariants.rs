@@ -37,8 +37,8 @@ pub(crate) struct InvariantChecker {
 }
 
 impl InvariantChecker {
-    pub(crate) fn fail(&mut self, check: Check, what: String) {
-        self.failure.get_or_insert(Failure { check, what });
+    pub(crate) fn fail(&mut self, check: Check, message: String) {
+        self.failure.get_or_insert(Failure { check, what: message });
     }
 
     pub(crate) fn failure(&self) -> Option<&Failure> {
@@ -101,17 +101,17 @@ impl InvariantChecker {
     /// Checks an entry that a node considers committed.
     pub(crate) fn committed(&mut self, node: u64, entry: &Entry) {
         let request = entry.origin.map(|it| (it.node, it.request));
-        let place = entry.index as usize - 1;
-        if place == self.committed.len() {
+        let position = entry.index as usize - 1;
+        if position == self.committed.len() {
             self.committed.push((entry.term, request));
             return self.written_by_the_leader(entry);
         }
-        match self.committed.get(place) {
+        match self.committed.get(position) {
             Some(known) if *known == (entry.term, request) => {}
             Some((term, _)) => {
-                let (index, mine, term) = (entry.index, entry.term, *term);
+                let (index, node_term, term) = (entry.index, entry.term, *term);
                 self.fail(Check::CommittedStays, format!(
-                    "entry {index} is of term {term} and, for n{node}, of term {mine}: both committed"
+                    "entry {index} is of term {term} and, for n{node}, of term {node_term}: both committed"
                 ));
             }
             None => {
@@ -153,9 +153,9 @@ impl InvariantChecker {
             let volume = (replica.clone(), source.to_owned());
             let first = *self.data.entry(volume).or_insert(node);
             if first != node {
-                let what =
+                let message =
                     format!("{replica} starts on n{node}, its data ({source}) are on n{first}");
-                self.fail(Check::DataStays, what);
+                self.fail(Check::DataStays, message);
             }
         }
     }
@@ -172,14 +172,14 @@ impl InvariantChecker {
         if self.removed.contains(&node) {
             return;
         }
-        if let Some((home, before)) = self.counters.get(volume).copied()
+        if let Some((host, before)) = self.counters.get(volume).copied()
             && count != before + 1
-            && !self.removed.contains(&home)
+            && !self.removed.contains(&host)
         {
-            let what = format!(
-                "{replica} counts {count} in {volume} on n{node}; on n{home} there is {before}"
+            let message = format!(
+                "{replica} counts {count} in {volume} on n{node}; on n{host} there is {before}"
             );
-            self.fail(Check::CountersGoOn, what);
+            self.fail(Check::CountersGoOn, message);
         }
         self.counters.insert(volume.to_owned(), (node, count));
     }
@@ -226,11 +226,11 @@ impl InvariantChecker {
     }
 
     /// Checks that two copies at the same index are byte-identical.
-    pub(crate) fn compare(&mut self, one: (u64, &MemoryView), other: (u64, &MemoryView)) {
-        if one.1 != other.1 {
+    pub(crate) fn compare(&mut self, left: (u64, &MemoryView), right: (u64, &MemoryView)) {
+        if left.1 != right.1 {
             self.fail(
                 Check::CopiesAgree,
-                format!("n{} and n{} hold different bytes at the same index", one.0, other.0),
+                format!("n{} and n{} hold different bytes at the same index", left.0, right.0),
             );
         }
     }

@@ -97,7 +97,7 @@ fn report(mut world: World) -> Report {
     if world.judge.failure().is_none() {
         world.settle();
     }
-    let story = world.story.text();
+    let trace = world.story.text();
     Report {
         seed: world.options.seed,
         steps: world.taken,
@@ -105,8 +105,8 @@ fn report(mut world: World) -> Report {
         millis: world.now,
         acknowledged: world.judge.acknowledged,
         operations: world.users.history.len(),
-        digest: random::fnv(world.events ^ world.judge.length(), story.as_bytes()),
+        digest: random::fnv(world.events ^ world.judge.length(), trace.as_bytes()),
         failure: world.judge.failure().cloned(),
-        story,
+        story: trace,
     }
 }

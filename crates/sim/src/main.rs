@@ -47,7 +47,7 @@ fn main() -> ExitCode {
         eprintln!("{HELP}");
         return ExitCode::from(2);
     };
-    let begin = Instant::now();
+    let started = Instant::now();
     let (mut events, mut millis, mut acknowledged, mut operations) = (0, 0, 0, 0);
     for (done, seed) in (1..).zip(first..first + seeds) {
         let report = run(Options { seed, ..options.clone() });
@@ -66,7 +66,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
         if done % 50 == 0 || done == seeds {
-            let seconds = begin.elapsed().as_secs_f64();
+            let seconds = started.elapsed().as_secs_f64();
             println!(
                 "{done} of {seeds} seeds hold: {events} events, {:.0} h simulated in {seconds:.0} s, \
                  {acknowledged} acknowledged writes, {operations} reads and writes with an order",

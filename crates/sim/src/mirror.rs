@@ -121,13 +121,13 @@ impl Mirror {
 
     /// Returns the statuses that other nodes report for a replica.
     pub(crate) fn others(&self, me: u64, key: &ReplicaKey) -> Vec<OtherNode> {
-        let by = self.statuses.get(key).into_iter().flatten().filter(|(node, _)| **node != me);
+        let by_node = self.statuses.get(key).into_iter().flatten().filter(|(node, _)| **node != me);
         let other = |(node, (status, _)): (&u64, &(ReplicaStatus, u64))| OtherNode {
             node: *node,
             down: self.is_down(*node),
             status: RemoteStatus::from_status(status),
         };
-        by.map(other).collect()
+        by_node.map(other).collect()
     }
 
     fn put(&mut self, key: &str, kv: Option<&KeyValue>) {
@@ -144,8 +144,8 @@ impl Mirror {
             put(&mut self.located, replica, kv);
         } else if let Some(object) = keyspace::parse_object(key) {
             put_object(&mut self.objects, object, kv);
-        } else if let Some(former) = keyspace::parse_history(key) {
-            put_object(&mut self.former, former, kv);
+        } else if let Some(previous) = keyspace::parse_history(key) {
+            put_object(&mut self.former, previous, kv);
         } else if let Some(name) = keyspace::parse_rollout(key) {
             put(&mut self.rollouts, name, kv);
         } else if let Some(id) = id(keyspace::HEALTH) {
@@ -186,8 +186,8 @@ impl Mirror {
 
     /// Returns an object's definition at a current or previous generation.
     pub(crate) fn at(&self, key: &ObjectKey, uid: &str, generation: u64) -> Option<&Object> {
-        let present = self.objects.get(key).filter(|it| it.generation == generation);
-        let found = present.or_else(|| self.former.get(&(key.clone(), generation)))?;
+        let current = self.objects.get(key).filter(|it| it.generation == generation);
+        let found = current.or_else(|| self.former.get(&(key.clone(), generation)))?;
         (found.uid == uid).then_some(found)
     }
 }

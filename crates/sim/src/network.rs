@@ -49,8 +49,8 @@ impl Network {
     }
 
     /// Cuts one link in both directions.
-    pub(crate) fn sever(&mut self, one: u64, other: u64) {
-        self.severed.extend([(one, other), (other, one)]);
+    pub(crate) fn sever(&mut self, a: u64, b: u64) {
+        self.severed.extend([(a, b), (b, a)]);
     }
 
     /// Heals all partitions, but not severed links.
@@ -59,8 +59,8 @@ impl Network {
     }
 
     /// Restores a severed link.
-    pub(crate) fn mend(&mut self, one: u64, other: u64) {
-        self.severed.remove(&(one, other));
-        self.severed.remove(&(other, one));
+    pub(crate) fn mend(&mut self, a: u64, b: u64) {
+        self.severed.remove(&(a, b));
+        self.severed.remove(&(b, a));
     }
 }

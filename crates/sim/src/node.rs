@@ -83,16 +83,16 @@ impl Node {
         Timestamp::from_millisecond(EPOCH + now as i64 + self.skew).unwrap_or(Timestamp::MAX)
     }
 
-    /// Kills the process, and with `with_power` the whole machine.
-    pub(crate) fn crash(&mut self, with_power: bool, cx: &mut Context<'_>) {
+    /// Kills the process, and with `power_loss` the whole machine.
+    pub(crate) fn crash(&mut self, power_loss: bool, cx: &mut Context<'_>) {
         self.up = false;
         let lost = self.raft.disk.crash(cx.random);
         cx.log(self.id, || {
-            let what = if with_power { "loses power" } else { "is killed" };
+            let what = if power_loss { "loses power" } else { "is killed" };
             format!("{what}; {lost} unsynced records are lost")
         });
         self.leader = None;
-        if with_power {
+        if power_loss {
             self.engine.up = false;
             self.engine.end_all(self.clock(cx.now));
         }
@@ -138,9 +138,9 @@ impl Node {
                 cx.send(self.id, from, Message::Pong { number, disk_full });
             }
             Message::Pong { number, disk_full } => {
-                let of = self.probing.extract_if(.., |(_, target, ..)| *target == from);
-                for (asker, _, number, _) in of {
-                    cx.send(self.id, asker, Message::ProbeResult { number, reached: true });
+                let probes = self.probing.extract_if(.., |(_, target, ..)| *target == from);
+                for (requester, _, number, _) in probes {
+                    cx.send(self.id, requester, Message::ProbeResult { number, reached: true });
                 }
                 if let Some(leader) = &mut self.leader {
                     leader.ping_answered(from, number, disk_full, cx);
@@ -172,8 +172,8 @@ impl Node {
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.raft.tick(cx);
         let now = cx.now;
-        for (asker, _, number, _) in self.probing.extract_if(.., |it| it.3 <= now) {
-            cx.send(self.id, asker, Message::ProbeResult { number, reached: false });
+        for (requester, _, number, _) in self.probing.extract_if(.., |it| it.3 <= now) {
+            cx.send(self.id, requester, Message::ProbeResult { number, reached: false });
         }
         self.time_out(cx);
         self.lead(cx);
@@ -219,16 +219,16 @@ impl Node {
     /// Runs the controllers while this node is the leader and has applied the entries of previous
     /// leaders.
     fn lead(&mut self, cx: &mut Context<'_>) {
-        let leads = self.raft.is_leader() && self.state.applied >= self.raft.first_index;
+        let is_leading = self.raft.is_leader() && self.state.applied >= self.raft.first_index;
         let clock = self.clock(cx.now);
-        let of_term = self.leader.as_ref().is_some_and(|it| it.term == self.raft.term);
-        if leads && !of_term {
+        let same_term = self.leader.as_ref().is_some_and(|it| it.term == self.raft.term);
+        if is_leading && !same_term {
             let stale = cx.bug == Some(Bug::StaleView);
             let leader =
                 Leader::new(self.id, self.raft.term, cx.now, clock, &self.state.view, stale);
             self.leader = Some(leader);
         }
-        if !leads && cx.bug != Some(Bug::NoFence) {
+        if !is_leading && cx.bug != Some(Bug::NoFence) {
             self.leader = None;
         }
         let Some(mut leader) = self.leader.take() else { return };
@@ -254,7 +254,7 @@ impl Node {
         }
         let term = leader.term;
         leader.waiting += writes.len();
-        let config = if leads && (cx.now >= leader.voters_at || self.raft.config.is_joint()) {
+        let config = if is_leading && (cx.now >= leader.voters_at || self.raft.config.is_joint()) {
             leader.voters_at = cx.now + 2000;
             leader.next_members(clock, &self.raft, cx)
         } else {

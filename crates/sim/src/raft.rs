@@ -90,7 +90,7 @@ impl Raft {
     pub(crate) fn new(id: u64, mut disk: Disk, cx: &mut Context<'_>) -> Self {
         let RecoveredState { term, vote, snapshot, entries, commit } = disk.read();
         let base = snapshot.as_ref().map_or((0, 0), |it| (it.index, it.term));
-        let places = vec![0; entries.len()];
+        let positions = vec![0; entries.len()];
         let mut raft = Self {
             id,
             term,
@@ -98,7 +98,7 @@ impl Raft {
             role: Role::Follower,
             leader: None,
             log: entries,
-            places,
+            places: positions,
             base,
             snapshot,
             commit,
@@ -155,7 +155,7 @@ impl Raft {
 
     /// Adopts the newest configuration in the log, whether or not it is committed.
     fn find_config(&mut self) {
-        let of = |entry: &Rc<Entry>| match &entry.payload {
+        let config_of = |entry: &Rc<Entry>| match &entry.payload {
             Payload::Config(config) => Some(config.clone()),
             Payload::Noop | Payload::Command(_) => None,
         };
@@ -163,7 +163,7 @@ impl Raft {
             .log
             .iter()
             .rev()
-            .find_map(of)
+            .find_map(config_of)
             .or_else(|| self.snapshot.as_ref().map(|it| it.config.clone()))
             .unwrap_or_default();
     }
@@ -196,9 +196,9 @@ impl Raft {
 
     fn append(&mut self, entry: Rc<Entry>) {
         let is_config = matches!(entry.payload, Payload::Config(_));
-        let place = self.disk.write(Record::Append(Rc::clone(&entry)));
+        let position = self.disk.write(Record::Append(Rc::clone(&entry)));
         self.log.push(entry);
-        self.places.push(place);
+        self.places.push(position);
         if is_config {
             self.find_config();
         }
@@ -224,8 +224,8 @@ impl Raft {
         if bug == Some(Bug::SkipSync) {
             return self.last().0;
         }
-        let safe = self.disk.synced();
-        let count = self.places.partition_point(|place| *place <= safe);
+        let durable = self.disk.synced();
+        let count = self.places.partition_point(|position| *position <= durable);
         self.base.0 + count as u64
     }
 
@@ -233,16 +233,16 @@ impl Raft {
         self.disk.write(Record::Vote { term: self.term, vote: self.vote })
     }
 
-    fn after_sync(&mut self, place: usize, what: Deferred, cx: &mut Context<'_>) {
-        if place <= self.disk.synced() || cx.bug == Some(Bug::SkipSync) {
-            self.release(what, cx);
+    fn after_sync(&mut self, position: usize, action: Deferred, cx: &mut Context<'_>) {
+        if position <= self.disk.synced() || cx.bug == Some(Bug::SkipSync) {
+            self.release(action, cx);
         } else {
-            self.deferred.push((place, what));
+            self.deferred.push((position, action));
         }
     }
 
-    fn release(&mut self, what: Deferred, cx: &mut Context<'_>) {
-        match what {
+    fn release(&mut self, action: Deferred, cx: &mut Context<'_>) {
+        match action {
             Deferred::Send(to, message) => cx.send(self.id, to, message),
             Deferred::OwnVote(term) => {
                 if self.term == term {
@@ -255,10 +255,10 @@ impl Raft {
     /// Handles a completed disk sync.
     pub(crate) fn synced(&mut self, cx: &mut Context<'_>) {
         self.disk.sync_done();
-        let safe = self.disk.synced();
-        let ready = self.deferred.extract_if(.., |(place, _)| *place <= safe).collect::<Vec<_>>();
-        for (_, what) in ready {
-            self.release(what, cx);
+        let durable = self.disk.synced();
+        let ready = self.deferred.extract_if(.., |(position, _)| *position <= durable).collect::<Vec<_>>();
+        for (_, action) in ready {
+            self.release(action, cx);
         }
         if self.is_leader() {
             self.replicate(cx);
@@ -269,9 +269,9 @@ impl Raft {
     /// Stores the snapshot and drops the entries that it covers.
     pub(crate) fn compact(&mut self, snapshot: Rc<Snapshot>) {
         self.disk.write(Record::Snapshot(Rc::clone(&snapshot)));
-        let gone = (snapshot.index - self.base.0) as usize;
-        self.log.drain(..gone.min(self.log.len()));
-        self.places.drain(..gone.min(self.places.len()));
+        let covered = (snapshot.index - self.base.0) as usize;
+        self.log.drain(..covered.min(self.log.len()));
+        self.places.drain(..covered.min(self.places.len()));
         self.base = (snapshot.index, snapshot.term);
         self.snapshot = Some(snapshot);
     }
@@ -287,10 +287,10 @@ impl Raft {
     /// Advances the election and heartbeat timers.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         if self.is_leader() {
-            let heard = |id| {
+            let is_responsive = |id| {
                 id == self.id || self.peers.get(&id).is_some_and(|it| it.heard + LEASE > cx.now)
             };
-            if cx.now > self.led_since + LEASE && !self.config.majority(heard) {
+            if cx.now > self.led_since + LEASE && !self.config.majority(is_responsive) {
                 let id = self.id;
                 cx.log(id, || "heard from no majority, leads no more".to_owned());
                 self.follow(self.term, None, cx);

@@ -20,9 +20,9 @@ impl Trace {
     }
 
     /// Appends a line, dropping the oldest if the trace is limited.
-    pub(crate) fn log(&mut self, now: Ms, who: u64, line: impl FnOnce() -> String) {
-        let who = if who == 0 { "world".to_owned() } else { format!("n{who}") };
-        let line = format!("{:>9.3} {who:<5} {}", now as f64 / 1000.0, line());
+    pub(crate) fn log(&mut self, now: Ms, node: u64, line: impl FnOnce() -> String) {
+        let node = if node == 0 { "world".to_owned() } else { format!("n{node}") };
+        let line = format!("{:>9.3} {node:<5} {}", now as f64 / 1000.0, line());
         if !self.all && self.lines.len() >= KEPT {
             self.lines.pop_front();
         }

@@ -75,10 +75,10 @@ impl World {
 
     /// Sends a request, registering the waiter first because the response may arrive before this
     /// returns.
-    fn user_asks(&mut self, id: u64, ask: LeaderRequest, waiting: Waiting) {
+    fn user_asks(&mut self, id: u64, request: LeaderRequest, waiting: Waiting) {
         let Some(number) = self.nodes.get(&id).map(|it| it.requests.next_number()) else { return };
         self.users.waiting.insert((id, number), waiting);
-        self.with_node(id, |node, cx| node.ask(Purpose::User, ask, cx));
+        self.with_node(id, |node, cx| node.ask(Purpose::User, request, cx));
     }
 
     /// Marks all pending requests to this node as having an unknown outcome.
@@ -111,12 +111,12 @@ impl World {
                 _ => return,
             },
         };
-        let (did, returned) = match (&waiting.operation, outcome) {
+        let (kind, returned) = match (&waiting.operation, outcome) {
             (UserOperation::Get, _) => return,
             (UserOperation::Change(change), outcome) => {
                 let change = change.clone();
-                let told = outcome.map(|it| it.succeeded);
-                return self.log(|| format!("n{id} answers {told:?} to {change:?}"));
+                let success = outcome.map(|it| it.succeeded);
+                return self.log(|| format!("n{id} answers {success:?} to {change:?}"));
             }
             (UserOperation::Put(value), None) => (OperationKind::Wrote(*value), None),
             (UserOperation::Put(value), Some(_)) => (OperationKind::Wrote(*value), returned),
@@ -128,7 +128,7 @@ impl World {
                 (OperationKind::Saw(value_read(outcome)), returned)
             }
         };
-        let operation = Operation { did, called: waiting.called, returned };
+        let operation = Operation { did: kind, called: waiting.called, returned };
         self.users.history.add(&waiting.key, operation);
     }
 

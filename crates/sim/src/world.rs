@@ -148,15 +148,15 @@ impl World {
         self.numbers
     }
 
-    /// Runs `what` on a node and schedules the resulting effects.
+    /// Runs `action` on a node and schedules the resulting effects.
     pub(crate) fn with_node<T>(
         &mut self,
         id: u64,
-        what: impl FnOnce(&mut Node, &mut Context<'_>) -> T,
+        action: impl FnOnce(&mut Node, &mut Context<'_>) -> T,
     ) -> Option<T> {
         let mut out = Vec::new();
         let mut node = self.nodes.remove(&id)?;
-        let found = what(&mut node, &mut self.context(&mut out));
+        let result = action(&mut node, &mut self.context(&mut out));
         let disk = &mut node.raft.disk;
         if node.up && disk.syncing.is_none() && disk.synced() < disk.written() {
             disk.syncing = Some(disk.written());
@@ -166,7 +166,7 @@ impl World {
         }
         self.nodes.insert(id, node);
         self.carry_out(out);
-        Some(found)
+        Some(result)
     }
 
     fn carry_out(&mut self, out: Vec<WorldEffect>) {

@@ -50,21 +50,21 @@ impl<'a> Header<'a> {
 }
 
 fn sealed_keys<'a>(node: &'a Node<'_>) -> Result<Vec<(&'a str, &'a str)>, Error> {
-    let has = |field: &str| node.get(field).is_some_and(|list| !list.items().is_empty());
+    let has_entries = |field: &str| node.get(field).is_some_and(|list| !list.items().is_empty());
     let text = |item: &'a Node<'_>, field| item.get(field).and_then(Node::text).map(str::trim);
     // Recipients appear in messages, which must stay on one line.
     let name = |item| text(item, "recipient").filter(|name| !name.contains(char::is_control));
     let pair = |item| Some((name(item)?, text(item, "enc")?));
-    if has("age") {
+    if has_entries("age") {
         let items = node.get("age").map(Node::items).unwrap_or_default();
         let pairs: Option<Vec<_>> = items.iter().map(pair).collect();
         return pairs.ok_or(Error::Header { field: "age", line: node.line });
     }
     let services: Vec<_> =
-        SERVICES.iter().filter(|(field, _)| has(field)).map(|(_, name)| *name).collect();
+        SERVICES.iter().filter(|(field, _)| has_entries(field)).map(|(_, name)| *name).collect();
     Err(if !services.is_empty() {
         Error::OtherServices { services }
-    } else if has("key_groups") {
+    } else if has_entries("key_groups") {
         Error::KeyGroups
     } else {
         Error::Header { field: "age", line: node.line }
@@ -119,18 +119,18 @@ impl Rule {
         Ok(found.unwrap_or_else(|| Self::AllButSuffix("_unencrypted".to_owned())))
     }
 
-    /// Returns whether a value must be encrypted. `looks_sealed` is whether it appears to be.
+    /// Returns whether a value must be encrypted. `looks_encrypted` is whether it appears to be.
     pub(crate) fn covers<'k>(
         &self,
         mut keys: impl Iterator<Item = &'k str>,
-        looks_sealed: bool,
+        looks_encrypted: bool,
     ) -> bool {
         match self {
             Self::AllButSuffix(suffix) => !keys.any(|key| key.ends_with(suffix)),
             Self::Suffix(suffix) => keys.any(|key| key.ends_with(suffix)),
             Self::AllButMatching(pattern) => !keys.any(|key| pattern.is_match(key)),
             Self::Matching(pattern) => keys.any(|key| pattern.is_match(key)),
-            Self::Comments => looks_sealed,
+            Self::Comments => looks_encrypted,
         }
     }
 }

@@ -30,7 +30,7 @@ impl Keys {
             }
             let identity: Identity = text.parse().map_err(|_| {
                 let others = ["AGE-PLUGIN-", "AGE-SECRET-KEY-PQ-"];
-                let is_other = others.iter().any(|begin| text.starts_with(begin));
+                let is_other = others.iter().any(|prefix| text.starts_with(prefix));
                 if is_other { KeyError::Kind { line } } else { KeyError::Line { line } }
             })?;
             let recipient = identity.to_public().to_string();

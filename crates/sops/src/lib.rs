@@ -121,7 +121,7 @@ fn envelope<'a, 'b>(name: &str, documents: &'a [Node<'b>]) -> Option<&'a Node<'b
     let name = name.to_ascii_lowercase();
     let [root] = documents else { return None };
     let Content::Map(entries, true) = &root.content else { return None };
-    let is_other = ![".json", ".yaml", ".yml"].iter().any(|ending| name.ends_with(ending));
+    let is_other = ![".json", ".yaml", ".yml"].iter().any(|extension| name.ends_with(extension));
     let data = root.get("data").filter(|_| is_other && entries.len() == 2)?;
     data.text().is_some_and(seal::is_sealed).then_some(data)
 }

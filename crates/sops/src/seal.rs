@@ -40,9 +40,9 @@ impl DataKey {
         AesGcm::new_from_slice(bytes).ok().map(Self)
     }
 
-    /// Decrypts a value. `place` is its additional authenticated data.
-    pub(crate) fn decrypt(&self, sealed: &str, place: &str) -> Result<Decrypted, Fault> {
-        let (bytes, kind) = self.bytes(sealed, place).ok_or(Fault::Damaged)?;
+    /// Decrypts a value. `aad` is its additional authenticated data.
+    pub(crate) fn decrypt(&self, encrypted: &str, aad: &str) -> Result<Decrypted, Fault> {
+        let (bytes, kind) = self.bytes(encrypted, aad).ok_or(Fault::Damaged)?;
         let text = std::str::from_utf8(&bytes).unwrap_or_default();
         Ok(Decrypted::Value(match kind {
             "str" | "bytes" | "time" => Value::Text(bytes),
@@ -61,16 +61,16 @@ impl DataKey {
         }))
     }
 
-    fn bytes<'a>(&self, sealed: &'a str, place: &str) -> Option<(Zeroizing<Vec<u8>>, &'a str)> {
+    fn bytes<'a>(&self, encrypted: &'a str, aad: &str) -> Option<(Zeroizing<Vec<u8>>, &'a str)> {
         // A block scalar has a trailing newline.
-        let mut parts = sealed.strip_prefix(BEGIN)?.trim_end().strip_suffix(']')?.split(',');
-        let mut part = |name: &str| parts.next()?.strip_prefix(name);
-        let mut bytes = Zeroizing::new(STANDARD.decode(part("data:")?).ok()?);
-        let nonce: [u8; 32] = STANDARD.decode(part("iv:")?).ok()?.try_into().ok()?;
-        let tag: [u8; 16] = STANDARD.decode(part("tag:")?).ok()?.try_into().ok()?;
-        let kind = part("type:")?;
-        let place = place.as_bytes();
-        self.0.decrypt_in_place_detached(&nonce.into(), place, &mut bytes, &tag.into()).ok()?;
+        let mut parts = encrypted.strip_prefix(BEGIN)?.trim_end().strip_suffix(']')?.split(',');
+        let mut next_field = |name: &str| parts.next()?.strip_prefix(name);
+        let mut bytes = Zeroizing::new(STANDARD.decode(next_field("data:")?).ok()?);
+        let nonce: [u8; 32] = STANDARD.decode(next_field("iv:")?).ok()?.try_into().ok()?;
+        let tag: [u8; 16] = STANDARD.decode(next_field("tag:")?).ok()?.try_into().ok()?;
+        let kind = next_field("type:")?;
+        let aad = aad.as_bytes();
+        self.0.decrypt_in_place_detached(&nonce.into(), aad, &mut bytes, &tag.into()).ok()?;
         Some((bytes, kind))
     }
 }

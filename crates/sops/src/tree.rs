@@ -108,11 +108,11 @@ impl<'a> Reader<'a> {
                     let before = self.text.get(done..span.start).unwrap_or_default();
                     span.start = block(before).map_or(span.start, |offset| done + offset);
                 }
-                let is =
+                let has_tag =
                     |name: &str| tag.as_ref().is_some_and(|it| it.is_yaml_core_schema_tag(name));
-                let content = if is("binary") {
+                let content = if has_tag("binary") {
                     Content::Binary(text)
-                } else if style == ScalarStyle::Plain && !is("str") {
+                } else if style == ScalarStyle::Plain && !has_tag("str") {
                     Content::Plain(text)
                 } else {
                     Content::Text(text)
@@ -170,13 +170,13 @@ impl<'a> Reader<'a> {
 
 /// Finds the start of a block scalar: a `|` or `>` outside a comment.
 fn block(before: &str) -> Option<usize> {
-    let mut begin = 0;
+    let mut line_start = 0;
     for line in before.split_inclusive('\n') {
         let code = line.split('#').next().unwrap_or_default();
         if let Some(offset) = code.find(['|', '>']) {
-            return Some(begin + offset);
+            return Some(line_start + offset);
         }
-        begin += line.len();
+        line_start += line.len();
     }
     None
 }

@@ -48,14 +48,14 @@ impl<'a> Walk<'a> {
     pub(crate) fn new(
         key: &'a DataKey,
         header: &'a Header<'a>,
-        write: fn(&Value) -> Option<Zeroizing<String>>,
+        format_value: fn(&Value) -> Option<Zeroizing<String>>,
     ) -> Self {
         let mut digest = Sha512::new();
         if header.checks_sealed_only {
             digest.update(Sha256::digest("sops"));
         }
         let (path, changes, values) = (Vec::new(), Vec::new(), Vec::new());
-        Self { key, header, digest, path, changes, values, write }
+        Self { key, header, digest, path, changes, values, write: format_value }
     }
 
     /// Walks a document and removes its `sops` mapping.
@@ -128,15 +128,15 @@ impl<'a> Walk<'a> {
     }
 
     fn scalar(&mut self, node: &'a Node<'_>, text: &str) -> Result<NodeKind, Error> {
-        let sealed = is_sealed(text);
-        if !self.header.rule.covers(self.keys(), sealed) {
+        let looks_encrypted = is_sealed(text);
+        if !self.header.rule.covers(self.keys(), looks_encrypted) {
             if !self.header.checks_sealed_only {
                 let value = plain(node).map_err(|fault| self.fault(node, fault))?;
                 value.inspect(|value| value.hash_into(&mut self.digest));
             }
             return Ok(NodeKind::Value);
         }
-        if !sealed {
+        if !looks_encrypted {
             // SOPS does not encrypt null or empty strings.
             let is_empty = match &node.content {
                 Content::Plain(text) => Value::of_plain(text).is_none(),
@@ -149,8 +149,8 @@ impl<'a> Walk<'a> {
                 Err(Error::UnencryptedValue { path, line })
             };
         }
-        let place: String = self.keys().flat_map(|key| [key, ":"]).collect();
-        match self.key.decrypt(text, &place).map_err(|fault| self.fault(node, fault))? {
+        let aad: String = self.keys().flat_map(|key| [key, ":"]).collect();
+        match self.key.decrypt(text, &aad).map_err(|fault| self.fault(node, fault))? {
             Decrypted::Comment => Ok(NodeKind::Comment),
             Decrypted::Value(value) => {
                 value.hash_into(&mut self.digest);

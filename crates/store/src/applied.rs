@@ -174,16 +174,16 @@ pub(crate) struct Frozen {
 impl Applied {
     /// Opens the state in `dir`. Starts empty if it is missing or may have lost data.
     pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, Fault> {
-        let trust = CleanShutdown::new(dir);
-        if !trust.is_trusted() {
+        let clean_shutdown = CleanShutdown::new(dir);
+        if !clean_shutdown.is_trusted() {
             remove(dir).map_err(sled::Error::Io)?;
         }
-        trust.begin().map_err(sled::Error::Io)?;
+        clean_shutdown.begin().map_err(sled::Error::Io)?;
         let db = open_sled(dir, cache_bytes)?;
         let (head, history) = read_head(&db)?;
-        let (past, writer) = open_history(dir, &db, &head, history)?;
+        let (history_index, writer) = open_history(dir, &db, &head, history)?;
         Ok(Self {
-            trust,
+            trust: clean_shutdown,
             applying: Mutex::default(),
             spilling: Mutex::new(Some(writer)),
             dir: dir.to_owned(),
@@ -191,7 +191,7 @@ impl Applied {
             inner: RwLock::new(Inner {
                 db: Some(db),
                 head,
-                past,
+                past: history_index,
                 recent: Memtable::new(cache_bytes),
             }),
             frozen: Mutex::default(),
@@ -261,34 +261,34 @@ impl Applied {
         let mut writing = lock(&self.spilling);
         let writer = writing.as_mut().ok_or(Fault::Closed)?;
         let free = fs2::available_space(&self.dir).unwrap_or(u64::MAX);
-        let (db, leaving, noted) = {
+        let (db, batch, stored_marker) = {
             let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
             let db = inner.db.clone().ok_or(Fault::Closed)?;
-            let Some(leaving) = inner.recent.begin(all, free)? else { return Ok(()) };
-            let noted = leaving.rest.as_ref().map(|(_, dropped)| StoredMarker {
+            let Some(batch) = inner.recent.begin(all, free)? else { return Ok(()) };
+            let stored_marker = batch.rest.as_ref().map(|(_, dropped)| StoredMarker {
                 marker: inner.head.marker.clone(),
-                history: inner.past.count_after(leaving.history.iter().chain(dropped.iter())),
+                history: inner.past.count_after(batch.history.iter().chain(dropped.iter())),
             });
-            (db, leaving, noted)
+            (db, batch, stored_marker)
         };
         // Treat a panic in sled like an error: the state will be rebuilt.
-        let store = || store(&db, writer, &leaving, noted.as_ref());
+        let store = || store(&db, writer, &batch, stored_marker.as_ref());
         let stored = std::panic::catch_unwind(AssertUnwindSafe(store));
         let stored = stored.unwrap_or(Err(Fault::Panicked)).inspect_err(|_| leak_sled(&db));
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
-        let mut unwanted = ObsoleteFiles::default();
-        let ended = stored.map(|appended| {
+        let mut obsolete = ObsoleteFiles::default();
+        let result = stored.map(|appended| {
             inner.past.insert_all(appended);
-            for key in leaving.rest.iter().flat_map(|(_, dropped)| dropped.keys()) {
+            for key in batch.rest.iter().flat_map(|(_, dropped)| dropped.keys()) {
                 inner.past.remove(key);
             }
-            unwanted = inner.past.tidy(writer);
+            obsolete = inner.past.tidy(writer);
         });
-        inner.recent.end(&ended);
+        inner.recent.end(&result);
         drop(inner);
         // Safe to delete: the marker in sled no longer refers to these files.
-        unwanted.remove();
-        ended.inspect_err(|fault| self.mark_suspect(fault))
+        obsolete.remove();
+        result.inspect_err(|fault| self.mark_suspect(fault))
     }
 
     /// Returns a point-in-time view for long-running reads.
@@ -319,8 +319,8 @@ impl Applied {
         inner.recent = Memtable::new(self.cache_bytes);
         move_aside(&self.dir).map_err(|error| Fault::from(sled::Error::Io(error)))?;
         let db = open_sled(&self.dir, self.cache_bytes)?;
-        let (past, new_writer) = open_history(&self.dir, &db, &Head::default(), 0)?;
-        inner.past = past;
+        let (history_index, new_writer) = open_history(&self.dir, &db, &Head::default(), 0)?;
+        inner.past = history_index;
         let writer = writing.insert(new_writer);
         loop {
             let mut batch = sled::Batch::default();
@@ -346,8 +346,8 @@ impl Applied {
         }
         // Written last: a crash before this leaves no marker, and the next start loads again.
         let history = inner.past.count();
-        let noted = db.insert(MARKER, encode(&StoredMarker { marker, history }));
-        noted.and_then(|_| db.flush()).inspect_err(|_| leak_sled(&db)).map_err(Fault::from)?;
+        let inserted = db.insert(MARKER, encode(&StoredMarker { marker, history }));
+        inserted.and_then(|_| db.flush()).inspect_err(|_| leak_sled(&db)).map_err(Fault::from)?;
         inner.head = read_head(&db)?.0;
         inner.db = Some(db);
         drop(inner);
@@ -376,12 +376,12 @@ impl Applied {
         *lock(&self.spilling) = None;
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         let db = inner.db.take();
-        let is_whole = !inner.recent.has_failed();
+        let is_intact = !inner.recent.has_failed();
         // Close the history files: if they are deleted for a rebuild, open handles would keep using
         // disk space.
         inner.past = HistoryIndex::default();
         drop(inner);
-        let Some(db) = db.filter(|_| is_whole) else { return };
+        let Some(db) = db.filter(|_| is_intact) else { return };
         let flushed = db.flush().map_err(io::Error::other);
         drop(db);
         if let Err(error) = flushed.and_then(|_| self.trust.end()) {
@@ -428,11 +428,11 @@ impl Frozen {
     ) -> Result<(), E> {
         let mut cursor = DATA_START.to_vec();
         loop {
-            let piece = self.piece(&cursor)?;
-            for (key, value) in &piece.entries {
+            let chunk = self.piece(&cursor)?;
+            for (key, value) in &chunk.entries {
                 visit(key, value)?;
             }
-            match piece.next {
+            match chunk.next {
                 Some(next) => cursor = next,
                 None => return Ok(()),
             }
@@ -550,15 +550,15 @@ fn owner_only(dir: &Path) -> io::Result<()> {
 fn store(
     db: &sled::Db,
     writer: &mut Writer,
-    leaving: &FlushBatch,
-    noted: Option<&StoredMarker>,
+    batch: &FlushBatch,
+    marker: Option<&StoredMarker>,
 ) -> Result<history::Appended, Fault> {
-    let added = leaving
+    let added = batch
         .history
         .iter()
         .filter_map(|(key, change)| Some((key.as_slice(), change.as_deref()?)));
     let appended = writer.append(added)?;
-    if let (Some((others, _)), Some(noted)) = (&leaving.rest, noted) {
+    if let (Some((others, _)), Some(marker)) = (&batch.rest, marker) {
         // Each step must reach the file before the next one begins.
         db.insert(MARKER, VOID)?;
         db.flush()?;
@@ -569,7 +569,7 @@ fn store(
             };
         }
         db.flush()?;
-        db.insert(MARKER, encode(noted))?;
+        db.insert(MARKER, encode(marker))?;
         db.flush()?;
     }
     Ok(appended)
@@ -589,14 +589,14 @@ fn open_history(
     history: u64,
 ) -> Result<(HistoryIndex, Writer), Fault> {
     let Meta { revision, compacted, .. } = head.meta;
-    let wanted =
+    let is_live =
         |key: &[u8]| history::revision(key).is_some_and(|it| compacted < it && it <= revision);
-    let (past, writer) = HistoryIndex::open(dir.join("history"), wanted)?;
+    let (index, writer) = HistoryIndex::open(dir.join("history"), is_live)?;
     let stray = db.range(HISTORY_START..HISTORY_END).next();
-    if stray.is_some() || past.count() != history || !past.is_complete(compacted, revision) {
+    if stray.is_some() || index.count() != history || !index.is_complete(compacted, revision) {
         Err(Fault::Marker)
     } else {
-        Ok((past, writer))
+        Ok((index, writer))
     }
 }
 
@@ -612,15 +612,15 @@ fn read_head(db: &sled::Db) -> Result<(Head, u64), Fault> {
         return Err(Fault::Unfinished);
     }
     let meta = smr_state::meta(&SledView(db)).map_err(fault)?;
-    let noted: StoredMarker = postcard::from_bytes(&bytes).map_err(|_| Fault::Marker)?;
-    if noted.marker.revision != meta.revision {
+    let stored: StoredMarker = postcard::from_bytes(&bytes).map_err(|_| Fault::Marker)?;
+    if stored.marker.revision != meta.revision {
         return Err(Fault::Marker);
     }
-    Ok((Head { marker: noted.marker, meta }, noted.history))
+    Ok((Head { marker: stored.marker, meta }, stored.history))
 }
 
-fn encode(noted: &StoredMarker) -> Vec<u8> {
-    postcard::to_stdvec(noted).expect("encoding into memory fails for no marker")
+fn encode(stored: &StoredMarker) -> Vec<u8> {
+    postcard::to_stdvec(stored).expect("encoding into memory fails for no marker")
 }
 
 fn fault(error: smr_state::Error<Fault>) -> Fault {

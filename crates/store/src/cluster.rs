@@ -105,16 +105,16 @@ impl Cluster {
         body: Vec<u8>,
     ) -> Result<Vec<u8>, TransportError> {
         let sent = Instant::now();
-        let answer = self.transport.call(target.clone(), Rpc { kind, body }).await?;
+        let response = self.transport.call(target.clone(), Rpc { kind, body }).await?;
         self.answered(target.id, sent);
-        Ok(answer)
+        Ok(response)
     }
 
     /// Checks that this leader may send heartbeats to `target`. A leader without a quorum probes an
     /// unresponsive target first.
     pub(crate) async fn probe_if_suspended(&self, target: &Member) -> Result<(), TransportError> {
-        let silent = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.leader_timeout());
-        if self.suspended.load(Ordering::Relaxed) && silent(self.contact(target.id).answered) {
+        let is_silent = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.leader_timeout());
+        if self.suspended.load(Ordering::Relaxed) && is_silent(self.contact(target.id).answered) {
             self.call(target, RpcKind::Probe, Vec::new()).await?;
         }
         Ok(())
@@ -161,8 +161,8 @@ impl Cluster {
 
     /// Returns the last leader heard from and the time of that contact.
     pub(crate) fn last_heard(&self) -> (Option<NodeId>, Instant) {
-        let heard = lock(&self.heard);
-        (heard.leader, heard.at)
+        let contact = lock(&self.heard);
+        (contact.leader, contact.at)
     }
 
     /// Returns the latest time at which a majority of every configuration had answered, counting
@@ -172,7 +172,7 @@ impl Cluster {
         let contacts = lock(&self.contacts);
         let mut oldest = Some(now);
         for voters in membership.membership().get_joint_config() {
-            let mut answers: Vec<Option<Instant>> = voters
+            let mut ack_times: Vec<Option<Instant>> = voters
                 .iter()
                 .map(|id| match contacts.get(id) {
                     _ if *id == self.node_id => Some(now),
@@ -180,10 +180,10 @@ impl Cluster {
                     None => None,
                 })
                 .collect();
-            answers.sort_unstable();
+            ack_times.sort_unstable();
             // Sorted oldest first, so a majority has answered at this time or later.
-            let majority = answers.len() / 2 + 1;
-            let at = answers.len().checked_sub(majority).and_then(|index| answers[index]);
+            let majority = ack_times.len() / 2 + 1;
+            let at = ack_times.len().checked_sub(majority).and_then(|index| ack_times[index]);
             oldest = oldest.min(at);
         }
         oldest

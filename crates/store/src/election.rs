@@ -59,38 +59,38 @@ impl Election {
         let mut applied = self.cluster.applied.subscribe();
         let mut leading: Option<Term> = None;
         let mut wait = self.random_wait(self.cluster.election);
-        let mut tried = Instant::now();
+        let mut timer_start = Instant::now();
         loop {
             self.observe(&mut leading);
-            let (_, heard) = self.cluster.last_heard();
-            let (electable, alone) = {
+            let (_, last_contact) = self.cluster.last_heard();
+            let (electable, sole_voter) = {
                 let metrics = server.borrow_and_update();
                 let voters = &metrics.membership_config;
                 let mut ids = voters.membership().voter_ids();
                 let voter = voters.membership().voter_ids().any(|id| id == self.cluster.node_id);
-                let alone = voter && ids.next().is_some() && ids.next().is_none();
+                let sole_voter = voter && ids.next().is_some() && ids.next().is_none();
                 // A candidate must be able to persist its own vote.
-                let writes = self.cluster.disk_stalled(&self.wal).is_none();
-                (voter && writes && metrics.state != ServerState::Leader, alone)
+                let can_write = self.cluster.disk_stalled(&self.wal).is_none();
+                (voter && can_write && metrics.state != ServerState::Leader, sole_voter)
             };
             if !electable {
                 // A leader receives no heartbeats. Reset the timer, so that it waits a full timeout
                 // after stepping down.
-                tried = Instant::now();
-            } else if alone || heard.max(tried).elapsed() >= wait {
-                let stood = self.campaign().await;
+                timer_start = Instant::now();
+            } else if sole_voter || last_contact.max(timer_start).elapsed() >= wait {
+                let campaigned = self.campaign().await;
                 // After a lost election, retry soon, with jitter to avoid a split vote.
-                wait = self.random_wait(self.cluster.election / if stood { 2 } else { 4 });
-                tried = Instant::now();
-            } else if heard > tried {
+                wait = self.random_wait(self.cluster.election / if campaigned { 2 } else { 4 });
+                timer_start = Instant::now();
+            } else if last_contact > timer_start {
                 wait = self.random_wait(self.cluster.election);
-                tried = heard;
+                timer_start = last_contact;
             }
             let ready = leading.is_none_or(|term| *applied.borrow_and_update() >= term.begin);
             // A sole voter cannot lose contact with other voters, so it can poll slowly.
-            let look = if alone { self.cluster.propose_timeout } else { self.cluster.heartbeat };
-            let due = (heard.max(tried) + wait).saturating_duration_since(Instant::now());
-            let pause = if electable { look.min(due) } else { look };
+            let poll_interval = if sole_voter { self.cluster.propose_timeout } else { self.cluster.heartbeat };
+            let due = (last_contact.max(timer_start) + wait).saturating_duration_since(Instant::now());
+            let pause = if electable { poll_interval.min(due) } else { poll_interval };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 changed = server.changed() => if changed.is_err() { return },
@@ -115,16 +115,16 @@ impl Election {
             let quorum = self.cluster.has_quorum(&metrics.membership_config, since);
             self.cluster.suspended.store(!quorum, Ordering::Relaxed);
             if quorum {
-                let begin = leading.map_or(u64::MAX, |term| term.begin);
-                let ready = *self.cluster.applied.borrow() >= begin;
+                let start_index = leading.map_or(u64::MAX, |term| term.begin);
+                let ready = *self.cluster.applied.borrow() >= start_index;
                 now = Leadership { leader: Some(me), term, is_me: true, ready };
             }
         } else {
             *leading = None;
             self.cluster.suspended.store(false, Ordering::Relaxed);
-            let (_, heard) = self.cluster.last_heard();
+            let (_, last_contact) = self.cluster.last_heard();
             let known = metrics.current_leader.filter(|id| *id != me);
-            now.leader = known.filter(|_| heard.elapsed() <= self.cluster.leader_timeout());
+            now.leader = known.filter(|_| last_contact.elapsed() <= self.cluster.leader_timeout());
         }
         drop(metrics);
         self.cluster.leadership.send_if_modified(|published| {
@@ -153,25 +153,25 @@ impl Election {
     async fn would_win(&self, membership: &StoredMembership) -> bool {
         let cluster = &self.cluster;
         let mut granted = vec![cluster.node_id];
-        let question = PreVote {
+        let request = PreVote {
             candidate: cluster.node_id,
             term: self.wal.vote().map_or(0, |vote| vote.leader_id().term),
             last_log_id: self.wal.ends().1,
         };
-        let mut answers: FuturesUnordered<_> = voters(membership)
+        let mut responses: FuturesUnordered<_> = voters(membership)
             .into_iter()
             .filter(|voter| voter.id != cluster.node_id)
             .map(|voter| {
-                let body = encode(&question);
+                let body = encode(&request);
                 async move {
-                    let answer = cluster.call(&voter, RpcKind::PreVote, body);
-                    let answer = timeout(cluster.election / 2, answer).await.ok()?.ok()?;
-                    decode::<bool>(&answer).ok()?.then_some(voter.id)
+                    let response = cluster.call(&voter, RpcKind::PreVote, body);
+                    let response = timeout(cluster.election / 2, response).await.ok()?.ok()?;
+                    decode::<bool>(&response).ok()?.then_some(voter.id)
                 }
             })
             .collect();
         while !is_majority(membership, &granted) {
-            match answers.next().await {
+            match responses.next().await {
                 Some(voter) => granted.extend(voter),
                 None => return false,
             }
@@ -179,11 +179,11 @@ impl Election {
         true
     }
 
-    /// Returns a random duration between `least` and twice that.
-    fn random_wait(&self, least: Duration) -> Duration {
+    /// Returns a random duration between `min` and twice that.
+    fn random_wait(&self, min: Duration) -> Duration {
         let mut hasher = RandomState::new().build_hasher();
         hasher.write_u64(self.cluster.node_id);
-        least + least.mul_f64((hasher.finish() % 1000) as f64 / 1000.0)
+        min + min.mul_f64((hasher.finish() % 1000) as f64 / 1000.0)
     }
 }
 
@@ -194,12 +194,12 @@ pub(crate) fn handle(
     wal: &Wal,
     body: &[u8],
 ) -> Result<Vec<u8>, Error> {
-    let question: PreVote = decode(body)?;
-    Ok(encode(&would_vote(cluster, raft, wal, &question)))
+    let request: PreVote = decode(body)?;
+    Ok(encode(&would_vote(cluster, raft, wal, &request)))
 }
 
-fn would_vote(cluster: &Cluster, raft: &Raft, wal: &Wal, question: &PreVote) -> bool {
-    if question.last_log_id < wal.ends().1 {
+fn would_vote(cluster: &Cluster, raft: &Raft, wal: &Wal, request: &PreVote) -> bool {
+    if request.last_log_id < wal.ends().1 {
         return false;
     }
     let metrics = raft.server_metrics();
@@ -210,5 +210,5 @@ fn would_vote(cluster: &Cluster, raft: &Raft, wal: &Wal, question: &PreVote) -> 
     }
     let (leader, at) = cluster.last_heard();
     // A pre-vote from the current leader means that it has stepped down.
-    leader == Some(question.candidate) || at.elapsed() >= cluster.election
+    leader == Some(request.candidate) || at.elapsed() >= cluster.election
 }

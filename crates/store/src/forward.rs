@@ -94,10 +94,10 @@ impl Forwarder {
     /// Delivers a group of proposals, retrying across leader changes, and responds to their
     /// writers.
     pub(crate) async fn deliver(self: Arc<Self>, mut group: Vec<Proposal>) {
-        let Some(arrived) = group.iter().map(|proposal| proposal.arrived).min() else { return };
+        let Some(oldest_arrival) = group.iter().map(|proposal| proposal.arrived).min() else { return };
         let began = Instant::now();
         let deadline = began + self.cluster.propose_timeout;
-        let give_up = arrived + self.cluster.leader_timeout() + self.cluster.election;
+        let give_up = oldest_arrival + self.cluster.leader_timeout() + self.cluster.election;
         let unknown = || Error::Unknown { after: began.elapsed() };
         let done = loop {
             let route = self.cluster.route(&self.raft);
@@ -154,9 +154,9 @@ impl Forwarder {
         match self.cluster.route(&self.raft) {
             Route::NoQuorum => refuse(waiting.drain(..), &Error::NoQuorum),
             Route::NoLeader => {
-                let patience = self.cluster.leader_timeout() + self.cluster.election;
-                let late = waiting.iter().take_while(|p| p.arrived.elapsed() >= patience).count();
-                refuse(waiting.drain(..late), &self.no_leader());
+                let max_wait = self.cluster.leader_timeout() + self.cluster.election;
+                let expired = waiting.iter().take_while(|p| p.arrived.elapsed() >= max_wait).count();
+                refuse(waiting.drain(..expired), &self.no_leader());
             }
             Route::Here { .. } | Route::To(_) => {}
         }
@@ -199,8 +199,8 @@ impl Forwarder {
         }
         let (batch, appended) = Batch::new(commands);
         let bytes = batch.len() as u64 + ENTRY_OVERHEAD;
-        let room = SpaceReservation::take(&self.bytes_in_flight, bytes);
-        self.space.check(room.total).await?;
+        let reservation = SpaceReservation::take(&self.bytes_in_flight, bytes);
+        self.space.check(reservation.total).await?;
         let Ok(result) = self.raft.client_write_ff(batch).await else {
             return Err(Failure::Ended);
         };
@@ -238,18 +238,18 @@ impl Forwarder {
         commands: &[Command],
     ) -> Result<ProposalOutcome, Failure> {
         let body = encode(&ProposeRequest { commands: encode_commands(commands) });
-        let answer = tokio::select! {
-            answer = self.cluster.call(leader, RpcKind::Propose, body) => answer,
+        let response = tokio::select! {
+            response = self.cluster.call(leader, RpcKind::Propose, body) => response,
             () = self.lost(leader.id) => return Err(unknown()),
         };
-        let answer = match answer {
-            Ok(answer) => answer,
+        let response = match response {
+            Ok(response) => response,
             Err(error) if error.source.is::<NotSent>() => return Err(Failure::Elsewhere),
             Err(_) => return Err(unknown()),
         };
         let ProposeAnswer { index, results } =
-            match decode::<Result<ProposeAnswer, Declined>>(&answer)? {
-                Ok(answer) if answer.results.len() == commands.len() => answer,
+            match decode::<Result<ProposeAnswer, Declined>>(&response)? {
+                Ok(response) if response.results.len() == commands.len() => response,
                 Ok(_) | Err(Declined::Failed) => return Err(Error::BadMessage.into()),
                 Err(Declined::NotLeader(_)) => return Err(Failure::Elsewhere),
                 Err(Declined::NoQuorum) => return Err(Error::NoQuorum.into()),
@@ -263,12 +263,12 @@ impl Forwarder {
 
     /// Resolves once `leader` no longer appears to be the leader.
     async fn lost(&self, leader: NodeId) {
-        let mut look = tokio::time::interval(self.cluster.heartbeat);
+        let mut ticker = tokio::time::interval(self.cluster.heartbeat);
         let mut since = Instant::now();
         // Allow a grace period: during a transfer there is briefly no leader, but the old one still
         // responds.
         while since.elapsed() < self.cluster.leader_timeout() {
-            look.tick().await;
+            ticker.tick().await;
             match self.cluster.route(&self.raft) {
                 Route::To(member) if member.id == leader => since = Instant::now(),
                 _ => {}
@@ -297,37 +297,37 @@ fn refuse_misplaced(group: Vec<Proposal>, route: &Route) -> Vec<Proposal> {
         Route::To(member) => Some(member.id),
         Route::Here { .. } | Route::NoQuorum | Route::NoLeader => None,
     };
-    let fits = |scope: Scope| match (scope, route) {
+    let in_scope = |scope: Scope| match (scope, route) {
         (Scope::Cluster, _) | (_, Route::NoQuorum) | (Scope::Here, Route::Here { .. }) => true,
         (Scope::Term(wanted), Route::Here { term }) => wanted == *term,
         (Scope::Here | Scope::Term(_), _) => false,
     };
-    let (fit, misplaced): (Vec<_>, Vec<_>) =
-        group.into_iter().partition(|proposal| fits(proposal.scope));
-    refuse(misplaced, &Error::NotLeader { leader });
-    fit
+    let (accepted, rejected): (Vec<_>, Vec<_>) =
+        group.into_iter().partition(|proposal| in_scope(proposal.scope));
+    refuse(rejected, &Error::NotLeader { leader });
+    accepted
 }
 
 /// Handles forwarded commands. They are proposed locally and never forwarded again.
 pub(crate) async fn handle(
     proposals: &mpsc::Sender<Proposal>,
-    patience: std::time::Duration,
+    max_wait: std::time::Duration,
     body: &[u8],
 ) -> Result<Vec<u8>, Error> {
     let request: ProposeRequest = decode(body)?;
     let commands = decode_commands(&request.commands).map_err(|_| Error::BadMessage)?;
-    let (proposal, answered) = Proposal::new(commands, Scope::Here);
+    let (proposal, receiver) = Proposal::new(commands, Scope::Here);
     if proposals.send(proposal).await.is_err() {
         return Ok(decline());
     }
-    let answer = match timeout(patience, answered).await {
-        Ok(answer) => answer.unwrap_or(Err(Error::Stopped)),
-        Err(_) => Err(Error::Unknown { after: patience }),
+    let response = match timeout(max_wait, receiver).await {
+        Ok(response) => response.unwrap_or(Err(Error::Stopped)),
+        Err(_) => Err(Error::Unknown { after: max_wait }),
     };
-    let answer = answer
+    let response = response
         .map(|ProposalOutcome { index, results }| ProposeAnswer { index, results })
         .map_err(|error| Declined::new(&error));
-    Ok(encode(&answer))
+    Ok(encode(&response))
 }
 
 /// Returns the response of a member that did not accept the commands.

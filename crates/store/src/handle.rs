@@ -32,14 +32,14 @@ impl Store {
                 let vote = request.vote;
                 self.heard(&vote);
                 self.check_disk()?;
-                let answer = raft.append_entries(request).await;
+                let response = raft.append_entries(request).await;
                 // A former leader may still be syncing its own entries, which the response
                 // acknowledges.
                 let last = inner.wal.ends().1.map_or(0, |id| id.index);
                 inner.wal.wait_durable(last).await.map_err(|_| Error::Stopped)?;
                 // The write may have been slow, and the leader was alive in the meantime.
                 self.heard(&vote);
-                Ok(encode(&answer))
+                Ok(encode(&response))
             }
             RpcKind::Vote => {
                 self.check_disk()?;
@@ -53,8 +53,8 @@ impl Store {
             }
             RpcKind::Propose => {
                 inner.cluster.note_forwarded();
-                let patience = inner.cluster.propose_timeout;
-                forward::handle(&inner.proposals, patience, &rpc.body).await
+                let max_wait = inner.cluster.propose_timeout;
+                forward::handle(&inner.proposals, max_wait, &rpc.body).await
             }
             RpcKind::ReadIndex => read_index::handle(&inner.forwarder, &inner.questions).await,
             RpcKind::PreVote => {

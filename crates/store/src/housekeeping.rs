@@ -66,31 +66,31 @@ impl Housekeeping {
 pub(crate) async fn run(
     raft: Raft,
     applied: Arc<Applied>,
-    house: Arc<Housekeeping>,
+    housekeeping: Arc<Housekeeping>,
     proposals: mpsc::WeakSender<Proposal>,
 ) {
     loop {
-        house.due.notified().await;
+        housekeeping.due.notified().await;
         let head = applied.head();
         let index = head.marker.last_applied.map_or(0, |id| id.index);
-        if house.snapshot_due(index) {
-            let bytes = house.wal.appended_bytes();
-            house.snapshot_at_bytes.store(bytes + house.log_bytes, Ordering::Relaxed);
-            house.snapshot_at_index.store(index + house.log_entries, Ordering::Relaxed);
+        if housekeeping.snapshot_due(index) {
+            let bytes = housekeeping.wal.appended_bytes();
+            housekeeping.snapshot_at_bytes.store(bytes + housekeeping.log_bytes, Ordering::Relaxed);
+            housekeeping.snapshot_at_index.store(index + housekeeping.log_entries, Ordering::Relaxed);
             if raft.trigger().snapshot().await.is_err() {
                 return;
             }
         }
-        let leads = raft.server_metrics().borrow().state == ServerState::Leader;
-        if leads && let Some(revision) = house.compaction(&head.meta) {
+        let is_leader = raft.server_metrics().borrow().state == ServerState::Leader;
+        if is_leader && let Some(revision) = housekeeping.compaction(&head.meta) {
             let Some(proposals) = proposals.upgrade() else { return };
-            let (proposal, answered) = Proposal::here(Command::Compact { revision });
+            let (proposal, response) = Proposal::here(Command::Compact { revision });
             if proposals.send(proposal).await.is_err() {
                 return;
             }
             drop(proposals);
             // A rejection means that the revision is already compacted, which is fine.
-            let _ = answered.await;
+            let _ = response.await;
         }
     }
 }

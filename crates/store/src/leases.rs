@@ -24,19 +24,19 @@ pub(crate) async fn run(
     let mut deadlines: HashMap<LeaseId, (u64, Instant)> = HashMap::new();
     let mut was_leader = false;
     loop {
-        let leads = {
+        let is_leader = {
             let metrics = metrics.borrow_and_update();
             metrics.current_leader == Some(metrics.id)
         };
-        if !leads || !was_leader {
+        if !is_leader || !was_leader {
             deadlines.clear();
         }
-        was_leader = leads;
-        if leads {
-            let Ok(living) = applied.read(|view| leases(view)) else { return };
+        was_leader = is_leader;
+        if is_leader {
+            let Ok(active) = applied.read(|view| leases(view)) else { return };
             let now = Instant::now();
-            deadlines.retain(|id, _| living.binary_search_by_key(id, |lease| lease.id).is_ok());
-            for lease in living {
+            deadlines.retain(|id, _| active.binary_search_by_key(id, |lease| lease.id).is_ok());
+            for lease in active {
                 let deadline = now + Duration::from_secs(lease.ttl_seconds);
                 let known = deadlines.entry(lease.id).or_insert((lease.renewals, deadline));
                 if known.0 != lease.renewals {

@@ -52,8 +52,8 @@ impl Proposal {
         commands: Vec<Command>,
         scope: Scope,
     ) -> (Self, oneshot::Receiver<Result<ProposalOutcome, Error>>) {
-        let (answer, answered) = oneshot::channel();
-        (Self { commands, scope, arrived: Instant::now(), answer }, answered)
+        let (reply, receiver) = oneshot::channel();
+        (Self { commands, scope, arrived: Instant::now(), answer: reply }, receiver)
     }
 
     /// Returns whether the writer has stopped waiting, so the proposal can be dropped unsent.
@@ -93,18 +93,18 @@ impl DiskSpace {
             return Ok(());
         }
         let wal = Arc::clone(&self.wal);
-        let made = tokio::task::spawn_blocking(move || wal.make_room()).await;
-        if matches!(made, Ok(Ok(()))) { Ok(()) } else { Err(full()) }
+        let allocated = tokio::task::spawn_blocking(move || wal.make_room()).await;
+        if matches!(allocated, Ok(Ok(()))) { Ok(()) } else { Err(full()) }
     }
 }
 
 /// Runs until every sender is gone or consensus stopped.
 pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Proposal>) {
     let mut waiting: VecDeque<Proposal> = VecDeque::new();
-    let mut arrived = Vec::with_capacity(BATCH_COMMANDS);
+    let mut received = Vec::with_capacity(BATCH_COMMANDS);
     let mut in_flight = FuturesUnordered::new();
     let mut paused = forwarder.cluster.paused.subscribe();
-    let mut look = tokio::time::interval(forwarder.cluster.heartbeat);
+    let mut ticker = tokio::time::interval(forwarder.cluster.heartbeat);
     let mut open = true;
     while open || !waiting.is_empty() || !in_flight.is_empty() {
         while !waiting.is_empty() && in_flight.len() < IN_FLIGHT && !*paused.borrow_and_update() {
@@ -114,14 +114,14 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Pro
         tokio::select! {
             biased;
             Some(()) = in_flight.next() => {}
-            count = inbox.recv_many(&mut arrived, BATCH_COMMANDS), if open && waiting.len() < BATCH_COMMANDS => {
+            count = inbox.recv_many(&mut received, BATCH_COMMANDS), if open && waiting.len() < BATCH_COMMANDS => {
                 open = count > 0;
-                waiting.extend(arrived.drain(..));
+                waiting.extend(received.drain(..));
             }
             _ = paused.changed(), if !waiting.is_empty() => {}
             // Batches in flight may be waiting for a lost quorum; fail the queued proposals
             // promptly.
-            _ = look.tick(), if !waiting.is_empty() => {
+            _ = ticker.tick(), if !waiting.is_empty() => {
                 forwarder.fail_undeliverable(&mut waiting);
             }
         }

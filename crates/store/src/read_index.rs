@@ -22,17 +22,17 @@ pub(crate) type ReadIndexRequest = oneshot::Sender<Result<u64, Error>>;
 /// because a round that started earlier may miss writes that they must see.
 pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<ReadIndexRequest>) {
     while let Some(first) = inbox.recv().await {
-        let mut asked = vec![first];
+        let mut readers = vec![first];
         while let Ok(next) = inbox.try_recv() {
-            asked.push(next);
+            readers.push(next);
         }
-        asked.retain(|one| !one.is_closed());
-        if asked.is_empty() {
+        readers.retain(|reader| !reader.is_closed());
+        if readers.is_empty() {
             continue;
         }
-        let answer = round(&forwarder).await;
-        for one in asked {
-            let _ = one.send(answer.clone());
+        let result = round(&forwarder).await;
+        for reader in readers {
+            let _ = reader.send(result.clone());
         }
     }
 }
@@ -51,16 +51,16 @@ async fn round(forwarder: &Forwarder) -> Result<u64, Error> {
             return Ok(index);
         }
         if !forwarder.await_change(give_up).await {
-            let leads = matches!(cluster.route(&forwarder.raft), Route::Here { .. });
-            return Err(if leads { Error::NoQuorum } else { forwarder.no_leader() });
+            let is_leader = matches!(cluster.route(&forwarder.raft), Route::Here { .. });
+            return Err(if is_leader { Error::NoQuorum } else { forwarder.no_leader() });
         }
     }
 }
 
 /// Confirms this node's leadership with a quorum. Returns `None` if the caller should retry.
 async fn confirm(forwarder: &Forwarder) -> Result<Option<u64>, Error> {
-    let asking = forwarder.raft.get_read_log_id();
-    match timeout(forwarder.cluster.election, asking).await {
+    let request = forwarder.raft.get_read_log_id();
+    match timeout(forwarder.cluster.election, request).await {
         Ok(Ok((id, _))) => Ok(Some(id.map_or(0, |id| id.index))),
         Ok(Err(RaftError::Fatal(_))) => Err(Error::Stopped),
         Ok(Err(RaftError::APIError(
@@ -73,9 +73,9 @@ async fn confirm(forwarder: &Forwarder) -> Result<Option<u64>, Error> {
 /// Requests the read index from the leader. Returns `None` if the caller should retry.
 async fn ask(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Error> {
     let cluster = &forwarder.cluster;
-    let asking = cluster.call(leader, RpcKind::ReadIndex, encode(&()));
-    let Ok(Ok(answer)) = timeout(cluster.election, asking).await else { return Ok(None) };
-    match decode::<Result<u64, Declined>>(&answer)? {
+    let request = cluster.call(leader, RpcKind::ReadIndex, encode(&()));
+    let Ok(Ok(response)) = timeout(cluster.election, request).await else { return Ok(None) };
+    match decode::<Result<u64, Declined>>(&response)? {
         Ok(index) => Ok(Some(index)),
         Err(Declined::NoQuorum) => Err(Error::NoQuorum),
         Err(_) => Ok(None),
@@ -85,7 +85,7 @@ async fn ask(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Erro
 /// Handles a read index request from a member that considers this node the leader.
 pub(crate) async fn handle(
     forwarder: &Forwarder,
-    questions: &mpsc::Sender<ReadIndexRequest>,
+    read_requests: &mpsc::Sender<ReadIndexRequest>,
 ) -> Result<Vec<u8>, Error> {
     let declined = match forwarder.cluster.route(&forwarder.raft) {
         Route::Here { .. } => None,
@@ -96,8 +96,8 @@ pub(crate) async fn handle(
     if let Some(declined) = declined {
         return Ok(encode(&Err::<u64, _>(declined)));
     }
-    let (asked, answer) = oneshot::channel();
-    questions.send(asked).await.map_err(|_| Error::Stopped)?;
-    let answer = answer.await.unwrap_or(Err(Error::Stopped));
-    Ok(encode(&answer.map_err(|error| Declined::new(&error))))
+    let (reply, response) = oneshot::channel();
+    read_requests.send(reply).await.map_err(|_| Error::Stopped)?;
+    let response = response.await.unwrap_or(Err(Error::Stopped));
+    Ok(encode(&response.map_err(|error| Declined::new(&error))))
 }

@@ -78,9 +78,9 @@ impl StateMachine {
                 let mut machine = Machine::new(view)?;
                 let mut results = Vec::with_capacity(batches.len());
                 for commands in &batches {
-                    let answers: Result<Vec<_>, _> =
+                    let responses: Result<Vec<_>, _> =
                         commands.iter().map(|command| machine.apply(command)).collect();
-                    results.push(Outcome(answers?));
+                    results.push(Outcome(responses?));
                 }
                 Ok((machine.finish(), results))
             })

@@ -205,9 +205,9 @@ impl Store {
     }
 
     async fn catch_up(&self) -> Result<Revision, Error> {
-        let (asked, answer) = oneshot::channel();
-        self.0.questions.send(asked).await.map_err(|_| Error::Stopped)?;
-        let index = answer.await.unwrap_or(Err(Error::Stopped))?;
+        let (reply, response) = oneshot::channel();
+        self.0.questions.send(reply).await.map_err(|_| Error::Stopped)?;
+        let index = response.await.unwrap_or(Err(Error::Stopped))?;
         let after = self.0.cluster.propose_timeout;
         match timeout(after, self.0.cluster.wait_applied(index)).await {
             Ok(Some(())) => Ok(self.revision()),
@@ -367,14 +367,14 @@ impl Store {
             max_in_snapshot_log_to_keep: options.keep_entries,
             ..openraft::Config::default()
         };
-        let house = Arc::new(Housekeeping::new(options, &wal, &snapshots));
+        let housekeeper = Arc::new(Housekeeping::new(options, &wal, &snapshots));
         let state_machine = StateMachine {
             wal: Arc::clone(&wal),
             applied: Arc::clone(&applied),
             snapshots: Arc::clone(&snapshots),
             hub: Arc::clone(&hub),
             leases: Arc::clone(&lease_changes),
-            house: Arc::clone(&house),
+            house: Arc::clone(&housekeeper),
             dir: Arc::clone(&dir),
             progress: cluster.applied.clone(),
         };
@@ -403,10 +403,10 @@ impl Store {
             space,
             bytes_in_flight: AtomicU64::new(0),
         });
-        let (questions, asked) = mpsc::channel(WAITING_PROPOSALS);
+        let (read_requests, read_inbox) = mpsc::channel(WAITING_PROPOSALS);
         let mut tasks = JoinSet::new();
         tasks.spawn(proposer::run(Arc::clone(&forwarder), inbox));
-        tasks.spawn(read_index::run(Arc::clone(&forwarder), asked));
+        tasks.spawn(read_index::run(Arc::clone(&forwarder), read_inbox));
         let election =
             Election { cluster: Arc::clone(&cluster), raft: raft.clone(), wal: Arc::clone(&wal) };
         tasks.spawn(election.run());
@@ -419,7 +419,7 @@ impl Store {
         tasks.spawn(housekeeping::run(
             raft.clone(),
             Arc::clone(&applied),
-            house,
+            housekeeper,
             proposals.downgrade(),
         ));
         let inner = Inner {
@@ -429,7 +429,7 @@ impl Store {
             forwarder,
             wal,
             proposals,
-            questions,
+            questions: read_requests,
             dir,
             applied,
             snapshots,
@@ -451,13 +451,13 @@ impl Store {
         }
         let mut metrics = raft.server_metrics();
         let node_id = options.node_id;
-        let alone = raft
+        let sole_voter = raft
             .with_raft_state(move |state| {
                 let mut voters = state.membership_state.effective().voter_ids();
                 voters.next() == Some(node_id) && voters.next().is_none()
             })
             .await?;
-        if !alone {
+        if !sole_voter {
             return Ok(());
         }
         if metrics.borrow_and_update().state != ServerState::Leader {
@@ -491,11 +491,11 @@ impl Store {
 
     async fn propose(&self, command: Command, scope: Scope) -> Result<Response, Error> {
         self.running()?;
-        let (proposal, answered) = Proposal::new(vec![command], scope);
+        let (proposal, response) = Proposal::new(vec![command], scope);
         let after = self.0.cluster.propose_timeout;
         let proposed = async {
             self.0.proposals.send(proposal).await.map_err(|_| Error::Stopped)?;
-            answered.await.unwrap_or(Err(Error::Stopped))
+            response.await.unwrap_or(Err(Error::Stopped))
         };
         let done = timeout(after, proposed).await.unwrap_or(Err(Error::Unknown { after }));
         let done = done.map_err(|error| self.blame_disk(error))?;

@@ -80,9 +80,9 @@ impl Store {
             Ok(Err(_)) => return Err(Error::Stopped),
             Err(_) => return Err(Error::Unreachable { id: to }),
         }
-        let order = cluster.call(&target, RpcKind::TimeoutNow, encode(&term));
-        match timeout_at(deadline, order).await {
-            Ok(Ok(answer)) if decode::<bool>(&answer)? => {}
+        let request = cluster.call(&target, RpcKind::TimeoutNow, encode(&term));
+        match timeout_at(deadline, request).await {
+            Ok(Ok(response)) if decode::<bool>(&response)? => {}
             Ok(Err(_)) => return Err(Error::Unreachable { id: to }),
             Ok(Ok(_)) | Err(_) => return Err(Error::NotTransferred),
         }
@@ -97,8 +97,8 @@ impl Store {
         let followed = timeout_at(deadline, followed).await.map(|seen| seen.map(drop));
         drop(paused);
         // Wait until the change is published, so that callers see it when this returns.
-        let mut told = cluster.leadership.subscribe();
-        let _ = timeout_at(deadline, told.wait_for(|seen| !seen.is_me || seen.term > term)).await;
+        let mut published = cluster.leadership.subscribe();
+        let _ = timeout_at(deadline, published.wait_for(|seen| !seen.is_me || seen.term > term)).await;
         match followed {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Error::Stopped),
@@ -176,7 +176,7 @@ pub(crate) async fn handle(
 /// nowhere, so the message has no other effect and is answered with a conflict.
 async fn announce(cluster: &Cluster, membership: &StoredMembership, vote: Vote) {
     let others = voters(membership).into_iter().filter(|voter| voter.id != cluster.node_id);
-    let told = others.map(|voter| {
+    let calls = others.map(|voter| {
         let message = AppendEntriesRequest::<TypeConfig> {
             vote,
             prev_log_id: Some(LogId::new(*vote.leader_id(), u64::MAX - 1)),
@@ -191,11 +191,11 @@ async fn announce(cluster: &Cluster, membership: &StoredMembership, vote: Vote) 
                 .then_some(voter.id)
         }
     });
-    let mut told: FuturesUnordered<_> = told.collect();
-    let mut reached = vec![cluster.node_id];
-    while !is_majority(membership, &reached)
-        && let Some(voter) = told.next().await
+    let mut calls: FuturesUnordered<_> = calls.collect();
+    let mut acknowledged = vec![cluster.node_id];
+    while !is_majority(membership, &acknowledged)
+        && let Some(voter) = calls.next().await
     {
-        reached.extend(voter);
+        acknowledged.extend(voter);
     }
 }

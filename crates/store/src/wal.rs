@@ -141,7 +141,7 @@ impl Wal {
     /// Appends entries; `done` is called from the log thread once they are durable.
     pub(crate) fn append(&self, entries: impl IntoIterator<Item = Entry>, done: Done) {
         let mut records = Vec::new();
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         {
             let mut index = self.shared.index();
             // Piggyback the newest commit point, which never needs a sync of its own.
@@ -151,11 +151,11 @@ impl Wal {
             for entry in entries {
                 let body = encode_entry(&entry);
                 let at = push_record(&mut records, &Record::Entry(entry.log_id, &body));
-                places.push((entry.log_id, at, body.len() as u32, crc32fast::hash(&body)));
+                locations.push((entry.log_id, at, body.len() as u32, crc32fast::hash(&body)));
                 index.insert(entry, body.len());
             }
         }
-        self.send(Request { records, entries: places, purge: None, done });
+        self.send(Request { records, entries: locations, purge: None, done });
     }
 
     /// Waits until all entries up to and including `upto` are durable. Entries that are not in the
@@ -357,22 +357,22 @@ fn read_entries(dir: &Path, found: Vec<EntryLookup>) -> io::Result<Vec<Entry>> {
     for item in found {
         entries.push(match item {
             EntryLookup::Cached(entry) => entry,
-            EntryLookup::At(log_id, place) => {
+            EntryLookup::At(log_id, location) => {
                 let file = match open.take() {
-                    Some((sequence, file)) if sequence == place.sequence => file,
-                    _ => fs::File::open(segment_path(dir, place.sequence))?,
+                    Some((sequence, file)) if sequence == location.sequence => file,
+                    _ => fs::File::open(segment_path(dir, location.sequence))?,
                 };
-                let mut body = vec![0; place.length as usize];
-                file.read_exact_at(&mut body, place.offset)?;
-                open = Some((place.sequence, file));
-                let whole = crc32fast::hash(&body) == place.checksum;
-                whole.then(|| decode_entry(log_id, &body)).flatten().ok_or_else(|| {
+                let mut body = vec![0; location.length as usize];
+                file.read_exact_at(&mut body, location.offset)?;
+                open = Some((location.sequence, file));
+                let is_intact = crc32fast::hash(&body) == location.checksum;
+                is_intact.then(|| decode_entry(log_id, &body)).flatten().ok_or_else(|| {
                     io::Error::new(
                         io::ErrorKind::InvalidData,
                         format!(
                             "`{}` is corrupt at offset `{}`",
-                            segment_path(dir, place.sequence).display(),
-                            place.offset
+                            segment_path(dir, location.sequence).display(),
+                            location.offset
                         ),
                     )
                 })?

@@ -132,13 +132,13 @@ impl Watch {
 
     fn replay(&mut self) -> Result<(), Error> {
         let (range, next) = (&self.range, self.next);
-        let past = self.applied.read(|view| history(view, range, next, REPLAY_BYTES))?;
-        let batches = past
+        let page = self.applied.read(|view| history(view, range, next, REPLAY_BYTES))?;
+        let batches = page
             .commits
             .into_iter()
             .map(|commit| WatchBatch { revision: commit.revision, events: commit.events.into() });
         self.mode = Mode::Replay(batches.collect());
-        self.next = past.next;
+        self.next = page.next;
         Ok(())
     }
 }

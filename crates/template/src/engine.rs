@@ -302,9 +302,9 @@ impl Run {
         if arguments.len() < function.least || arguments.len() > function.most {
             return Err(self.bad_argument(function.name, arity(function, arguments.len())));
         }
-        let given = arguments;
-        let taken = self.pack.as_ref().map(|pack| pack.arguments(function.name, given));
-        let arguments = taken.as_deref().unwrap_or(given);
+        let original = arguments;
+        let converted = self.pack.as_ref().map(|pack| pack.arguments(function.name, original));
+        let arguments = converted.as_deref().unwrap_or(original);
         if function.quadratic {
             let longest = arguments.iter().filter_map(Value::as_str).map(str::len).max();
             self.spend((longest.unwrap_or_default() as u64).pow(2) / 128)?;
@@ -323,7 +323,7 @@ impl Run {
             _ => 0,
         })?;
         let is_of_pack = self.pack.is_some();
-        Ok(if is_of_pack { pack::result(function.name, given, result) } else { result })
+        Ok(if is_of_pack { pack::result(function.name, original, result) } else { result })
     }
 
     fn bad_argument(&self, function: &str, message: String) -> TemplateError {
@@ -374,13 +374,13 @@ fn redact_reference(error: LookupError) -> LookupError {
 }
 
 fn arity(function: &functions::Function, got: usize) -> String {
-    let (least, most) = (function.least, function.most);
-    if least == most {
-        format!("takes {least} arguments, not {got}")
-    } else if got < least {
-        format!("takes at least {least} arguments, not {got}")
+    let (min, max) = (function.least, function.most);
+    if min == max {
+        format!("takes {min} arguments, not {got}")
+    } else if got < min {
+        format!("takes at least {min} arguments, not {got}")
     } else {
-        format!("takes at most {most} arguments, not {got}")
+        format!("takes at most {max} arguments, not {got}")
     }
 }
 
@@ -458,9 +458,9 @@ struct Origin {
 
 impl Origin {
     fn new(source: &str, run: Arc<Run>) -> Self {
-        let ends = source.match_indices('\n').map(|(end, _)| end + 1);
-        let starts = std::iter::once(0).chain(ends).collect();
-        Self { source: source.into(), starts, run, lines: pack::Lines::default() }
+        let next_starts = source.match_indices('\n').map(|(end, _)| end + 1);
+        let line_starts = std::iter::once(0).chain(next_starts).collect();
+        Self { source: source.into(), starts: line_starts, run, lines: pack::Lines::default() }
     }
 
     /// Records the source line of `part`, which is written at `offset` in the output.

@@ -63,10 +63,10 @@ const fn exactly(
 
 const fn at_least(
     name: &'static str,
-    least: usize,
+    min_args: usize,
     run: fn(&Environment, &[Value]) -> Outcome,
 ) -> Function {
-    Function { name, least, most: usize::MAX, quadratic: false, run }
+    Function { name, least: min_args, most: usize::MAX, quadratic: false, run }
 }
 
 /// Returns all functions except `lookup` and the built-ins of the Go template engine.

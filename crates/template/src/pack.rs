@@ -114,8 +114,8 @@ pub(crate) fn is_mark(character: char) -> bool {
     (TEXT..=END).contains(&character)
 }
 
-fn marked(mark: char, text: &str) -> Value {
-    if text.is_empty() { Value::from("") } else { Value::from(format!("{mark}{text}{END}")) }
+fn marked(marker: char, text: &str) -> Value {
+    if text.is_empty() { Value::from("") } else { Value::from(format!("{marker}{text}{END}")) }
 }
 
 fn without_marks(text: &str) -> String {
@@ -150,9 +150,9 @@ impl Pack {
             Variable::Plain { text, value } => match from_json(value) {
                 Value::String(text) => marked(TEXT, &without_marks(&text)),
                 Value::Nil => Value::Nil,
-                meaning if meaning.to_string() == *text => meaning,
-                meaning => {
-                    self.meanings.insert(text.clone(), meaning);
+                typed if typed.to_string() == *text => typed,
+                typed => {
+                    self.meanings.insert(text.clone(), typed);
                     marked(PLAIN, text)
                 }
             },
@@ -168,7 +168,7 @@ impl Pack {
         let Value::String(text) = value else { return value.clone() };
         let plain = text.strip_prefix(PLAIN).and_then(|text| text.strip_suffix(END));
         match plain.and_then(|text| self.meanings.get(text)) {
-            Some(meaning) => meaning.clone(),
+            Some(typed) => typed.clone(),
             None => bare(value),
         }
     }
@@ -185,8 +185,8 @@ impl Pack {
                 keys.iter().try_fold(value.clone(), |value, key| self.item(&value, key))
             }
             (own::TRUTH, [value]) => {
-                let meaning = self.typed_value(value);
-                Ok(if meaning.is_truthy() { value.clone() } else { meaning })
+                let typed = self.typed_value(value);
+                Ok(if typed.is_truthy() { value.clone() } else { typed })
             }
             (own::PRINTED, [value]) => Ok(match value {
                 Value::Nil => Value::from(""),
@@ -232,36 +232,36 @@ impl Pack {
     }
 
     /// Converts the arguments to the form that `function` expects.
-    pub(crate) fn arguments(&self, function: &str, given: &[Value]) -> Vec<Value> {
-        let each = |convert: &dyn Fn(usize, &Value) -> Value| {
-            given.iter().enumerate().map(|(index, value)| convert(index, value)).collect()
+    pub(crate) fn arguments(&self, function: &str, args: &[Value]) -> Vec<Value> {
+        let convert_each = |convert: &dyn Fn(usize, &Value) -> Value| {
+            args.iter().enumerate().map(|(index, value)| convert(index, value)).collect()
         };
         match function {
-            "printf" => self.formatted(given),
-            "toJson" | "toPrettyJson" => each(&|_, value| self.data(value)),
-            "ternary" => each(&|index, value| match index {
+            "printf" => self.formatted(args),
+            "toJson" | "toPrettyJson" => convert_each(&|_, value| self.data(value)),
+            "ternary" => convert_each(&|index, value| match index {
                 0 => self.typed_value(value),
                 _ => value.clone(),
             }),
-            "dict" => each(&|index, value| match index % 2 {
+            "dict" => convert_each(&|index, value| match index % 2 {
                 0 => scalar(value),
                 _ => value.clone(),
             }),
-            "get" | "hasKey" | "set" | "unset" => each(&|index, value| match index {
-                1 => spelled(&given[0], scalar(value)),
+            "get" | "hasKey" | "set" | "unset" => convert_each(&|index, value| match index {
+                1 => spelled(&args[0], scalar(value)),
                 _ => value.clone(),
             }),
-            _ if PASS_THROUGH_FUNCTIONS.contains(&function) => given.to_vec(),
-            _ if NUMERIC_FUNCTIONS.contains(&function) => each(&|_, value| self.typed_value(value)),
-            _ if STRING_FUNCTIONS.contains(&function) => each(&|_, value| scalar(value)),
-            _ => each(&|_, value| bare(value)),
+            _ if PASS_THROUGH_FUNCTIONS.contains(&function) => args.to_vec(),
+            _ if NUMERIC_FUNCTIONS.contains(&function) => convert_each(&|_, value| self.typed_value(value)),
+            _ if STRING_FUNCTIONS.contains(&function) => convert_each(&|_, value| scalar(value)),
+            _ => convert_each(&|_, value| bare(value)),
         }
     }
 
     /// Converts the arguments of `printf`. Strings keep their markers unless they are padded or
     /// quoted.
-    fn formatted(&self, given: &[Value]) -> Vec<Value> {
-        let Some((format, values)) = given.split_first() else { return Vec::new() };
+    fn formatted(&self, args: &[Value]) -> Vec<Value> {
+        let Some((format, values)) = args.split_first() else { return Vec::new() };
         let format = bare(format);
         let verbs = format.as_str().map(verbs).unwrap_or_default();
         let mut arguments = vec![format];
@@ -294,15 +294,15 @@ impl Pack {
 }
 
 /// Marks the result of a function if it is derived from marked arguments.
-pub(crate) fn result(function: &str, given: &[Value], result: Value) -> Value {
+pub(crate) fn result(function: &str, args: &[Value], result: Value) -> Value {
     // A newline from the template itself means that the call does layout, as `indent` does.
     let lays_out = |value: &Value| match value {
         Value::String(text) => text.contains('\n') && !has_marks(text),
         _ => false,
     };
     let is_text = TRANSFORMING_FUNCTIONS.contains(&function)
-        && given.iter().any(is_marked)
-        && !given.iter().any(lays_out);
+        && args.iter().any(is_marked)
+        && !args.iter().any(lays_out);
     if is_text { mark_all(result) } else { result }
 }
 
@@ -398,14 +398,14 @@ fn verbs(format: &str) -> Vec<(char, bool)> {
         if character != '%' {
             continue;
         }
-        let mut alone = true;
+        let mut has_no_flags = true;
         while let Some(flag) = rest.next_if(|c| !c.is_alphabetic() && *c != '%') {
-            alone = false;
+            has_no_flags = false;
             if flag == '*' {
                 verbs.push(('*', false));
             }
         }
-        verbs.extend(rest.next().filter(|verb| *verb != '%').map(|verb| (verb, alone)));
+        verbs.extend(rest.next().filter(|verb| *verb != '%').map(|verb| (verb, has_no_flags)));
     }
     verbs
 }

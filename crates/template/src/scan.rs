@@ -91,9 +91,9 @@ pub(crate) fn scan(text: &str, delimiters: Delimiters) -> Result<Option<Scanned>
 
 /// Picks two 2-byte control characters that do not occur in the text.
 fn spare_pair(text: &str) -> Option<(String, String)> {
-    let mut spare = ('\u{80}'..='\u{9f}')
+    let mut unused = ('\u{80}'..='\u{9f}')
         .filter(|candidate| *candidate != '\u{85}' && !text.contains(*candidate));
-    Some((spare.next()?.to_string(), spare.next()?.to_string()))
+    Some((unused.next()?.to_string(), unused.next()?.to_string()))
 }
 
 fn syntax(text: &str, offset: usize, message: impl Into<String>) -> Error {

@@ -58,12 +58,12 @@ pub(crate) type Problem = (usize, Box<ErrorKind>);
 pub(crate) fn prepare(
     tree: &mut ListNode,
     defines: &mut [DefineNode],
-    known: &dyn Fn(&str) -> Result<(), ErrorKind>,
-    of_pack: bool,
+    check_function: &dyn Fn(&str) -> Result<(), ErrorKind>,
+    is_pack: bool,
 ) -> Result<Facts, Problem> {
     let names = defines.iter().map(|define| define.name.clone()).collect();
     let (facts, scopes) = (Facts::default(), Vec::new());
-    let mut walker = Walker { facts, names, known, scopes, at_root: true, of_pack };
+    let mut walker = Walker { facts, names, known: check_function, scopes, at_root: true, of_pack: is_pack };
     walker.body(tree)?;
     for define in defines {
         walker.at_root = false;

@@ -25,26 +25,26 @@ pub(crate) fn current_binary_path() -> io::Result<PathBuf> {
     })
 }
 
-/// Returns `path` with `ending` appended to its file name.
-pub(crate) fn with_suffix(path: &Path, ending: &str) -> PathBuf {
+/// Returns `path` with `suffix` appended to its file name.
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name: OsString = path.file_name().unwrap_or_default().to_owned();
-    name.push(ending);
+    name.push(suffix);
     path.with_file_name(name)
 }
 
 /// Returns the reason the node cannot replace the binary at this path, if any.
-pub(crate) fn replacement_blocker(place: &Path) -> Option<String> {
-    let shown = place.display();
-    if place.starts_with("/nix/store") {
+pub(crate) fn replacement_blocker(binary: &Path) -> Option<String> {
+    let path = binary.display();
+    if binary.starts_with("/nix/store") {
         return Some(format!(
-            "its binary, `{shown}`, is in the read-only Nix store; set the version in the machine's configuration and \
+            "its binary, `{path}`, is in the read-only Nix store; set the version in the machine's configuration and \
              switch to it"
         ));
     }
-    let dir = place.parent().unwrap_or(Path::new("/"));
+    let dir = binary.parent().unwrap_or(Path::new("/"));
     let why = access(dir, Access::WRITE_OK | Access::EXEC_OK).err()?;
     Some(format!(
-        "its binary, `{shown}`, is in a directory that the node cannot write to: {}",
+        "its binary, `{path}`, is in a directory that the node cannot write to: {}",
         io::Error::from(why)
     ))
 }
@@ -76,13 +76,13 @@ pub(crate) fn check_machine(head: &[u8; 20], own: &Path) -> Result<(), String> {
     if !head.starts_with(b"\x7fELF") {
         return Err("it is not a Linux executable".to_owned());
     }
-    let mut ours = [0; 20];
+    let mut own_head = [0; 20];
     File::open(own)
-        .and_then(|mut file| file.read_exact(&mut ours))
+        .and_then(|mut file| file.read_exact(&mut own_head))
         .map_err(|error| format!("cannot read the running binary for comparison: {error}"))?;
     // Class and byte order, then the machine.
     let kind = |head: &[u8; 20]| (head[4], head[5], [head[18], head[19]]);
-    if kind(head) == kind(&ours) {
+    if kind(head) == kind(&own_head) {
         return Ok(());
     }
     Err(format!("it is not built for this machine's architecture, {}", std::env::consts::ARCH))
@@ -110,8 +110,8 @@ pub(crate) async fn version(program: &Path) -> Result<String, String> {
             Ok(Ok(output)) => break output,
         }
     };
-    let said = String::from_utf8_lossy(&output.stdout);
-    let version = said.lines().next().unwrap_or_default().trim();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let version = text.lines().next().unwrap_or_default().trim();
     let version = version.strip_prefix('v').filter(|rest| {
         rest.split('.').count() >= 3 && rest.starts_with(|c: char| c.is_ascii_digit())
     });
@@ -121,25 +121,25 @@ pub(crate) async fn version(program: &Path) -> Result<String, String> {
     }
 }
 
-/// Atomically replaces `place` with `new` and keeps the previous file as `former`.
-pub(crate) fn exchange(new: &Path, place: &Path, former: &Path) -> io::Result<()> {
-    // Link instead of renaming, so that `place` exists at all times.
-    match fs::remove_file(former) {
+/// Atomically replaces `binary` with `new` and keeps the previous file as `previous`.
+pub(crate) fn exchange(new: &Path, binary: &Path, previous: &Path) -> io::Result<()> {
+    // Link instead of renaming, so that `binary` exists at all times.
+    match fs::remove_file(previous) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    fs::hard_link(place, former).or_else(|_| fs::copy(place, former).map(drop))?;
-    fs::rename(new, place)?;
-    sync_dir(place)
+    fs::hard_link(binary, previous).or_else(|_| fs::copy(binary, previous).map(drop))?;
+    fs::rename(new, binary)?;
+    sync_dir(binary)
 }
 
-/// Restores `former` to `place`.
-pub(crate) fn restore_previous(place: &Path, former: &Path) -> io::Result<()> {
-    fs::rename(former, place)?;
-    sync_dir(place)
+/// Restores `previous` to `binary`.
+pub(crate) fn restore_previous(binary: &Path, previous: &Path) -> io::Result<()> {
+    fs::rename(previous, binary)?;
+    sync_dir(binary)
 }
 
 /// Syncs the directory, so that a rename survives a power loss.
-fn sync_dir(place: &Path) -> io::Result<()> {
-    File::open(place.parent().unwrap_or(Path::new("/")))?.sync_all()
+fn sync_dir(file: &Path) -> io::Result<()> {
+    File::open(file.parent().unwrap_or(Path::new("/")))?.sync_all()
 }

@@ -53,15 +53,15 @@ impl Program {
     /// trial, rolls back and `exec`s the previous binary.
     pub fn find(data: &Path) -> anyhow::Result<Arc<Self>> {
         let (restart, _) = watch::channel(false);
-        let undone = match (TrialMarker::load(data)?, Trial::current()) {
-            (Some(mark), _) if mark.undone.is_some() => {
+        let rollback_reason = match (TrialMarker::load(data)?, Trial::current()) {
+            (Some(marker), _) if marker.undone.is_some() => {
                 TrialMarker::remove(data)?;
-                mark.undone
+                marker.undone
             }
-            (Some(mark), None) => {
-                if place::sha256_of(&mark.program).is_ok_and(|found| found == mark.sha256) {
+            (Some(marker), None) => {
+                if place::sha256_of(&marker.program).is_ok_and(|found| found == marker.sha256) {
                     let why = "the node exited before the upgrade was confirmed".to_owned();
-                    let program = mark.take_back(data, why)?;
+                    let program = marker.take_back(data, why)?;
                     tracing::warn!(program = %program.display(), "rolling back to the previous binary");
                     let error = trial::exec(&program, None);
                     return Err(error).context("cannot run the previous binary");
@@ -81,7 +81,7 @@ impl Program {
             sha256: OnceCell::new(),
             restart,
             taking: AsyncMutex::new(()),
-            undone: Mutex::new(undone),
+            undone: Mutex::new(rollback_reason),
         }))
     }
 
@@ -103,10 +103,10 @@ impl Program {
 
     /// `exec`s the binary now installed at this one's path. Returns only on failure.
     pub fn reexec(&self) -> anyhow::Error {
-        let mark =
-            TrialMarker::load(&self.data).ok().flatten().filter(|mark| mark.undone.is_none());
-        let mark = mark.map(|_| TrialMarker::path(&self.data));
-        let error = trial::exec(&self.place, mark.as_deref());
+        let marker =
+            TrialMarker::load(&self.data).ok().flatten().filter(|marker| marker.undone.is_none());
+        let marker = marker.map(|_| TrialMarker::path(&self.data));
+        let error = trial::exec(&self.place, marker.as_deref());
         anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))
     }
 
@@ -172,20 +172,20 @@ impl Program {
                 .hint("wait until the client that started it confirms it, or the node rolls back automatically"));
         }
         let new = place::with_suffix(&self.place, ".new");
-        let taken = self.receive(&new, query, body).await;
-        let exchanged = match taken {
+        let received = self.receive(&new, query, body).await;
+        let installed = match received {
             Ok(version) => self.install(&new, query, version, confirm),
             Err(error) => Err(error),
         };
-        if exchanged.is_err() {
+        if installed.is_err() {
             let _ = std::fs::remove_file(&new);
         }
-        let version = exchanged?;
+        let version = installed?;
         tracing::info!(%version, program = %self.place.display(), "installed a new binary, pending confirmation");
         self.restart.send_replace(true);
-        let former = Some(program_version().to_owned());
+        let previous = Some(program_version().to_owned());
         let sha256 = query.sha256.to_ascii_lowercase();
-        Ok(ProgramInfo { version, sha256, former, undone: None, ..running })
+        Ok(ProgramInfo { version, sha256, former: previous, undone: None, ..running })
     }
 
     /// Writes the file, verifies it and returns the version it reports.
@@ -199,15 +199,15 @@ impl Program {
         let _ = std::fs::remove_file(new);
         let mut file = tokio::fs::File::create(new).await.map_err(failed)?;
         let (mut digest, mut length) = (Digest::new(&SHA256), 0_u64);
-        while let Some(piece) = body.next().await {
-            let piece = piece?;
-            length += piece.len() as u64;
+        while let Some(chunk) = body.next().await {
+            let chunk = chunk?;
+            length += chunk.len() as u64;
             if length > MOST_BYTES {
                 let message = format!("the binary exceeds the limit of {} MiB", MOST_BYTES >> 20);
                 return Err(refused(Code::TooLarge, message));
             }
-            digest.update(&piece);
-            file.write_all(&piece).await.map_err(failed)?;
+            digest.update(&chunk);
+            file.write_all(&chunk).await.map_err(failed)?;
         }
         file.flush().await.map_err(failed)?;
         file.sync_all().await.map_err(failed)?;
@@ -219,18 +219,18 @@ impl Program {
         }
         let mut head = [0; 20];
         let mut file = tokio::fs::File::open(new).await.map_err(failed)?;
-        let is_long = file.read_exact(&mut head).await.is_ok();
+        let has_header = file.read_exact(&mut head).await.is_ok();
         drop(file);
-        let not_ours = |why: String| {
+        let invalid = |why: String| {
             refused(Code::Invalid, format!("the file is not a valid binary for this node: {why}"))
                 .hint("download the binary for this machine's architecture again")
         };
-        if !is_long {
-            return Err(not_ours("it is too short".to_owned()));
+        if !has_header {
+            return Err(invalid("it is too short".to_owned()));
         }
-        place::check_machine(&head, &self.place).map_err(not_ours)?;
+        place::check_machine(&head, &self.place).map_err(invalid)?;
         place::copy_permissions(new, &self.place).map_err(failed)?;
-        place::version(new).await.map_err(not_ours)
+        place::version(new).await.map_err(invalid)
     }
 
     /// Records the trial and installs the file in place of the running binary.
@@ -242,19 +242,19 @@ impl Program {
         confirm: u64,
     ) -> Result<String, ApiError> {
         let failed = |error: std::io::Error| internal("cannot replace the binary", error);
-        let former = place::with_suffix(&self.place, ".before");
-        let mark = TrialMarker {
+        let previous = place::with_suffix(&self.place, ".before");
+        let marker = TrialMarker {
             program: self.place.clone(),
-            former: former.clone(),
+            former: previous.clone(),
             sha256: query.sha256.to_ascii_lowercase(),
             from: program_version().to_owned(),
             to: version.clone(),
             confirm,
             undone: None,
         };
-        mark.save(&self.data)
+        marker.save(&self.data)
             .map_err(|error| internal("cannot record the pending upgrade", format!("{error:#}")))?;
-        place::exchange(new, &self.place, &former).map_err(|error| {
+        place::exchange(new, &self.place, &previous).map_err(|error| {
             let _ = TrialMarker::remove(&self.data);
             failed(error)
         })?;

@@ -82,8 +82,8 @@ impl TrialMarker {
         place::restore_previous(&self.program, &self.former).with_context(|| {
             format!("cannot restore `{}` as `{}`", self.former.display(), self.program.display())
         })?;
-        let undone = Some(format!("v{}: {why}", self.to));
-        Self { undone, ..self.clone() }.write(path)?;
+        let reason = Some(format!("v{}: {why}", self.to));
+        Self { undone: reason, ..self.clone() }.write(path)?;
         Ok(self.program.clone())
     }
 }
@@ -126,11 +126,11 @@ impl Trial {
             return None;
         }
         let path = PathBuf::from(path);
-        let mark = TrialMarker::read(&path).ok().flatten().filter(|mark| mark.undone.is_none())?;
-        let limit = Duration::from_secs(mark.confirm);
+        let marker = TrialMarker::read(&path).ok().flatten().filter(|marker| marker.undone.is_none())?;
+        let limit = Duration::from_secs(marker.confirm);
         let trial = TRIAL.get_or_init(|| Self {
             path,
-            mark,
+            mark: marker,
             state: Mutex::new(State::Running),
             changed: Condvar::new(),
             restart: OnceLock::new(),
@@ -147,10 +147,10 @@ impl Trial {
         TRIAL.get()
     }
 
-    /// Handles the end of the program; `was_told` is whether it was asked to stop. If it exits on
+    /// Handles the end of the program; `stop_requested` is whether it was asked to stop. If it exits on
     /// its own before confirmation, rolls back and `exec`s the previous binary.
-    pub fn ended(&self, was_told: bool) {
-        if was_told || !self.is_running() {
+    pub fn ended(&self, stop_requested: bool) {
+        if stop_requested || !self.is_running() {
             return;
         }
         let why = "the new binary exited with an error; see the node's log for details".to_owned();
@@ -231,15 +231,15 @@ impl Trial {
     }
 }
 
-/// `exec`s `program` with the same arguments, on trial if `mark` is given. Returns only on failure.
-pub(crate) fn exec(program: &Path, mark: Option<&Path>) -> io::Error {
+/// `exec`s `program` with the same arguments, on trial if `marker` is given. Returns only on failure.
+pub(crate) fn exec(program: &Path, marker: Option<&Path>) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "smr".into());
     let mut command = Command::new(program);
     command.arg0(name).args(without_stdin_token(arguments)).env_remove(VARIABLE);
-    if let Some(mark) = mark {
+    if let Some(marker) = marker {
         let mut value = OsString::from(format!("{}:", std::process::id()));
-        value.push(mark);
+        value.push(marker);
         command.env(VARIABLE, value);
     }
     command.exec()

@@ -13,7 +13,7 @@ pub(super) const CATCH_UP: Duration = Duration::from_secs(3);
 /// Waits until the local copy has everything that was committed and returns that revision. Returns
 /// `None` on timeout.
 pub(super) async fn caught_up(store: Store) -> Option<u64> {
-    let ask = async {
+    let poll = async {
         loop {
             match store.barrier().await {
                 Ok(revision) => return revision,
@@ -22,7 +22,7 @@ pub(super) async fn caught_up(store: Store) -> Option<u64> {
             tokio::time::sleep(RETRY / 5).await;
         }
     };
-    tokio::time::timeout(CATCH_UP, ask).await.ok()
+    tokio::time::timeout(CATCH_UP, poll).await.ok()
 }
 
 pub(super) async fn sleep_until(at: Option<tokio::time::Instant>) {

@@ -68,11 +68,11 @@ impl ControlLoop {
             Desired::from_definitions(definitions, unreadable, used, &self.parts.network.borrow());
         desired.revision = self.controller.infrastructure_revision();
         self.controller.networks_lost(&desired.lost);
-        self.parts.desired.send_if_modified(|present| {
-            desired.engine_up = present.engine_up;
-            desired.engine_epoch = present.engine_epoch;
-            let changed = *present != desired;
-            *present = desired;
+        self.parts.desired.send_if_modified(|current| {
+            desired.engine_up = current.engine_up;
+            desired.engine_epoch = current.engine_epoch;
+            let changed = *current != desired;
+            *current = desired;
             changed
         });
     }
@@ -120,8 +120,8 @@ impl ControlLoop {
                 routes.started(&container).await;
                 let _ = messages.send(Message::Started(Box::new(container)));
             }
-            if let Outcome::Created(seen) = &outcome {
-                let warnings = executor.warnings(&key, &seen.id);
+            if let Outcome::Created(created) = &outcome {
+                let warnings = executor.warnings(&key, &created.id);
                 let _ = messages.send(Message::Warned { key: key.clone(), warnings });
             }
             let _ = messages.send(Message::Ended { key, kind, outcome });

@@ -33,13 +33,13 @@ impl ControlLoop {
         }
         self.listing = Some(false);
         let (engine, messages) = (Arc::clone(&self.parts.engine), self.parts.messages.clone());
-        let (images, touched) = (Arc::clone(&self.images), self.controller.change_counter());
+        let (images, counter) = (Arc::clone(&self.images), self.controller.change_counter());
         tokio::spawn(async move {
             let containers = engine.list().await;
             if let Ok(containers) = &containers {
                 images.fetch_digests(engine.as_ref(), containers).await;
             }
-            let _ = messages.send(Message::Listed { touched, containers });
+            let _ = messages.send(Message::Listed { touched: counter, containers });
         });
     }
 
@@ -52,9 +52,9 @@ impl ControlLoop {
         self.controller.engine_down(why);
     }
 
-    /// Handles a container list that was requested when the change counter was `touched`.
-    pub(super) fn listed(&mut self, touched: u64, containers: Result<Vec<Container>, Error>) {
-        let again = self.listing.take() == Some(true);
+    /// Handles a container list that was requested when the change counter was `change_counter`.
+    pub(super) fn listed(&mut self, change_counter: u64, containers: Result<Vec<Container>, Error>) {
+        let list_again = self.listing.take() == Some(true);
         let containers = match containers {
             Ok(containers) => containers,
             Err(error) => {
@@ -64,9 +64,9 @@ impl ControlLoop {
             }
         };
         self.parts.routes.check_all(&containers);
-        let ours: Vec<ListedContainer> =
+        let managed: Vec<ListedContainer> =
             containers.iter().filter_map(|it| self.listed_container(it)).collect();
-        if self.controller.apply_container_list(Timestamp::now(), touched, &ours) {
+        if self.controller.apply_container_list(Timestamp::now(), change_counter, &managed) {
             tracing::info!(containers = containers.len(), "the container engine is reachable");
             one_offs::remove_leftovers(&self.parts.engine, &containers);
             self.parts.status.send_replace(EngineStatus::Ready);
@@ -76,7 +76,7 @@ impl ControlLoop {
             });
             self.volumes_changed();
         }
-        if again {
+        if list_again {
             self.list();
         }
     }
@@ -84,15 +84,15 @@ impl ControlLoop {
     /// Converts a container for the controller. Returns `None` for unmanaged and one-off
     /// containers.
     pub(super) fn listed_container(&self, container: &Container) -> Option<ListedContainer> {
-        let own = container.ownership.as_ref()?;
-        let role = match own.role {
+        let owner = container.ownership.as_ref()?;
+        let role = match owner.role {
             Role::Main => smr_reconcile::Role::Main,
             Role::Init => smr_reconcile::Role::Init,
             Role::OneOff => return None,
         };
         let addresses = container.addresses.iter();
         Some(ListedContainer {
-            replica: own.replica.clone(),
+            replica: owner.replica.clone(),
             part: ContainerSlot::classify(role, &container.name),
             seen: observed_container(container),
             addresses: addresses.map(|(network, ip)| (network.clone(), ip.to_string())).collect(),
@@ -121,7 +121,7 @@ impl ControlLoop {
         };
         self.controller.container_changed(&ContainerEvent {
             container: event.container_id.clone(),
-            replica: event.ownership.as_ref().map(|own| own.replica.clone()),
+            replica: event.ownership.as_ref().map(|owner| owner.replica.clone()),
             time: event.time,
             change,
         });
@@ -142,8 +142,8 @@ impl ControlLoop {
         let (control, name) = (self.parts.control.clone(), name.to_owned());
         tokio::spawn(async move {
             for replica in replicas {
-                let gone = control.release_volumes(&replica, |it| is_volume(it, &name), false);
-                match gone.await {
+                let release = control.release_volumes(&replica, |it| is_volume(it, &name), false);
+                match release.await {
                     Ok(_) => {
                         tracing::info!(%replica, volume = %name, "the replica's volume was removed")
                     }

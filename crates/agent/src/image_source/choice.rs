@@ -40,8 +40,8 @@ impl Group<'_> {
         let nodes: Vec<_> =
             self.holders.iter().map(|(node, _)| format!("`{}`", node.name)).collect();
         let digest = self.holders.first().map_or("", |(_, offer)| offer.digest.as_str());
-        let short: String = digest.trim_start_matches("sha256:").chars().take(12).collect();
-        format!("{short} on {}", nodes.join(", "))
+        let short_digest: String = digest.trim_start_matches("sha256:").chars().take(12).collect();
+        format!("{short_digest} on {}", nodes.join(", "))
     }
 }
 

@@ -9,12 +9,12 @@ use smr_model::{ImageOffer, ImageQuery, copied_digest, copy_name, full_image_nam
 /// Fails if an engine request fails.
 pub async fn image_offers(
     engine: &dyn ContainerEngine,
-    question: &ImageQuery,
+    query: &ImageQuery,
 ) -> Result<Vec<ImageOffer>, Error> {
     let images = engine.images().await?;
-    let containers = if question.name.is_empty() { Vec::new() } else { engine.list().await? };
-    let mut offers = matching(question, &images, &containers);
-    if !question.image.is_empty() {
+    let containers = if query.name.is_empty() { Vec::new() } else { engine.list().await? };
+    let mut offers = matching(query, &images, &containers);
+    if !query.image.is_empty() {
         for offer in &mut offers {
             let content = engine.image_content(&offer.id).await?.unwrap_or_default();
             (offer.layers, offer.size) = (content.layers, content.size);
@@ -23,35 +23,35 @@ pub async fn image_offers(
     Ok(offers)
 }
 
-fn matching(question: &ImageQuery, images: &[Image], containers: &[Container]) -> Vec<ImageOffer> {
-    let asked = &question.image;
-    let runs = |image: &Image| {
+fn matching(query: &ImageQuery, images: &[Image], containers: &[Container]) -> Vec<ImageOffer> {
+    let requested = &query.image;
+    let count_replicas = |image: &Image| {
         let of_object = containers.iter().filter(|container| {
-            let own = container.ownership.as_ref().map(|own| &own.replica);
-            own.is_some_and(|own| own.group == question.group && own.name == question.name)
+            let owner = container.ownership.as_ref().map(|owner| &owner.replica);
+            owner.is_some_and(|owner| owner.group == query.group && owner.name == query.name)
         });
         // Count only containers created from the requested tag; the object may have used another.
         of_object
             .filter(|it| it.image_id == image.id)
-            .filter(|it| full_image_name(&it.image) == full_image_name(asked))
+            .filter(|it| full_image_name(&it.image) == full_image_name(requested))
             .count()
     };
-    let is_meant = |image: &Image, replicas: usize| match asked.split_once('@') {
-        _ if asked.is_empty() => true,
+    let is_match = |image: &Image, replicas: usize| match requested.split_once('@') {
+        _ if requested.is_empty() => true,
         Some((_, digest)) => {
-            let copy = copy_name(asked);
+            let copy = copy_name(requested);
             image.id == digest
                 || image.digests.iter().any(|it| it.ends_with(&format!("@{digest}")))
                 || image.references.iter().any(|it| Some(it) == copy.as_ref())
         }
         None => {
-            let name = full_image_name(asked);
+            let name = full_image_name(requested);
             replicas > 0 || image.references.iter().any(|it| full_image_name(it) == name)
         }
     };
     let offer = |image: &Image| {
-        let replicas = runs(image);
-        is_meant(image, replicas).then(|| ImageOffer {
+        let replicas = count_replicas(image);
+        is_match(image, replicas).then(|| ImageOffer {
             id: image.id.clone(),
             digest: image
                 .references
@@ -82,8 +82,8 @@ mod tests {
     }
 
     fn found(asked: &str, images: &[Image], containers: &[Container]) -> Vec<(String, u32)> {
-        let question = ImageQuery { image: asked.into(), group: "shop".into(), name: "web".into() };
-        let offers = matching(&question, images, containers);
+        let query = ImageQuery { image: asked.into(), group: "shop".into(), name: "web".into() };
+        let offers = matching(&query, images, containers);
         offers.into_iter().map(|it| (it.id.replace("sha256:", ""), it.replicas)).collect()
     }
 

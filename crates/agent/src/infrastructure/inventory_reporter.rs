@@ -15,29 +15,29 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Stores every change until `stop` is cancelled.
 pub(super) async fn run(
     control: Control,
-    mut known: Inventory,
-    mut news: watch::Receiver<Inventory>,
+    mut persisted: Inventory,
+    mut updates: watch::Receiver<Inventory>,
     stop: CancellationToken,
 ) {
-    let mut pause = GATHER;
+    let mut delay = GATHER;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            changed = news.wait_for(|news| *news != known) => if changed.is_err() { return },
+            changed = updates.wait_for(|updates| *updates != persisted) => if changed.is_err() { return },
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(delay) => {}
         }
-        let inventory = news.borrow_and_update().clone();
-        let events = events(&known, &inventory, Timestamp::now());
+        let inventory = updates.borrow_and_update().clone();
+        let events = events(&persisted, &inventory, Timestamp::now());
         let stored = tokio::select! {
             () = stop.cancelled() => return,
             stored = control.put_inventory(&inventory, events) => stored,
         };
-        pause = match stored {
+        delay = match stored {
             Ok(()) => {
-                known = inventory;
+                persisted = inventory;
                 GATHER
             }
             Err(error) => {
@@ -51,22 +51,22 @@ pub(super) async fn run(
 /// Returns events for objects that failed or diverged from their definition, and for those that
 /// recovered.
 fn events(before: &Inventory, now: &Inventory, time: Timestamp) -> Vec<Event> {
-    let event = |made: &Made, state: MadeState, message: &str| Event {
+    let event = |item: &Made, state: MadeState, message: &str| Event {
         revision: 0,
         kind: state.as_str().to_owned(),
-        object: made.object.clone(),
+        object: item.object.clone(),
         time,
         node: String::new(),
         message: message.to_owned(),
     };
-    let is_trouble = |made: &&Made| matches!(made.state, MadeState::Failed | MadeState::Differs);
-    let worse = now.items.iter().filter(is_trouble).filter(|made| !before.items.contains(made));
-    let better = before.items.iter().filter(is_trouble).filter(|made| {
+    let has_problem = |item: &&Made| matches!(item.state, MadeState::Failed | MadeState::Differs);
+    let degraded = now.items.iter().filter(has_problem).filter(|item| !before.items.contains(item));
+    let recovered = before.items.iter().filter(has_problem).filter(|item| {
         // An object that is being removed or retried has not recovered.
-        !now.items.iter().any(|it| it.object == made.object) && now.revision >= before.revision
+        !now.items.iter().any(|it| it.object == item.object) && now.revision >= before.revision
     });
-    let worse = worse.map(|made| event(made, made.state, &made.message));
-    worse.chain(better.map(|made| event(made, MadeState::Ready, ""))).collect()
+    let degraded = degraded.map(|item| event(item, item.state, &item.message));
+    degraded.chain(recovered.map(|item| event(item, MadeState::Ready, ""))).collect()
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ pub(super) struct Provisioner<'a> {
 
 impl Outcome {
     fn new(state: MadeState, message: impl Into<String>) -> Self {
-        let again = !matches!(state, MadeState::Ready | MadeState::Unused);
-        Self { state, message: message.into(), again }
+        let retry = !matches!(state, MadeState::Ready | MadeState::Unused);
+        Self { state, message: message.into(), again: retry }
     }
 
     fn ready() -> Self {
@@ -98,26 +98,26 @@ impl Provisioner<'_> {
         if !matches!(request.driver.as_str(), "" | BRIDGE) {
             return Ok(None);
         }
-        let there = self.engine.network(&request.name).await?;
-        if there.as_ref().is_some_and(|it| it.subnets.contains(&request.subnet)) {
+        let existing = self.engine.network(&request.name).await?;
+        if existing.as_ref().is_some_and(|it| it.subnets.contains(&request.subnet)) {
             return Ok(None);
         }
-        let bridge = there.as_ref().map(bridge_of);
+        let bridge = existing.as_ref().map(bridge_of);
         Ok(host.range_conflict(range, bridge.as_deref()).await)
     }
 
     /// Checks a range that the engine chose. The engine avoids directly attached networks, but not
     /// routed ones.
     async fn check_chosen(self, request: &NetworkRequest) -> Outcome {
-        let (Some(host), Ok(Some(made))) = (self.host, self.engine.network(&request.name).await)
+        let (Some(host), Ok(Some(created))) = (self.host, self.engine.network(&request.name).await)
         else {
             return Outcome::ready();
         };
-        if made.driver != BRIDGE {
+        if created.driver != BRIDGE {
             return Outcome::ready();
         }
-        let bridge = bridge_of(&made);
-        for range in made.subnets.iter().filter_map(|subnet| subnet.parse::<IpNet>().ok()) {
+        let bridge = bridge_of(&created);
+        for range in created.subnets.iter().filter_map(|subnet| subnet.parse::<IpNet>().ok()) {
             let Some(why) = host.range_conflict(range, Some(&bridge)).await else { continue };
             if let Err(error) = self.engine.remove_network(&request.name).await {
                 return Outcome::failed(&error);
@@ -154,8 +154,8 @@ impl Provisioner<'_> {
         }
         if !ours {
             let name = &request.name;
-            let there = self.engine.network(name).await.ok().flatten();
-            let project = there.and_then(|there| there.labels.get(COMPOSE_PROJECT).cloned());
+            let existing = self.engine.network(name).await.ok().flatten();
+            let project = existing.and_then(|existing| existing.labels.get(COMPOSE_PROJECT).cloned());
             let message = match project {
                 Some(project) => format!(
                     "network `{name}` already exists and belongs to the Compose project `{project}`; stop the project \
@@ -216,7 +216,7 @@ impl Provisioner<'_> {
     async fn without_subnet(self, why: &str) -> Outcome {
         let waiting = |message: &str| Outcome::new(MadeState::Waiting, message);
         match self.engine.network(CLUSTER).await {
-            Ok(Some(there)) if !self.engine.owner().owns(&there.labels) => {
+            Ok(Some(existing)) if !self.engine.owner().owns(&existing.labels) => {
                 match self.remove_foreign_cluster().await {
                     Ok(()) => {
                         waiting("removed a network with the same name that another program created")
@@ -287,6 +287,6 @@ impl Provisioner<'_> {
 
 /// Returns the name of a network's bridge interface.
 fn bridge_of(network: &Network) -> String {
-    let short = || format!("br-{}", network.id.get(..12).unwrap_or(&network.id));
-    network.options.get(INTERFACE).cloned().unwrap_or_else(short)
+    let default_name = || format!("br-{}", network.id.get(..12).unwrap_or(&network.id));
+    network.options.get(INTERFACE).cloned().unwrap_or_else(default_name)
 }

@@ -50,17 +50,17 @@ impl Reconciler {
     /// Runs until `stop` is cancelled. The engine finishes requests in flight on its own.
     pub(crate) async fn run(self, mut desired: watch::Receiver<Desired>, stop: CancellationToken) {
         // An unreadable inventory is rewritten.
-        let told = self.control.inventory().unwrap_or_default();
-        let mut queue = WorkQueue::from_inventory(&told);
-        let (inventory, news) = watch::channel(told.clone());
-        let reporter = inventory_reporter::run(self.control.clone(), told, news, stop.clone());
+        let stored = self.control.inventory().unwrap_or_default();
+        let mut queue = WorkQueue::from_inventory(&stored);
+        let (inventory, updates) = watch::channel(stored.clone());
+        let reporter = inventory_reporter::run(self.control.clone(), stored, updates, stop.clone());
         let reporter = tokio::spawn(reporter);
-        let mut lanes: BTreeMap<String, Arc<Semaphore>> = BTreeMap::new();
-        let mut work: JoinSet<Done> = JoinSet::new();
+        let mut limits: BTreeMap<String, Arc<Semaphore>> = BTreeMap::new();
+        let mut tasks: JoinSet<Done> = JoinSet::new();
         let mut ready = Infrastructure::new();
         loop {
             for task in queue.due(Instant::now()) {
-                self.begin(task, &mut lanes, &mut work);
+                self.begin(task, &mut limits, &mut tasks);
             }
             let next = queue.next().map(tokio::time::Instant::from_std);
             tokio::select! {
@@ -69,10 +69,10 @@ impl Reconciler {
                     Ok(()) => queue.set_desired(&desired.borrow_and_update(), Instant::now()),
                     Err(_) => break,
                 },
-                Some(done) = work.join_next() => {
+                Some(done) = tasks.join_next() => {
                     self.ended(&mut queue, done);
                     // Collect all finished tasks into one update.
-                    while let Some(done) = work.try_join_next() {
+                    while let Some(done) = tasks.try_join_next() {
                         self.ended(&mut queue, done);
                     }
                 }
@@ -84,9 +84,9 @@ impl Reconciler {
                 let _ = self.messages.send(Message::Infrastructure(now));
             }
             let now = queue.inventory();
-            inventory.send_if_modified(|present| {
-                let changed = *present != now;
-                *present = now;
+            inventory.send_if_modified(|current| {
+                let changed = *current != now;
+                *current = now;
                 changed
             });
         }
@@ -98,8 +98,8 @@ impl Reconciler {
     fn begin(
         &self,
         task: Task,
-        lanes: &mut BTreeMap<String, Arc<Semaphore>>,
-        work: &mut JoinSet<Done>,
+        limits: &mut BTreeMap<String, Arc<Semaphore>>,
+        tasks: &mut JoinSet<Done>,
     ) {
         let (engine, host) = (Arc::clone(&self.engine), self.host.clone());
         match task {
@@ -109,20 +109,20 @@ impl Reconciler {
                     Request::Network(network) => format!("network {}", network.driver),
                     Request::Overlay(..) | Request::PendingCluster(_) => "spanning".to_owned(),
                 };
-                let lane = lanes.entry(driver).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
-                let lane = Arc::clone(lane);
-                work.spawn(async move {
-                    let _turn = lane.acquire().await;
-                    let maker = Provisioner { engine: engine.as_ref(), host: host.as_deref() };
-                    let outcome = maker.make(&key, &request).await;
+                let limit = limits.entry(driver).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
+                let limit = Arc::clone(limit);
+                tasks.spawn(async move {
+                    let _turn = limit.acquire().await;
+                    let provisioner = Provisioner { engine: engine.as_ref(), host: host.as_deref() };
+                    let outcome = provisioner.make(&key, &request).await;
                     Done::Made(key, outcome)
                 });
             }
             Task::List(revision) => {
-                work.spawn(async move { Done::Listed(revision, list(engine.as_ref()).await) });
+                tasks.spawn(async move { Done::Listed(revision, list(engine.as_ref()).await) });
             }
             Task::Remove(kind, name) => {
-                work.spawn(async move {
+                tasks.spawn(async move {
                     let removed = match kind {
                         Kind::Volume => engine.remove_volume(&name).await,
                         _ => engine.remove_network(&name).await,
@@ -151,13 +151,13 @@ impl Reconciler {
                 }
                 queue.record_outcome(&key, outcome, now);
             }
-            Ok(Done::Listed(revision, Ok(Listed { networks, ours }))) => {
-                self.networks.send_if_modified(|present| {
-                    let changed = *present != networks;
-                    *present = networks;
+            Ok(Done::Listed(revision, Ok(Listed { networks, ours: managed }))) => {
+                self.networks.send_if_modified(|current| {
+                    let changed = *current != networks;
+                    *current = networks;
                     changed
                 });
-                queue.listed(revision, Some(ours), now);
+                queue.listed(revision, Some(managed), now);
             }
             Ok(Done::Listed(revision, Err(error))) => {
                 tracing::debug!(error = %error_chain(&error), "failed to list the engine's networks and volumes");
@@ -187,9 +187,9 @@ async fn list(engine: &dyn ContainerEngine) -> Result<Listed, Error> {
     let volumes = engine.list_volumes().await?;
     let bridge = engine.network("bridge").await?;
     let names = networks.iter().map(|network| (Kind::Network, network.name.clone()));
-    let ours = names.chain(volumes.into_iter().map(|volume| (Kind::Volume, volume.name))).collect();
+    let managed = names.chain(volumes.into_iter().map(|volume| (Kind::Volume, volume.name))).collect();
     let networks = networks.into_iter().chain(bridge);
-    Ok(Listed { networks: networks.map(|it| (it.name.clone(), it)).collect(), ours })
+    Ok(Listed { networks: networks.map(|it| (it.name.clone(), it)).collect(), ours: managed })
 }
 
 async fn until(at: Option<tokio::time::Instant>) {

@@ -99,12 +99,12 @@ impl TaskSchedule {
         true
     }
 
-    fn done(&mut self, now: Instant, retry: bool, last: impl Fn(u32) -> Duration) {
+    fn done(&mut self, now: Instant, retry: bool, max_delay: impl Fn(u32) -> Duration) {
         self.busy = false;
         if std::mem::take(&mut self.again) {
             self.at = Some(now);
         } else if retry {
-            let delay = FIRST_RETRY.saturating_mul(1 << self.tries.min(16)).min(last(self.tries));
+            let delay = FIRST_RETRY.saturating_mul(1 << self.tries.min(16)).min(max_delay(self.tries));
             self.tries += 1;
             self.at = Some(now + delay);
         }
@@ -142,55 +142,55 @@ fn name(key: &ObjectKey, request: &Request) -> (Kind, String) {
 
 impl WorkQueue {
     /// Creates a queue from the stored inventory, which identifies the objects of pending removals.
-    pub(super) fn from_inventory(former: &Inventory) -> Self {
-        let left = former.items.iter().filter(|it| it.state == MadeState::Removing);
-        let key = |made: &Made| {
-            let object = made.object.clone();
+    pub(super) fn from_inventory(stored: &Inventory) -> Self {
+        let removing = stored.items.iter().filter(|it| it.state == MadeState::Removing);
+        let key = |item: &Made| {
+            let object = item.object.clone();
             let name = match object.kind {
                 Kind::Volume => super::volume_name(&object),
                 _ => object.name.clone(),
             };
             ((object.kind, name), object)
         };
-        Self { keys: left.map(key).collect(), ..Self::default() }
+        Self { keys: removing.map(key).collect(), ..Self::default() }
     }
 
     /// Sets the desired state. Unchanged requests run again only if the engine epoch changed.
-    pub(super) fn set_desired(&mut self, wanted: &Desired, now: Instant) {
-        self.is_open = wanted.engine_up && wanted.known;
+    pub(super) fn set_desired(&mut self, desired: &Desired, now: Instant) {
+        self.is_open = desired.engine_up && desired.known;
         if !self.is_open {
             return;
         }
-        let anew = std::mem::replace(&mut self.epoch, wanted.engine_epoch) != wanted.engine_epoch;
-        self.revision = wanted.revision;
-        self.left_alone.clone_from(&wanted.left_alone);
-        self.unreadable.clone_from(&wanted.unreadable);
+        let is_new_epoch = std::mem::replace(&mut self.epoch, desired.engine_epoch) != desired.engine_epoch;
+        self.revision = desired.revision;
+        self.left_alone.clone_from(&desired.left_alone);
+        self.unreadable.clone_from(&desired.unreadable);
         let mut requests = BTreeMap::new();
-        for (key, request) in &wanted.networks {
-            let request = if wanted.overlays.contains(key) {
-                Request::Overlay(request.clone(), wanted.lost.contains(key))
+        for (key, request) in &desired.networks {
+            let request = if desired.overlays.contains(key) {
+                Request::Overlay(request.clone(), desired.lost.contains(key))
             } else {
                 Request::Network(request.clone())
             };
             requests.insert(key.clone(), request);
         }
-        for (key, request) in &wanted.volumes {
-            let is_used = wanted.used_volumes.contains(key);
+        for (key, request) in &desired.volumes {
+            let is_used = desired.used_volumes.contains(key);
             requests.insert(key.clone(), Request::Volume(request.clone(), is_used));
         }
-        let later = wanted.waiting.iter().filter(|(key, _)| **key == crate::cluster_network());
+        let pending = desired.waiting.iter().filter(|(key, _)| **key == crate::cluster_network());
         requests
-            .extend(later.map(|(key, why)| (key.clone(), Request::PendingCluster(why.clone()))));
+            .extend(pending.map(|(key, why)| (key.clone(), Request::PendingCluster(why.clone()))));
         let state = |key: &ObjectKey| {
-            if wanted.unused.contains(key) { MadeState::Unused } else { MadeState::Waiting }
+            if desired.unused.contains(key) { MadeState::Unused } else { MadeState::Waiting }
         };
-        let waiting = wanted.waiting.iter().filter(|(key, _)| !requests.contains_key(*key));
+        let waiting = desired.waiting.iter().filter(|(key, _)| !requests.contains_key(*key));
         self.waiting = waiting.map(|(key, why)| (key.clone(), (state(key), why.clone()))).collect();
         self.items.retain(|key, _| requests.contains_key(key));
         for (key, request) in requests {
             self.keys.insert(name(&key, &request), key.clone());
             match self.items.get_mut(&key) {
-                Some(item) if item.request == request && !anew => {}
+                Some(item) if item.request == request && !is_new_epoch => {}
                 Some(item) => {
                     item.request = request;
                     item.turn.run_now(now);
@@ -235,9 +235,9 @@ impl WorkQueue {
 
     /// Returns when the next task is due.
     pub(super) fn next(&self) -> Option<Instant> {
-        let turns = self.items.values().map(|it| &it.turn);
-        let turns = turns.chain(self.leftovers.values().map(|it| &it.turn)).chain([&self.list]);
-        turns.filter(|_| self.is_open).filter(|it| !it.busy).filter_map(|it| it.at).min()
+        let schedules = self.items.values().map(|it| &it.turn);
+        let schedules = schedules.chain(self.leftovers.values().map(|it| &it.turn)).chain([&self.list]);
+        schedules.filter(|_| self.is_open).filter(|it| !it.busy).filter_map(|it| it.at).min()
     }
 
     /// Returns whether the outcome differs from the previous one and should be logged.
@@ -287,8 +287,8 @@ impl WorkQueue {
             Some(why) => {
                 if let Some(leftover) = self.leftovers.get_mut(&key) {
                     leftover.why = why;
-                    let soon = |tries| if tries < SOON_TRIES { SOON } else { LAST_RETRY };
-                    leftover.turn.done(now, true, soon);
+                    let max_delay = |tries| if tries < SOON_TRIES { SOON } else { LAST_RETRY };
+                    leftover.turn.done(now, true, max_delay);
                 }
             }
             None => {
@@ -320,17 +320,17 @@ impl WorkQueue {
     /// Returns the state that replicas see: `Ok`, or the reason an object is unavailable. Objects
     /// without a first outcome are omitted.
     pub(super) fn ready(&self) -> Infrastructure {
-        let made = self.items.iter().filter_map(|(key, item)| {
+        let attempted = self.items.iter().filter_map(|(key, item)| {
             let outcome = item.outcome.as_ref()?;
             // It is created as soon as a replica needs it.
             if outcome.state == MadeState::Unused {
                 return None;
             }
-            let is_there = outcome.state.is_done();
-            Some((key.clone(), if is_there { Ok(()) } else { Err(outcome.message.clone()) }))
+            let exists = outcome.state.is_done();
+            Some((key.clone(), if exists { Ok(()) } else { Err(outcome.message.clone()) }))
         });
         let waiting = self.waiting.iter().map(|(key, (_, why))| (key.clone(), Err(why.clone())));
-        made.chain(waiting).collect()
+        attempted.chain(waiting).collect()
     }
 
     /// Returns the inventory that users and other nodes see.
@@ -343,16 +343,16 @@ impl WorkQueue {
             let why = if *state == MadeState::Unused { "" } else { why };
             (key.clone(), *state, why.to_owned())
         };
-        let left = |((kind, name), leftover): (&(Kind, String), &Leftover)| {
+        let removing = |((kind, name), leftover): (&(Kind, String), &Leftover)| {
             let key = self.keys.get(&(*kind, name.clone())).cloned();
             let key = key.unwrap_or_else(|| guessed(*kind, name));
             (key, MadeState::Removing, leftover.why.clone())
         };
-        let left_over =
+        let unwanted =
             self.leftovers.iter().filter(|((kind, name), _)| !self.is_wanted(*kind, name));
         let mut items: Vec<Made> = (self.items.iter().map(item))
             .chain(self.waiting.iter().map(waiting))
-            .chain(left_over.map(left))
+            .chain(unwanted.map(removing))
             .filter(|(_, state, _)| *state != MadeState::Ready)
             .map(|(object, state, message)| Made { object, state, message })
             .collect();

@@ -10,8 +10,8 @@ impl NodeNetwork {
     /// Keeps a container on an isolated network off the default bridge, where all other containers
     /// could reach it.
     pub(super) fn leave_default_bridge(&self, spec: &mut EngineSpec) {
-        let is_plain = matches!(spec.network_mode.as_str(), "" | "default" | BRIDGE);
-        if let Some(first) = self.isolated(spec).filter(|_| is_plain) {
+        let is_default = matches!(spec.network_mode.as_str(), "" | "default" | BRIDGE);
+        if let Some(first) = self.isolated(spec).filter(|_| is_default) {
             spec.network_mode = first.to_owned();
         }
     }
@@ -20,8 +20,8 @@ impl NodeNetwork {
     /// `cluster` if listed, otherwise the first isolated one by name.
     fn isolated<'a>(&self, spec: &'a EngineSpec) -> Option<&'a str> {
         let listed = || spec.networks.iter().map(|it| it.network.as_str());
-        let is_here = |name: &&str| matches!(self.overlays.get(*name), Some(it) if it.is_here());
-        let first = listed().filter(is_here).min()?;
+        let is_overlay = |name: &&str| matches!(self.overlays.get(*name), Some(it) if it.is_here());
+        let first = listed().filter(is_overlay).min()?;
         Some(listed().find(|name| *name == CLUSTER).unwrap_or(first))
     }
 
@@ -29,8 +29,8 @@ impl NodeNetwork {
     /// absent.
     pub(crate) fn resolves(&self, spec: &EngineSpec) -> bool {
         let Some(resolver) = &self.resolver else { return !self.resolver_pending };
-        let is_there = |name: &str| resolver.listens.contains_key(name);
-        !self.resolver_pending && self.isolated(spec).is_none_or(is_there)
+        let is_listening = |name: &str| resolver.listens.contains_key(name);
+        !self.resolver_pending && self.isolated(spec).is_none_or(is_listening)
     }
 
     /// Adds an isolated network to `desired`, either as a request or as waiting with a reason. An
@@ -47,13 +47,13 @@ impl NodeNetwork {
                     .to_owned()
             }
             Some(ClusterNetwork::Here { subnet, bridge, mtu }) => {
-                let own = ClusterNetwork::request(subnet, bridge, *mtu, request.labels);
-                let own = NetworkRequest { name: request.name, ..own };
+                let overlay = ClusterNetwork::request(subnet, bridge, *mtu, request.labels);
+                let overlay = NetworkRequest { name: request.name, ..overlay };
                 desired.overlays.insert(key.clone());
                 if self.lost_bridges.contains(bridge) {
                     desired.lost.insert(key.clone());
                 }
-                desired.networks.insert(key.clone(), own);
+                desired.networks.insert(key.clone(), overlay);
                 return;
             }
             Some(ClusterNetwork::Missing(why)) => why.clone(),

@@ -62,12 +62,12 @@ impl SeededFiles {
     /// Returns the sorted paths that need checking: those whose seed changed or whose write was
     /// interrupted.
     pub(super) fn changed_paths(&self, seed: &FileDirectory) -> Vec<String> {
-        let now = Self::new(&self.volume, seed).files;
-        let paths: BTreeSet<&String> = self.files.keys().chain(now.keys()).collect();
-        let is_other = |path: &&String| {
-            self.files.get(*path) != now.get(*path) || self.unfinished.contains(*path)
+        let current = Self::new(&self.volume, seed).files;
+        let paths: BTreeSet<&String> = self.files.keys().chain(current.keys()).collect();
+        let is_changed = |path: &&String| {
+            self.files.get(*path) != current.get(*path) || self.unfinished.contains(*path)
         };
-        paths.into_iter().filter(is_other).cloned().collect()
+        paths.into_iter().filter(is_changed).cloned().collect()
     }
 
     /// Computes the changes. A file is overwritten or removed only if it still matches the last
@@ -78,19 +78,19 @@ impl SeededFiles {
         paths: &'a [String],
         found: &BTreeMap<String, VolumeFile>,
     ) -> Changes<'a> {
-        let now: BTreeMap<&str, &ContainerFile> =
+        let current: BTreeMap<&str, &ContainerFile> =
             seed.files.iter().map(|file| (file.path.as_str(), file)).collect();
         let mut changes = Changes::default();
         for path in paths {
-            let (last, wanted) = (self.files.get(path), now.get(path.as_str()).copied());
-            let was_begun = self.unfinished.contains(path);
-            let is_begun = |bytes: &[u8]| {
-                was_begun && wanted.is_some_and(|file| file.bytes().starts_with(bytes))
+            let (last, wanted) = (self.files.get(path), current.get(path.as_str()).copied());
+            let was_interrupted = self.unfinished.contains(path);
+            let is_partial = |bytes: &[u8]| {
+                was_interrupted && wanted.is_some_and(|file| file.bytes().starts_with(bytes))
             };
             match (found.get(path), wanted) {
-                (None, Some(file)) if last.is_none() || was_begun => changes.write.push(file),
+                (None, Some(file)) if last.is_none() || was_interrupted => changes.write.push(file),
                 (Some(VolumeFile::Text(bytes)), _)
-                    if last.is_some_and(|last| last.digest == digest(bytes)) || is_begun(bytes) =>
+                    if last.is_some_and(|last| last.digest == digest(bytes)) || is_partial(bytes) =>
                 {
                     match wanted {
                         Some(file) => changes.write.push(file),

@@ -97,11 +97,11 @@ pub fn token_table(tokens: &[TokenInfo], now: Timestamp) -> Table {
     let mut table =
         Table::new(["ID", "STATE", "ROLE", "USED", "ENDS IN", "CREATED BY", "DESCRIPTION"]);
     for token in tokens {
-        let paint =
+        let colour =
             if token.state == TokenState::Valid { CellColour::Good } else { CellColour::Plain };
         table.row([
             (token.id.clone(), CellColour::Plain),
-            (token.state.as_str().to_owned(), paint),
+            (token.state.as_str().to_owned(), colour),
             (token.role.as_str().to_owned(), CellColour::Plain),
             (format!("{}/{}", token.joined.len(), token.uses), CellColour::Plain),
             (until(token.expires, now), CellColour::Plain),
@@ -166,9 +166,9 @@ pub fn rollout_table(view: &RolloutView) -> Table {
     let mut table = Table::new(["REPLICA", "NODE", "GENERATION", "SMR STATE", "READY"]);
     for replica in &view.replicas {
         let generation = match (replica.generation, replica.wanted) {
-            (is, wanted) if is == wanted => is.to_string(),
+            (current, wanted) if current == wanted => current.to_string(),
             (0, wanted) => format!("-> {wanted}"),
-            (is, wanted) => format!("{is} -> {wanted}"),
+            (current, wanted) => format!("{current} -> {wanted}"),
         };
         let ready = if replica.ready { CellColour::Good } else { CellColour::Busy };
         table.row([
@@ -222,9 +222,9 @@ fn health(view: &NodeView, wide: bool, now: Timestamp) -> Cell {
 }
 
 fn availability(availability: Availability) -> Cell {
-    let paint =
+    let colour =
         if availability == Availability::Active { CellColour::Plain } else { CellColour::Busy };
-    (availability.as_str().to_owned(), paint)
+    (availability.as_str().to_owned(), colour)
 }
 
 /// Returns the address of a node's control API.
@@ -245,8 +245,8 @@ fn lag(lag: Option<u64>) -> String {
     lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string())
 }
 
-fn yes(is: bool) -> String {
-    if is { "yes" } else { "no" }.to_owned()
+fn yes(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
 }
 
 /// Formats the time until `then`, or `-` if it has passed.

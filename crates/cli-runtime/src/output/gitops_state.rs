@@ -10,13 +10,13 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 /// Builds the `state` block, which compares the repository with the cluster.
 pub fn gitops_state(view: &GitopsView) -> Value {
     let status = &view.status;
-    let has = |state| status.objects.iter().any(|object| object.state == state);
+    let has_state = |state| status.objects.iter().any(|object| object.state == state);
     let is_same = |state| matches!(state, GitopsObjectState::Synced | GitopsObjectState::Kept);
-    let differ = status.objects.iter().filter(|object| !is_same(object.state));
-    let is_synced = status.synced.is_some() && differ.clone().next().is_none();
+    let drifted = status.objects.iter().filter(|object| !is_same(object.state));
+    let is_synced = status.synced.is_some() && drifted.clone().next().is_none();
     let synced = status.synced.as_ref();
     let reason = status.reason.iter().map(|reason| &reason.message);
-    let changes = differ.map(|object| {
+    let changes = drifted.map(|object| {
         let key = object.key.to_string();
         json!({"object": key, "state": object.state, "changes": object.changes})
     });
@@ -24,8 +24,8 @@ pub fn gitops_state(view: &GitopsView) -> Value {
         "gitops": {
             "synced": is_synced,
             "drifted": !is_synced,
-            "missing": has(GitopsObjectState::Missing),
-            "notOwner": has(GitopsObjectState::NotOwner),
+            "missing": has_state(GitopsObjectState::Missing),
+            "notOwner": has_state(GitopsObjectState::NotOwner),
             "error": status.state.needs_attention(),
             "state": status.state,
             "messages": reason.chain(&status.notes).collect::<Vec<_>>(),

@@ -13,8 +13,8 @@ pub(super) fn state(state: GitopsState) -> CellColour {
     }
 }
 
-pub(super) fn short(commit: Option<&GitCommit>, none: &str) -> String {
-    commit.map_or_else(|| none.to_owned(), |commit| commit.short().to_owned())
+pub(super) fn short(commit: Option<&GitCommit>, fallback: &str) -> String {
+    commit.map_or_else(|| fallback.to_owned(), |commit| commit.short().to_owned())
 }
 
 /// Returns the tracked revision.
@@ -80,7 +80,7 @@ pub fn definitions_table(view: &GitopsView, wide: bool, now: Timestamp) -> Table
     for object in &view.status.objects {
         let is_same = matches!(object.state, GitopsObjectState::Synced | GitopsObjectState::Kept);
         let is_same = is_same && synced.is_some();
-        let (word, paint) = match object.state {
+        let (label, colour) = match object.state {
             GitopsObjectState::NotOwner => ("NotOwner", CellColour::Bad),
             _ if is_same => ("InSync", CellColour::Good),
             _ => ("Drifted", CellColour::Busy),
@@ -88,7 +88,7 @@ pub fn definitions_table(view: &GitopsView, wide: bool, now: Timestamp) -> Table
         let mut cells = vec![
             (view.key.to_string(), CellColour::Plain),
             (object.key.to_string(), CellColour::Plain),
-            (word.to_owned(), paint),
+            (label.to_owned(), colour),
             (last.clone(), CellColour::Plain),
         ];
         if wide {

@@ -78,11 +78,11 @@ impl Printer {
         self.line(text)
     }
 
-    /// Prints `before`, then single-line JSON.
-    pub fn json_line(&self, before: &str, value: &impl Serialize) -> Result<(), Error> {
+    /// Prints `prefix`, then single-line JSON.
+    pub fn json_line(&self, prefix: &str, value: &impl Serialize) -> Result<(), Error> {
         let text = serde_json::to_string(value)
             .map_err(|err| Error::Serialise { format: "JSON", source: err.into() })?;
-        self.line(format_args!("{before}{text}"))
+        self.line(format_args!("{prefix}{text}"))
     }
 
     /// Prints YAML.

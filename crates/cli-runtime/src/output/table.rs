@@ -33,7 +33,7 @@ impl Table {
 
     /// Adds a row.
     pub fn row(&mut self, cells: impl IntoIterator<Item = (String, CellColour)>) {
-        self.rows.push(cells.into_iter().map(|(text, paint)| (cut(text), paint)).collect());
+        self.rows.push(cells.into_iter().map(|(text, colour)| (cut(text), colour)).collect());
     }
 
     /// Adds a row without colours.
@@ -52,7 +52,7 @@ impl Table {
         }
         table.set_header(self.header.iter().map(Cell::new));
         for row in &self.rows {
-            table.add_row(row.iter().map(|(text, paint)| match paint {
+            table.add_row(row.iter().map(|(text, colour)| match colour {
                 CellColour::Plain => Cell::new(text),
                 CellColour::Good => Cell::new(text).fg(Color::Green),
                 CellColour::Busy => Cell::new(text).fg(Color::Yellow),

@@ -86,12 +86,12 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
 /// Returns a note for each node that is down or whose engine is unreachable, so that stale states
 /// are not mistaken for current ones.
 pub fn unavailable_node_notes(replicas: &[ReplicaStatus]) -> Vec<String> {
-    let silent = |r: &ReplicaStatus| match r.reason.as_ref()?.code.as_str() {
+    let outage = |r: &ReplicaStatus| match r.reason.as_ref()?.code.as_str() {
         "EngineUnavailable" => Some(format!("the engine on node {} is not responding", r.node)),
         "NodeUnavailable" if is_lost(r) => Some(format!("node {} is down", r.node)),
         _ => None,
     };
-    let nodes: BTreeSet<_> = replicas.iter().filter_map(silent).collect();
+    let nodes: BTreeSet<_> = replicas.iter().filter_map(outage).collect();
     nodes.into_iter().map(|why| format!("note: {why}; showing the last known states")).collect()
 }
 

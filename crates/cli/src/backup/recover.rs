@@ -31,12 +31,12 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
         true => Some(DataDirLock::acquire(dir)?),
         false => None,
     };
-    let survey = (hooks.survey)(&config).map_err(failed)?;
-    let asked = block_on(query_members(settings, &config, &survey, &args.ask))?;
+    let stored = (hooks.survey)(&config).map_err(failed)?;
+    let responses = block_on(query_members(settings, &config, &stored, &args.ask))?;
     let printer = settings.printer;
-    printer.table(&table(&survey, &asked))?;
+    printer.table(&table(&stored, &responses))?;
     printer.line("")?;
-    let verdict = verdict(&survey, &asked);
+    let verdict = verdict(&stored, &responses);
     printer.lines(&verdict.lines)?;
     if let Some(reason) = verdict.refusal
         && !args.force
@@ -44,18 +44,18 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
         return Err(failed(reason.into()));
     }
     if !args.yes {
-        confirm(settings, &config, &survey)?;
+        confirm(settings, &config, &stored)?;
     }
-    let kept = (hooks.recover)(&config).map_err(failed)?;
-    printer.line(format_args!("{} is the only member of its cluster now", survey.name))?;
-    printer.line(format_args!("the previous log is kept in {}", kept.display()))?;
+    let previous_log = (hooks.recover)(&config).map_err(failed)?;
+    printer.line(format_args!("{} is the only member of its cluster now", stored.name))?;
+    printer.line(format_args!("the previous log is kept in {}", previous_log.display()))?;
     printer.note(
         "start it with `smr start`; the other members are then removed and must rejoin with empty data directories",
     );
     Ok(DONE)
 }
 
-fn confirm(settings: &Settings, config: &Config, survey: &StoredNodeState) -> Result<(), Error> {
+fn confirm(settings: &Settings, config: &Config, stored: &StoredNodeState) -> Result<(), Error> {
     if !io::stdin().is_terminal() {
         return Err(Error::usage(
             format!("nothing was changed in `{}`", config.data.dir.display()),
@@ -63,37 +63,37 @@ fn confirm(settings: &Settings, config: &Config, survey: &StoredNodeState) -> Re
         ));
     }
     let question =
-        format!("Permanently remove all other members and continue with only {}?", survey.name);
+        format!("Permanently remove all other members and continue with only {}?", stored.name);
     prompt::confirm(settings.printer, &question)
 }
 
 /// Builds a table of each member's known state.
-fn table(survey: &StoredNodeState, asked: &[MemberQuery]) -> Table {
+fn table(stored: &StoredNodeState, responses: &[MemberQuery]) -> Table {
     let mut table =
         Table::new(["ID", "NAME", "VOTE", "ADDRESS", "STATE", "TERM", "LOG", "REVISION"]);
-    let vote = |id| if survey.voters.contains(&id) { "yes" } else { "no" }.to_owned();
-    let own = survey.members.iter().find(|member| member.id == survey.id);
+    let vote = |id| if stored.voters.contains(&id) { "yes" } else { "no" }.to_owned();
+    let own = stored.members.iter().find(|member| member.id == stored.id);
     table.plain_row([
-        survey.id.to_string(),
-        survey.name.clone(),
-        vote(survey.id),
+        stored.id.to_string(),
+        stored.name.clone(),
+        vote(stored.id),
         own.map(|own| own.address.clone()).filter(|it| !it.is_empty()).unwrap_or("-".to_owned()),
-        format!("stopped, this node, started {} times", survey.epoch),
-        survey.last_log_term.to_string(),
-        survey.last_log_index.to_string(),
+        format!("stopped, this node, started {} times", stored.epoch),
+        stored.last_log_term.to_string(),
+        stored.last_log_index.to_string(),
         "-".to_owned(),
     ]);
-    for member in asked {
+    for member in responses {
         let id = member.id.map_or("?".to_owned(), |id| id.to_string());
         let vote = member.id.map_or("?".to_owned(), vote);
-        let none = || "-".to_owned();
+        let dash = || "-".to_owned();
         table.plain_row(match &member.answer {
             Answer::Has { name, term, applied, revision, .. } => [
                 id,
                 name.clone(),
                 vote,
                 member.address.clone(),
-                if member.is_of(&survey.cluster) { "runs" } else { "in another cluster" }
+                if member.is_of(&stored.cluster) { "runs" } else { "in another cluster" }
                     .to_owned(),
                 term.to_string(),
                 format!("{applied} or more"),
@@ -101,13 +101,13 @@ fn table(survey: &StoredNodeState, asked: &[MemberQuery]) -> Table {
             ],
             Answer::Silent(why) => [
                 id,
-                none(),
+                dash(),
                 vote,
                 member.address.clone(),
                 format!("cannot be queried: {why}"),
-                none(),
-                none(),
-                none(),
+                dash(),
+                dash(),
+                dash(),
             ],
         });
     }
@@ -116,20 +116,20 @@ fn table(survey: &StoredNodeState, asked: &[MemberQuery]) -> Table {
 
 /// Returns evidence from the members' responses that the cluster still works without the stopped
 /// node.
-pub(super) fn works_without(survey: &StoredNodeState, asked: &[MemberQuery]) -> Option<String> {
-    let of_cluster = || asked.iter().filter(|it| it.is_of(&survey.cluster));
+pub(super) fn works_without(stored: &StoredNodeState, responses: &[MemberQuery]) -> Option<String> {
+    let of_cluster = || responses.iter().filter(|it| it.is_of(&stored.cluster));
     let voters =
-        of_cluster().filter(|it| it.id.is_some_and(|id| survey.voters.contains(&id))).count();
-    if voters > survey.voters.len() / 2 {
+        of_cluster().filter(|it| it.id.is_some_and(|id| stored.voters.contains(&id))).count();
+    if voters > stored.voters.len() / 2 {
         return Some(format!(
             "{voters} of {} voters are responding, so quorum is not lost",
-            survey.voters.len()
+            stored.voters.len()
         ));
     }
     // The voter set may have changed since. Ignore members that name this node as the leader: their
     // view is stale.
-    let led = of_cluster().find(|it| it.leader().is_some_and(|leader| leader != survey.id))?;
-    Some(format!("{} is responding and has a leader, so quorum is not lost", led.name()))
+    let with_leader = of_cluster().find(|it| it.leader().is_some_and(|leader| leader != stored.id))?;
+    Some(format!("{} is responding and has a leader, so quorum is not lost", with_leader.name()))
 }
 
 struct Verdict {
@@ -138,25 +138,25 @@ struct Verdict {
     refusal: Option<String>,
 }
 
-fn verdict(survey: &StoredNodeState, asked: &[MemberQuery]) -> Verdict {
-    let votes = |id: u64| survey.voters.contains(&id);
-    let answering: Vec<&MemberQuery> =
-        asked.iter().filter(|it| it.is_of(&survey.cluster) && it.id.is_some_and(votes)).collect();
-    let silent: Vec<String> = survey
+fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
+    let is_voter = |id: u64| stored.voters.contains(&id);
+    let responding: Vec<&MemberQuery> =
+        responses.iter().filter(|it| it.is_of(&stored.cluster) && it.id.is_some_and(is_voter)).collect();
+    let unreachable: Vec<String> = stored
         .voters
         .iter()
-        .filter(|id| **id != survey.id && !answering.iter().any(|it| it.id == Some(**id)))
+        .filter(|id| **id != stored.id && !responding.iter().any(|it| it.id == Some(**id)))
         .map(u64::to_string)
         .collect();
-    let majority = survey.voters.len() / 2 + 1;
-    let best = answering
+    let majority = stored.voters.len() / 2 + 1;
+    let best = responding
         .iter()
-        .filter(|it| it.applied() > survey.last_log_index)
+        .filter(|it| it.applied() > stored.last_log_index)
         .max_by_key(|it| it.applied());
     let mut lines = vec![format!(
         "{} voters, quorum {majority}; {} besides this node.",
-        survey.voters.len(),
-        match answering.len() {
+        stored.voters.len(),
+        match responding.len() {
             0 => "none responding".to_owned(),
             1 => "1 responding".to_owned(),
             number => format!("{number} responding"),
@@ -167,42 +167,42 @@ fn verdict(survey: &StoredNodeState, asked: &[MemberQuery]) -> Verdict {
             "Best known candidate: {}, which has entry {}; this node's log ends at {}.",
             best.name(),
             best.applied(),
-            survey.last_log_index
+            stored.last_log_index
         ),
         None => "Best known candidate: this node.".to_owned(),
     });
-    if !silent.is_empty() {
+    if !unreachable.is_empty() {
         lines.push(format!(
             "May be lost: writes after entry {} that were committed without this node, if {} had them. If any of \
              these nodes still has its disk, also run `smr recover --survivor` there, and choose the node with the \
              highest term and log index.",
-            survey.last_log_index,
-            silent.join(", ")
+            stored.last_log_index,
+            unreachable.join(", ")
         ));
         lines.push(format!(
             "Make sure that {} cannot run or restart with their current data: that would create two clusters with the \
              same identity.",
-            silent.join(", ")
+            unreachable.join(", ")
         ));
     }
-    let doubtful = survey.last_log_index.saturating_sub(survey.committed_index);
-    if doubtful > 0 {
+    let uncommitted = stored.last_log_index.saturating_sub(stored.committed_index);
+    if uncommitted > 0 {
         lines.push(format!(
             "Kept, but possibly never acknowledged: {} after entry {}.",
-            match doubtful {
+            match uncommitted {
                 1 => "1 entry".to_owned(),
                 more => format!("{more} entries"),
             },
-            survey.committed_index
+            stored.committed_index
         ));
     }
-    let refusal = if let Some(why) = works_without(survey, asked) {
+    let refusal = if let Some(why) = works_without(stored, responses) {
         Some(format!(
             "{why}; start this node with `smr start`, or remove it with `smrctl node rm {}`",
-            survey.id
+            stored.id
         ))
-    } else if votes(survey.id) && answering.len() + 1 >= majority {
-        Some(match answering.len() {
+    } else if is_voter(stored.id) && responding.len() + 1 >= majority {
+        Some(match responding.len() {
             0 => "this node is the only voter in its cluster; start it with `smr start`".to_owned(),
             number => format!(
                 "this node has a quorum together with {} that {}; start it with `smr start`",

@@ -15,8 +15,8 @@ use tokio::{net::UnixDatagram, process::Command};
 
 /// Returns a path to the running binary, even if it has since been replaced or removed.
 pub(super) fn own_program() -> PathBuf {
-    let named = std::env::current_exe().ok().filter(|path| path.is_file());
-    named.unwrap_or_else(|| "/proc/self/exe".into())
+    let exe = std::env::current_exe().ok().filter(|path| path.is_file());
+    exe.unwrap_or_else(|| "/proc/self/exe".into())
 }
 
 /// Runs `smr start` in a new session and waits until it reports readiness.

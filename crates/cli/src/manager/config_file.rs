@@ -19,15 +19,15 @@ const HEADER: &str =
 /// that could not be persisted.
 pub(super) fn write(
     settings: &Settings,
-    named: Option<&Path>,
+    explicit_path: Option<&Path>,
     config: &Config,
     overrides: Vec<Override>,
 ) -> Result<(Option<PathBuf>, Vec<Override>), Error> {
-    let read_from = named.map_or_else(|| node::usual_file(settings), Path::to_owned);
+    let read_from = explicit_path.map_or_else(|| node::usual_file(settings), Path::to_owned);
     if overrides.is_empty() {
         return Ok((read_from.exists().then_some(read_from), overrides));
     }
-    let place = named.map_or_else(|| node::own_file(settings), Path::to_owned);
+    let target = explicit_path.map_or_else(|| node::own_file(settings), Path::to_owned);
     let text = match fs::read_to_string(&read_from) {
         Ok(text) => Some(text),
         Err(err) if err.kind() == io::ErrorKind::NotFound => Some(HEADER.to_owned()),
@@ -36,25 +36,25 @@ pub(super) fn write(
         Err(source) => return Err(Error::Read { path: read_from, source }),
     };
     let host = settings.host();
-    let written = text.as_ref().and_then(|text| config.amend_text(text, &overrides, &host));
-    let Some(written) = written else {
+    let amended = text.as_ref().and_then(|text| config.amend_text(text, &overrides, &host));
+    let Some(amended) = amended else {
         settings.printer.note(format_args!(
             "note: `{}` has conflicting settings that must be edited manually; the flags apply to this start only",
             read_from.display()
         ));
         return Ok((Some(read_from), overrides));
     };
-    if place != read_from || text.as_ref() != Some(&written) {
-        if let Err(error) = replace(&place, &written) {
+    if target != read_from || text.as_ref() != Some(&amended) {
+        if let Err(error) = replace(&target, &amended) {
             settings.printer.note(format_args!(
                 "note: cannot write `{}` ({error}); the flags apply to this start only",
-                place.display()
+                target.display()
             ));
             return Ok((read_from.exists().then_some(read_from), overrides));
         }
-        settings.printer.note(format_args!("configuration: {}", place.display()));
+        settings.printer.note(format_args!("configuration: {}", target.display()));
     }
-    Ok((Some(place), Vec::new()))
+    Ok((Some(target), Vec::new()))
 }
 
 /// Replaces a file atomically.
@@ -63,16 +63,16 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let dir = path.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(dir)?;
-    let unfinished = dir.join(format!(".smr.toml.{}", std::process::id()));
+    let temp_path = dir.join(format!(".smr.toml.{}", std::process::id()));
     let put = || {
-        let mut file = fs::File::create(&unfinished)?;
+        let mut file = fs::File::create(&temp_path)?;
         // Restrict the file before writing, because it may hold credentials.
         if let Ok(existing) = fs::metadata(&path) {
             file.set_permissions(existing.permissions())?;
         }
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&unfinished, &path)
+        fs::rename(&temp_path, &path)
     };
-    put().inspect_err(|_| drop(fs::remove_file(&unfinished)))
+    put().inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }

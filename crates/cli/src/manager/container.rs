@@ -46,22 +46,22 @@ pub(super) async fn image(
     }
     let engine = NodeContainer::at(&config.docker.host);
     // The name that `cargo xtask image` uses.
-    let own = format!("smr:{}", smr_wire::program_version().replace('+', "-"));
-    let named = args.image.as_deref().filter(|image| image.parse::<std::net::IpAddr>().is_err());
-    let named = named.map(|image| match &args.tag {
+    let default_image = format!("smr:{}", smr_wire::program_version().replace('+', "-"));
+    let requested = args.image.as_deref().filter(|image| image.parse::<std::net::IpAddr>().is_err());
+    let requested = requested.map(|image| match &args.tag {
         Some(tag) if !image.rsplit('/').next().unwrap_or(image).contains(':') => {
             format!("{image}:{tag}")
         }
         _ => image.to_owned(),
     });
-    let known = TAGS.map(|tag| format!("smr:{tag}"));
-    for image in named.iter().chain([&own]).chain(&known) {
-        let asked = tokio::time::timeout(PATIENCE, engine.has_image(image)).await;
+    let fallbacks = TAGS.map(|tag| format!("smr:{tag}"));
+    for image in requested.iter().chain([&default_image]).chain(&fallbacks) {
+        let response = tokio::time::timeout(PATIENCE, engine.has_image(image)).await;
         // The engine is unresponsive. A host process can wait for it and needs no image.
-        let Ok(asked) = asked else { break };
-        match asked {
+        let Ok(response) = response else { break };
+        match response {
             Ok(true) => return Ok(Some(image.clone())),
-            Ok(false) if Some(image) == named.as_ref() => settings.printer.note(format_args!(
+            Ok(false) if Some(image) == requested.as_ref() => settings.printer.note(format_args!(
                 "note: `{image}` is not an smr image on this machine, and is not needed"
             )),
             Ok(false) => {}
@@ -72,8 +72,8 @@ pub(super) async fn image(
     if is_root() {
         return Ok(None);
     }
-    make_image(settings, &engine, &own).await?;
-    Ok(Some(own))
+    make_image(settings, &engine, &default_image).await?;
+    Ok(Some(default_image))
 }
 
 /// Builds an image that contains only the running binary, which must be static.
@@ -141,8 +141,8 @@ pub(super) async fn run(
     timeout: Duration,
 ) -> Result<(), Error> {
     let engine = NodeContainer::at(&config.docker.host);
-    if let Some(there) = engine.find().await? {
-        reject_foreign_container(&there)?;
+    if let Some(existing) = engine.find().await? {
+        reject_foreign_container(&existing)?;
         engine.remove().await?;
     }
     engine.run(request).await?;
@@ -152,18 +152,18 @@ pub(super) async fn run(
     let wait = [PROGRAM, "agent", "events", "--wait", "cluster_started", "--timeout", &seconds];
     let owner = Owner { cluster: String::new(), node: String::new() };
     let wait = wait.map(str::to_owned);
-    let waited = DockerEngine::new(&config.docker.host, owner)
+    let wait_result = DockerEngine::new(&config.docker.host, owner)
         .exec_check(engine.name(), &wait, timeout + Duration::from_secs(5))
         .await;
     let state = engine.find().await?;
-    let runs = state.as_ref().is_some_and(|state| state.process.is_some());
-    if !runs {
+    let is_running = state.as_ref().is_some_and(|state| state.process.is_some());
+    if !is_running {
         let log = engine.last_log().await.unwrap_or_default();
         engine.remove().await?;
         let code = state.map(|state| state.exit_code).unwrap_or_default();
         return Err(Error::ContainerEnded { code, log });
     }
-    if !waited.is_ok_and(|outcome| outcome.exit_code == 0) {
+    if !wait_result.is_ok_and(|outcome| outcome.exit_code == 0) {
         return Err(Error::WaitTimeout {
             what: "ready".to_owned(),
             seconds: timeout.as_secs(),
@@ -175,8 +175,8 @@ pub(super) async fn run(
 
 /// Refuses to replace a container that `smrmgr` did not create, because its mounts and settings are
 /// unknown.
-fn reject_foreign_container(there: &NodeContainerState) -> Result<(), Error> {
-    if there.is_made_here {
+fn reject_foreign_container(existing: &NodeContainerState) -> Result<(), Error> {
+    if existing.is_made_here {
         return Ok(());
     }
     Err(Error::usage(
@@ -188,28 +188,28 @@ fn reject_foreign_container(there: &NodeContainerState) -> Result<(), Error> {
 
 /// Returns the bind mounts that give the node the same paths as a host process.
 fn binds(config: &Config, file: Option<&Path>) -> Vec<String> {
-    let both = |path: &Path| format!("{0}:{0}", path.display());
-    let mut binds = vec![both(&config.data.dir), both(&config.contexts.dir)];
+    let bind_mount = |path: &Path| format!("{0}:{0}", path.display());
+    let mut binds = vec![bind_mount(&config.data.dir), bind_mount(&config.contexts.dir)];
     let socket = config.docker.host.strip_prefix("unix://").unwrap_or(&config.docker.host);
     let is_socket = std::fs::metadata(socket).is_ok_and(|it| it.file_type().is_socket());
     if is_socket {
-        binds.push(both(Path::new(socket)));
+        binds.push(bind_mount(Path::new(socket)));
     }
     // Mount smr's own directories whole, because a file mount does not see a file that an editor
     // replaced.
-    let usual = [Path::new("/etc/smr"), config.contexts.dir.parent().unwrap_or(Path::new("/"))];
-    let read: Vec<PathBuf> = [file, config.cluster.token_file.as_deref()]
+    let smr_dirs = [Path::new("/etc/smr"), config.contexts.dir.parent().unwrap_or(Path::new("/"))];
+    let inputs: Vec<PathBuf> = [file, config.cluster.token_file.as_deref()]
         .into_iter()
         .flatten()
         .map(|file| match file.parent() {
-            Some(dir) if usual.contains(&dir) => dir.to_owned(),
+            Some(dir) if smr_dirs.contains(&dir) => dir.to_owned(),
             _ => file.to_owned(),
         })
         .chain(config.bootstrap.manifests.clone())
         .collect();
-    let folders = FOLDERS.into_iter().map(PathBuf::from).filter(|folder| folder.exists());
-    for path in read.into_iter().chain(folders) {
-        let bind = both(&path);
+    let host_dirs = FOLDERS.into_iter().map(PathBuf::from).filter(|host_dir| host_dir.exists());
+    for path in inputs.into_iter().chain(host_dirs) {
+        let bind = bind_mount(&path);
         if !binds.contains(&bind) {
             binds.push(bind);
         }

@@ -27,14 +27,14 @@ pub(super) fn overrides(
 /// Returns the local source address for reaching `target`. No packet is sent to it.
 fn own_address(target: &str) -> Option<IpAddr> {
     let targets = target.trim_start_matches("https://").to_socket_addrs().ok()?;
-    let way = |target: SocketAddr| {
-        let any: IpAddr =
+    let source_for = |target: SocketAddr| {
+        let unspecified: IpAddr =
             if target.is_ipv4() { [0, 0, 0, 0].into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
+        let socket = UdpSocket::bind((unspecified, 0)).ok()?;
         socket.connect(target).ok()?;
         Some(socket.local_addr().ok()?.ip())
     };
-    targets.into_iter().find_map(way)
+    targets.into_iter().find_map(source_for)
 }
 
 fn overrides_with_source_address(
@@ -79,11 +79,11 @@ fn overrides_with_source_address(
     }
     if let Some(target) = join(args, peer, base)? {
         // Unless an address is configured, advertise the source address used to reach the target.
-        let named = flags.domains.iter().chain(&flags.ips).map(String::as_str);
-        let is_named = named.chain([host_of(&base.cluster.address)]).any(|host| !is_here(host));
-        if !is_named && !is_here(host_of(&target)) {
-            let own = own_address(&target).filter(|address| !address.is_loopback());
-            flags.ips.extend(own.map(|address| address.to_string()));
+        let hosts = flags.domains.iter().chain(&flags.ips).map(String::as_str);
+        let has_address = hosts.chain([host_of(&base.cluster.address)]).any(|host| !is_here(host));
+        if !has_address && !is_here(host_of(&target)) {
+            let source = own_address(&target).filter(|address| !address.is_loopback());
+            flags.ips.extend(source.map(|address| address.to_string()));
         }
         flags.join.push(target);
     }
@@ -172,26 +172,26 @@ fn is_here(host: &str) -> bool {
 
 /// Parses nested flags, as in `-c "--port.control 127.0.0.1:1443 --port.overlay 127.0.0.1:9212"`.
 fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
-    let bad = |what: String| {
+    let invalid = |what: String| {
         Error::usage(
             what,
             "only `--port.control IP:PORT` and `--port.overlay IP:PORT` are supported; set everything else in smr.toml",
         )
     };
-    let words = shell_words::split(text).map_err(|err| bad(format!("`{text}`: {err}")))?;
+    let words = shell_words::split(text).map_err(|err| invalid(format!("`{text}`: {err}")))?;
     let mut words = words.into_iter();
     while let Some(word) = words.next() {
         let (flag, value) = match word.split_once('=') {
             Some((flag, value)) => (flag.to_owned(), Some(value.to_owned())),
             None => (word, words.next()),
         };
-        let value = value.ok_or_else(|| bad(format!("`{flag}` needs a value")))?;
+        let value = value.ok_or_else(|| invalid(format!("`{flag}` needs a value")))?;
         match flag.as_str() {
             "--port.control" | "--listen" => flags.listen = vec![listen(&value)],
             "--port.overlay" | "--overlayport" => flags.cluster_listen = vec![listen(&value)],
             // Ignored: the store has no external clients.
             "--port.etcd" => {}
-            _ => return Err(bad(format!("unknown flag `{flag}` in `{text}`"))),
+            _ => return Err(invalid(format!("unknown flag `{flag}` in `{text}`"))),
         }
     }
     Ok(())

@@ -35,21 +35,21 @@ const ETC_FILES: [&str; 2] = ["smr.toml", "join-token"];
 
 /// Runs `install`.
 pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
-    let own = background::own_program();
-    let place = args.dir.join(PROGRAM);
+    let binary = background::own_program();
+    let target = args.dir.join(PROGRAM);
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::PermissionDenied if !container::is_root() => {
             Error::NeedsRoot { what: "installing for all users" }
         }
-        _ => Error::Write { path: place.clone(), source },
+        _ => Error::Write { path: target.clone(), source },
     };
-    put(&own, &place).map_err(failed)?;
+    put(&binary, &target).map_err(failed)?;
     for name in LINKS {
         link(&args.dir.join(name)).map_err(failed)?;
     }
     settings.printer.line(format_args!(
         "{} {} is installed, as smr, smrctl and smrmgr",
-        place.display(),
+        target.display(),
         smr_wire::program_version()
     ))?;
     settings.printer.note("`smrmgr start` starts a node on this machine");
@@ -57,27 +57,27 @@ pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
 }
 
 /// Installs the binary atomically. A process running the old file is not affected.
-fn put(own: &Path, place: &Path) -> io::Result<()> {
-    let dir = place.parent().unwrap_or(Path::new("/"));
+fn put(binary: &Path, target: &Path) -> io::Result<()> {
+    let dir = target.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(dir)?;
-    if fs::canonicalize(own)? == fs::canonicalize(place).unwrap_or_default() {
+    if fs::canonicalize(binary)? == fs::canonicalize(target).unwrap_or_default() {
         return Ok(());
     }
-    let unfinished = dir.join(format!(".{PROGRAM}.{}", std::process::id()));
+    let temp_path = dir.join(format!(".{PROGRAM}.{}", std::process::id()));
     let copied = || {
-        fs::copy(own, &unfinished)?;
-        fs::set_permissions(&unfinished, fs::Permissions::from_mode(0o755))?;
-        fs::File::open(&unfinished)?.sync_all()?;
-        fs::rename(&unfinished, place)
+        fs::copy(binary, &temp_path)?;
+        fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o755))?;
+        fs::File::open(&temp_path)?.sync_all()?;
+        fs::rename(&temp_path, target)
     };
-    copied().inspect_err(|_| drop(fs::remove_file(&unfinished)))
+    copied().inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }
 
 /// Creates a symlink to the binary. It may replace the downloaded file, if that has the same name.
 fn link(name: &Path) -> io::Result<()> {
-    let unfinished = name.with_extension(std::process::id().to_string());
-    symlink(PROGRAM, &unfinished)?;
-    fs::rename(&unfinished, name).inspect_err(|_| drop(fs::remove_file(&unfinished)))
+    let temp_path = name.with_extension(std::process::id().to_string());
+    symlink(PROGRAM, &temp_path)?;
+    fs::rename(&temp_path, name).inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }
 
 /// Runs `uninstall`.
@@ -97,9 +97,9 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     // Docker may be about to restart a container that just exited.
     block_on(stop_container(config))?;
     service::stop(Path::new(UNITS))?;
-    let wish = UninstallOptions { volumes: args.volumes, force: args.force };
+    let options = UninstallOptions { volumes: args.volumes, force: args.force };
     let volumes =
-        (hooks.uninstall)(config, wish).map_err(|source| Error::NotUninstalled { source })?;
+        (hooks.uninstall)(config, options).map_err(|source| Error::NotUninstalled { source })?;
     let has_unit = service::remove(Path::new(UNITS))?;
     block_on(remove_container(config))?;
     forget_contexts(config, &local.name)?;
@@ -174,14 +174,14 @@ fn forget_contexts(config: &Config, name: &str) -> Result<(), Error> {
 
 /// Returns the files that [`install`] put into a directory.
 fn programs(dir: &Path) -> Vec<PathBuf> {
-    let own = dir.join(PROGRAM);
+    let binary = dir.join(PROGRAM);
     let links = LINKS.map(|name| dir.join(name));
     let is_ours = |path: &PathBuf| fs::read_link(path).is_ok_and(|to| to == Path::new(PROGRAM));
     if !links.iter().all(is_ours) {
         return Vec::new();
     }
-    let before = dir.join(format!("{PROGRAM}.before"));
-    links.into_iter().chain([before, own]).collect()
+    let previous = dir.join(format!("{PROGRAM}.before"));
+    links.into_iter().chain([previous, binary]).collect()
 }
 
 fn remove(path: &Path) -> Result<(), Error> {

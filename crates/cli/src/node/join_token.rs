@@ -50,18 +50,18 @@ pub(crate) fn announce(overrides: &mut Vec<Override>, args: &StartArgs) {
 /// from other processes.
 pub(crate) fn take(config: Config, args: &StartArgs) -> Result<Config, Error> {
     let path = config.data.dir.join(FILE);
-    let given = args.overrides.token_file.as_deref();
+    let token_arg = args.overrides.token_file.as_deref();
     if let Some(token) = variable() {
-        let named = match given {
+        let saved_path = match token_arg {
             Some(_) => None,
             None => {
                 keep(&path, token.as_bytes())?;
                 Some(path.as_path())
             }
         };
-        return Err(Error::Start { source: run_again(named).into() });
+        return Err(Error::Start { source: run_again(saved_path).into() });
     }
-    if given != Some(Path::new(STDIN)) {
+    if token_arg != Some(Path::new(STDIN)) {
         return Ok(config);
     }
     keep(&path, read_input()?.as_bytes())?;
@@ -99,13 +99,13 @@ fn keep(path: &Path, token: &[u8]) -> Result<(), Error> {
     if let Some(dir) = path.parent() {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
     }
-    let mut part: PathBuf = path.to_owned();
-    part.set_extension("part");
-    let _ = fs::remove_file(&part);
+    let mut temp_path: PathBuf = path.to_owned();
+    temp_path.set_extension("part");
+    let _ = fs::remove_file(&temp_path);
     let mut file =
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part).map_err(failed)?;
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path).map_err(failed)?;
     file.write_all(token).and_then(|()| file.write_all(b"\n")).map_err(failed)?;
-    fs::rename(&part, path).map_err(failed)
+    fs::rename(&temp_path, path).map_err(failed)
 }
 
 /// Re-executes the binary with the same arguments but without the variable. Returns only on

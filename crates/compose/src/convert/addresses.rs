@@ -23,7 +23,7 @@ impl Converter<'_> {
             return;
         }
         for (name, service) in services {
-            let mut check = |field: &str, text: &str, place: &SourceLocation, is_error: bool| {
+            let mut check = |field: &str, text: &str, location: &SourceLocation, is_error: bool| {
                 let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
                 let Some((address, owner)) = numbers.find_map(|it| owners.get_key_value(it)) else {
                     return;
@@ -37,7 +37,7 @@ impl Converter<'_> {
                     _ => format!("use the name `{owner}` instead"),
                 };
                 let report = if is_error { Self::error } else { Self::warning };
-                report(self, name, field, place, &message, &hint);
+                report(self, name, field, location, &message, &hint);
             };
             let servers = service.dns.iter().flat_map(|it| &it.0);
             let has_no_other = servers.clone().all(|it| owners.contains_key(it.as_str()));

@@ -93,7 +93,7 @@ impl Converter<'_> {
                 map = map.with("required", false);
             }
             // Dependencies derived from `links` set `restart` implicitly: do not warn about those.
-            let at = |place: &SourceLocation| (place.line, place.column);
+            let at = |location: &SourceLocation| (location.line, location.column);
             let is_written =
                 |it: &&Located<bool>| it.value && at(&it.place) != at(&dependency.place);
             if let Some(restart) = dependency.restart.as_ref().filter(is_written) {
@@ -137,17 +137,17 @@ impl Converter<'_> {
             checked = Some(service.place.clone());
         }
         // A service that runs to completion gets no readiness check.
-        if let Some(place) = checked.filter(|_| !self.waited.completed.contains(name)) {
+        if let Some(location) = checked.filter(|_| !self.waited.completed.contains(name)) {
             let check = Map::default().with("name", "healthy").with("healthcheck", true);
-            spec.put("readiness", vec![(Yaml::Map(check), None)], &place);
+            spec.put("readiness", vec![(Yaml::Map(check), None)], &location);
         }
     }
 }
 
 fn healthcheck(check: &Located<Healthcheck>, test: &[String]) -> Map {
-    let place = |at: Option<&SourceLocation>| at.unwrap_or(&check.place).clone();
+    let location = |at: Option<&SourceLocation>| at.unwrap_or(&check.place).clone();
     let mut map = Map::default();
-    let at = place(check.test.as_ref().map(|it| &it.place));
+    let at = location(check.test.as_ref().map(|it| &it.place));
     match test {
         [first, line] if first == "CMD-SHELL" => map.put("command", line.as_str(), &at),
         // The engine prepends the shell: the first word is the script, the rest its arguments.

@@ -39,24 +39,24 @@ pub(super) struct Contents {
 
 impl Contents {
     /// Returns the object name for a source, and whether the object still has to be created.
-    fn name(&mut self, made_of: &str, wanted: &str) -> (String, bool) {
-        if let Some(name) = self.names.get(made_of) {
+    fn name(&mut self, source: &str, preferred: &str) -> (String, bool) {
+        if let Some(name) = self.names.get(source) {
             return (name.clone(), false);
         }
-        let wanted = loose_name(wanted);
-        let wanted = if wanted.is_empty() { "files".to_owned() } else { wanted };
-        let mut name = fit_object_name(wanted.clone());
-        let number = self.numbers.entry(wanted.clone()).or_insert(1);
+        let preferred = loose_name(preferred);
+        let preferred = if preferred.is_empty() { "files".to_owned() } else { preferred };
+        let mut name = fit_object_name(preferred.clone());
+        let number = self.numbers.entry(preferred.clone()).or_insert(1);
         while !self.taken.insert(name.clone()) {
             *number += 1;
-            name = fit_object_name(format!("{wanted}-{number}"));
+            name = fit_object_name(format!("{preferred}-{number}"));
         }
-        self.names.insert(made_of.to_owned(), name.clone());
+        self.names.insert(source.to_owned(), name.clone());
         (name, true)
     }
 
     /// Adds a `resource` object that holds `files`.
-    fn resource(&mut self, name: &str, files: Vec<(String, Vec<u8>)>, place: &SourceLocation) {
+    fn resource(&mut self, name: &str, files: Vec<(String, Vec<u8>)>, location: &SourceLocation) {
         let (mut texts, mut binaries) = (Map::default(), Map::default());
         for (key, bytes) in files {
             match text_or_base64(bytes) {
@@ -65,11 +65,11 @@ impl Contents {
             }
         }
         let mut spec = Map::default();
-        spec.put("data", texts, place);
+        spec.put("data", texts, location);
         if !binaries.is_empty() {
-            spec.put("binaryData", binaries, place);
+            spec.put("binaryData", binaries, location);
         }
-        self.push("resource", name, place, spec);
+        self.push("resource", name, location, spec);
     }
 
     /// Adds a `secret` object that holds a file, and the `resource` object that mounts it.
@@ -78,15 +78,15 @@ impl Contents {
         (group, name): (&str, &str),
         key: &str,
         bytes: Vec<u8>,
-        place: &SourceLocation,
+        location: &SourceLocation,
     ) {
         // Secrets hold only text: binary data is stored as base64 and decoded for the file.
         let (text, is_text) = text_or_base64(bytes);
         let mut spec = Map::default();
-        spec.put("data", Map::default().with(key, text), place);
-        self.push("secret", name, place, spec);
+        spec.put("data", Map::default().with(key, text), location);
+        self.push("secret", name, location, spec);
         let looked_up = format!("secret/{group}/{name}:{key}");
-        self.placed_secret(name, key, &looked_up, is_text, place);
+        self.placed_secret(name, key, &looked_up, is_text, location);
     }
 
     /// Adds the `resource` object that exposes the value of a `secret` object as a file.
@@ -96,17 +96,17 @@ impl Contents {
         key: &str,
         secret: &str,
         is_text: bool,
-        place: &SourceLocation,
+        location: &SourceLocation,
     ) {
         let text = format!("(( lookup \"{secret}\" ))");
         let mut spec = Map::default();
         let field = if is_text { "data" } else { "binaryData" };
-        spec.put(field, Map::default().with(key, text), place);
-        self.push("resource", name, place, spec);
+        spec.put(field, Map::default().with(key, text), location);
+        self.push("resource", name, location, spec);
     }
 
-    fn push(&mut self, kind: &'static str, name: &str, place: &SourceLocation, spec: Map) {
-        self.objects.push(Object { kind, name: name.to_owned(), place: place.clone(), spec });
+    fn push(&mut self, kind: &'static str, name: &str, location: &SourceLocation, spec: Map) {
+        self.objects.push(Object { kind, name: name.to_owned(), place: location.clone(), spec });
     }
 }
 
@@ -170,8 +170,8 @@ impl Directories {
 
     pub(super) fn below(&self, dir: &Path, files: &dyn Files) -> DirectoryListing {
         let mut known = self.below.borrow_mut();
-        let look = || Rc::new(below(dir, &|path| self.entry(path, files)));
-        Rc::clone(known.entry(dir.to_owned()).or_insert_with(look))
+        let list = || Rc::new(below(dir, &|path| self.entry(path, files)));
+        Rc::clone(known.entry(dir.to_owned()).or_insert_with(list))
     }
 }
 
@@ -220,13 +220,13 @@ impl Converter<'_> {
         &mut self,
         path: &Path,
         written: &str,
-        place: &SourceLocation,
+        location: &SourceLocation,
     ) -> (String, String) {
         let key =
             path.file_name().map(|it| it.to_string_lossy().replace(':', "-")).unwrap_or_default();
         let (name, is_new) = self.contents.name(&format!("file {}", path.display()), written);
-        if is_new && let Some(bytes) = self.bytes(path, place) {
-            self.contents.resource(&name, vec![(key.clone(), bytes)], place);
+        if is_new && let Some(bytes) = self.bytes(path, location) {
+            self.contents.resource(&name, vec![(key.clone(), bytes)], location);
         }
         (name, key)
     }
@@ -237,14 +237,14 @@ impl Converter<'_> {
         &mut self,
         path: &Path,
         written: &str,
-        place: &SourceLocation,
+        location: &SourceLocation,
     ) -> (String, String) {
         let plain = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
         let key = path.file_name().map(|it| it.to_string_lossy().chars().map(plain).collect());
         let key: String = key.unwrap_or_default();
         let (name, is_new) = self.contents.name(&format!("private {}", path.display()), written);
-        if is_new && let Some(bytes) = self.bytes(path, place) {
-            self.contents.secret((&self.group, &name), &key, bytes, place);
+        if is_new && let Some(bytes) = self.bytes(path, location) {
+            self.contents.secret((&self.group, &name), &key, bytes, location);
         }
         (name, key)
     }
@@ -255,13 +255,13 @@ impl Converter<'_> {
         &mut self,
         path: &Path,
         written: &str,
-        place: &SourceLocation,
+        location: &SourceLocation,
     ) -> String {
         let (name, is_new) = self.contents.name(&format!("directory {}", path.display()), written);
         if is_new {
             let found = self.directories.below(path, self.files);
             let read = |file: &DirectoryFile| {
-                let bytes = self.bytes(&path.join(&file.path), place)?;
+                let bytes = self.bytes(&path.join(&file.path), location)?;
                 Some((file.path.clone(), bytes))
             };
             let found = found.as_ref().as_ref().map_or(&[][..], Vec::as_slice);
@@ -269,15 +269,15 @@ impl Converter<'_> {
             let files: Vec<_> = public.filter_map(read).collect();
             for (key, _) in files.iter().filter(|(key, _)| key.contains(':')) {
                 let message = format!("`{key}` has a `:` in its name");
-                self.report.error(place, "", &message, "rename the file");
+                self.report.error(location, "", &message, "rename the file");
             }
-            self.contents.resource(&name, files, place);
+            self.contents.resource(&name, files, location);
         }
         name
     }
 
-    fn bytes(&mut self, path: &Path, place: &SourceLocation) -> Option<Vec<u8>> {
-        if self.report.is_done() || !self.report.charge(place, LOOKUP_COST) {
+    fn bytes(&mut self, path: &Path, location: &SourceLocation) -> Option<Vec<u8>> {
+        if self.report.is_done() || !self.report.charge(location, LOOKUP_COST) {
             return None;
         }
         match self.files.read(path) {
@@ -285,15 +285,15 @@ impl Converter<'_> {
                 let size = bytes.len().div_ceil(1 << 20);
                 let message = format!("`{}` is {size} MiB", self.files.name(path));
                 let hint = "files uploaded with a project are limited to 1 MiB; put it in the image or a volume";
-                self.report.error(place, "", &message, hint);
+                self.report.error(location, "", &message, hint);
                 None
             }
             // Charged twice, because the definitions hold a copy.
-            Ok(Some(bytes)) => self.report.charge(place, 2 * bytes.len()).then_some(bytes),
+            Ok(Some(bytes)) => self.report.charge(location, 2 * bytes.len()).then_some(bytes),
             other => {
                 let why = other.err().unwrap_or_else(|| "does not exist".to_owned());
                 let message = format!("`{}` {why}", self.files.name(path));
-                self.report.error(place, "", &message, "");
+                self.report.error(location, "", &message, "");
                 None
             }
         }
@@ -324,9 +324,9 @@ impl Converter<'_> {
     /// Returns the name of the `resource` object of a config, and its key.
     pub(super) fn config(&mut self, name: &str) -> Option<(String, String)> {
         let object = self.project.configs.get(name)?;
-        let named = object.name.as_ref().map_or(name, |it| it.as_str());
+        let object_name = object.name.as_ref().map_or(name, |it| it.as_str());
         if object.external.as_ref().is_some_and(|it| it.is) {
-            return Some((named.to_owned(), named.to_owned()));
+            return Some((object_name.to_owned(), object_name.to_owned()));
         }
         let (resource, is_new) = self.contents.name(&format!("config {name}"), name);
         if is_new {
@@ -341,13 +341,13 @@ impl Converter<'_> {
     pub(super) fn secret(&mut self, name: &str) -> Option<(String, String)> {
         let object = self.project.secrets.get(name)?;
         let is_external = object.external.as_ref().is_some_and(|it| it.is);
-        let named = object.name.as_ref().filter(|_| is_external).map_or(name, |it| it.as_str());
+        let object_name = object.name.as_ref().filter(|_| is_external).map_or(name, |it| it.as_str());
         let (resource, is_new) = self.contents.name(&format!("secret {name}"), name);
         if !is_new {
             return Some((resource, name.to_owned()));
         }
         if is_external {
-            let secret = format!("secret/{}/{named}:{named}", self.group);
+            let secret = format!("secret/{}/{object_name}:{object_name}", self.group);
             self.contents.placed_secret(&resource, name, &secret, true, &object.place);
         } else {
             let bytes = self.value(&format!("secrets.{name}"), object)?;

@@ -51,7 +51,7 @@ pub(super) fn destination(
     if is_absolute(mount) {
         return Destination::Host { is_data: !is_of_every_machine(&path.path) };
     }
-    let stays = |why: String, hint| {
+    let host_or_refused = |why: String, hint| {
         if local { Destination::Host { is_data: true } } else { Destination::Refused(why, hint) }
     };
     let name = files.name(&path.path);
@@ -59,13 +59,13 @@ pub(super) fn destination(
         Entry::File { size, executable, private } => {
             if size > content::LARGEST_FILE {
                 let why = format!("`{name}` is {} MiB", size.div_ceil(1 << 20));
-                return stays(
+                return host_or_refused(
                     why,
                     "uploaded files are limited to 1 MiB; put it in the image or a volume",
                 );
             }
-            let ending = path.written.rsplit('.').next().unwrap_or_default();
-            let is_data = size == 0 || ["db", "sqlite", "sqlite3", "log"].contains(&ending);
+            let extension = path.written.rsplit('.').next().unwrap_or_default();
+            let is_data = size == 0 || ["db", "sqlite", "sqlite3", "log"].contains(&extension);
             // Private application state, such as `acme.json`. A copy elsewhere would be stale.
             if private.is_some() && local && !mount.is_read_only() {
                 return Destination::Host { is_data: true };
@@ -76,7 +76,7 @@ pub(super) fn destination(
             }
             if is_data && !mount.is_read_only() {
                 let why = format!("`{name}` is a file that the service writes to");
-                return stays(why, "mount its parent directory, or add `:ro`");
+                return host_or_refused(why, "mount its parent directory, or add `:ro`");
             }
             Destination::File { executable, private }
         }
@@ -108,7 +108,7 @@ pub(super) fn destination(
             Err(why) => {
                 let hint = "uploads are limited to 8 MiB per directory and 1 MiB per file; put it in the image, or \
                     copy it to a volume manually";
-                stays(format!("`{name}` {why}"), hint)
+                host_or_refused(format!("`{name}` {why}"), hint)
             }
         },
         Entry::Missing => {
@@ -127,7 +127,7 @@ pub(super) fn destination(
         }
         Entry::Other => {
             let hint = "use its absolute path if it exists on all nodes";
-            stays(format!("`{name}` is neither a file nor a directory"), hint)
+            host_or_refused(format!("`{name}` is neither a file nor a directory"), hint)
         }
     }
 }
@@ -194,14 +194,14 @@ impl Converter<'_> {
             }
         }
         for (field, items) in [("volumes", fields.volumes), ("resources", fields.resources)] {
-            if let Some((_, place)) = items.first() {
-                let place = place.clone().unwrap_or_else(|| service.place.clone());
-                spec.put(field, items, &place);
+            if let Some((_, location)) = items.first() {
+                let location = location.clone().unwrap_or_else(|| service.place.clone());
+                spec.put(field, items, &location);
             }
         }
         if !fields.tmpfs.is_empty() {
-            let place = service.tmpfs.as_ref().map_or(&service.place, |it| &it.place);
-            spec.put("tmpfs", fields.tmpfs, place);
+            let location = service.tmpfs.as_ref().map_or(&service.place, |it| &it.place);
+            spec.put("tmpfs", fields.tmpfs, location);
         }
     }
 
@@ -427,7 +427,7 @@ impl Converter<'_> {
         name: &str,
         path: &Path,
         written: &str,
-        place: &SourceLocation,
+        location: &SourceLocation,
     ) -> String {
         let path = path.display().to_string();
         if let Some(volume) = self.shared.get(&path) {
@@ -438,7 +438,7 @@ impl Converter<'_> {
         let object = Object {
             kind: "volume",
             name: volume.clone(),
-            place: place.clone(),
+            place: location.clone(),
             spec: Map::default(),
         };
         self.contents.objects.push(object);

@@ -30,7 +30,7 @@ impl Converter<'_> {
     }
 
     fn check_shared_network(&mut self, name: &str, service: &Service, owner: &Located<&str>) {
-        let (place, owner) = (&owner.place, owner.value);
+        let (location, owner) = (&owner.place, owner.value);
         let is_single = self.project.services.get(owner).is_some_and(|it| {
             let mode = it.deploy.as_ref().and_then(|it| it.mode.as_ref());
             mode.is_none_or(|it| !it.starts_with("global"))
@@ -39,7 +39,7 @@ impl Converter<'_> {
         if !is_single {
             let message = format!("`{owner}` must run as a single container to share its network");
             let hint = "give it one replica, and activate its profile if it has one";
-            return self.error(name, "network_mode", place, &message, hint);
+            return self.error(name, "network_mode", location, &message, hint);
         }
         // The engine refuses to create the container if any of these is set.
         let conflicts = [
@@ -48,15 +48,15 @@ impl Converter<'_> {
             ("dns", at(service.dns.as_ref().filter(|it| !it.0.is_empty()))),
             ("extra_hosts", at(service.extra_hosts.as_ref().filter(|it| !it.0.is_empty()))),
         ];
-        for (field, place) in conflicts {
-            if let Some(place) = place {
+        for (field, location) in conflicts {
+            if let Some(location) = location {
                 let message = format!("cannot be set when sharing the network of `{owner}`");
-                self.error(name, field, place, &message, &format!("move it to `{owner}`"));
+                self.error(name, field, location, &message, &format!("move it to `{owner}`"));
             }
         }
         let message = format!("loses network access when `{owner}` is restarted or replaced");
         let object = service_object_name(&self.group, name);
         let hint = format!("reconnect it with `smrctl restart containers/{}/{object}`", self.group);
-        self.note(name, "network_mode", place, &message, &hint);
+        self.note(name, "network_mode", location, &message, &hint);
     }
 }

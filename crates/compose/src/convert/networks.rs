@@ -62,11 +62,11 @@ impl Converter<'_> {
                     ("gw_priority", attachment.gw_priority.as_ref().map(|it| &it.place)),
                     ("driver_opts", attachment.driver_opts.as_ref().map(|it| &it.place)),
                 ];
-                for (field, place) in fixed {
-                    if let Some(place) = place.cloned() {
+                for (field, location) in fixed {
+                    if let Some(location) = location.cloned() {
                         let message = "has no effect: the cluster assigns addresses";
                         let field = format!("networks.{key}.{field}");
-                        self.warning(name, &field, &place, message, "use the service name");
+                        self.warning(name, &field, &location, message, "use the service name");
                     }
                 }
             }
@@ -74,10 +74,10 @@ impl Converter<'_> {
         }
         self.endpoint(name, service, spec);
         let aliases = self.aliases(name, service);
-        if let Some((_, place)) = aliases.first() {
-            let place = place.clone();
+        if let Some((_, location)) = aliases.first() {
+            let location = location.clone();
             let items = aliases.into_iter().map(|(alias, at)| (alias.into(), Some(at)));
-            spec.put("aliases", items.collect::<Vec<_>>(), &place);
+            spec.put("aliases", items.collect::<Vec<_>>(), &location);
         }
         if let Some(hostname) = &service.hostname {
             spec.put("hostname", hostname.as_str(), &hostname.place);
@@ -107,11 +107,11 @@ impl Converter<'_> {
         let own = service_object_name(&self.group, name);
         let mut seen: BTreeSet<String> = BTreeSet::new();
         let mut aliases: Vec<(String, SourceLocation)> = Vec::new();
-        let mut add = |alias: &str, place: &SourceLocation| {
+        let mut add = |alias: &str, location: &SourceLocation| {
             let alias = alias.to_lowercase();
             let is_taken = alias == own || self.names.services.contains(&alias);
             if !alias.is_empty() && !is_taken && seen.insert(alias.clone()) {
-                aliases.push((alias, place.clone()));
+                aliases.push((alias, location.clone()));
             }
         };
         if service.network_mode.is_some() {
@@ -125,8 +125,8 @@ impl Converter<'_> {
                 add(alias, &alias.place);
             }
         }
-        for given in [&service.container_name, &service.hostname].into_iter().flatten() {
-            add(given, &given.place);
+        for explicit in [&service.container_name, &service.hostname].into_iter().flatten() {
+            add(explicit, &explicit.place);
         }
         for alias in self.names.links.get(name).into_iter().flatten() {
             add(alias, &alias.place);
@@ -139,7 +139,7 @@ impl Converter<'_> {
         let ports = service.ports.iter().flat_map(|it| &it.0).collect::<Vec<_>>();
         let mut rest = ports.as_slice();
         while let [first, others @ ..] = rest {
-            let more = others.iter().zip(1..).take_while(|(port, by)| follows(first, port, *by));
+            let more = others.iter().zip(1..).take_while(|(port, offset)| follows(first, port, *offset));
             let more = more.count();
             rest = &others[more..];
             let more = more as i64;
@@ -152,7 +152,7 @@ impl Converter<'_> {
                 container = format!("{container}/{}", first.transport());
             }
             let mut map = Map::default().with("container", container);
-            let (host, spare) = match first.host().split_once('-') {
+            let (host, is_host_range) = match first.host().split_once('-') {
                 Some((host, _)) => (host, true),
                 None => (first.host(), false),
             };
@@ -168,7 +168,7 @@ impl Converter<'_> {
                     },
                 );
             }
-            if spare {
+            if is_host_range {
                 let message = format!("only the first port of `{}` is used", first.host());
                 self.warning(name, "ports", &first.place, &message, "specify a single host port");
             } else if host.is_empty() {
@@ -187,24 +187,24 @@ impl Converter<'_> {
                 items.push((map.into(), Some(port.place.clone())));
             }
         }
-        let place = service.ports.as_ref().map(|it| &it.place);
-        let place = place.or(service.expose.as_ref().map(|it| &it.place));
-        if let Some(place) = place.filter(|_| !items.is_empty()) {
-            spec.put("ports", items, place);
+        let location = service.ports.as_ref().map(|it| &it.place);
+        let location = location.or(service.expose.as_ref().map(|it| &it.place));
+        if let Some(location) = location.filter(|_| !items.is_empty()) {
+            spec.put("ports", items, location);
         }
     }
 }
 
-/// Returns whether `port` is at offset `by` in the range that starts with `first`.
-fn follows(first: &Located<Port>, port: &Located<Port>, by: i64) -> bool {
+/// Returns whether `port` is at offset `offset` in the range that starts with `first`.
+fn follows(first: &Located<Port>, port: &Located<Port>, offset: i64) -> bool {
     let number = |port: &Port| port.host().parse::<i64>().ok();
     let published = match (number(first), number(port)) {
-        (Some(one), Some(other)) => other == one + by,
+        (Some(first_host), Some(other)) => other == first_host + offset,
         (None, None) => first.host().is_empty() && port.host().is_empty(),
         _ => false,
     };
     let same_line = (first.place.line, first.place.column) == (port.place.line, port.place.column);
-    same_line && published && port.container() == first.container() + by
+    same_line && published && port.container() == first.container() + offset
 }
 
 #[cfg(test)]

@@ -57,12 +57,12 @@ impl Converter<'_> {
             }
             if let Some(options) = &network.driver_opts {
                 let mtu = "com.docker.network.driver.mtu";
-                let given: Vec<_> = options.0.given().collect();
-                if let Some((_, mtu_value)) = given.iter().find(|(key, _)| *key == mtu) {
+                let driver_options: Vec<_> = options.0.given().collect();
+                if let Some((_, mtu_value)) = driver_options.iter().find(|(key, _)| *key == mtu) {
                     let value = Map::default().with(mtu, mtu_value.value);
                     spec.put("options", value, &mtu_value.place);
                 }
-                if let Some((key, value)) = given.iter().find(|(key, _)| *key != mtu) {
+                if let Some((key, value)) = driver_options.iter().find(|(key, _)| *key != mtu) {
                     let message = format!("`{key}` has no effect on a cluster network");
                     self.report.warning(&value.place, &format!("{path}.driver_opts"), &message, "");
                 }

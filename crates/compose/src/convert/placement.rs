@@ -41,7 +41,7 @@ impl Colocation {
     ) -> Self {
         // For each shared resource: the services that use it, and whether any writes to it.
         let mut shared: BTreeMap<String, (Vec<&str>, bool)> = BTreeMap::new();
-        let mut at_home: BTreeSet<&str> = BTreeSet::new();
+        let mut pinned: BTreeSet<&str> = BTreeSet::new();
         for (name, service) in &project.services.entries {
             let mut share = |what: String, writes: bool| {
                 let (names, written) = shared.entry(what).or_default();
@@ -56,7 +56,7 @@ impl Colocation {
                     }
                 } else if let Some(path) = mount.path() {
                     match destination(mount, local, files, directories) {
-                        Destination::Host { is_data: true } => drop(at_home.insert(name)),
+                        Destination::Host { is_data: true } => drop(pinned.insert(name)),
                         Destination::Volume { .. } => {
                             share(format!("path {}", path.path.display()), writes);
                         }
@@ -81,7 +81,7 @@ impl Colocation {
                 groups.join(names[0], name);
             }
         }
-        let stay: BTreeSet<&str> = at_home.iter().map(|name| groups.root(name)).collect();
+        let pinned_roots: BTreeSet<&str> = pinned.iter().map(|name| groups.root(name)).collect();
         let mut leaders = BTreeMap::new();
         let mut first: BTreeMap<&str, &str> = BTreeMap::new();
         // A service whose network others share also has their ports, so it determines the node.
@@ -91,13 +91,13 @@ impl Colocation {
         for name in project.services.names() {
             let group = groups.root(name);
             let leader = *first.entry(group).or_insert(name);
-            if stay.contains(group) {
-                at_home.insert(name);
+            if pinned_roots.contains(group) {
+                pinned.insert(name);
             } else if leader != name {
                 leaders.insert(name.to_owned(), leader.to_owned());
             }
         }
-        Self { leaders, at_home: at_home.into_iter().map(str::to_owned).collect() }
+        Self { leaders, at_home: pinned.into_iter().map(str::to_owned).collect() }
     }
 }
 
@@ -174,10 +174,10 @@ impl Converter<'_> {
         }
         let constraints = rules.and_then(|it| it.constraints.as_ref());
         let preferences = rules.and_then(|it| it.preferences.as_ref());
-        let most = rules.and_then(|it| it.max_replicas_per_node.as_ref()).filter(|it| it.0 > 0);
-        let is_ruled =
-            is_global || constraints.is_some() || preferences.is_some() || most.is_some();
-        if self.neighbours.is_at_home(name) && !is_ruled {
+        let max_per_node = rules.and_then(|it| it.max_replicas_per_node.as_ref()).filter(|it| it.0 > 0);
+        let has_rules =
+            is_global || constraints.is_some() || preferences.is_some() || max_per_node.is_some();
+        if self.neighbours.is_at_home(name) && !has_rules {
             let message = "runs on the node where the definitions are applied, because its directories are there";
             self.note(name, "volumes", &service.place, message, "");
             return;
@@ -190,12 +190,12 @@ impl Converter<'_> {
             map.put("constraints", texts(&constraints.0), &constraints.place);
         }
         if let Some(preferences) = preferences {
-            let over = preferences.0.iter().filter_map(|it| it.spread.as_ref());
-            let over = over.map(|it| (it.as_str().into(), Some(it.place.clone())));
-            map.put("spreadOver", over.collect::<Vec<(Yaml, _)>>(), &preferences.place);
+            let spread_keys = preferences.0.iter().filter_map(|it| it.spread.as_ref());
+            let spread_keys = spread_keys.map(|it| (it.as_str().into(), Some(it.place.clone())));
+            map.put("spreadOver", spread_keys.collect::<Vec<(Yaml, _)>>(), &preferences.place);
         }
-        if let Some(most) = most {
-            map.put("maxPerNode", most.0, &most.place);
+        if let Some(max_per_node) = max_per_node {
+            map.put("maxPerNode", max_per_node.0, &max_per_node.place);
         }
         if let Some(platform) = &service.platform {
             map.put("platforms", std::slice::from_ref(&platform.value), &platform.place);
@@ -205,8 +205,8 @@ impl Converter<'_> {
                 format!("containers/{}/{}", self.group, service_object_name(&self.group, leader));
             map = map.with("affinity", [other].as_slice());
         }
-        let place = rules.filter(|_| is_ruled).map_or(&service.place, |it| &it.place);
-        spec.put("placement", map, place);
+        let location = rules.filter(|_| has_rules).map_or(&service.place, |it| &it.place);
+        spec.put("placement", map, location);
     }
 
     pub(super) fn update(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {

@@ -21,8 +21,8 @@ pub(super) fn process(service: &Located<Service>, spec: &mut Map) {
     text(spec, "workingDir", service.working_dir.as_ref());
     text(spec, "user", service.user.as_ref());
     if let Some(environment) = &service.environment {
-        let given = environment.given();
-        let lines = given.map(|(key, value)| {
+        let assigned = environment.given();
+        let lines = assigned.map(|(key, value)| {
             (Yaml::Text(escape_template(&format!("{key}={}", value.value))), Some(value.place))
         });
         let lines: Vec<_> = lines.collect();
@@ -36,12 +36,12 @@ impl Converter<'_> {
     pub(super) fn image(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let built = service.build.as_ref();
         let own = format!("{}-{}", self.project.name, name.to_lowercase());
-        let place = service.image.as_ref().map(|it| &it.place).or(built.map(|it| &it.place));
-        let place = place.unwrap_or(&service.place);
+        let location = service.image.as_ref().map(|it| &it.place).or(built.map(|it| &it.place));
+        let location = location.unwrap_or(&service.place);
         let image = service.image.as_ref().map_or(own.as_str(), |image| image.as_str());
         let (repository, tag) = reference(image);
-        spec.put("image", repository, place);
-        spec.put("tag", tag, place);
+        spec.put("image", repository, location);
+        spec.put("tag", tag, location);
         if let Some(build) = built {
             let message =
                 format!("is built on one machine, but the nodes need the image `{image}`");
@@ -269,12 +269,12 @@ impl Converter<'_> {
         }
         let own = service.labels.as_ref();
         let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
-        if let Some(place) = own.or(deployed).map(|it| it.place.clone()) {
+        if let Some(location) = own.or(deployed).map(|it| it.place.clone()) {
             let mut all = deployed.map(|it| it.value.clone()).unwrap_or_default();
             for (key, value) in own.iter().flat_map(|it| &it.0.0) {
                 all.0.put(key.clone(), value.clone());
             }
-            spec.put("labels", objects::labels(&all), &place);
+            spec.put("labels", objects::labels(&all), &location);
         }
         if let Some(logging) = &service.logging {
             let driver = logging.driver.as_ref().map_or("json-file", |it| it.as_str());
@@ -311,8 +311,8 @@ fn size(spec: &mut Map, field: &str, value: Option<&Located<Size>>) {
         && let Ok(bytes) = u64::try_from(value.0)
         && bytes > 0
     {
-        let place: &SourceLocation = &value.place;
-        spec.put(field, Bytes(bytes).to_string(), place);
+        let location: &SourceLocation = &value.place;
+        spec.put(field, Bytes(bytes).to_string(), location);
     }
 }
 

@@ -92,14 +92,14 @@ impl Converter<'_> {
                 "mount `/var/run/docker.sock`",
             ),
         ];
-        for (field, place, message, hint) in warnings {
-            if let Some(place) = place {
-                self.warning(name, field, place, message, hint);
+        for (field, location, message, hint) in warnings {
+            if let Some(location) = location {
+                self.warning(name, field, location, message, hint);
             }
         }
-        let job = "run it as a separate service and wait for it with `condition: service_completed_successfully`";
-        let refused: [UnsupportedField<'_>; 3] = [
-            ("pre_start", at(service.pre_start.as_ref()), "is not supported", job),
+        let job_hint = "run it as a separate service and wait for it with `condition: service_completed_successfully`";
+        let errors: [UnsupportedField<'_>; 3] = [
+            ("pre_start", at(service.pre_start.as_ref()), "is not supported", job_hint),
             (
                 "provider",
                 at(service.provider.as_ref()),
@@ -113,9 +113,9 @@ impl Converter<'_> {
                 "run the model as a separate service",
             ),
         ];
-        for (field, place, message, hint) in refused {
-            if let Some(place) = place {
-                self.error(name, field, place, message, hint);
+        for (field, location, message, hint) in errors {
+            if let Some(location) = location {
+                self.error(name, field, location, message, hint);
             }
         }
     }

@@ -349,11 +349,11 @@ impl ClusterError {
     }
 }
 
-fn list(names: &[String], one: &str, more: &str) -> String {
+fn list(names: &[String], singular: &str, plural: &str) -> String {
     let quoted: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
     match quoted.as_slice() {
-        [only] => format!("node {only} {one}"),
-        all => format!("nodes {} {more}", all.join(", ")),
+        [only] => format!("node {only} {singular}"),
+        all => format!("nodes {} {plural}", all.join(", ")),
     }
 }
 

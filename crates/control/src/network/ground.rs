@@ -58,8 +58,8 @@ impl HostReservations {
     /// means all addresses.
     pub fn taken(&self, port: u16, protocol: Protocol, at: Option<IpAddr>) -> Option<&Listening> {
         self.ports.iter().find(|it| {
-            let is_there = it.address.is_none() || at.is_none() || it.address == at;
-            it.port == port && it.protocol == protocol && is_there
+            let overlaps = it.address.is_none() || at.is_none() || it.address == at;
+            it.port == port && it.protocol == protocol && overlaps
         })
     }
 
@@ -84,8 +84,8 @@ fn plain(path: &str) -> PathBuf {
 
 impl Control {
     /// Stores this node's reserved resources. Writes nothing if they are unchanged.
-    pub async fn put_host_reservations(&self, ground: &HostReservations) -> Result<(), Error> {
-        let (key, value) = (keyspace::host_reservations(self.node_id()), encode(ground));
+    pub async fn put_host_reservations(&self, reservations: &HostReservations) -> Result<(), Error> {
+        let (key, value) = (keyspace::host_reservations(self.node_id()), encode(reservations));
         if self.inner.store.get(&key)?.is_none_or(|kv| kv.value != value) {
             self.inner.store.txn(Txn::new().then(Op::put(key, value))).await?;
         }
@@ -95,15 +95,15 @@ impl Control {
     /// Returns each member's reserved resources by node name; `None` for older versions, which
     /// report none.
     pub(super) fn grounds(&self) -> Result<BTreeMap<String, Option<HostReservations>>, Error> {
-        let mut said: BTreeMap<u64, HostReservations> = BTreeMap::new();
+        let mut reported: BTreeMap<u64, HostReservations> = BTreeMap::new();
         for kv in self.scan(RangeQuery::prefix(keyspace::HOST_RESERVATIONS))?.kvs {
             if let Some(id) = keyspace::parse_id(keyspace::HOST_RESERVATIONS, &kv.key) {
                 // Skip records in a newer, unreadable format.
-                said.extend(parse(&kv).ok().map(|ground| (id, ground)));
+                reported.extend(parse(&kv).ok().map(|reservations| (id, reservations)));
             }
         }
         let members = self.members()?.into_iter();
-        Ok(members.map(|member| (member.name, said.remove(&member.id))).collect())
+        Ok(members.map(|member| (member.name, reported.remove(&member.id))).collect())
     }
 
     /// Returns the addresses at which the nodes reach each other.
@@ -134,13 +134,13 @@ impl Control {
             address,
             what: AddressOwner::Node(name.clone()),
         };
-        for (name, ground) in self.grounds()? {
-            let Some(ground) = ground else { continue };
-            found.extend(ground.addresses.into_iter().map(|address| node(&name, address)));
+        for (name, host) in self.grounds()? {
+            let Some(host) = host else { continue };
+            found.extend(host.addresses.into_iter().map(|address| node(&name, address)));
             let router = |address| EssentialAddress { address, what: AddressOwner::Router };
-            found.extend(ground.routers.into_iter().map(router));
+            found.extend(host.routers.into_iter().map(router));
             let resolver = |address| EssentialAddress { address, what: AddressOwner::Resolver };
-            found.extend(ground.resolvers.into_iter().map(resolver));
+            found.extend(host.resolvers.into_iter().map(resolver));
         }
         Ok(sorted(found))
     }

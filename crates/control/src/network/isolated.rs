@@ -118,39 +118,39 @@ impl Control {
         name: &str,
         previous: Option<SubnetKey>,
     ) -> Result<SubnetKey, LeaseError> {
-        let me = self.node_id();
+        let own_id = self.node_id();
         for _ in 0..ATTEMPTS {
             self.linearizable().await?;
             let state = self.network()?;
             let networks = self.overlay_networks()?;
             let own =
-                state.leases.values().find(|it| it.node() == Some(me) && it.network().is_none());
+                state.leases.values().find(|it| it.node() == Some(own_id) && it.network().is_none());
             let (Some(config), Some(own)) = (&state.config, own) else {
                 return Err(LeaseError::NoPlace);
             };
             let Some(network) = networks.get(name) else {
                 return Err(LeaseError::NoNetwork { name: name.to_owned() });
             };
-            let is_mine = |lease: &Lease| lease.node() == Some(me) && lease.network() == Some(name);
-            let mine: Vec<SubnetKey> = state
+            let is_mine = |lease: &Lease| lease.node() == Some(own_id) && lease.network() == Some(name);
+            let own_subnets: Vec<SubnetKey> = state
                 .leases
                 .iter()
                 .filter(|(_, it)| is_mine(it))
                 .map(|(subnet, _)| *subnet)
                 .collect();
-            let known = previous.filter(|it| mine.contains(it)).or(mine.first().copied());
+            let known = previous.filter(|it| own_subnets.contains(it)).or(own_subnets.first().copied());
             let pools = pools(&networks);
             let subnet =
-                choose_isolated(config, &state.leases, &pools, name, known.or(previous), me)?;
+                choose_isolated(config, &state.leases, &pools, name, known.or(previous), own_id)?;
             let key = subnet.key();
-            let present = self.inner.store.get(&key)?;
+            let existing = self.inner.store.get(&key)?;
             let value = own.clone().for_network(name).to_json().into_bytes();
-            let is_new = present.as_ref().is_none_or(|kv| kv.value != value);
-            let others: Vec<&SubnetKey> = mine.iter().filter(|it| **it != subnet).collect();
+            let is_new = existing.as_ref().is_none_or(|kv| kv.value != value);
+            let others: Vec<&SubnetKey> = own_subnets.iter().filter(|it| **it != subnet).collect();
             if !is_new && others.is_empty() {
                 return Ok(subnet);
             }
-            let seen = present.map_or(0, |kv| kv.mod_revision);
+            let seen = existing.map_or(0, |kv| kv.mod_revision);
             let mut txn = Txn::new()
                 .when(unchanged(key.as_str(), seen))
                 .when(Compare::exists(keyspace::object(&network.key)))

@@ -102,10 +102,10 @@ impl Control {
             return Ok(self.inner.store.txn(txn).await?.succeeded);
         }
         let path = keyspace::key_request(self.node_id());
-        let asked = self.record::<RotationRequest>(&path)?;
+        let request = self.record::<RotationRequest>(&path)?;
         let mut actor = Actor::node(self.node_name());
-        if let Some((asked, _)) = asked {
-            actor.name = asked.by;
+        if let Some((request, _)) = request {
+            actor.name = request.by;
             txn = txn.then(Op::delete(path));
         }
         let name = self.node_name().to_owned();
@@ -123,14 +123,14 @@ impl Control {
     pub fn pending_peers(&self, revision: Revision) -> Result<PendingPeers, Error> {
         let health = self.node_health()?;
         let state = self.network()?;
-        let mut hearers = PendingPeers::default();
+        let mut pending = PendingPeers::default();
         let mut seen = BTreeSet::new();
         for lease in state.leases.values() {
             if lease.backend_data.public_key.is_none() {
                 continue;
             }
             let Some(node) = lease.node() else {
-                hearers.foreign = true;
+                pending.foreign = true;
                 continue;
             };
             let is_down = health.get(&node).is_some_and(|it| it.state == Health::Down);
@@ -139,10 +139,10 @@ impl Control {
             }
             let applied = self.record::<Applied>(&keyspace::keys_applied(node))?;
             if applied.is_none_or(|(applied, _)| applied.revision < revision) {
-                hearers.behind.push(node);
+                pending.behind.push(node);
             }
         }
-        Ok(hearers)
+        Ok(pending)
     }
 
     /// Acknowledges that this node has applied all keys up to `revision`, if a rotating peer is
@@ -157,8 +157,8 @@ impl Control {
             }
         }
         let path = keyspace::keys_applied(self.node_id());
-        let said = self.record::<Applied>(&path)?.map_or(0, |(applied, _)| applied.revision);
-        if awaited <= said || revision < awaited {
+        let reported = self.record::<Applied>(&path)?.map_or(0, |(applied, _)| applied.revision);
+        if awaited <= reported || revision < awaited {
             return Ok(());
         }
         self.inner.store.txn(Txn::new().then(Op::put(path, encode(&Applied { revision })))).await?;
@@ -198,18 +198,18 @@ impl Control {
             return Err(ClusterError::NoKey { name: member.name.clone() }.into());
         }
         let health = self.node_health()?;
-        let mut answer = KeyRotation::default();
+        let mut response = KeyRotation::default();
         for member in members {
             let path = keyspace::key_request(member.id);
-            let asked = encode(&RotationRequest { by: actor.name.clone() });
-            self.inner.store.txn(Txn::new().then(Op::put(path, asked))).await?;
+            let value = encode(&RotationRequest { by: actor.name.clone() });
+            self.inner.store.txn(Txn::new().then(Op::put(path, value))).await?;
             let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
             if is_down {
-                answer.down.push(member.name);
+                response.down.push(member.name);
             } else {
-                answer.nodes.push(member.name);
+                response.nodes.push(member.name);
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 }

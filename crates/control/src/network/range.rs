@@ -63,7 +63,7 @@ impl Control {
         let users = RangeUsers { leases: &state.leases, containers: &containers, fixed: &fixed };
         let (found, reasons) = match check_change(&current, &wanted, &users) {
             Ok(moves) => (moves, Vec::new()),
-            Err(refused) => (Default::default(), refused.reasons),
+            Err(rejection) => (Default::default(), rejection.reasons),
         };
         let services = if found.services { self.service_addresses()?.len() } else { 0 };
         let members = self.members()?.into_iter();
@@ -86,13 +86,13 @@ impl Control {
     /// or members changed since the check.
     pub async fn change_network(
         &self,
-        judged: &RangeChangePlan,
+        plan: &RangeChangePlan,
         actor: &Actor,
     ) -> Result<Revision, Error> {
-        let RangeChangePlan { current, wanted, reasons, seen, revision, .. } = judged;
+        let RangeChangePlan { current, wanted, reasons, seen, revision, .. } = plan;
         if !reasons.is_empty() {
-            let refused = ChangeRejected { network: current.network, reasons: reasons.clone() };
-            return Err(ClusterError::from(refused).into());
+            let rejection = ChangeRejected { network: current.network, reasons: reasons.clone() };
+            return Err(ClusterError::from(rejection).into());
         }
         // Fail if a lease, network or member has appeared that the check did not cover.
         let txn = Txn::new()
@@ -121,15 +121,15 @@ impl Control {
         for object in self.objects().await?.objects {
             let definition = &object.definition;
             let Spec::Containers(spec, _) = &definition.spec else { continue };
-            let is_on =
+            let is_attached =
                 spec.networks.iter().any(|it| (it.group.as_str(), it.name.as_str()) == CLUSTER);
-            if !is_on {
+            if !is_attached {
                 continue;
             }
             let (group, name) = (&definition.meta.group, &definition.meta.name);
             let (_, views) = self.replica_views(Some(group), Some(name))?;
-            let there = views.iter().filter(|view| !view.status.container_id.is_empty());
-            match there.count() {
+            let with_container = views.iter().filter(|view| !view.status.container_id.is_empty());
+            match with_container.count() {
                 0 => {}
                 1 => found.push(format!("`{group}/{name}` (1 container)")),
                 count => found.push(format!("`{group}/{name}` ({count} containers)")),

@@ -72,20 +72,20 @@ fn host_paths(spec: &ContainersSpec) -> Vec<(String, &str)> {
 impl Control {
     /// Reads the state needed to check `definitions`.
     pub(crate) fn survey(&self, definitions: &[Definition]) -> Result<ConflictCheck, Error> {
-        let mut survey = ConflictCheck::default();
+        let mut check = ConflictCheck::default();
         if definitions.iter().any(|it| range(it).is_some()) {
-            survey.landmarks = self.landmarks()?;
-            survey.overlay = self.network()?.config.map(|config| config.network.into());
+            check.landmarks = self.landmarks()?;
+            check.overlay = self.network()?.config.map(|config| config.network.into());
             for kv in &self.scan(RangeQuery::prefix(network_objects()))?.kvs {
                 // The agent reports unreadable objects.
                 let Ok(object) = self.decode(kv) else { continue };
                 let range = range(&object.definition);
-                survey.ranges.extend(range.map(|range| (object.key(), range)));
+                check.ranges.extend(range.map(|range| (object.key(), range)));
             }
             for definition in definitions {
                 match range(definition) {
-                    Some(range) => drop(survey.ranges.insert(definition.key(), range)),
-                    None => drop(survey.ranges.remove(&definition.key())),
+                    Some(range) => drop(check.ranges.insert(definition.key(), range)),
+                    None => drop(check.ranges.remove(&definition.key())),
                 }
             }
         }
@@ -96,9 +96,9 @@ impl Control {
             _ => false,
         };
         if definitions.iter().any(needs_host) {
-            survey.grounds = self.grounds()?;
+            check.grounds = self.grounds()?;
         }
-        Ok(survey)
+        Ok(check)
     }
 }
 
@@ -122,22 +122,22 @@ impl ConflictCheck {
         if stored.and_then(range) == Some(wanted) || (self.overlay.is_some() && is_of_all(&key)) {
             return Ok(());
         }
-        let refused = |message: String, hint: &str| {
+        let reject = |message: String, hint: &str| {
             Err(Error::invalid(&key, "spec.ipv4AddressPool", message, hint))
         };
         if let Some(found) = occupied(wanted, &self.landmarks, &[]) {
             let hint = "choose a range that no host uses, or omit the field";
-            return refused(found.to_string(), hint);
+            return reject(found.to_string(), hint);
         }
         if let Some(overlay) = self.overlay.filter(|overlay| overlaps(*overlay, wanted)) {
             let message = format!("`{wanted}` overlaps the overlay network's range `{overlay}`");
             let hint = "choose another range; only networks with `driver: overlay` can use part of the overlay range";
-            return refused(message, hint);
+            return reject(message, hint);
         }
         let mut others = self.ranges.iter().filter(|(other, _)| **other != key);
         if let Some((other, range)) = others.find(|(_, range)| overlaps(**range, wanted)) {
             let message = format!("`{wanted}` overlaps `{range}` of `{other}`");
-            return refused(message, "choose another range, or omit the field");
+            return reject(message, "choose another range, or omit the field");
         }
         Ok(())
     }
@@ -173,10 +173,10 @@ impl ConflictCheck {
             if known.iter().any(|(_, known)| *known == host_path) {
                 continue;
             }
-            let holds = |ground: &Option<HostReservations>| {
-                ground.as_ref().is_some_and(|ground| ground.holds(host_path))
+            let is_data_dir = |host: &Option<HostReservations>| {
+                host.as_ref().is_some_and(|host| host.holds(host_path))
             };
-            if let Some((node, _)) = self.grounds.iter().find(|(_, ground)| holds(ground)) {
+            if let Some((node, _)) = self.grounds.iter().find(|(_, host)| is_data_dir(host)) {
                 let message = format!(
                     "`{host_path}` is where node `{node}` stores the cluster's data and keys"
                 );
@@ -194,18 +194,18 @@ impl ConflictCheck {
         let port = if is_host { binding.container } else { binding.host? };
         let at: Option<IpAddr> = binding.host_ip.parse().ok();
         let mut key = None;
-        for ground in self.grounds.values() {
-            let taken = ground.as_ref()?.taken(
+        for reserved in self.grounds.values() {
+            let listener = reserved.as_ref()?.taken(
                 port,
                 binding.protocol,
                 at.filter(|ip| !ip.is_unspecified()),
             )?;
             // With host networking the process may bind only a different address, so a conflict is
             // not certain.
-            if is_host && taken.address.is_some() {
+            if is_host && listener.address.is_some() {
                 return None;
             }
-            key.get_or_insert(taken);
+            key.get_or_insert(listener);
         }
         Some((port, key?))
     }

@@ -40,10 +40,10 @@ impl SentNodes {
 
     /// Notes written keys and returns whether to send an update immediately.
     pub(super) fn written(&mut self, events: &[Event]) -> bool {
-        let drains = self.views.values().any(|view| view.availability == Availability::Drain);
-        let told = |event: &Event| when(event, drains);
-        self.outdated |= events.iter().any(|event| told(event) != Urgency::Never);
-        events.iter().any(|event| told(event) == Urgency::AtOnce)
+        let is_draining = self.views.values().any(|view| view.availability == Availability::Drain);
+        let urgency_of = |event: &Event| when(event, is_draining);
+        self.outdated |= events.iter().any(|event| urgency_of(event) != Urgency::Never);
+        events.iter().any(|event| urgency_of(event) == Urgency::AtOnce)
     }
 
     /// Returns whether the views may have changed.
@@ -64,8 +64,8 @@ impl SentNodes {
         let mut events = Vec::new();
         if let Some(from) = self.removed_from.take() {
             let removed = control.scan(RangeQuery::prefix(keyspace::REMOVED).keys_only())?.kvs;
-            let lately = removed.iter().filter(|kv| kv.mod_revision >= from);
-            let ids = lately.filter_map(|kv| keyspace::parse_id(keyspace::REMOVED, &kv.key));
+            let recent = removed.iter().filter(|kv| kv.mod_revision >= from);
+            let ids = recent.filter_map(|kv| keyspace::parse_id(keyspace::REMOVED, &kv.key));
             events.extend(ids.map(|id| about(id, WatchKind::Delete, revision)));
         }
         let views = control.views()?.into_iter().map(|view| (view.status.id, view)).collect();
@@ -74,9 +74,9 @@ impl SentNodes {
     }
 
     fn compare(&mut self, views: BTreeMap<u64, NodeView>, revision: Revision) -> Vec<WatchEvent> {
-        let gone = self.views.keys().filter(|id| !views.contains_key(id));
+        let removed = self.views.keys().filter(|id| !views.contains_key(id));
         let mut events: Vec<WatchEvent> =
-            gone.map(|id| about(*id, WatchKind::Delete, revision)).collect();
+            removed.map(|id| about(*id, WatchKind::Delete, revision)).collect();
         let changed = views.iter().filter(|(id, view)| self.views.get(id) != Some(view));
         events.extend(changed.map(|(id, view)| WatchEvent {
             node: Some(Box::new(view.clone())),
@@ -91,9 +91,9 @@ fn about(id: u64, kind: WatchKind, revision: Revision) -> WatchEvent {
     WatchEvent { what: Some(Watched::Nodes), id: Some(id), ..WatchEvent::new(kind, revision) }
 }
 
-fn when(event: &Event, drains: bool) -> Urgency {
+fn when(event: &Event, is_draining: bool) -> Urgency {
     let key = &event.kv.key;
-    let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+    let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     let own = [
         keyspace::NODES,
         keyspace::MEMBERS,
@@ -101,13 +101,13 @@ fn when(event: &Event, drains: bool) -> Urgency {
         keyspace::NODE_SETTINGS,
         keyspace::INVENTORIES,
     ];
-    if starts(&own) {
+    if has_prefix(&own) {
         return Urgency::AtOnce;
     }
     // A status matters only when it is created or deleted, except during a drain, where finishing
     // matters too.
-    let counts = event.kind == EventKind::Delete || event.kv.version == 1 || drains;
-    let placed = starts(&[keyspace::ASSIGNMENTS, keyspace::OBJECTS])
+    let counts = event.kind == EventKind::Delete || event.kv.version == 1 || is_draining;
+    let placed = has_prefix(&[keyspace::ASSIGNMENTS, keyspace::OBJECTS])
         || (counts && key.starts_with(keyspace::STATUSES));
     if placed { Urgency::Soon } else { Urgency::Never }
 }

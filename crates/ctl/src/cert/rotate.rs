@@ -86,23 +86,23 @@ async fn wait(
     what: &str,
 ) -> Result<AuthoritiesInfo, Error> {
     let deadline = Instant::now() + args.timeout.0;
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     loop {
         let info = client.authorities().await?;
-        let left = behind(&info, args.force, &done);
-        if left.is_empty() {
+        let pending = behind(&info, args.force, &done);
+        if pending.is_empty() {
             return Ok(info);
         }
         if Instant::now() + PAUSE >= deadline {
             return Err(Error::CaRotationTimeout {
                 what: what.to_owned(),
                 seconds: args.timeout.0.as_secs(),
-                nodes: left,
+                nodes: pending,
             });
         }
-        if told != left {
-            settings.printer.note(format_args!("waiting for {}", left.join(", ")));
-            told = left;
+        if reported != pending {
+            settings.printer.note(format_args!("waiting for {}", pending.join(", ")));
+            reported = pending;
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -110,12 +110,12 @@ async fn wait(
 
 /// Returns the nodes that have not completed the step.
 fn behind(info: &AuthoritiesInfo, force: bool, done: impl Fn(&TrustInfo) -> bool) -> Vec<String> {
-    let left = info.nodes.iter().filter(|node| !done(node) && (node.ready || !force));
-    let named = left.map(|node| match node.ready {
+    let pending = info.nodes.iter().filter(|node| !done(node) && (node.ready || !force));
+    let names = pending.map(|node| match node.ready {
         true => node.name.clone(),
         false => format!("{} (down)", node.name),
     });
-    named.collect()
+    names.collect()
 }
 
 fn show(settings: &Settings, info: &AuthoritiesInfo, output: Output) -> Result<(), Error> {
@@ -139,11 +139,11 @@ fn summary(info: &AuthoritiesInfo) -> Vec<String> {
         RotationState::Switched => "switched: the new CA signs, both are trusted",
     };
     let mut lines = vec![state.to_owned()];
-    for found in &info.authorities {
-        let short: String = found.fingerprint.chars().take(16).collect();
-        let ends = found.not_after.map(|end| format!(", until {end:.0}")).unwrap_or_default();
-        let signs = if found.signs { "signs" } else { "is trusted" };
-        lines.push(format!("authority {short} {signs}{ends}"));
+    for authority in &info.authorities {
+        let short_id: String = authority.fingerprint.chars().take(16).collect();
+        let expiry = authority.not_after.map(|end| format!(", until {end:.0}")).unwrap_or_default();
+        let signs = if authority.signs { "signs" } else { "is trusted" };
+        lines.push(format!("authority {short_id} {signs}{expiry}"));
     }
     if !info.old_users.is_empty() {
         let users = info.old_users.join(", ");

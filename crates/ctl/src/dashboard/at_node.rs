@@ -10,21 +10,21 @@ use crate::{DONE, Outcome, object_key, with_progress_note};
 pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) -> Outcome {
     let key = args.resource.as_ref().map(|resource| object_key(settings, resource)).transpose()?;
     let page = key.map(|key| format!("/{}", key.short())).unwrap_or_default();
-    let wanted = DashboardLinkCreate {
+    let request = DashboardLinkCreate {
         at: at.to_owned(),
         role: Role::from(args.role).to_string(),
         ttl_seconds: args.duration.0.as_secs(),
     };
     let client = settings.client()?;
-    let made =
-        with_progress_note(settings, "creating the link", client.create_dashboard_link(&wanted))
+    let created =
+        with_progress_note(settings, "creating the link", client.create_dashboard_link(&request))
             .await;
     let flags = [
         ("at", "--at", None),
         ("role", "--role", None),
-        ("ttlSeconds", "--for", Some(format!("{}s", wanted.ttl_seconds))),
+        ("ttlSeconds", "--for", Some(format!("{}s", request.ttl_seconds))),
     ];
-    let link = made.map_err(|error| error.with_flag_names(&flags))?;
+    let link = created.map_err(|error| error.with_flag_names(&flags))?;
 
     let printer = settings.printer;
     let url = format!("{}{page}#in={}", link.url, link.code.expose());

@@ -32,9 +32,9 @@ pub(super) fn clean_up() {
 }
 
 fn place() -> PathBuf {
-    let own = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    let folder = own.filter(|folder| folder.is_dir()).unwrap_or_else(std::env::temp_dir);
-    folder.join(format!("smr-dashboard-{}.html", std::process::id()))
+    let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let dir = runtime_dir.filter(|dir| dir.is_dir()).unwrap_or_else(std::env::temp_dir);
+    dir.join(format!("smr-dashboard-{}.html", std::process::id()))
 }
 
 fn leading_page(url: &str) -> std::io::Result<PathBuf> {
@@ -49,8 +49,8 @@ fn leading_page(url: &str) -> std::io::Result<PathBuf> {
 /// Returns the `ssh` command that forwards the port to the browser's machine. `connection` is the
 /// value of `SSH_CONNECTION`.
 pub(super) fn tunnel(port: u16, connection: Option<&str>, settings: &Settings) -> String {
-    let reached = connection.and_then(|ends| ends.split(' ').nth(2)).map(str::to_owned);
-    let host = reached.unwrap_or_else(|| settings.host().hostname);
+    let server_ip = connection.and_then(|value| value.split(' ').nth(2)).map(str::to_owned);
+    let host = server_ip.unwrap_or_else(|| settings.host().hostname);
     let user = std::env::var("USER").map(|user| format!("{user}@")).unwrap_or_default();
     command(port, &user, &host)
 }

@@ -32,13 +32,13 @@ pub(super) async fn check(
     }
     let query = ReplicaQuery { group: Some(target.group.clone()), name: None };
     let replicas = client.replicas(&query).await?;
-    let mut ours = replicas.items.iter().filter(|replica| target.is_replica(&replica.key));
-    let holds = match kind {
-        DELETED => !object && ours.next().is_none(),
-        _ => ours.any(|replica| is_in(replica, kind)),
+    let mut matching = replicas.items.iter().filter(|replica| target.is_replica(&replica.key));
+    let reached = match kind {
+        DELETED => !object && matching.next().is_none(),
+        _ => matching.any(|replica| is_in(replica, kind)),
     };
     // Use the earlier revision, so that changes between the two reads are replayed.
-    Ok((holds, objects.revision.min(replicas.revision)))
+    Ok((reached, objects.revision.min(replicas.revision)))
 }
 
 /// Returns whether a replica is in the state, or has passed through it and still satisfies it.

@@ -36,13 +36,13 @@ impl NodeCondition {
 /// follows events, so that short-lived states are not missed.
 pub(super) async fn wait(
     settings: &Settings,
-    what: NodeCondition,
+    condition: NodeCondition,
     kind: &str,
     node: Option<&str>,
 ) -> Outcome {
-    let (mut told, mut since) = (false, None);
+    let (mut notified, mut since) = (false, None);
     loop {
-        let err = match once(settings, what, kind, node, &mut since).await {
+        let err = match once(settings, condition, kind, node, &mut since).await {
             Ok(()) => return Ok(DONE),
             Err(err) => err,
         };
@@ -52,9 +52,9 @@ pub(super) async fn wait(
         if is_compacted(&err) {
             since = None;
         }
-        if !told {
+        if !notified {
             settings.printer.note(format_args!("note: waiting: {err}"));
-            told = true;
+            notified = true;
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -64,7 +64,7 @@ pub(super) async fn wait(
 /// because the awaited event may be a restart of the contacted node.
 async fn once(
     settings: &Settings,
-    what: NodeCondition,
+    condition: NodeCondition,
     kind: &str,
     node: Option<&str>,
     since: &mut Option<u64>,
@@ -76,7 +76,7 @@ async fn once(
         Some(from) => from,
         None => *since.insert(client.cluster().await?.revision + 1),
     };
-    if holds(settings, what, node).await? {
+    if holds(settings, condition, node).await? {
         return Ok(());
     }
     // Events identify a node by name, but the argument may be an id.
@@ -88,9 +88,9 @@ async fn once(
     let mut events = EventFollower::new(client, settings.printer, query);
     loop {
         let event = events.next().await?;
-        let is_of_it = name.as_ref().is_none_or(|name| *name == event.object.name);
-        if is_of_it
-            && (event.kind == kind || NodeCondition::from_event_type(&event.kind) == Some(what))
+        let is_for_node = name.as_ref().is_none_or(|name| *name == event.object.name);
+        if is_for_node
+            && (event.kind == kind || NodeCondition::from_event_type(&event.kind) == Some(condition))
         {
             return Ok(());
         }
@@ -99,11 +99,11 @@ async fn once(
 
 async fn holds(
     settings: &Settings,
-    what: NodeCondition,
+    condition: NodeCondition,
     node: Option<&str>,
 ) -> Result<bool, Error> {
     let client = settings.client()?;
-    match (what, node) {
+    match (condition, node) {
         (NodeCondition::Started, None) => Ok(client.health().await?.ok),
         (NodeCondition::Started, Some(name)) => Ok(is_started(&client.node(name).await?)),
         (NodeCondition::Drained, None) => Ok(client.nodes().await?.items.iter().any(is_drained)),

@@ -137,12 +137,12 @@ impl Splitter {
     fn push(&mut self, source: LogSource, bytes: &[u8]) -> Vec<Line> {
         let index = usize::from(source == LogSource::Stderr);
         let mut lines = Vec::new();
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+        for segment in bytes.split_inclusive(|byte| *byte == b'\n') {
             let pending = &mut self.pending[index];
             // The engine splits long lines and prefixes each part with a timestamp.
-            let piece = if pending.is_empty() { piece } else { split_timestamp(piece).1 };
-            pending.extend_from_slice(piece);
-            if piece.ends_with(b"\n") || pending.len() >= LONGEST_LINE {
+            let segment = if pending.is_empty() { segment } else { split_timestamp(segment).1 };
+            pending.extend_from_slice(segment);
+            if segment.ends_with(b"\n") || pending.len() >= LONGEST_LINE {
                 lines.extend(self.take(index));
             }
         }
@@ -156,9 +156,9 @@ impl Splitter {
     fn take(&mut self, index: usize) -> Option<Line> {
         let line = Some(std::mem::take(&mut self.pending[index])).filter(|it| !it.is_empty())?;
         let (time, rest) = split_timestamp(&line);
-        let shown = if self.keeps_timestamps { &line[..] } else { rest };
+        let content = if self.keeps_timestamps { &line[..] } else { rest };
         let text =
-            [self.prefix.as_bytes(), shown.strip_suffix(b"\n").unwrap_or(shown), b"\n"].concat();
+            [self.prefix.as_bytes(), content.strip_suffix(b"\n").unwrap_or(content), b"\n"].concat();
         Some(Line { time: time.unwrap_or_default(), source: Self::SOURCES[index], text })
     }
 }

@@ -27,21 +27,21 @@ const LOOK: Duration = Duration::from_millis(200);
 pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> Outcome {
     let client = settings.client()?;
     let request = KeyRotationRequest { nodes: args.nodes, all: args.all };
-    let asked = client.rotate_keys(&request);
-    let asked = with_progress_note(settings, "requesting key rotation", asked).await?;
-    settings.printer.lines(told(&asked))?;
-    if !asked.nodes.is_empty() {
+    let rotation = client.rotate_keys(&request);
+    let rotation = with_progress_note(settings, "requesting key rotation", rotation).await?;
+    settings.printer.lines(told(&rotation))?;
+    if !rotation.nodes.is_empty() {
         settings.printer.note("note: `smrctl net status` shows a node's progress");
     }
     Ok(DONE)
 }
 
-fn told(asked: &KeyRotation) -> Vec<String> {
-    let now = asked.nodes.iter().map(|name| format!("node {name} is rotating its WireGuard key"));
-    let later = asked.down.iter().map(|name| {
+fn told(rotation: &KeyRotation) -> Vec<String> {
+    let rotating = rotation.nodes.iter().map(|name| format!("node {name} is rotating its WireGuard key"));
+    let deferred = rotation.down.iter().map(|name| {
         format!("node {name} is down and will rotate its WireGuard key when it is back")
     });
-    now.chain(later).collect()
+    rotating.chain(deferred).collect()
 }
 
 /// Runs `net set`.
@@ -50,14 +50,14 @@ pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
     let to = NetworkRange { cidr: args.cidr, subnet_len: args.subnet_len };
     let mut change = NetworkChange { to, dry_run: true };
     let printer = settings.printer;
-    let found = client.change_network(&change);
-    let found = with_progress_note(settings, "checking the nodes for conflicts", found).await?;
-    if !found.refusals.is_empty() {
-        let network = found.from.cidr;
-        return Err(Error::NetworkRangeInUse { network, reasons: found.refusals });
+    let preview = client.change_network(&change);
+    let preview = with_progress_note(settings, "checking the nodes for conflicts", preview).await?;
+    if !preview.refusals.is_empty() {
+        let network = preview.from.cidr;
+        return Err(Error::NetworkRangeInUse { network, reasons: preview.refusals });
     }
-    printer.lines(summary(&found))?;
-    for warning in &found.warnings {
+    printer.lines(summary(&preview))?;
+    for warning in &preview.warnings {
         printer.note(format_args!("warning: {warning}"));
     }
     if args.dry_run {
@@ -65,7 +65,7 @@ pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
         return Ok(DONE);
     }
     if !args.yes {
-        confirm(settings, &found)?;
+        confirm(settings, &preview)?;
     }
     change.dry_run = false;
     let changed = client.change_network(&change);
@@ -81,18 +81,18 @@ fn range(range: &NetworkRange) -> String {
     }
 }
 
-fn summary(found: &NetworkChanged) -> Vec<String> {
-    let moves = match found.moves.as_slice() {
+fn summary(preview: &NetworkChanged) -> Vec<String> {
+    let moves = match preview.moves.as_slice() {
         [] => "no node gets a new subnet".to_owned(),
         moves => format!("nodes that get a new subnet: {}", moves.join(", ")),
     };
-    vec![format!("the network changes from {} to {}", range(&found.from), range(&found.to)), moves]
+    vec![format!("the network changes from {} to {}", range(&preview.from), range(&preview.to)), moves]
 }
 
-fn confirm(settings: &Settings, found: &NetworkChanged) -> Result<(), Error> {
+fn confirm(settings: &Settings, preview: &NetworkChanged) -> Result<(), Error> {
     if !io::stdin().is_terminal() {
         return Err(Error::usage(
-            format!("the network was not changed from `{}`", found.from.cidr),
+            format!("the network was not changed from `{}`", preview.from.cidr),
             "add `--yes` to change it without confirmation",
         ));
     }
@@ -105,9 +105,9 @@ async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) 
     let printer = settings.printer;
     loop {
         let status = client.network().await?;
-        let (there, missing) = moved(&status, changed);
+        let (done, missing) = moved(&status, changed);
         if missing.is_empty() || started.elapsed() >= MOVE {
-            printer.lines(there)?;
+            printer.lines(done)?;
             if !missing.is_empty() {
                 printer.note(format_args!(
                     "warning: no subnet in the new range yet on: {}; run `smrctl net status` there for the reason",
@@ -122,7 +122,7 @@ async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) 
 
 /// Returns a line for each node that has its new subnet, and the names of those that do not yet.
 fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<String>) {
-    let (mut there, mut missing) = (Vec::new(), Vec::new());
+    let (mut done, mut missing) = (Vec::new(), Vec::new());
     for name in &changed.moves {
         let subnet = status
             .leases
@@ -130,11 +130,11 @@ fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<
             .filter(|lease| lease.name == *name && lease.network.is_empty())
             .find(|lease| is_part(&lease.subnet, &changed.to));
         match subnet {
-            Some(lease) => there.push(format!("node {name} has {}", lease.subnet)),
+            Some(lease) => done.push(format!("node {name} has {}", lease.subnet)),
             None => missing.push(name.clone()),
         }
     }
-    (there, missing)
+    (done, missing)
 }
 
 /// Returns whether a subnet belongs to the range.

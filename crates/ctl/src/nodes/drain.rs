@@ -104,8 +104,8 @@ impl Evacuation {
     /// elsewhere.
     fn is_to_stay(&self, replica: &ReplicaStatus) -> bool {
         let code = replica.reason.as_ref().map(|reason| reason.code.as_str());
-        let stays = [Assignment::STAYS_ON_DRAINED, Assignment::STAYS_ON_STOPPED].map(Some);
-        replica.node_id == self.node && stays.contains(&code)
+        let stay_codes = [Assignment::STAYS_ON_DRAINED, Assignment::STAYS_ON_STOPPED].map(Some);
+        replica.node_id == self.node && stay_codes.contains(&code)
     }
 
     /// Returns whether the replica has left the node and no longer needs its old container.
@@ -116,12 +116,12 @@ impl Evacuation {
 
     /// Returns a line for each replica that is still on the node or not yet ready elsewhere.
     pub(crate) fn missing(&self) -> Vec<String> {
-        let left = |replica: &&ReplicaStatus| !self.has_left(replica) && !self.is_to_stay(replica);
-        let shown = |replica: &ReplicaStatus| match replica.node_id == self.node {
+        let is_pending = |replica: &&ReplicaStatus| !self.has_left(replica) && !self.is_to_stay(replica);
+        let describe = |replica: &ReplicaStatus| match replica.node_id == self.node {
             true => format!("{}: still on the node: {}", replica.key, replica.state),
             false => format!("{} (on {})", line(replica), replica.node),
         };
-        self.replicas.values().filter(left).map(shown).collect()
+        self.replicas.values().filter(is_pending).map(describe).collect()
     }
 
     /// Returns a line for each replica that remains after the drain because it cannot run
@@ -142,18 +142,18 @@ impl Evacuation {
 
     /// Returns the number of replicas that have left, and the total.
     pub(crate) fn counts(&self) -> (usize, usize) {
-        let gone = self.replicas.values().filter(|replica| self.has_left(replica));
-        (gone.count(), self.replicas.len())
+        let moved = self.replicas.values().filter(|replica| self.has_left(replica));
+        (moved.count(), self.replicas.len())
     }
 }
 
 /// Formats as ` (3 replicas moved, 1 stays, 1 without a place)`.
 impl fmt::Display for Evacuation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (staying, homeless) = (self.staying().len(), self.unscheduled().len());
+        let (staying, unschedulable) = (self.staying().len(), self.unscheduled().len());
         let is_elsewhere = |it: &&ReplicaStatus| it.node_id != 0 && it.node_id != self.node;
         let moved = self.replicas.values().filter(is_elsewhere).count();
-        if moved + staying + homeless == 0 {
+        if moved + staying + unschedulable == 0 {
             return Ok(());
         }
         write!(f, " ({} moved", count(moved, "replica"))?;
@@ -162,8 +162,8 @@ impl fmt::Display for Evacuation {
             1 => f.write_str(", 1 stays")?,
             _ => write!(f, ", {staying} stay")?,
         }
-        if homeless > 0 {
-            write!(f, ", {homeless} unschedulable")?;
+        if unschedulable > 0 {
+            write!(f, ", {unschedulable} unschedulable")?;
         }
         f.write_str(")")
     }

@@ -34,22 +34,22 @@ async fn renew(
     client: &Client,
     old: &CertificateInfo,
 ) -> Result<String, Error> {
-    let before = settings.context()?;
+    let previous = settings.context()?;
     let request = UserCreate { name: old.name.clone(), role: old.role.clone(), ttl_seconds: None };
-    let made = client.create_user(&request).await?;
-    let bundle = SecretString::from(made.bundle.expose().to_owned());
-    settings.contexts.save(&Context::new(before.name(), before.api_url(), bundle)?)?;
+    let created = client.create_user(&request).await?;
+    let bundle = SecretString::from(created.bundle.expose().to_owned());
+    settings.contexts.save(&Context::new(previous.name(), previous.api_url(), bundle)?)?;
     let revoked = async {
         // Reload the context, to prove that the stored one works.
-        let stored = settings.contexts.get(before.name())?.with_api(client.url())?;
+        let stored = settings.contexts.get(previous.name())?.with_api(client.url())?;
         let renewed = Client::new(&stored, Options::default())?;
         let reason = RevokeRequest { reason: "its machine was removed".to_owned() };
         renewed.revoke(&old.serial, &reason).await?;
-        Ok(before.name().to_owned())
+        Ok(previous.name().to_owned())
     };
     let revoked = revoked.await;
     if revoked.is_err() {
-        settings.contexts.save(&before)?;
+        settings.contexts.save(&previous)?;
     }
     revoked
 }

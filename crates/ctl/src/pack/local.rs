@@ -28,8 +28,8 @@ pub(super) fn init(dir: &Path) -> Result<(), Error> {
     })?;
     let definitions = dir.join("definitions");
     fs::create_dir(&definitions).map_err(|err| failed(&definitions, err))?;
-    let about = smr_model::value_to_yaml(&json!({"name": name, "version": "0.0.1"}));
-    for (path, text) in [(dir.join("Pack.yaml"), &*about), (definitions.join("variables.yaml"), "")]
+    let metadata = smr_model::value_to_yaml(&json!({"name": name, "version": "0.0.1"}));
+    for (path, text) in [(dir.join("Pack.yaml"), &*metadata), (definitions.join("variables.yaml"), "")]
     {
         fs::write(&path, text).map_err(|err| failed(&path, err))?;
     }
@@ -49,9 +49,9 @@ pub(super) fn source(repository: &str) -> Result<PathBuf, Error> {
     })
 }
 
-fn find(below: &Path, repository: &str) -> Option<PathBuf> {
+fn find(base: &Path, repository: &str) -> Option<PathBuf> {
     let name = repository.rsplit('/').next()?;
-    [name, repository].map(|dir| below.join(dir)).into_iter().find(|dir| smr_pack::is_pack(dir))
+    [name, repository].map(|dir| base.join(dir)).into_iter().find(|dir| smr_pack::is_pack(dir))
 }
 
 #[cfg(test)]

@@ -21,27 +21,27 @@ pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Resu
     }
     let client = settings.client()?;
     let objects = client.objects(&ObjectQuery::default()).await?.items;
-    let is_of = |owner: &Value, key: &ObjectKey| {
+    let is_owner = |owner: &Value, key: &ObjectKey| {
         owner["kind"] == key.kind.as_str()
             && owner["group"] == *key.group
             && owner["name"] == *key.name
     };
-    let goes = objects.iter().filter(|object| {
+    let pruned = objects.iter().filter(|object| {
         let meta = &object.definition["meta"];
-        let is_owned = applications.iter().any(|key| is_of(&meta["owner"], key));
+        let is_owned = applications.iter().any(|key| is_owner(&meta["owner"], key));
         is_owned && meta["labels"][PRUNE_LABEL] != "false" && object.key.kind != Kind::Volume
     });
-    let goes: Vec<String> = goes.map(|object| object.key.to_string()).collect();
-    if goes.is_empty() {
+    let pruned: Vec<String> = pruned.map(|object| object.key.to_string()).collect();
+    if pruned.is_empty() {
         return Ok(());
     }
     let printer = settings.printer;
     printer.note(format_args!("These objects will also be removed and their containers stopped:"));
-    for key in goes.iter().take(LISTED) {
+    for key in pruned.iter().take(LISTED) {
         printer.note(format_args!("  {key}"));
     }
-    if goes.len() > LISTED {
-        printer.note(format_args!("  and {} more", goes.len() - LISTED));
+    if pruned.len() > LISTED {
+        printer.note(format_args!("  and {} more", pruned.len() - LISTED));
     }
     printer.note(format_args!("Use `--keep` to stop syncing but leave them running."));
     prompt::confirm(printer, "Remove the application?")

@@ -121,8 +121,8 @@ impl Body {
 
     fn localize_detail(&self, detail: &mut ErrorDetail) {
         let is_ours = detail.line > 0 && detail.file == self.source;
-        let place = self.locate(detail.line, detail.column).filter(|_| is_ours);
-        if let Some((file, line, column)) = place {
+        let position = self.locate(detail.line, detail.column).filter(|_| is_ours);
+        if let Some((file, line, column)) = position {
             detail.file = file.to_owned();
             (detail.line, detail.column) = (line, column);
             detail.document = 0;

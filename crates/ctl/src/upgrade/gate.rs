@@ -76,8 +76,8 @@ impl Baseline {
     pub(super) fn verdict(&self, now: &CurrentState, sha256: &str) -> Verdict {
         let id = self.node.status.id;
         let found = now.nodes.iter().find(|node| node.status.id == id);
-        let again = found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
-        if now.program.sha256 == self.program.sha256 && sha256 != self.program.sha256 && again {
+        let restarted = found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
+        if now.program.sha256 == self.program.sha256 && sha256 != self.program.sha256 && restarted {
             let why = now.program.undone.clone();
             return Verdict::RolledBack(
                 why.unwrap_or_else(|| "the node is running the previous binary".to_owned()),
@@ -90,7 +90,7 @@ impl Baseline {
         match found {
             None => missing.push("the node is no longer a member".to_owned()),
             Some(node) => {
-                if !again || node.status.version != now.program.version {
+                if !restarted || node.status.version != now.program.version {
                     missing.push("the node has not reported its restart yet".to_owned());
                 }
                 if !is_ready(node) {

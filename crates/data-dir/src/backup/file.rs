@@ -81,20 +81,20 @@ impl CheckedBackup {
 }
 
 /// Appends the note and the trailer to the store backup at `path`. Blocks.
-pub(crate) fn finish(path: &Path, note: &BackupOrigin, key: &DataKey) -> anyhow::Result<()> {
+pub(crate) fn finish(path: &Path, origin: &BackupOrigin, key: &DataKey) -> anyhow::Result<()> {
     let failed = || format!("cannot complete `{}`", path.display());
     let mut file = File::options().read(true).append(true).open(path).with_context(failed)?;
     let mut hash = Hash::new(&SHA256);
     let length = file.metadata().with_context(failed)?.len();
     copy_and_hash(&mut file, length, &mut hash, &mut io::sink()).with_context(failed)?;
-    let text = serde_json::to_vec(note).context("cannot write the backup metadata")?;
+    let text = serde_json::to_vec(origin).context("cannot write the backup metadata")?;
     let size = u32::try_from(text.len()).ok().filter(|size| *size <= MAX_NOTE);
     let size = size.context("the backup metadata is too large")?.to_be_bytes();
     hash.update(&text);
     hash.update(&size);
     let hash = hash.finish();
-    let proof = key.fingerprint(PROOF, hash.as_ref());
-    let end = [&text, &size[..], hash.as_ref(), proof.as_bytes(), MAGIC].concat();
+    let mac = key.fingerprint(PROOF, hash.as_ref());
+    let end = [&text, &size[..], hash.as_ref(), mac.as_bytes(), MAGIC].concat();
     file.write_all(&end).and_then(|()| file.sync_all()).with_context(failed)
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn finish(path: &Path, note: &BackupOrigin, key: &DataKey) -> anyhow:
 pub(crate) fn peek_note(path: &Path) -> anyhow::Result<Option<BackupOrigin>> {
     let mut file = open(path)?;
     let length = file.metadata()?.len();
-    Ok(ending(&mut file, length)?.map(|(note, _)| note))
+    Ok(ending(&mut file, length)?.map(|(origin, _)| origin))
 }
 
 /// Reads `path` once and writes it to `copy`, so that the result also holds for the copy. Blocks.
@@ -111,7 +111,7 @@ pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<Checked
     let failed = || format!("cannot read or copy `{}`", path.display());
     let mut file = open(path)?;
     let length = file.metadata().with_context(failed)?.len();
-    let Some((note, body)) = ending(&mut file, length)? else {
+    let Some((origin, body)) = ending(&mut file, length)? else {
         ensure!(ends_with_the_store(path)?, "the backup is truncated or corrupt; use another copy");
         file.seek(SeekFrom::Start(0)).with_context(failed)?;
         copy_and_hash(&mut file, length, &mut Hash::new(&SHA256), copy).with_context(failed)?;
@@ -124,10 +124,10 @@ pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<Checked
     let mut tail = [0; TAIL as usize];
     file.read_exact(&mut tail).with_context(failed)?;
     copy.write_all(&tail).and_then(|()| copy.flush()).with_context(failed)?;
-    let (told, rest) = tail.split_at(SHA256_OUTPUT_LEN);
+    let (expected, rest) = tail.split_at(SHA256_OUTPUT_LEN);
     let hash = hash.finish().as_ref().to_vec();
-    ensure!(hash == told, "the backup is corrupt: checksum mismatch; use another copy");
-    Ok(CheckedBackup { note: Some(note), hash, proof: rest[..PROOF_LEN].to_vec() })
+    ensure!(hash == expected, "the backup is corrupt: checksum mismatch; use another copy");
+    Ok(CheckedBackup { note: Some(origin), hash, proof: rest[..PROOF_LEN].to_vec() })
 }
 
 fn open(path: &Path) -> anyhow::Result<File> {
@@ -178,15 +178,15 @@ fn copy_and_hash(
     hash: &mut Hash,
     to: &mut impl Write,
 ) -> io::Result<()> {
-    let mut piece = vec![0; PIECE];
+    let mut buffer = vec![0; PIECE];
     let mut left = length;
     while left > 0 {
-        let most = usize::try_from(left).map_or(PIECE, |left| left.min(PIECE));
-        match from.read(&mut piece[..most])? {
+        let limit = usize::try_from(left).map_or(PIECE, |left| left.min(PIECE));
+        match from.read(&mut buffer[..limit])? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             read => {
-                hash.update(&piece[..read]);
-                to.write_all(&piece[..read])?;
+                hash.update(&buffer[..read]);
+                to.write_all(&buffer[..read])?;
                 left -= read as u64;
             }
         }

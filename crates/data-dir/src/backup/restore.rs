@@ -43,13 +43,13 @@ pub struct Restore<'a> {
 pub fn restore_backup(
     path: &Path,
     config: &Config,
-    how: &Restore<'_>,
+    options: &Restore<'_>,
 ) -> anyhow::Result<BackupInfo> {
     let data = &config.data.dir;
     let store = store_dir(config);
     if store.exists() {
         refuse_a_running_node(&store)?;
-        if !how.replace {
+        if !options.replace {
             bail!(
                 "`{}` already contains state; restore with `--force` to move it aside",
                 store.display()
@@ -60,12 +60,12 @@ pub fn restore_backup(
     ensure_private_dir(data)?;
     let scratch = Scratch::new(data)?;
     // Use only the copy from here on, because others may be able to modify the original.
-    let complete = file::read(path, &mut scratch.copy()?)?;
-    let key = authenticate(&complete, Some(data), how.passphrase)?;
-    require_authentic(&complete, key.as_ref(), how, config)?;
+    let backup = file::read(path, &mut scratch.copy()?)?;
+    let key = authenticate(&backup, Some(data), options.passphrase)?;
+    require_authentic(&backup, key.as_ref(), options, config)?;
     // Tolerate a corrupt record, which may be the reason for the restore.
-    let before = record::read_damaged(data);
-    let record = record(&complete, before.as_ref(), config, how);
+    let previous = record::read_damaged(data);
+    let record = record(&backup, previous.as_ref(), config, options);
     let new_store = scratch.dir.join("store");
     let info = smr_store::restore_backup_as(&scratch.file(), &new_store, record.id)?;
 
@@ -93,17 +93,17 @@ pub fn restore_backup(
         swap.undo();
         return Err(error);
     }
-    Ok(backup_info(&info, &complete, key.is_some()))
+    Ok(backup_info(&info, &backup, key.is_some()))
 }
 
 fn require_authentic(
-    complete: &file::CheckedBackup,
+    backup: &file::CheckedBackup,
     key: Option<&DataKey>,
-    how: &Restore<'_>,
+    options: &Restore<'_>,
     config: &Config,
 ) -> anyhow::Result<()> {
-    let Some(note) = &complete.note else {
-        if how.unproved {
+    let Some(origin) = &backup.note else {
+        if options.unproved {
             return Ok(());
         }
         bail!(
@@ -114,51 +114,51 @@ fn require_authentic(
     if key.is_some() {
         return Ok(());
     }
-    let here = data_key_path(config);
-    if note.key.is_some() {
+    let key_path = data_key_path(config);
+    if origin.key.is_some() {
         bail!(
             "the data key of cluster `{}` is encrypted in the backup and is not in `{}`; provide the passphrase with \
              `--passphrase-file FILE`",
-            note.cluster,
-            here.display()
+            origin.cluster,
+            key_path.display()
         );
     }
     bail!(
         "the backup was created without a passphrase, so decrypting it requires the data key of cluster `{}`; copy \
          `pki/data.key` from one of its nodes to `{}`",
-        note.cluster,
-        here.display()
+        origin.cluster,
+        key_path.display()
     )
 }
 
 /// Returns whether `key` is the node's current data key.
 fn is_current_data_key(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
-    let print = |key: &DataKey| key.fingerprint("same", b"");
-    Ok(DataKey::load(&data_key_path(config))?.is_some_and(|here| print(&here) == print(key)))
+    let digest = |key: &DataKey| key.fingerprint("same", b"");
+    Ok(DataKey::load(&data_key_path(config))?.is_some_and(|current| digest(&current) == digest(key)))
 }
 
 /// Builds the restored node's record. A member of the same cluster keeps its ID. Any other node
 /// takes the ID of the node that made the backup, so that it inherits that node's replicas.
 fn record(
-    complete: &file::CheckedBackup,
-    before: Option<&NodeRecord>,
+    backup: &file::CheckedBackup,
+    previous: Option<&NodeRecord>,
     config: &Config,
-    how: &Restore<'_>,
+    options: &Restore<'_>,
 ) -> NodeRecord {
-    let note = complete.note.as_ref();
-    let same = |record: &&NodeRecord| note.is_none_or(|note| note.cluster == record.cluster);
-    let before = before.filter(same);
-    let id = config.node.id.or(before.map(|it| it.id)).or(note.map(|it| it.node));
-    let name = how.name.clone().or_else(|| before.map(|it| it.name.clone()));
+    let origin = backup.note.as_ref();
+    let is_same_cluster = |record: &&NodeRecord| origin.is_none_or(|origin| origin.cluster == record.cluster);
+    let previous = previous.filter(is_same_cluster);
+    let id = config.node.id.or(previous.map(|it| it.id)).or(origin.map(|it| it.node));
+    let name = options.name.clone().or_else(|| previous.map(|it| it.name.clone()));
     NodeRecord {
         id: id.unwrap_or(FIRST_NODE),
         name: name.unwrap_or_else(|| config.node.name.clone()),
-        cluster: match note {
-            Some(note) => note.cluster.clone(),
-            None => before.map(|it| it.cluster.clone()).unwrap_or_default(),
+        cluster: match origin {
+            Some(origin) => origin.cluster.clone(),
+            None => previous.map(|it| it.cluster.clone()).unwrap_or_default(),
         },
         joined: false,
-        epoch: before.map_or(0, |it| it.epoch).max(note.map_or(0, |it| it.epoch)),
+        epoch: previous.map_or(0, |it| it.epoch).max(origin.map_or(0, |it| it.epoch)),
         alone: true,
         members: std::collections::BTreeMap::new(),
     }

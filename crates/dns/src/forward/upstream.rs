@@ -118,22 +118,22 @@ impl Upstream {
         health.down || health.looping || !health.probed
     }
 
-    /// Records the result of a probe. `came_back` means that it looped back to this server.
-    pub(crate) fn probed(&self, answered: bool, came_back: bool) {
+    /// Records the result of a probe. `looped` means that it looped back to this server.
+    pub(crate) fn probed(&self, answered: bool, looped: bool) {
         let address = self.address;
         let mut health = self.health();
         // An unanswered probe proves nothing, so it is repeated.
-        health.probed |= answered || came_back;
-        if came_back && !health.looping {
+        health.probed |= answered || looped;
+        if looped && !health.looping {
             tracing::warn!(%address, "upstream `{address}` forwards queries back to this server; skipping it");
         }
-        if !came_back && answered && health.looping {
+        if !looped && answered && health.looping {
             // Probe once more: the loop may be gone only because another server in it detected it
             // too.
             health.probed = false;
             tracing::info!(%address, "upstream `{address}` no longer forwards queries back to this server");
         }
-        health.looping = came_back || (health.looping && !answered);
+        health.looping = looped || (health.looping && !answered);
     }
 
     /// Records a query that was unanswered or overtaken by another upstream. Returns whether that
@@ -142,19 +142,19 @@ impl Upstream {
         self.failed.fetch_add(1, Relaxed);
         let mut health = self.health();
         health.failures = health.failures.saturating_add(1);
-        let falls = !health.down && health.failures >= MAX_FAILURES;
-        if falls {
+        let went_down = !health.down && health.failures >= MAX_FAILURES;
+        if went_down {
             health.down = true;
             tracing::warn!(address = %self.address, "upstream `{}` is not responding", self.address);
         }
-        falls
+        went_down
     }
 
-    fn served(&self, took: Duration) {
+    fn served(&self, elapsed: Duration) {
         self.answered.fetch_add(1, Relaxed);
         let mut health = self.health();
         health.failures = 0;
-        health.round_trip = Some(health.round_trip.map_or(took, |old| (old * 7 + took) / 8));
+        health.round_trip = Some(health.round_trip.map_or(elapsed, |old| (old * 7 + elapsed) / 8));
         if health.down {
             health.down = false;
             tracing::info!(address = %self.address, "upstream `{}` is responding again", self.address);
@@ -169,10 +169,10 @@ impl Upstream {
         limit: Duration,
     ) -> Result<Reply, ExchangeError> {
         let started = Instant::now();
-        let asked = timeout(limit, async {
-            let extended = !self.health().without_edns;
-            let reply = self.once(query, extended).await?;
-            if extended && matches!(reply.rcode, rcode::FORMERR | rcode::NOTIMP) {
+        let attempt = timeout(limit, async {
+            let use_edns = !self.health().without_edns;
+            let reply = self.once(query, use_edns).await?;
+            if use_edns && matches!(reply.rcode, rcode::FORMERR | rcode::NOTIMP) {
                 let plain = self.once(query, false).await?;
                 if !matches!(plain.rcode, rcode::FORMERR | rcode::NOTIMP) {
                     self.health().without_edns = true;
@@ -181,18 +181,18 @@ impl Upstream {
             }
             Ok(reply)
         });
-        let result = asked.await.unwrap_or(Err(ExchangeError::Silent));
+        let result = attempt.await.unwrap_or(Err(ExchangeError::Silent));
         if result.is_ok() {
             self.served(started.elapsed());
         }
         result
     }
 
-    async fn once(&self, query: &Query, extended: bool) -> Result<Reply, ExchangeError> {
+    async fn once(&self, query: &Query, use_edns: bool) -> Result<Reply, ExchangeError> {
         let mut query = query.clone();
         // Use a random ID and port for each query to resist spoofing.
         query.id = rand::random();
-        let message = question(&query, extended);
+        let message = question(&query, use_edns);
         match self.over_udp(&query, &message).await? {
             Some(reply) if !reply.truncated => Ok(reply),
             _ => self.over_tcp(&query, &message).await,
@@ -206,11 +206,11 @@ impl Upstream {
         query: &Query,
         message: &[u8],
     ) -> Result<Option<Reply>, ExchangeError> {
-        let any: SocketAddr = match self.address {
+        let wildcard: SocketAddr = match self.address {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
             SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
         };
-        let socket = UdpSocket::bind(any).await?;
+        let socket = UdpSocket::bind(wildcard).await?;
         socket.connect(self.address).await?;
         socket.send(message).await?;
         let mut buffer = [0; 4096];
@@ -247,7 +247,7 @@ impl Upstream {
 }
 
 /// Encodes the query message.
-fn question(query: &Query, extended: bool) -> Vec<u8> {
+fn question(query: &Query, use_edns: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(&query.id.to_be_bytes());
     out.extend_from_slice(&(query.flags | wire::flag::RD).to_be_bytes());
@@ -255,7 +255,7 @@ fn question(query: &Query, extended: bool) -> Vec<u8> {
     out.extend_from_slice(query.name());
     out.extend_from_slice(&query.kind.to_be_bytes());
     out.extend_from_slice(&wire::CLASS_IN.to_be_bytes());
-    let edns = extended.then_some(Edns { size: wire::UDP_SIZE, dnssec: query.dnssec() });
+    let edns = use_edns.then_some(Edns { size: wire::UDP_SIZE, dnssec: query.dnssec() });
     let opt = wire::push_opt(&mut out, edns, 0);
     wire::set_counts(&mut out, [0, 0, opt]);
     out

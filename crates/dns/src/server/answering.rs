@@ -126,7 +126,7 @@ impl QueryHandler {
         packet: &[u8],
         source: SocketAddr,
         transport: Transport,
-        (turn, now): (usize, u64),
+        (rotation, now): (usize, u64),
         out: &mut Vec<u8>,
     ) -> FastOutcome {
         counters.queries.fetch_add(1, Relaxed);
@@ -148,7 +148,7 @@ impl QueryHandler {
         match scan {
             Scan::Query(query) => {
                 let from = (source, transport);
-                self.look_up(view, counters, packet, &query, from, (turn, now), out)
+                self.look_up(view, counters, packet, &query, from, (rotation, now), out)
             }
             Scan::Odd | Scan::Noise => {
                 counters.odd.fetch_add(1, Relaxed);
@@ -164,17 +164,17 @@ impl QueryHandler {
         packet: &[u8],
         query: &Query,
         (source, transport): (SocketAddr, Transport),
-        (turn, now): (usize, u64),
+        (rotation, now): (usize, u64),
         out: &mut Vec<u8>,
     ) -> FastOutcome {
         let limit = transport.limit(query);
-        if answer::answer(out, packet, query, &view.zone, turn, limit) {
+        if answer::answer(out, packet, query, &view.zone, rotation, limit) {
             counters.local.fetch_add(1, Relaxed);
             return FastOutcome::Answered;
         }
         if view.zone.may_be_short(query.name()) {
-            if let Some(asker) = view.asker(source)
-                && answer::answer_short(out, packet, query, (&view.zone, asker), turn, limit)
+            if let Some(client) = view.asker(source)
+                && answer::answer_short(out, packet, query, (&view.zone, client), rotation, limit)
             {
                 counters.local.fetch_add(1, Relaxed);
                 return FastOutcome::Answered;
@@ -231,22 +231,22 @@ impl QueryHandler {
         _place: &WaitPermit,
     ) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(256);
-        let plain;
+        let normalized;
         let (packet, query) = match wire::scan(packet) {
             Scan::Query(query) => (packet, query),
             Scan::Noise => return None,
             Scan::Odd => match slow_path::normalize(packet) {
                 SlowPathOutcome::Refused(answer) => return Some(answer),
                 SlowPathOutcome::Plain(bytes) => {
-                    plain = bytes;
-                    let Scan::Query(query) = wire::scan(&plain) else { return None };
-                    let turn = self.turn.fetch_add(1, Relaxed);
-                    let at = (turn, self.forwarder.now());
+                    normalized = bytes;
+                    let Scan::Query(query) = wire::scan(&normalized) else { return None };
+                    let rotation = self.turn.fetch_add(1, Relaxed);
+                    let at = (rotation, self.forwarder.now());
                     let view = self.view();
                     let done = self.look_up(
                         &view,
                         &self.counters,
-                        &plain,
+                        &normalized,
                         &query,
                         (source, transport),
                         at,
@@ -256,7 +256,7 @@ impl QueryHandler {
                     if done == FastOutcome::Answered {
                         return Some(out);
                     }
-                    (plain.as_slice(), query)
+                    (normalized.as_slice(), query)
                 }
             },
         };
@@ -292,8 +292,8 @@ impl QueryHandler {
 fn refuse(out: &mut Vec<u8>, packet: &[u8]) {
     out.clear();
     out.extend_from_slice(&packet[..2]);
-    let came = wire::u16_at(packet, 2).unwrap_or_default();
-    let flags = flag::QR | (came & (flag::OPCODE | flag::RD | flag::CD)) | rcode::REFUSED;
+    let query_flags = wire::u16_at(packet, 2).unwrap_or_default();
+    let flags = flag::QR | (query_flags & (flag::OPCODE | flag::RD | flag::CD)) | rcode::REFUSED;
     out.extend_from_slice(&flags.to_be_bytes());
     out.extend_from_slice(&[0; 8]);
 }

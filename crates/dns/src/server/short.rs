@@ -60,7 +60,7 @@ impl ServerState {
         &self,
         query: &Query,
         source: SocketAddr,
-        (strangers, now): (&UnmanagedClients, u64),
+        (unmanaged, now): (&UnmanagedClients, u64),
     ) -> bool {
         if !query.has(flag::RD) {
             return false;
@@ -71,7 +71,7 @@ impl ServerState {
             None => {
                 (is_searched || self.zone.may_be_object(query.name()))
                     && self.access.may_be_container(source.ip())
-                    && !strangers.has(source.ip(), now)
+                    && !unmanaged.has(source.ip(), now)
             }
         }
     }
@@ -86,10 +86,10 @@ impl QueryHandler {
         (source, transport): (SocketAddr, Transport),
     ) -> Option<Vec<u8>> {
         {
-            let (view, strangers) = (self.view(), (&self.strangers, self.forwarder.now()));
+            let (view, unmanaged) = (self.view(), (&self.strangers, self.forwarder.now()));
             // The container may have been reported since the fast path deferred the query.
             let is_known = query.has(flag::RD) && view.asker(source).is_some();
-            let is_ours = is_known || view.takes_longer(query, source, strangers);
+            let is_ours = is_known || view.takes_longer(query, source, unmanaged);
             if !view.zone.may_be_short(query.name()) || !is_ours {
                 return None;
             }
@@ -105,10 +105,10 @@ impl QueryHandler {
         let limit = transport.limit(query);
         let search = {
             let view = self.view();
-            let asker = view.asker(source)?;
+            let client = view.asker(source)?;
             let mut out = Vec::new();
-            let turn = self.next_turn();
-            if answer_short(&mut out, packet, query, (&view.zone, asker), turn, limit) {
+            let rotation = self.next_turn();
+            if answer_short(&mut out, packet, query, (&view.zone, client), rotation, limit) {
                 return Some(out);
             }
             if !is_word(query) || view.refers(source) {
@@ -139,18 +139,18 @@ impl QueryHandler {
         }
         let question = Query::ask(query.id, &name, query.kind);
         let entry = self.forwarder.resolve(&question).await?;
-        let asked =
+        let request =
             [&[0; wire::HEADER], name.as_slice(), &query.kind.to_be_bytes(), &[0, 1]].concat();
-        let mut found = Vec::new();
-        entry.write(&mut found, &asked, &question, self.forwarder.now(), wire::TCP_SIZE);
-        if wire::u16_at(&found, 2)? & 15 != rcode::OK {
+        let mut response = Vec::new();
+        entry.write(&mut response, &request, &question, self.forwarder.now(), wire::TCP_SIZE);
+        if wire::u16_at(&response, 2)? & 15 != rcode::OK {
             return None;
         }
         let mut out = Vec::new();
         wire::begin(&mut out, query, packet, 0, rcode::OK);
         let budget = limit.saturating_sub(if query.edns.is_some() { OPT_LENGTH } else { 0 });
         let mut count = 0;
-        for answer in Message::from_vec(&found).ok()?.answers {
+        for answer in Message::from_vec(&response).ok()?.answers {
             let data = match (&answer.data, query.kind) {
                 (RData::A(address), kind::A) => address.octets().to_vec(),
                 (RData::AAAA(address), kind::AAAA) => address.octets().to_vec(),

@@ -30,15 +30,15 @@ pub(super) struct Bound {
 }
 
 /// Binds `count` sockets for UDP and one for TCP.
-pub(super) fn bind(asked: SocketAddr, count: usize) -> io::Result<Bound> {
+pub(super) fn bind(requested: SocketAddr, count: usize) -> io::Result<Bound> {
     let mut attempt = 0;
     loop {
-        let udp = udp(asked, count)?;
+        let udp = udp(requested, count)?;
         let address = udp[0].local_addr()?;
         attempt += 1;
         match tcp(address) {
             Ok(tcp) => return Ok(Bound { address, udp, tcp }),
-            Err(error) if asked.port() != 0 || attempt == ATTEMPTS => return Err(error),
+            Err(error) if requested.port() != 0 || attempt == ATTEMPTS => return Err(error),
             Err(_) => {}
         }
     }
@@ -46,10 +46,10 @@ pub(super) fn bind(asked: SocketAddr, count: usize) -> io::Result<Bound> {
 
 /// Binds `count` UDP sockets. The first is bound without `SO_REUSEPORT`, to detect another process
 /// on the port even if that would share it.
-fn udp(asked: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
-    let make = || Socket::new(Domain::for_address(asked), Type::DGRAM, Some(Protocol::UDP));
+fn udp(requested: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
+    let make = || Socket::new(Domain::for_address(requested), Type::DGRAM, Some(Protocol::UDP));
     let first = make()?;
-    first.bind(&asked.into())?;
+    first.bind(&requested.into())?;
     first.set_reuse_port(true)?;
     let address: SocketAddr = UdpSocket::from(first.try_clone()?).local_addr()?;
     let mut sockets = vec![first];

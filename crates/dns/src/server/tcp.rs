@@ -32,7 +32,7 @@ struct ConnectionSlot {
 
 /// Accepts connections until `stop` is cancelled.
 pub(super) async fn serve(
-    answering: Arc<QueryHandler>,
+    handler: Arc<QueryHandler>,
     listener: TcpListener,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -43,42 +43,42 @@ pub(super) async fn serve(
             accepted = accept(&listener) => accepted,
             () = stop.cancelled() => return,
         };
-        let admitted = answering.view().access.admits(source.ip());
-        let seat = admitted.then(|| ConnectionSlot::take(&clients, source.ip(), &answering));
-        let Some(Some(seat)) = seat else {
-            answering.counters.refused.fetch_add(1, Relaxed);
+        let admitted = handler.view().access.admits(source.ip());
+        let slot = admitted.then(|| ConnectionSlot::take(&clients, source.ip(), &handler));
+        let Some(Some(slot)) = slot else {
+            handler.counters.refused.fetch_add(1, Relaxed);
             continue;
         };
-        let (answering, stop) = (Arc::clone(&answering), stop.clone());
+        let (handler, stop) = (Arc::clone(&handler), stop.clone());
         tasks.spawn(async move {
             tokio::select! {
-                () = serve_connection(&answering, stream, source) => {}
+                () = serve_connection(&handler, stream, source) => {}
                 () = stop.cancelled() => {}
             }
-            drop(seat);
+            drop(slot);
         });
     }
 }
 
 /// Answers the queries of one connection.
-async fn serve_connection(answering: &Arc<QueryHandler>, stream: TcpStream, source: SocketAddr) {
+async fn serve_connection(handler: &Arc<QueryHandler>, stream: TcpStream, source: SocketAddr) {
     let codec = LengthDelimitedCodec::builder().length_field_length(2).new_codec();
-    let (mut answers, mut queries) = Framed::new(stream, codec).split();
+    let (mut responses, mut queries) = Framed::new(stream, codec).split();
     let mut running = FuturesUnordered::new();
-    let idle = answering.tcp.idle;
+    let idle = handler.tcp.idle;
     let mut open = true;
     while open || !running.is_empty() {
-        let room = running.len() < answering.tcp.pipeline;
+        let has_capacity = running.len() < handler.tcp.pipeline;
         tokio::select! {
             Some(answer) = running.next(), if !running.is_empty() => {
                 let Some(answer): Option<Vec<u8>> = answer else { return };
                 // Disconnect a client that does not read.
-                if !matches!(timeout(idle, answers.send(Bytes::from(answer))).await, Ok(Ok(()))) {
+                if !matches!(timeout(idle, responses.send(Bytes::from(answer))).await, Ok(Ok(()))) {
                     return;
                 }
             }
-            query = timeout(idle, queries.next()), if open && room => match query {
-                Ok(Some(Ok(query))) => running.push(answer(answering, query, source)),
+            query = timeout(idle, queries.next()), if open && has_capacity => match query {
+                Ok(Some(Ok(query))) => running.push(answer(handler, query, source)),
                 Ok(None) => open = false,
                 Ok(Some(Err(_))) => return,
                 Err(_) if running.is_empty() => return,
@@ -91,34 +91,34 @@ async fn serve_connection(answering: &Arc<QueryHandler>, stream: TcpStream, sour
 /// Returns the response to one query, or `None` for a message that is not a query, which closes the
 /// connection.
 async fn answer(
-    answering: &Arc<QueryHandler>,
+    handler: &Arc<QueryHandler>,
     query: BytesMut,
     source: SocketAddr,
 ) -> Option<Vec<u8>> {
-    answering.counters.tcp.fetch_add(1, Relaxed);
+    handler.counters.tcp.fetch_add(1, Relaxed);
     let mut out = Vec::new();
-    let at = (answering.next_turn(), answering.forwarder.now());
+    let at = (handler.next_turn(), handler.forwarder.now());
     let fast = {
-        let view = answering.view();
-        let counters = &answering.counters;
-        answering.fast(&view, counters, &query, source, Transport::Tcp, at, &mut out)
+        let view = handler.view();
+        let counters = &handler.counters;
+        handler.fast(&view, counters, &query, source, Transport::Tcp, at, &mut out)
     };
     match fast {
         FastOutcome::Answered => Some(out),
         FastOutcome::Silent => None,
-        FastOutcome::Later => match answering.acquire_wait_permit(&query, &mut out) {
-            Some(place) => answering.slow(&query, (source, Transport::Tcp), &place).await,
+        FastOutcome::Later => match handler.acquire_wait_permit(&query, &mut out) {
+            Some(permit) => handler.slow(&query, (source, Transport::Tcp), &permit).await,
             None => Some(out),
         },
     }
 }
 
 impl ConnectionSlot {
-    fn take(clients: &Clients, client: IpAddr, answering: &QueryHandler) -> Option<Self> {
+    fn take(clients: &Clients, client: IpAddr, handler: &QueryHandler) -> Option<Self> {
         let mut counts = clients.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = counts.values().sum();
         let own = counts.get(&client).copied().unwrap_or_default();
-        if all >= answering.tcp.connections || own >= answering.tcp.per_client {
+        if all >= handler.tcp.connections || own >= handler.tcp.per_client {
             return None;
         }
         counts.insert(client, own + 1);

@@ -71,7 +71,7 @@ struct Bound {
 impl Worker {
     pub(super) fn start(
         number: usize,
-        answering: &Arc<QueryHandler>,
+        handler: &Arc<QueryHandler>,
         runtime: &Handle,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {
@@ -79,7 +79,7 @@ impl Worker {
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         epoll::add(&epoll, &wake, epoll::EventData::new_u64(WAKE), epoll::EventFlags::IN)?;
         let inner = Arc::new(Inner {
-            answering: Arc::clone(answering),
+            answering: Arc::clone(handler),
             counters: Counters::default(),
             sockets: Mutex::default(),
             epoll,
@@ -111,11 +111,11 @@ impl Worker {
     /// Removes the sockets of an address. They close after their last response is sent.
     pub(super) fn remove(&self, address: SocketAddr) {
         self.inner.sockets().by_token.retain(|_, bound| {
-            let stays = bound.address != address;
-            if !stays && let Err(error) = epoll::delete(&self.inner.epoll, &*bound.socket) {
+            let keep = bound.address != address;
+            if !keep && let Err(error) = epoll::delete(&self.inner.epoll, &*bound.socket) {
                 tracing::debug!(%error, "cannot remove a socket from epoll");
             }
-            stays
+            keep
         });
     }
 
@@ -179,7 +179,7 @@ impl Inner {
             let now = self.answering.forwarder.now();
             for index in 0..received {
                 let Some(source) = batch.begin(index) else { continue };
-                let turn = batch.turn;
+                let rotation = batch.turn;
                 let (packet, out) = batch.slot(index);
                 let fast = self.answering.fast(
                     &view,
@@ -187,14 +187,14 @@ impl Inner {
                     packet,
                     source,
                     Transport::Udp,
-                    (turn, now),
+                    (rotation, now),
                     out,
                 );
                 match fast {
                     FastOutcome::Answered => batch.finish(index, source),
                     FastOutcome::Silent => {}
                     FastOutcome::Later => match self.answering.acquire_wait_permit(packet, out) {
-                        Some(place) => self.later(&bound.socket, packet.to_vec(), source, place),
+                        Some(permit) => self.later(&bound.socket, packet.to_vec(), source, permit),
                         None => batch.finish(index, source),
                     },
                 }
@@ -214,16 +214,16 @@ impl Inner {
         socket: &Arc<UdpSocket>,
         packet: Vec<u8>,
         source: SocketAddr,
-        place: WaitPermit,
+        permit: WaitPermit,
     ) {
-        let (answering, socket) = (Arc::clone(&self.answering), Arc::clone(socket));
+        let (handler, socket) = (Arc::clone(&self.answering), Arc::clone(socket));
         let task = async move {
-            let answer = answering.slow(&packet, (source, Transport::Udp), &place).await;
+            let answer = handler.slow(&packet, (source, Transport::Udp), &permit).await;
             let Some(answer) = answer else { return };
             let flags = MsgFlags::MSG_DONTWAIT.bits();
             let sent = SockRef::from(&*socket).send_to_with_flags(&answer, &source.into(), flags);
             if sent.is_err() {
-                answering.counters.unsent.fetch_add(1, Relaxed);
+                handler.counters.unsent.fetch_add(1, Relaxed);
             }
         };
         self.tasks.spawn_on(task, &self.runtime);
@@ -278,8 +278,8 @@ impl Batch {
             None,
         )?;
         for message in messages {
-            let cut = message.flags.contains(MsgFlags::MSG_TRUNC);
-            let source = message.address.filter(|_| !cut).and_then(|it| source_of(&it));
+            let truncated = message.flags.contains(MsgFlags::MSG_TRUNC);
+            let source = message.address.filter(|_| !truncated).and_then(|it| source_of(&it));
             self.received.push((message.bytes, source));
         }
         Ok(self.received.len())

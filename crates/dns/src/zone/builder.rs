@@ -159,8 +159,8 @@ impl ZoneBuilder {
             self.shared_paths(replica.network, replica.group, replica.name).into_iter().flatten()
         {
             self.enter(&path, replica, own.as_deref());
-            if let Some(any) = self.any_path(&path) {
-                let records = self.names.entry(any).or_default();
+            if let Some(any_name) = self.any_path(&path) {
+                let records = self.names.entry(any_name).or_default();
                 add_addresses(records, replica.addresses);
             }
         }
@@ -187,11 +187,11 @@ impl ZoneBuilder {
         address: Ipv4Addr,
     ) -> &mut Self {
         for (index, name) in names.iter().enumerate() {
-            let [_, short] = self.shared_paths(network, group, name);
-            let Some(short) = short else { continue };
-            self.names.entry(short.clone()).or_default().service_addresses.insert(address);
+            let [_, svc_path] = self.shared_paths(network, group, name);
+            let Some(svc_path) = svc_path else { continue };
+            self.names.entry(svc_path.clone()).or_default().service_addresses.insert(address);
             if index == 0 {
-                self.pointer(address.into(), &short);
+                self.pointer(address.into(), &svc_path);
             }
         }
         self
@@ -226,8 +226,8 @@ impl ZoneBuilder {
     /// Builds the names as a separately replaceable part of a zone with the same domain.
     pub fn part(&self) -> ZonePart {
         let encoded = |names: &BTreeMap<Vec<u8>, Records>| {
-            let each = names.iter();
-            each.map(|(path, it)| (path.as_slice().into(), it.encode(self.ttl, &self.apex)))
+            let entries = names.iter();
+            entries.map(|(path, it)| (path.as_slice().into(), it.encode(self.ttl, &self.apex)))
                 .collect()
         };
         ZonePart {

@@ -80,11 +80,11 @@ impl Node {
 
     /// Merges the records of these nodes.
     pub(super) fn of_all<'n>(nodes: impl Iterator<Item = &'n Self> + Clone) -> Self {
-        let of = |kind: u16| {
+        let merge_kind = |kind: u16| {
             let sets = nodes.clone().filter_map(move |node| node.set(kind));
             sets.clone().next().is_some().then(|| RrSet::of_all(kind, sets))
         };
-        Self { sets: ORDER.into_iter().filter_map(of).collect() }
+        Self { sets: ORDER.into_iter().filter_map(merge_kind).collect() }
     }
 }
 
@@ -99,8 +99,8 @@ impl Records {
                 sets.push(RrSet { one: self.one, ..RrSet::new(kind, ttl, &datas, &extra) });
             }
         };
-        let (services, none) = (&self.service_addresses, &BTreeSet::new());
-        let (v4, v6) = if services.is_empty() { (&self.v4, &self.v6) } else { (services, none) };
+        let (services, empty) = (&self.service_addresses, &BTreeSet::new());
+        let (v4, v6) = if services.is_empty() { (&self.v4, &self.v6) } else { (services, empty) };
         add(kind::A, v4.iter().map(|it| it.octets().to_vec()).collect(), Vec::new());
         add(kind::AAAA, v6.iter().map(|it| it.octets().to_vec()).collect(), Vec::new());
         let mut extra = Vec::new();
@@ -188,9 +188,9 @@ pub(crate) fn record(kind: u16, ttl: u32, data: &[u8]) -> Vec<u8> {
 /// Encodes text as character strings of at most 255 bytes each.
 fn character_strings(text: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() + 1);
-    for piece in text.as_bytes().chunks(255) {
-        out.push(piece.len() as u8);
-        out.extend_from_slice(piece);
+    for chunk in text.as_bytes().chunks(255) {
+        out.push(chunk.len() as u8);
+        out.extend_from_slice(chunk);
     }
     if out.is_empty() {
         out.push(0);

@@ -98,8 +98,8 @@ impl Zone {
     /// Returns whether an absolute name has few enough labels to be a short name. This cheaply
     /// rules out most names.
     pub(crate) fn may_be_short(&self, name: &[u8]) -> bool {
-        let most = self.groups.most_labels;
-        most > 0 && count_labels(name) <= most + 1
+        let max_labels = self.groups.most_labels;
+        max_labels > 0 && count_labels(name) <= max_labels + 1
     }
 
     /// Returns whether an absolute name could refer to an object for some container.
@@ -113,19 +113,19 @@ impl Zone {
 
     /// Resolves an absolute lowercase name outside the domain for a container. Returns `None` if no
     /// object matches, or if objects in several other groups do.
-    pub(crate) fn find_short(&self, name: &[u8], asker: &ClientContainer) -> Option<&Node> {
+    pub(crate) fn find_short(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
         let name = name.strip_suffix(&[0]).filter(|name| !name.is_empty())?;
-        let own = self.object(name, &asker.group, asker, Lookup::Service);
+        let own = self.object(name, &client.group, client, Lookup::Service);
         let Some((first, group)) = split_last(name) else {
-            return own.or_else(|| self.of_other_group(name, asker, Lookup::Service));
+            return own.or_else(|| self.of_other_group(name, client, Lookup::Service));
         };
-        own.or_else(|| self.object(first, group, asker, Lookup::Service)).or_else(|| {
+        own.or_else(|| self.object(first, group, client, Lookup::Service)).or_else(|| {
             let object = name.strip_prefix(TASKS)?;
             if self.groups.has(TASKS, object) {
                 return None;
             }
-            self.object(object, &asker.group, asker, Lookup::Replicas)
-                .or_else(|| self.of_other_group(object, asker, Lookup::Replicas))
+            self.object(object, &client.group, client, Lookup::Replicas)
+                .or_else(|| self.of_other_group(object, client, Lookup::Replicas))
         })
     }
 
@@ -135,14 +135,14 @@ impl Zone {
     fn of_other_group(
         &self,
         name: &[u8],
-        asker: &ClientContainer,
+        client: &ClientContainer,
         lookup: Lookup,
     ) -> Option<&Node> {
         if split_last(name).is_some() {
             return None;
         }
         let groups = self.groups.by_name.get(name)?.keys();
-        let mut found = groups.filter_map(|group| self.object(name, group, asker, lookup));
+        let mut found = groups.filter_map(|group| self.object(name, group, client, lookup));
         let node = found.next()?;
         found.next().is_none().then_some(node)
     }
@@ -153,14 +153,14 @@ impl Zone {
         &self,
         name: &[u8],
         group: &[u8],
-        asker: &ClientContainer,
+        client: &ClientContainer,
         lookup: Lookup,
     ) -> Option<&Node> {
         if !self.groups.has(name, group) {
             return None;
         }
         let mut empty = None;
-        for network in &asker.networks {
+        for network in &client.networks {
             let node = match lookup {
                 Lookup::Service => {
                     self.at(&[name, group, network, &[SHORT.len() as u8], SHORT.as_bytes()])

@@ -57,12 +57,12 @@ impl Table {
         if names.is_empty() {
             return;
         }
-        let mut own = Vec::with_capacity(names.len());
+        let mut part_names = Vec::with_capacity(names.len());
         for (name, node) in names {
-            own.push(name.clone());
+            part_names.push(name.clone());
             self.add(name, part, node);
         }
-        self.parts.insert(Arc::clone(part), own);
+        self.parts.insert(Arc::clone(part), part_names);
     }
 
     fn add(&mut self, name: Box<[u8]>, part: &Arc<str>, node: Node) {
@@ -74,14 +74,14 @@ impl Table {
                 Owners::One(Arc::clone(part))
             }
             Owners::One(other) => {
-                let said = vec![(other, std::mem::take(&mut entry.node)), (Arc::clone(part), node)];
-                entry.node = Node::of_all(said.iter().map(|(_, node)| node));
-                Owners::Several(said)
+                let owners = vec![(other, std::mem::take(&mut entry.node)), (Arc::clone(part), node)];
+                entry.node = Node::of_all(owners.iter().map(|(_, node)| node));
+                Owners::Several(owners)
             }
-            Owners::Several(mut said) => {
-                said.push((Arc::clone(part), node));
-                entry.node = Node::of_all(said.iter().map(|(_, node)| node));
-                Owners::Several(said)
+            Owners::Several(mut owners) => {
+                owners.push((Arc::clone(part), node));
+                entry.node = Node::of_all(owners.iter().map(|(_, node)| node));
+                Owners::Several(owners)
             }
         };
     }
@@ -89,16 +89,16 @@ impl Table {
     fn remove(&mut self, name: &[u8], part: &Arc<str>) {
         let Some(entry) = self.entries.get_mut(name) else { return };
         entry.by = match std::mem::take(&mut entry.by) {
-            Owners::Several(mut said) => {
-                said.retain(|(other, _)| other != part);
-                if let [_] = said.as_slice()
-                    && let Some((other, node)) = said.pop()
+            Owners::Several(mut owners) => {
+                owners.retain(|(other, _)| other != part);
+                if let [_] = owners.as_slice()
+                    && let Some((other, node)) = owners.pop()
                 {
                     entry.node = node;
                     Owners::One(other)
                 } else {
-                    entry.node = Node::of_all(said.iter().map(|(_, node)| node));
-                    Owners::Several(said)
+                    entry.node = Node::of_all(owners.iter().map(|(_, node)| node));
+                    Owners::Several(owners)
                 }
             }
             Owners::One(other) if other != *part => Owners::One(other),

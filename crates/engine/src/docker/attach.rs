@@ -28,16 +28,16 @@ impl DockerEngine {
         id: &str,
         stdin: bool,
     ) -> Result<ExecSession, Error> {
-        let task = OperationContext::container("attach to", id);
+        let context = OperationContext::container("attach to", id);
         if !is_name(id) {
-            return Err(task.refused("invalid container name"));
+            return Err(context.refused("invalid container name"));
         }
         let (api, limit) = (self.connection.api().await?, self.connection.limits.read);
         let options = AttachContainerOptionsBuilder::new().stream(true).stdout(true).stderr(true);
         let attach = api.docker.attach_container(id, Some(options.stdin(stdin).build()));
         let attached =
-            tokio::time::timeout(limit, attach).await.map_err(|_| task.timeout(limit))?;
-        let attached = attached.map_err(|error| self.classify(&task, error))?;
+            tokio::time::timeout(limit, attach).await.map_err(|_| context.timeout(limit))?;
+        let attached = attached.map_err(|error| self.classify(&context, error))?;
         let (input, receiver) = mpsc::channel(16);
         if stdin {
             tokio::spawn(feed(receiver, attached.input));
@@ -46,13 +46,13 @@ impl DockerEngine {
         let control = Control {
             api,
             id: id.to_owned(),
-            task: task.clone(),
+            task: context.clone(),
             endpoint: endpoint.clone(),
             limit,
         };
         let output = attached
             .output
-            .map(move |item| item.map(chunk).map_err(|e| classify(&endpoint, &task, e)));
+            .map(move |item| item.map(chunk).map_err(|e| classify(&endpoint, &context, e)));
         Ok(ExecSession { input, output: output.boxed(), control: Box::new(control) })
     }
 }
@@ -81,8 +81,8 @@ impl ExecControl for Control {
     /// Waits without a timeout, because a process may close its output long before it exits.
     fn exit_code(&self) -> BoxFuture<'_, Result<i64, Error>> {
         async move {
-            let mut answers = Box::pin(self.api.docker.wait_container(&self.id, None));
-            match answers.next().await {
+            let mut responses = Box::pin(self.api.docker.wait_container(&self.id, None));
+            match responses.next().await {
                 Some(Ok(answer)) => Ok(answer.status_code),
                 Some(Err(ApiError::DockerContainerWaitError { code, .. })) => Ok(code),
                 Some(Err(error)) => Err(classify(&self.endpoint, &self.task, error)),

@@ -123,8 +123,8 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(endpoint: Endpoint) -> Self {
-        let (limits, watchman) = (Limits::default(), Arc::default());
-        Self { endpoint, limits, api: RwLock::new(None), watchman }
+        let (limits, guard) = (Limits::default(), Arc::default());
+        Self { endpoint, limits, api: RwLock::new(None), watchman: guard }
     }
 
     /// Returns the pool, negotiating one if needed. Callers negotiate concurrently, because
@@ -134,11 +134,11 @@ impl Connection {
         if let Some(api) = known {
             return Ok(api);
         }
-        let task = OperationContext::engine("report its version");
+        let context = OperationContext::engine("report its version");
         let negotiation = negotiate(&self.endpoint, &self.watchman);
         let api = match tokio::time::timeout(self.limits.read, negotiation).await {
-            Ok(result) => Arc::new(result.map_err(|e| classify(&self.endpoint, &task, e))?),
-            Err(_) => return Err(task.timeout(self.limits.read)),
+            Ok(result) => Arc::new(result.map_err(|e| classify(&self.endpoint, &context, e))?),
+            Err(_) => return Err(context.timeout(self.limits.read)),
         };
         *self.api.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&api));
         tracing::debug!(endpoint = %self.endpoint, api = %api.version, "connected to engine");
@@ -157,7 +157,7 @@ impl Connection {
     /// them.
     pub(super) async fn try_call<T, F>(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         limit: Duration,
         call: impl Fn(Arc<Api>) -> F,
     ) -> Result<Result<T, ApiError>, Error>
@@ -181,7 +181,7 @@ impl Connection {
                     Ok(Err(error))
                 }
                 Ok(Ok(value)) => Ok(Ok(value)),
-                Err(_) => Err(task.timeout(limit)),
+                Err(_) => Err(context.timeout(limit)),
             };
         }
     }
@@ -189,30 +189,30 @@ impl Connection {
     /// Makes one call with a timeout and classifies any error.
     pub(super) async fn call<T, F>(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         limit: Duration,
         call: impl Fn(Arc<Api>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, ApiError>>,
     {
-        self.try_call(task, limit, call).await?.map_err(|e| classify(&self.endpoint, task, e))
+        self.try_call(context, limit, call).await?.map_err(|e| classify(&self.endpoint, context, e))
     }
 }
 
 async fn negotiate(
     endpoint: &Endpoint,
-    watchman: &Arc<SocketActivationGuard>,
+    guard: &Arc<SocketActivationGuard>,
 ) -> Result<Api, ApiError> {
     let prefix = Arc::new(OnceLock::new());
     let docker = match endpoint {
         Endpoint::Unix(path) => {
             let path: Arc<std::path::Path> = path.as_path().into();
-            let watchman = Arc::clone(watchman);
+            let guard = Arc::clone(guard);
             let connector = tower::service_fn(move |_: Uri| {
-                let (path, watchman) = (Arc::clone(&path), Arc::clone(&watchman));
+                let (path, guard) = (Arc::clone(&path), Arc::clone(&guard));
                 Box::pin(async move {
-                    watchman.check(&path)?;
+                    guard.check(&path)?;
                     UnixStream::connect(path).await.map(TokioIo::new)
                 })
             });
@@ -231,7 +231,7 @@ async fn negotiate(
     let offered = offered.as_deref().and_then(ApiVersion::parse);
     let version = offered.ok_or(ApiError::APIVersionParseError {})?.min(newest);
     let _ = prefix.set(format!("/v{version}"));
-    watchman.answered();
+    guard.answered();
     Ok(Api { docker, version })
 }
 

@@ -17,26 +17,26 @@ impl DockerEngine {
     /// Previously used mounts are not checked.
     pub(super) async fn check_compose(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<(), Error> {
         if !spec.mounts.iter().any(is_new) {
             return Ok(());
         }
-        let running = self.of_compose(task, false).await?;
+        let running = self.of_compose(context, false).await?;
         match running.iter().find_map(|summary| shared(summary, spec)) {
-            Some(conflict) => Err(task.conflict(conflict)),
+            Some(conflict) => Err(context.conflict(conflict)),
             None => Ok(()),
         }
     }
 
     /// Adds the Compose project to a name conflict error if a Compose container holds the name.
-    pub(super) async fn name_of_compose(&self, task: &OperationContext, error: Error) -> Error {
+    pub(super) async fn name_of_compose(&self, context: &OperationContext, error: Error) -> Error {
         let Error::Conflict { conflict: Conflict::Name(name), .. } = &error else { return error };
-        let Ok(all) = self.of_compose(task, true).await else { return error };
+        let Ok(all) = self.of_compose(context, true).await else { return error };
         let holder = all.iter().find(|summary| container_name(summary) == *name);
         match holder.and_then(project) {
-            Some(project) => task.conflict(Conflict::Compose {
+            Some(project) => context.conflict(Conflict::Compose {
                 what: format!("the name `{name}`"),
                 container: name.clone(),
                 project,
@@ -47,12 +47,12 @@ impl DockerEngine {
 
     async fn of_compose(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         all: bool,
     ) -> Result<Vec<ContainerSummary>, Error> {
         let filters = HashMap::from([("label", vec![COMPOSE_PROJECT.to_owned()])]);
         let options = ListContainersOptionsBuilder::new().all(all).filters(&filters).build();
-        let found = self.connection.call(task, self.connection.limits.read, |api| {
+        let found = self.connection.call(context, self.connection.limits.read, |api| {
             let options = options.clone();
             async move { api.docker.list_containers(Some(options)).await }
         });

@@ -51,11 +51,11 @@ pub(super) struct CachedInspection {
 
 impl DockerEngine {
     pub(super) async fn summaries(&self) -> Result<Vec<ContainerSummary>, Error> {
-        let task = OperationContext::engine("list containers");
+        let context = OperationContext::engine("list containers");
         let options =
             ListContainersOptionsBuilder::new().all(true).filters(&self.owner_filter()).build();
         self.connection
-            .call(&task, self.connection.limits.read, |api| {
+            .call(&context, self.connection.limits.read, |api| {
                 let options = options.clone();
                 async move { api.docker.list_containers(Some(options)).await }
             })
@@ -67,48 +67,48 @@ impl DockerEngine {
         self.collect_file_volumes(&summaries).await;
         summaries.retain(|summary| !is_helper(summary));
         // Collected first: the compiler cannot prove a lazy stream of these futures `Send`.
-        let looks: Vec<_> = summaries.iter().map(|summary| self.complete(summary)).collect();
+        let inspections: Vec<_> = summaries.iter().map(|summary| self.complete(summary)).collect();
         let containers: Vec<Option<Container>> =
-            stream::iter(looks).buffer_unordered(PARALLEL).try_collect().await?;
+            stream::iter(inspections).buffer_unordered(PARALLEL).try_collect().await?;
         let mut containers: Vec<Container> = containers.into_iter().flatten().collect();
         containers.sort_by(|a, b| a.name.cmp(&b.name));
-        let present = |id: &String| summaries.iter().any(|s| s.id.as_ref() == Some(id));
-        self.with_known(|known| known.retain(|id, _| present(id)));
+        let is_listed = |id: &String| summaries.iter().any(|s| s.id.as_ref() == Some(id));
+        self.with_known(|cache| cache.retain(|id, _| is_listed(id)));
         Ok(containers)
     }
 
     /// Adds the fields that the list call omits. Only containers that have exited, or were started
     /// since the last inspection, need an extra call.
     async fn complete(&self, summary: &ContainerSummary) -> Result<Option<Container>, Error> {
-        let brief = from_summary(summary);
-        if brief.state == EngineState::Created {
-            self.with_owned(|owned| owned.insert(brief.id.clone()));
-            return Ok(Some(brief));
+        let listed = from_summary(summary);
+        if listed.state == EngineState::Created {
+            self.with_owned(|owned| owned.insert(listed.id.clone()));
+            return Ok(Some(listed));
         }
-        let mark = start_mark(summary);
-        if brief.state == EngineState::Running && !mark.is_empty() {
-            let known = self.with_known(|known| known.get(&brief.id).cloned());
-            if let Some(known) = known.filter(|known| known.mark == mark) {
-                let Container { name, health, .. } = brief;
-                return Ok(Some(Container { name, health, ..known.container }));
+        let fingerprint = start_mark(summary);
+        if listed.state == EngineState::Running && !fingerprint.is_empty() {
+            let cache = self.with_known(|cache| cache.get(&listed.id).cloned());
+            if let Some(cache) = cache.filter(|cache| cache.mark == fingerprint) {
+                let Container { name, health, .. } = listed;
+                return Ok(Some(Container { name, health, ..cache.container }));
             }
         }
-        let Some(container) = self.inspect_container(&brief.id).await? else { return Ok(None) };
+        let Some(container) = self.inspect_container(&listed.id).await? else { return Ok(None) };
         if container.state == EngineState::Running {
-            let entry = CachedInspection { mark, container: container.clone() };
-            self.with_known(|known| known.insert(brief.id.clone(), entry));
+            let entry = CachedInspection { mark: fingerprint, container: container.clone() };
+            self.with_known(|cache| cache.insert(listed.id.clone(), entry));
         }
         Ok(Some(container))
     }
 
     pub(super) async fn inspect_container(&self, id: &str) -> Result<Option<Container>, Error> {
-        let task = OperationContext::container("inspect", id);
+        let context = OperationContext::container("inspect", id);
         if !is_name(id) {
-            return Err(task.refused("invalid container name"));
+            return Err(context.refused("invalid container name"));
         }
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| async move {
+            .try_call(&context, self.connection.limits.read, |api| async move {
                 api.docker.inspect_container(id, None::<InspectContainerOptions>).await
             })
             .await?;
@@ -122,52 +122,52 @@ impl DockerEngine {
                 Ok(Some(container))
             }
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
     /// Returns the container's id if it exists, or an error if it has another owner. Labels are
     /// immutable, so verified ids are cached.
-    async fn our_id(&self, task: &OperationContext, id: &str) -> Result<Option<String>, Error> {
+    async fn our_id(&self, context: &OperationContext, id: &str) -> Result<Option<String>, Error> {
         if self.with_owned(|owned| owned.contains(id)) {
             return Ok(Some(id.to_owned()));
         }
         match self.inspect_container(id).await? {
             None => Ok(None),
             Some(container) if self.owner.owns(&container.labels) => Ok(Some(container.id)),
-            Some(_) => Err(task.not_ours()),
+            Some(_) => Err(context.not_ours()),
         }
     }
 
     pub(super) async fn create_container(
         &self,
         spec: &EngineSpec,
-        own: &Ownership,
+        ownership: &Ownership,
     ) -> Result<String, Error> {
-        let task = OperationContext::container("create", &spec.name).with_image(&spec.image);
-        if own.owner() != self.owner {
-            return Err(task.not_ours());
+        let context = OperationContext::container("create", &spec.name).with_image(&spec.image);
+        if ownership.owner() != self.owner {
+            return Err(context.not_ours());
         }
         if !is_name(&spec.name) {
             return Err(
-                task.refused("a container name may contain only letters, digits, `.`, `_` and `-`")
+                context.refused("a container name may contain only letters, digits, `.`, `_` and `-`")
             );
         }
         if !is_image_reference(&spec.image) {
-            return Err(task.refused(format!("invalid image reference `{}`", spec.image)));
+            return Err(context.refused(format!("invalid image reference `{}`", spec.image)));
         }
         if let Some(reason) = spec.files.iter().find_map(files::path_error) {
-            return Err(task.refused(reason));
+            return Err(context.refused(reason));
         }
-        self.check_networks(&task, spec).await?;
-        self.check_compose(&task, spec).await?;
+        self.check_networks(&context, spec).await?;
+        self.check_compose(&context, spec).await?;
         if spec.originals.is_empty() {
-            return self.create_with_files(&task, spec, own).await;
+            return self.create_with_files(&context, spec, ownership).await;
         }
         let mut spec = spec.clone();
         loop {
             let mounted = spec.with_originals_mounted();
-            let created = self.create_with_files(&task, &mounted, own).await;
+            let created = self.create_with_files(&context, &mounted, ownership).await;
             let Err(Error::NoDirectory { path, .. }) = &created else { return created };
             let count = spec.originals.len();
             // The original was moved or deleted after the definition was applied: fall back to the
@@ -183,17 +183,17 @@ impl DockerEngine {
     /// Creates a container with its files, which are copied in or mounted from a dedicated volume.
     async fn create_with_files(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         spec: &EngineSpec,
-        own: &Ownership,
+        ownership: &Ownership,
     ) -> Result<String, Error> {
-        self.find_directories(task, spec).await?;
-        let Some((spec, file_volume)) = self.create_file_volume(task, spec).await? else {
-            return self.create_from(task, spec, own.labels(Timestamp::now())).await;
+        self.find_directories(context, spec).await?;
+        let Some((spec, file_volume)) = self.create_file_volume(context, spec).await? else {
+            return self.create_from(context, spec, ownership.labels(Timestamp::now())).await;
         };
-        let mut labels = own.labels(Timestamp::now());
+        let mut labels = ownership.labels(Timestamp::now());
         labels.insert(FILES.to_owned(), file_volume.clone());
-        let created = self.create_from(task, &spec, labels).await;
+        let created = self.create_from(context, &spec, labels).await;
         match &created {
             Ok(id) => self.record_file_volume(id, Some(&file_volume)),
             Err(_) => self.clear_file_volume(&file_volume).await,
@@ -204,19 +204,19 @@ impl DockerEngine {
     /// Creates a container whose files can all be copied in.
     async fn create_from(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         spec: &EngineSpec,
         labels: BTreeMap<String, String>,
     ) -> Result<String, Error> {
         let options = CreateContainerOptionsBuilder::new().name(&spec.name).build();
-        let entrypoint = self.missing_entrypoint(task, spec).await?;
+        let entrypoint = self.missing_entrypoint(context, spec).await?;
         let default_log = match spec.logging {
             Some(_) => None,
-            None => self.default_log_config(task, &spec.image).await?,
+            None => self.default_log_config(context, &spec.image).await?,
         };
         let created = self
             .connection
-            .call(task, self.connection.limits.change, |api| {
+            .call(context, self.connection.limits.change, |api| {
                 let plan = network_plan(spec, api.version);
                 let mut body = create_body(spec, labels.clone(), plan.mode, plan.at_creation);
                 if let Some(entrypoint) = &entrypoint {
@@ -233,12 +233,12 @@ impl DockerEngine {
                 }
             })
             .await;
-        let (id, warnings, afterwards) = match created {
+        let (id, warnings, deferred_networks) = match created {
             Ok(created) => created,
-            Err(error) => return Err(self.name_of_compose(task, error).await),
+            Err(error) => return Err(self.name_of_compose(context, error).await),
         };
         self.with_owned(|owned| owned.insert(id.clone()));
-        let finished = self.finish_creation(task, &id, spec, afterwards).await;
+        let finished = self.finish_creation(context, &id, spec, deferred_networks).await;
         if let Err(error) = finished {
             if let Err(left) = self.remove_container(&id, false).await {
                 tracing::warn!(container = %spec.name, error = %left, "failed to remove a partially created container");
@@ -256,18 +256,18 @@ impl DockerEngine {
     /// Makes no call if there are none.
     async fn check_networks(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<(), Error> {
         let wanted = user_networks(spec);
-        if let Some(bad) = wanted.iter().find(|name| !is_name(name)) {
-            return Err(task.refused(format!("invalid network name `{bad}`")));
+        if let Some(invalid) = wanted.iter().find(|name| !is_name(name)) {
+            return Err(context.refused(format!("invalid network name `{invalid}`")));
         }
         if wanted.is_empty() {
             return Ok(());
         }
-        let there = self.networks_named(task, &wanted).await?;
-        match wanted.iter().find(|name| !there.iter().any(|network| &network.name == *name)) {
+        let existing = self.networks_named(context, &wanted).await?;
+        match wanted.iter().find(|name| !existing.iter().any(|network| &network.name == *name)) {
             Some(missing) => Err(OperationContext::network("join", missing).not_found()),
             None => Ok(()),
         }
@@ -275,7 +275,7 @@ impl DockerEngine {
 
     async fn finish_creation(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         id: &str,
         spec: &EngineSpec,
         networks: Vec<(String, EndpointSettings)>,
@@ -289,19 +289,19 @@ impl DockerEngine {
                 let request = request.clone();
                 async move { api.docker.connect_network(network, request).await }
             };
-            match self.connection.try_call(task, limit, connect).await? {
+            match self.connection.try_call(context, limit, connect).await? {
                 Ok(()) => {}
                 Err(error) if is_status(&error, 404) => {
                     return Err(self.classify(&OperationContext::network("join", network), error));
                 }
-                Err(error) => return Err(self.classify(task, error)),
+                Err(error) => return Err(self.classify(context, error)),
             }
         }
         let mut wanted = spec.files.clone();
         for seed in &spec.seeds {
             let is_new = |mount: &&Mount| is_seeded(spec, mount) && mount.target == seed.target;
             let Some(mount) = spec.mounts.iter().find(is_new) else { continue };
-            if !self.is_empty(task, id, &seed.target).await? {
+            if !self.is_empty(context, id, &seed.target).await? {
                 continue;
             }
             if mount.read_only {
@@ -318,20 +318,20 @@ impl DockerEngine {
         if wanted.is_empty() {
             return Ok(());
         }
-        let archive = files::archive(&wanted).map_err(|e| task.refused(e.to_string()))?;
-        self.upload(task, id, "/", archive).await
+        let archive = files::archive(&wanted).map_err(|e| context.refused(e.to_string()))?;
+        self.upload(context, id, "/", archive).await
     }
 
     /// Returns whether a directory or mount in a container is empty.
     pub(super) async fn is_empty(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         id: &str,
         path: &str,
     ) -> Result<bool, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         self.connection
-            .call(task, self.connection.limits.change, |api| {
+            .call(context, self.connection.limits.change, |api| {
                 let options = options.clone();
                 async move {
                     let mut archive = api.docker.download_from_container(id, Some(options));
@@ -348,13 +348,13 @@ impl DockerEngine {
     }
 
     pub(super) async fn start_container(&self, id: &str) -> Result<(), Error> {
-        let task = OperationContext::container("start", id);
+        let context = OperationContext::container("start", id);
         if !is_name(id) {
-            return Err(task.refused("invalid container name"));
+            return Err(context.refused("invalid container name"));
         }
         self.forget_start(id);
         self.connection
-            .call(&task, self.connection.limits.change, |api| async move {
+            .call(&context, self.connection.limits.change, |api| async move {
                 api.docker.start_container(id, None).await
             })
             .await
@@ -366,15 +366,15 @@ impl DockerEngine {
         signal: Option<&str>,
         timeout: Duration,
     ) -> Result<(), Error> {
-        let task = OperationContext::container("stop", id);
-        let Some(id) = self.our_id(&task, id).await? else { return Ok(()) };
+        let context = OperationContext::container("stop", id);
+        let Some(id) = self.our_id(&context, id).await? else { return Ok(()) };
         let id = id.as_str();
         self.forget_start(id);
         let api = self.connection.api().await?;
         let native = signal.is_none() || api.version >= ApiVersion::STOP_SIGNAL;
         let mut seconds = timeout.as_secs_f64().ceil() as i32;
         if let (false, Some(signal)) = (native, signal) {
-            if self.signal_and_wait(&task, id, signal, timeout).await? {
+            if self.signal_and_wait(&context, id, signal, timeout).await? {
                 return Ok(());
             }
             seconds = 0;
@@ -387,7 +387,7 @@ impl DockerEngine {
         let limit = timeout + self.connection.limits.change;
         let result = self
             .connection
-            .try_call(&task, limit, |api| {
+            .try_call(&context, limit, |api| {
                 let options = options.clone();
                 async move { api.docker.stop_container(id, Some(options)).await }
             })
@@ -395,7 +395,7 @@ impl DockerEngine {
         match result {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -403,7 +403,7 @@ impl DockerEngine {
     /// container has exited.
     async fn signal_and_wait(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         id: &str,
         signal: &str,
         timeout: Duration,
@@ -411,7 +411,7 @@ impl DockerEngine {
         let options = KillContainerOptionsBuilder::new().signal(signal).build();
         let result = self
             .connection
-            .try_call(task, self.connection.limits.change, |api| {
+            .try_call(context, self.connection.limits.change, |api| {
                 let options = options.clone();
                 async move { api.docker.kill_container(id, Some(options)).await }
             })
@@ -420,26 +420,26 @@ impl DockerEngine {
             Ok(()) => {}
             // Gone, or not running.
             Err(error) if is_status(&error, 404) || is_status(&error, 409) => return Ok(true),
-            Err(error) => return Err(self.classify(task, error)),
+            Err(error) => return Err(self.classify(context, error)),
         }
         match tokio::time::timeout(timeout, self.wait_for(id, "not-running")).await {
-            Ok(ended) => ended.map(|_| true),
+            Ok(exited) => exited.map(|_| true),
             Err(_) => Ok(false),
         }
     }
 
     pub(super) async fn rename_container(&self, id: &str, name: &str) -> Result<(), Error> {
-        let task =
+        let context =
             OperationContext { name: name.to_owned(), ..OperationContext::container("rename", id) };
         if !is_name(name) {
-            return Err(task.refused(format!("invalid container name `{name}`")));
+            return Err(context.refused(format!("invalid container name `{name}`")));
         }
-        let Some(id) = self.our_id(&task, id).await? else { return Err(task.not_found()) };
+        let Some(id) = self.our_id(&context, id).await? else { return Err(context.not_found()) };
         let id = id.as_str();
         let options = RenameContainerOptionsBuilder::new().name(name).build();
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.change, |api| {
+            .try_call(&context, self.connection.limits.change, |api| {
                 let options = options.clone();
                 async move { api.docker.rename_container(id, options).await }
             })
@@ -447,24 +447,24 @@ impl DockerEngine {
         match result {
             Ok(()) => Ok(()),
             Err(error) if error.to_string().contains("same name as") => Ok(()),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
     pub(super) async fn remove_container(&self, id: &str, with_volumes: bool) -> Result<(), Error> {
-        let task = OperationContext::container("remove", id);
-        let Some(id) = self.our_id(&task, id).await? else { return Ok(()) };
+        let context = OperationContext::container("remove", id);
+        let Some(id) = self.our_id(&context, id).await? else { return Ok(()) };
         let id = id.as_str();
         let limit = self.connection.limits.change;
         let options = RemoveContainerOptionsBuilder::new().force(true).v(with_volumes).build();
         let result = self
             .connection
-            .try_call(&task, limit, |api| {
+            .try_call(&context, limit, |api| {
                 let options = options.clone();
                 async move { api.docker.remove_container(id, Some(options)).await }
             })
             .await?;
-        let gone = match result {
+        let removed = match result {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
             // A removal is already in progress: wait for it.
@@ -476,43 +476,43 @@ impl DockerEngine {
                     // is gone.
                     Ok(Err(_)) if matches!(self.inspect_container(id).await, Ok(None)) => Ok(()),
                     Ok(Err(error)) => Err(error),
-                    Err(_) => Err(task.timeout(limit)),
+                    Err(_) => Err(context.timeout(limit)),
                 }
             }
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         };
-        if gone.is_ok() {
+        if removed.is_ok() {
             self.with_owned(|owned| owned.remove(id));
             self.forget_start(id);
             self.remove_file_volume_of(id).await;
         }
-        gone
+        removed
     }
 
     /// Waits for `condition` without a timeout and returns the exit code.
     pub(super) async fn wait_for(&self, id: &str, condition: &str) -> Result<i64, Error> {
-        let task = OperationContext::container("wait for", id);
+        let context = OperationContext::container("wait for", id);
         if !is_name(id) {
-            return Err(task.refused("invalid container name"));
+            return Err(context.refused("invalid container name"));
         }
         let api = self.connection.api().await?;
         let options = WaitContainerOptionsBuilder::new().condition(condition).build();
-        let mut answers = Box::pin(api.docker.wait_container(id, Some(options)));
-        match answers.next().await {
+        let mut responses = Box::pin(api.docker.wait_container(id, Some(options)));
+        match responses.next().await {
             Some(Ok(answer)) => Ok(answer.status_code),
             Some(Err(ApiError::DockerContainerWaitError { code, error })) if error.is_empty() => {
                 Ok(code)
             }
-            Some(Err(ApiError::DockerContainerWaitError { error, .. })) => Err(task.other(error)),
+            Some(Err(ApiError::DockerContainerWaitError { error, .. })) => Err(context.other(error)),
             Some(Err(error)) => {
                 self.connection.forget(&api);
-                Err(self.classify(&task, error))
+                Err(self.classify(&context, error))
             }
             None => Err(self.broke_off()),
         }
     }
 
     fn forget_start(&self, id: &str) {
-        self.with_known(|known| known.remove(id));
+        self.with_known(|cache| cache.remove(id));
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
     {
         settings.gw_priority = Some(1);
     }
-    let (now, afterwards) = if version >= ApiVersion::MANY_NETWORKS {
+    let (now, after_creation) = if version >= ApiVersion::MANY_NETWORKS {
         (networks, Vec::new())
     } else {
         (networks[..1].to_vec(), networks[1..].to_vec())
@@ -60,7 +60,7 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
     NetworkPlan {
         mode: (!mode.is_empty() || now.len() > 1).then(|| first.to_owned()),
         at_creation: if plain { HashMap::new() } else { now.into_iter().collect() },
-        afterwards,
+        afterwards: after_creation,
     }
 }
 
@@ -70,8 +70,8 @@ pub(super) fn user_networks(spec: &EngineSpec) -> Vec<String> {
     let builtin = |name: &str| {
         matches!(name, "bridge" | "host" | "none" | "default") || name.starts_with("container:")
     };
-    let afterwards = plan.afterwards.into_iter().map(|(name, _)| name);
-    plan.mode.into_iter().chain(afterwards).filter(|name| !builtin(name)).collect()
+    let after_creation = plan.afterwards.into_iter().map(|(name, _)| name);
+    plan.mode.into_iter().chain(after_creation).filter(|name| !builtin(name)).collect()
 }
 
 fn endpoint(network: &str, aliases: &[String]) -> EndpointSettings {
@@ -305,7 +305,7 @@ pub(super) fn from_summary(summary: &ContainerSummary) -> Container {
 pub(super) fn start_mark(summary: &ContainerSummary) -> Vec<String> {
     let networks =
         summary.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
-    let mut mark: Vec<String> = networks
+    let mut fingerprint: Vec<String> = networks
         .into_iter()
         .flatten()
         .map(|(name, e)| {
@@ -313,8 +313,8 @@ pub(super) fn start_mark(summary: &ContainerSummary) -> Vec<String> {
             format!("{name} {} {}", text(&e.endpoint_id), text(&e.ip_address))
         })
         .collect();
-    mark.sort();
-    mark
+    fingerprint.sort();
+    fingerprint
 }
 
 /// Converts an inspection response.
@@ -334,7 +334,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         _ => EngineState::Created,
     };
     let check = state.health.unwrap_or_default();
-    let ended = matches!(engine_state, EngineState::Exited | EngineState::Dead);
+    let has_exited = matches!(engine_state, EngineState::Exited | EngineState::Dead);
     // After a failed start the container is still `created`, but has that attempt's exit code.
     let failed_start = engine_state == EngineState::Created && state.exit_code.unwrap_or(0) != 0;
     let networks =
@@ -343,7 +343,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         id: response.id.unwrap_or_default(),
         name: plain_name(response.name.iter().map(String::as_str)),
         state: engine_state,
-        exit_code: if ended || failed_start { state.exit_code } else { None },
+        exit_code: if has_exited || failed_start { state.exit_code } else { None },
         oom_killed: state.oom_killed.unwrap_or(false),
         error: state.error.unwrap_or_default(),
         started_at: time(state.started_at.as_deref()),

@@ -39,7 +39,7 @@ impl DockerEngine {
         &self,
         since: Option<Timestamp>,
     ) -> Result<BoxStream<'static, Result<EngineEvent, Error>>, Error> {
-        let task = OperationContext::engine("stream events");
+        let context = OperationContext::engine("stream events");
         // The request is sent only on the first poll, and the engine responds only with the first
         // event. To miss nothing in between, request events from the engine's current time.
         let since = match since {
@@ -47,7 +47,7 @@ impl DockerEngine {
             None => {
                 let info = self
                     .connection
-                    .call(&task, self.connection.limits.read, |api| async move {
+                    .call(&context, self.connection.limits.read, |api| async move {
                         api.docker.info().await
                     })
                     .await?;
@@ -73,7 +73,7 @@ impl DockerEngine {
         let events = messages.filter_map(move |message| {
             let event = match message {
                 Ok(message) => filter.event(message).map(Ok),
-                Err(error) => Some(Err(classify(&endpoint, &task, error))),
+                Err(error) => Some(Err(classify(&endpoint, &context, error))),
             };
             std::future::ready(event)
         });

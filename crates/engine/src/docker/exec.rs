@@ -41,23 +41,23 @@ impl DockerEngine {
         command: &[String],
         timeout: Duration,
     ) -> Result<ExecOutcome, Error> {
-        let task = OperationContext::container("run a check in", id);
+        let context = OperationContext::container("run a check in", id);
         let config = ExecConfig {
             attach_stdout: Some(true),
             attach_stderr: Some(true),
             cmd: Some(command.to_vec()),
             ..Default::default()
         };
-        let (api, exec_id) = self.create_exec(&task, id, config).await?;
+        let (api, exec_id) = self.create_exec(&context, id, config).await?;
         let StartExecResults::Attached { output: mut chunks, .. } =
-            self.start_exec(&task, &api, &exec_id, false).await?
+            self.start_exec(&context, &api, &exec_id, false).await?
         else {
-            return Err(task.other("the engine did not attach"));
+            return Err(context.other("the engine did not attach"));
         };
         let mut output = Vec::new();
         let read = async {
             while let Some(item) = chunks.next().await {
-                let bytes = item.map_err(|e| self.classify(&task, e))?.into_bytes();
+                let bytes = item.map_err(|e| self.classify(&context, e))?.into_bytes();
                 output.extend_from_slice(&bytes);
                 if output.len() > 2 * EXEC_OUTPUT_LIMIT {
                     output.drain(..output.len() - EXEC_OUTPUT_LIMIT);
@@ -72,7 +72,7 @@ impl DockerEngine {
         let exit_code = if timed_out {
             TIMED_OUT
         } else {
-            exit_code(&self.connection.endpoint, &task, &api, &exec_id, self.connection.limits.read)
+            exit_code(&self.connection.endpoint, &context, &api, &exec_id, self.connection.limits.read)
                 .await?
         };
         output.drain(..output.len().saturating_sub(EXEC_OUTPUT_LIMIT));
@@ -85,7 +85,7 @@ impl DockerEngine {
         id: &str,
         request: ExecRequest,
     ) -> Result<ExecSession, Error> {
-        let task = OperationContext::container("run a command in", id);
+        let context = OperationContext::container("run a command in", id);
         let config = ExecConfig {
             attach_stdin: Some(request.stdin),
             attach_stdout: Some(true),
@@ -97,17 +97,17 @@ impl DockerEngine {
             working_dir: request.working_dir,
             ..Default::default()
         };
-        let (api, exec_id) = self.create_exec(&task, id, config).await?;
+        let (api, exec_id) = self.create_exec(&context, id, config).await?;
         let StartExecResults::Attached { output, input } =
-            self.start_exec(&task, &api, &exec_id, request.tty).await?
+            self.start_exec(&context, &api, &exec_id, request.tty).await?
         else {
-            return Err(task.other("the engine did not attach"));
+            return Err(context.other("the engine did not attach"));
         };
         let endpoint = self.connection.endpoint.clone();
         let control = Control {
             api,
             exec_id,
-            task: task.clone(),
+            task: context.clone(),
             endpoint: endpoint.clone(),
             limit: self.connection.limits.read,
         };
@@ -118,7 +118,7 @@ impl DockerEngine {
             }
         }
         let output =
-            output.map(move |item| item.map(chunk).map_err(|e| classify(&endpoint, &task, e)));
+            output.map(move |item| item.map(chunk).map_err(|e| classify(&endpoint, &context, e)));
         let (sender, receiver) = mpsc::channel(16);
         if request.stdin {
             tokio::spawn(feed(receiver, input));
@@ -128,15 +128,15 @@ impl DockerEngine {
 
     async fn create_exec(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         id: &str,
         config: ExecConfig,
     ) -> Result<(Arc<Api>, String), Error> {
         if !is_name(id) {
-            return Err(task.refused("invalid container name"));
+            return Err(context.refused("invalid container name"));
         }
         self.connection
-            .call(task, self.connection.limits.read, |api| {
+            .call(context, self.connection.limits.read, |api| {
                 let config = config.clone();
                 async move {
                     let id = api.docker.create_exec(id, config).await?.id;
@@ -148,7 +148,7 @@ impl DockerEngine {
 
     async fn start_exec(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         api: &Api,
         exec_id: &str,
         tty: bool,
@@ -157,7 +157,7 @@ impl DockerEngine {
         let options = StartExecOptions { detach: false, tty, output_capacity: None };
         let start = api.docker.start_exec(exec_id, Some(options));
         let result = tokio::time::timeout(limit, start).await;
-        result.map_err(|_| task.timeout(limit))?.map_err(|e| self.classify(task, e))
+        result.map_err(|_| context.timeout(limit))?.map_err(|e| self.classify(context, e))
     }
 }
 
@@ -179,16 +179,16 @@ pub(super) async fn feed(
 /// register the exit and does not announce it on this connection.
 async fn exit_code(
     endpoint: &Endpoint,
-    task: &OperationContext,
+    context: &OperationContext,
     api: &Api,
     exec_id: &str,
     limit: Duration,
 ) -> Result<i64, Error> {
-    let ask = async {
+    let poll = async {
         let mut pause = Duration::from_millis(2);
         loop {
             let state = api.docker.inspect_exec(exec_id).await;
-            let state = state.map_err(|e| classify(endpoint, task, e))?;
+            let state = state.map_err(|e| classify(endpoint, context, e))?;
             if let (Some(code), false) = (state.exit_code, state.running.unwrap_or(false)) {
                 return Ok(code);
             }
@@ -196,7 +196,7 @@ async fn exit_code(
             pause = (pause * 2).min(Duration::from_millis(250));
         }
     };
-    tokio::time::timeout(limit, ask).await.map_err(|_| task.timeout(limit))?
+    tokio::time::timeout(limit, poll).await.map_err(|_| context.timeout(limit))?
 }
 
 struct Control {

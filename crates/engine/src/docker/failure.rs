@@ -121,7 +121,7 @@ pub(super) fn is_status(error: &ApiError, status: u16) -> bool {
 }
 
 /// Classifies an error by how the caller can react to it.
-pub(super) fn classify(endpoint: &Endpoint, task: &OperationContext, error: ApiError) -> Error {
+pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: ApiError) -> Error {
     if is_connection_error(&error) {
         let source: Box<dyn std::error::Error + Send + Sync> = match error {
             // The wrapper's message adds nothing to its cause.
@@ -134,12 +134,12 @@ pub(super) fn classify(endpoint: &Endpoint, task: &OperationContext, error: ApiE
         ApiError::DockerResponseServerError { status_code, message } => (status_code, message),
         ApiError::DockerStreamError { error } => (500, error),
         other => {
-            return Error::Other { operation: task.operation.clone(), source: Box::new(other) };
+            return Error::Other { operation: context.operation.clone(), source: Box::new(other) };
         }
     };
     let lower = message.to_lowercase();
     let conflict = |conflict| Error::Conflict {
-        operation: task.operation.clone(),
+        operation: context.operation.clone(),
         conflict,
         source: Some(words(message.clone())),
     };
@@ -149,38 +149,38 @@ pub(super) fn classify(endpoint: &Endpoint, task: &OperationContext, error: ApiE
     if let Some((_, path)) = message.split_once("bind source path does not exist: ") {
         return Error::NoDirectory { path: path.trim().to_owned(), source: words(message) };
     }
-    if let Some(image) = task.image.as_ref().filter(|_| contains_any(&lower, &WRONG_PLATFORM)) {
+    if let Some(image) = context.image.as_ref().filter(|_| contains_any(&lower, &WRONG_PLATFORM)) {
         return Error::WrongPlatform { image: image.clone(), source: words(message) };
     }
     match status {
-        404 => match &task.image {
+        404 => match &context.image {
             Some(image) if lower.contains("no such image") => {
                 Error::ImageMissing { image: image.clone(), source: Some(words(message)) }
             }
             _ => {
                 let what = missing_network(&message)
                     .map(|n| format!("network `{n}`"))
-                    .unwrap_or_else(|| task.what.clone());
+                    .unwrap_or_else(|| context.what.clone());
                 Error::NotFound { what, source: Some(words(message)) }
             }
         },
         409 if lower.contains("is paused") => conflict(Conflict::Paused),
         403 | 409 if lower.contains("active endpoints") || lower.contains("is in use") => {
-            conflict(Conflict::InUse(task.what.clone()))
+            conflict(Conflict::InUse(context.what.clone()))
         }
         _ if lower.contains("pool overlaps") => {
             conflict(Conflict::InUse("the address range".to_owned()))
         }
         // Left over from an engine crash during a start. This is not a name conflict, but the
         // container can never start again.
-        _ if task_exists(&lower) => task.other(message),
+        _ if task_exists(&lower) => context.other(message),
         403 | 409 if lower.contains("already in use") || lower.contains("already exists") => {
-            conflict(Conflict::Name(task.name.clone()))
+            conflict(Conflict::Name(context.name.clone()))
         }
-        400 | 403 => task.refused(message),
+        400 | 403 => context.refused(message),
         503 => Error::Unavailable { endpoint: endpoint.to_string(), source: words(message) },
-        _ if cannot_ever_work(&lower) => task.refused(message),
-        _ => task.other(message),
+        _ if cannot_ever_work(&lower) => context.refused(message),
+        _ => context.other(message),
     }
 }
 
@@ -196,7 +196,7 @@ const WRONG_PLATFORM: [&str; 4] = [
 fn task_exists(lower: &str) -> bool {
     let words: Vec<&str> = lower.split_whitespace().collect();
     let is_id = |word: &str| word.len() == 64 && word.bytes().all(|b| b.is_ascii_hexdigit());
-    words.windows(3).any(|three| three[0] == "task" && is_id(three[1]) && three[2] == "already")
+    words.windows(3).any(|window| window[0] == "task" && is_id(window[1]) && window[2] == "already")
 }
 
 /// Returns whether this is a bad request that Docker reports as an internal error.
@@ -227,9 +227,9 @@ fn missing_network(message: &str) -> Option<&str> {
 /// Extracts the host port from messages such as `Bind for 0.0.0.0:8080 failed: port is already
 /// allocated` and `listen tcp4 127.0.0.1:8080: bind: address already in use`.
 fn port_in_use(lower: &str) -> Option<String> {
-    let taken = lower.contains("port is already allocated")
+    let is_in_use = lower.contains("port is already allocated")
         || (lower.contains("address already in use") && !lower.contains("pool"));
-    if !taken {
+    if !is_in_use {
         return None;
     }
     let address = lower.split([' ', '/', ';', ',']).rev().find_map(|word| {
@@ -242,9 +242,9 @@ fn port_in_use(lower: &str) -> Option<String> {
         let (host, port) = host_end.rsplit_once(':')?;
         let port: u16 = port.parse().ok()?;
         let host = host.trim_matches(['[', ']']);
-        let any = matches!(host, "" | "0.0.0.0" | "::" | ":");
-        let is_address = any || host.parse::<std::net::IpAddr>().is_ok();
-        is_address.then(|| if any { port.to_string() } else { format!("{host}:{port}") })
+        let is_wildcard = matches!(host, "" | "0.0.0.0" | "::" | ":");
+        let is_address = is_wildcard || host.parse::<std::net::IpAddr>().is_ok();
+        is_address.then(|| if is_wildcard { port.to_string() } else { format!("{host}:{port}") })
     });
     Some(address.unwrap_or_else(|| "unknown".to_owned()))
 }
@@ -280,9 +280,9 @@ const PULL_FAILURES: [(PullFailure, &[&str]); 5] = [
     (PullFailure::NotFound, &["manifest unknown", "not found", "name unknown"]),
 ];
 
-fn contains_any(message: &str, signs: &[&str]) -> bool {
+fn contains_any(message: &str, patterns: &[&str]) -> bool {
     let lower = message.to_lowercase();
-    signs.iter().any(|sign| lower.contains(sign))
+    patterns.iter().any(|pattern| lower.contains(pattern))
 }
 
 /// Classifies a pull error.
@@ -300,7 +300,7 @@ pub(super) fn pull_error(endpoint: &Endpoint, image: &str, error: ApiError) -> E
     }
     let failure = PULL_FAILURES
         .iter()
-        .find(|(_, signs)| contains_any(&message, signs))
+        .find(|(_, patterns)| contains_any(&message, patterns))
         .map_or(PullFailure::Network, |(failure, _)| *failure);
     Error::PullFailed { image: image.to_owned(), failure, source: words(message) }
 }
@@ -320,9 +320,9 @@ mod tests {
     use crate::error::ErrorClass;
 
     fn sort(status_code: u16, message: &str) -> Error {
-        let task = OperationContext::container("start", "a-b-1").with_image("app:1");
+        let context = OperationContext::container("start", "a-b-1").with_image("app:1");
         let error = ApiError::DockerResponseServerError { status_code, message: message.into() };
-        classify(&Endpoint::parse("/x.sock"), &task, error)
+        classify(&Endpoint::parse("/x.sock"), &context, error)
     }
 
     #[test]

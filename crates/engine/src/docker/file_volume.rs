@@ -116,8 +116,8 @@ pub(super) fn new_name() -> String {
 
 /// Returns whether the name's timestamp is old enough for an unused volume to be a leftover.
 fn is_old(name: &str, now: Timestamp) -> bool {
-    let made = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
-    made.is_some_and(|made: i64| now.as_second() - made > UNUSED)
+    let created = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
+    created.is_some_and(|created: i64| now.as_second() - created > UNUSED)
 }
 
 impl DockerEngine {
@@ -125,7 +125,7 @@ impl DockerEngine {
     /// mounts in their place and the volume's name, or `None` if all files can be copied.
     pub(super) async fn create_file_volume(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<Option<(EngineSpec, String)>, Error> {
         let mut shelved = EngineSpec { files: Vec::new(), directories: Vec::new(), ..spec.clone() };
@@ -150,7 +150,7 @@ impl DockerEngine {
         };
         let volume = self
             .connection
-            .call(task, limit, |api| {
+            .call(context, limit, |api| {
                 let body = body.clone();
                 async move { api.docker.create_volume(body).await }
             })
@@ -162,14 +162,14 @@ impl DockerEngine {
         let mut numbered: Vec<ContainerFile> = files.iter().enumerate().map(number).collect();
         let directory = |index: usize| format!("directory-{index}");
         for (index, it) in spec.directories.iter().enumerate() {
-            let inside = |file: &ContainerFile| ContainerFile {
+            let relocate = |file: &ContainerFile| ContainerFile {
                 path: format!("{}/{}", directory(index), file.path),
                 ..file.clone()
             };
-            numbered.extend(it.files.iter().map(inside));
+            numbered.extend(it.files.iter().map(relocate));
         }
         let directories: Vec<String> = (0..spec.directories.len()).map(directory).collect();
-        if let Err(error) = self.fill(task, &name, &spec.image, &directories, &numbered).await {
+        if let Err(error) = self.fill(context, &name, &spec.image, &directories, &numbered).await {
             self.clear_file_volume(&name).await;
             return Err(error);
         }
@@ -199,19 +199,19 @@ impl DockerEngine {
     /// Creates a helper container with these mounts that is never started.
     pub(super) async fn create_mount_helper(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         name: &str,
         image: &str,
         mounts: Vec<ApiMount>,
     ) -> Result<String, Error> {
         // The command never runs, but one is required and the image may have none.
-        self.make_helper(task, name, image, mounts, vec!["none".to_owned()]).await
+        self.make_helper(context, name, image, mounts, vec!["none".to_owned()]).await
     }
 
     /// Creates a helper container with these mounts that runs `command` as root.
     pub(super) async fn make_helper(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         name: &str,
         image: &str,
         mounts: Vec<ApiMount>,
@@ -232,22 +232,22 @@ impl DockerEngine {
             ..Default::default()
         };
         let options = CreateContainerOptionsBuilder::new().name(name).build();
-        let made = self.connection.call(task, self.connection.limits.change, |api| {
+        let created = self.connection.call(context, self.connection.limits.change, |api| {
             let (options, body) = (options.clone(), body.clone());
             async move { api.docker.create_container(Some(options), body).await }
         });
-        Ok(made.await?.id)
+        Ok(created.await?.id)
     }
 
     /// Fails if a previously used bind directory is missing and the engine would silently create
     /// it.
     pub(super) async fn find_directories(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<(), Error> {
         if let Some(mounts) = mounts::required_directories(spec) {
-            let helper = self.create_mount_helper(task, &new_name(), &spec.image, mounts).await?;
+            let helper = self.create_mount_helper(context, &new_name(), &spec.image, mounts).await?;
             self.remove_helper(&helper).await;
         }
         Ok(())
@@ -256,18 +256,18 @@ impl DockerEngine {
     /// Returns whether a volume is empty. Uses a helper container, so that it also works with
     /// remote and rootless engines.
     pub(super) async fn is_volume_empty(&self, name: &str) -> Result<bool, Error> {
-        let task = OperationContext::volume("check the contents of", name);
+        let context = OperationContext::volume("check the contents of", name);
         // Mounting a missing volume would create it.
         if self.find_volume(name).await?.is_none() {
-            return Err(task.not_found());
+            return Err(context.not_found());
         }
         let images = self.list_images().await?;
         let smallest = images.iter().min_by_key(|image| image.size);
         let Some(image) = smallest else {
-            return Err(task.refused("no image is available for a helper container"));
+            return Err(context.refused("no image is available for a helper container"));
         };
-        let helper = self.create_volume_helper(&task, name, &image.id).await?;
-        let is_empty = self.is_empty(&task, &helper, POINT).await;
+        let helper = self.create_volume_helper(&context, name, &image.id).await?;
+        let is_empty = self.is_empty(&context, &helper, POINT).await;
         self.remove_helper(&helper).await;
         is_empty
     }
@@ -275,17 +275,17 @@ impl DockerEngine {
     /// Creates a never-started helper container with the volume at [`POINT`].
     pub(super) async fn create_volume_helper(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         volume: &str,
         image: &str,
     ) -> Result<String, Error> {
-        self.create_mount_helper(task, &new_name(), image, vec![volume_mount(volume)]).await
+        self.create_mount_helper(context, &new_name(), image, vec![volume_mount(volume)]).await
     }
 
     /// Uploads files into a volume through a helper container.
     async fn fill(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         volume: &str,
         image: &str,
         directories: &[String],
@@ -297,11 +297,11 @@ impl DockerEngine {
             target: Some(POINT.to_owned()),
             ..Default::default()
         };
-        let helper = self.create_mount_helper(task, volume, image, vec![mount]).await?;
+        let helper = self.create_mount_helper(context, volume, image, vec![mount]).await?;
         let helper = helper.as_str();
         let archive =
-            files::private_archive(directories, files).map_err(|e| task.refused(e.to_string()))?;
-        let filled = self.upload(task, helper, POINT, archive).await;
+            files::private_archive(directories, files).map_err(|e| context.refused(e.to_string()))?;
+        let filled = self.upload(context, helper, POINT, archive).await;
         self.remove_helper(helper).await;
         filled
     }
@@ -309,7 +309,7 @@ impl DockerEngine {
     /// Extracts an archive into a container at `path`.
     pub(super) async fn upload(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         container: &str,
         path: &str,
         archive: Vec<u8>,
@@ -320,15 +320,15 @@ impl DockerEngine {
             let (options, body) = (options.clone(), body_full(archive.clone()));
             async move { api.docker.upload_to_container(container, Some(options), body).await }
         };
-        self.connection.call(task, self.connection.limits.change, upload).await
+        self.connection.call(context, self.connection.limits.change, upload).await
     }
 
     /// Removes a helper container. On failure, a later sweep removes it.
     pub(super) async fn remove_helper(&self, helper: &str) {
-        let task = OperationContext::container("remove", helper);
+        let context = OperationContext::container("remove", helper);
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         let limit = self.connection.limits.change;
-        let removed = self.connection.call(&task, limit, |api| {
+        let removed = self.connection.call(&context, limit, |api| {
             let options = options.clone();
             async move { api.docker.remove_container(helper, Some(options)).await }
         });
@@ -369,25 +369,25 @@ impl DockerEngine {
             let volume = summary.labels.as_ref().and_then(|labels| labels.get(FILES));
             self.record_file_volume(summary.id.as_deref().unwrap_or_default(), volume);
         }
-        let there: BTreeSet<&str> = all.iter().filter_map(|it| it.id.as_deref()).collect();
-        let (gone, used, sweeps) = self.with_file_volumes(|file_volumes| {
+        let existing: BTreeSet<&str> = all.iter().filter_map(|it| it.id.as_deref()).collect();
+        let (removed, used, is_sweep_due) = self.with_file_volumes(|file_volumes| {
             let ids = file_volumes.by_container.keys();
-            let gone: Vec<String> =
-                ids.filter(|id| !there.contains(id.as_str())).cloned().collect();
+            let removed: Vec<String> =
+                ids.filter(|id| !existing.contains(id.as_str())).cloned().collect();
             let used: BTreeSet<String> = file_volumes.by_container.values().cloned().collect();
-            let sweeps = file_volumes.swept.is_none_or(|at| at.elapsed() >= SWEEP);
-            if sweeps {
+            let is_sweep_due = file_volumes.swept.is_none_or(|at| at.elapsed() >= SWEEP);
+            if is_sweep_due {
                 file_volumes.swept = Some(Instant::now());
             }
-            (gone, used, sweeps)
+            (removed, used, is_sweep_due)
         });
-        for container in gone {
+        for container in removed {
             // A container that was created after `all` was listed is missing from it too.
             if matches!(self.inspect_container(&container).await, Ok(None)) {
                 self.remove_file_volume_of(&container).await;
             }
         }
-        if !sweeps {
+        if !is_sweep_due {
             return;
         }
         let now = Timestamp::now();

@@ -35,11 +35,11 @@ pub(super) fn private_archive(
         header.set_mtime(now());
         builder.append_data(&mut header, name, io::empty())?;
     }
-    let inside = |file: &ContainerFile| ContainerFile {
+    let relocate = |file: &ContainerFile| ContainerFile {
         path: format!("{PRIVATE}/{}", file.path),
         ..file.clone()
     };
-    append(builder, &files.iter().map(inside).collect::<Vec<_>>())
+    append(builder, &files.iter().map(relocate).collect::<Vec<_>>())
 }
 
 /// Returns the modification time for new files. Caches compare these, so the files must not look
@@ -67,8 +67,8 @@ fn append(mut builder: tar::Builder<Vec<u8>>, files: &[ContainerFile]) -> io::Re
 
 /// Returns whether the start of a directory's archive shows that it is empty. Ignores `lost+found`,
 /// which every fresh file system has.
-pub(super) fn is_empty_directory(beginning: &[u8]) -> bool {
-    let mut archive = tar::Archive::new(beginning);
+pub(super) fn is_empty_directory(head: &[u8]) -> bool {
+    let mut archive = tar::Archive::new(head);
     let is_found = |entry: io::Result<tar::Entry<'_, &[u8]>>| {
         // A truncated entry still counts.
         let Ok(entry) = entry else { return true };

@@ -26,11 +26,11 @@ pub(super) const UNPACKING: u32 = 12;
 
 impl DockerEngine {
     pub(super) async fn list_images(&self) -> Result<Vec<Image>, Error> {
-        let task = OperationContext::engine("list images");
+        let context = OperationContext::engine("list images");
         let options = ListImagesOptionsBuilder::new().build();
         let summaries = self
             .connection
-            .call(&task, self.connection.limits.read, |api| {
+            .call(&context, self.connection.limits.read, |api| {
                 let options = options.clone();
                 async move { api.docker.list_images(Some(options)).await }
             })
@@ -50,20 +50,20 @@ impl DockerEngine {
     }
 
     pub(super) async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let task = OperationContext::image("inspect", reference);
+        let context = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
-            return Err(task.refused("invalid image reference"));
+            return Err(context.refused("invalid image reference"));
         }
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| async move {
+            .try_call(&context, self.connection.limits.read, |api| async move {
                 api.docker.inspect_image(reference).await
             })
             .await?;
         match result {
             Ok(_) => Ok(true),
             Err(error) if is_status(&error, 404) => Ok(false),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -74,20 +74,20 @@ impl DockerEngine {
         reference: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<String, Error> {
-        let task = OperationContext::engine(&format!("query the registry for image `{reference}`"));
+        let context = OperationContext::engine(&format!("query the registry for image `{reference}`"));
         if !is_image_reference(reference) {
-            return Err(task.refused("invalid image reference"));
+            return Err(context.refused("invalid image reference"));
         }
         let parsed = ImageReference::parse(reference);
         let credentials = auth.map(|auth| credentials(&parsed, auth));
         let found = self
             .connection
-            .call(&task, self.connection.limits.read, |api| {
+            .call(&context, self.connection.limits.read, |api| {
                 let credentials = credentials.clone();
                 async move { api.docker.inspect_registry_image(reference, credentials).await }
             })
             .await?;
-        found.descriptor.digest.ok_or_else(|| task.other("the registry returned no digest"))
+        found.descriptor.digest.ok_or_else(|| context.other("the registry returned no digest"))
     }
 
     pub(super) async fn pull_image(
@@ -109,14 +109,14 @@ impl DockerEngine {
             .build();
         let api = self.connection.api().await?;
         let endpoint = &self.connection.endpoint;
-        let silence = self.connection.limits.pull_silence;
+        let stall_timeout = self.connection.limits.pull_silence;
         let mut steps = Box::pin(api.docker.create_image(Some(options), None, credentials));
         let mut layers = Layers::default();
         loop {
             // Unpacking a large layer reports no progress until it is done.
-            let patience = if layers.are_loaded() { silence * UNPACKING } else { silence };
-            match tokio::time::timeout(patience, steps.next()).await {
-                Err(_) => return Err(pull_silence(reference, patience)),
+            let timeout = if layers.are_loaded() { stall_timeout * UNPACKING } else { stall_timeout };
+            match tokio::time::timeout(timeout, steps.next()).await {
+                Err(_) => return Err(pull_silence(reference, timeout)),
                 Ok(None) => return Ok(()),
                 Ok(Some(Ok(step))) => {
                     if layers.note(step) {

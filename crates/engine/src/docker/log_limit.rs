@@ -19,13 +19,13 @@ impl DockerEngine {
     /// `image` can be any local image.
     pub(super) async fn default_log_config(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         image: &str,
     ) -> Result<Option<HostConfigLogConfig>, Error> {
         let mut cached = self.has_unlimited_logs.lock().await;
         let is_unlimited = match *cached {
             Some(known) => known,
-            None => *cached.insert(is_unlimited(self.engine_log_config(task, image).await?)),
+            None => *cached.insert(is_unlimited(self.engine_log_config(context, image).await?)),
         };
         let options = OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let limited = HostConfigLogConfig {
@@ -37,15 +37,15 @@ impl DockerEngine {
 
     async fn engine_log_config(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         image: &str,
     ) -> Result<HostConfigLogConfig, Error> {
-        let helper = self.create_mount_helper(task, &new_name(), image, Vec::new()).await?;
+        let helper = self.create_mount_helper(context, &new_name(), image, Vec::new()).await?;
         let id = helper.as_str();
         let inspect = |api: Arc<Api>| async move {
             api.docker.inspect_container(id, None::<InspectContainerOptions>).await
         };
-        let inspected = self.connection.call(task, self.connection.limits.read, inspect).await;
+        let inspected = self.connection.call(context, self.connection.limits.read, inspect).await;
         self.remove_helper(id).await;
         Ok(inspected?.host_config.and_then(|host| host.log_config).unwrap_or_default())
     }

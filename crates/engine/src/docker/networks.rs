@@ -26,13 +26,13 @@ use crate::{
 impl DockerEngine {
     pub(super) async fn networks_where(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         filters: HashMap<&'static str, Vec<String>>,
     ) -> Result<Vec<Network>, Error> {
         let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
         let found = self
             .connection
-            .call(task, self.connection.limits.read, |api| {
+            .call(context, self.connection.limits.read, |api| {
                 let options = options.clone();
                 async move { api.docker.list_networks(Some(options)).await }
             })
@@ -55,17 +55,17 @@ impl DockerEngine {
     }
 
     pub(super) async fn find_network(&self, name: &str) -> Result<Option<Network>, Error> {
-        let task = OperationContext::network("inspect", name);
-        Ok(self.networks_named(&task, &[name.to_owned()]).await?.into_iter().next())
+        let context = OperationContext::network("inspect", name);
+        Ok(self.networks_named(&context, &[name.to_owned()]).await?.into_iter().next())
     }
 
     pub(super) async fn networks_named(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         names: &[String],
     ) -> Result<Vec<Network>, Error> {
         // The engine's name filter matches substrings.
-        let found = self.networks_where(task, HashMap::from([("name", names.to_vec())])).await?;
+        let found = self.networks_where(context, HashMap::from([("name", names.to_vec())])).await?;
         Ok(found.into_iter().filter(|network| names.contains(&network.name)).collect())
     }
 
@@ -73,10 +73,10 @@ impl DockerEngine {
         &self,
         request: &NetworkRequest,
     ) -> Result<NetworkOutcome, Error> {
-        let task = OperationContext::network("create", &request.name);
+        let context = OperationContext::network("create", &request.name);
         if !is_name(&request.name) {
             return Err(
-                task.refused("a network name may contain only letters, digits, `.`, `_` and `-`")
+                context.refused("a network name may contain only letters, digits, `.`, `_` and `-`")
             );
         }
         let limit = self.connection.limits.change;
@@ -97,14 +97,14 @@ impl DockerEngine {
             let body = self.network_body(request);
             let created = self
                 .connection
-                .call(&task, limit, |api| {
+                .call(&context, limit, |api| {
                     let body = body.clone();
                     async move { api.docker.create_network(body).await }
                 })
                 .await?;
             Ok(NetworkOutcome { id: created.id, ensured: Ensured::Created, ours: true })
         };
-        tokio::time::timeout(limit, work).await.map_err(|_| task.timeout(limit))?
+        tokio::time::timeout(limit, work).await.map_err(|_| context.timeout(limit))?
     }
 
     fn network_body(&self, request: &NetworkRequest) -> NetworkCreateRequest {
@@ -125,27 +125,27 @@ impl DockerEngine {
     }
 
     pub(super) async fn delete_network(&self, name: &str) -> Result<(), Error> {
-        let task = OperationContext::network("remove", name);
+        let context = OperationContext::network("remove", name);
         let Some(network) = self.find_network(name).await? else { return Ok(()) };
         if !self.owner.owns(&network.labels) {
-            return Err(task.not_ours());
+            return Err(context.not_ours());
         }
         let id = network.id.as_str();
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.change, |api| async move {
                 api.docker.remove_network(id).await
             })
             .await?;
         match result {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
     pub(super) async fn delete_unused_network(&self, name: &str) -> Result<Vec<String>, Error> {
-        let task = OperationContext::network("remove", name);
+        let context = OperationContext::network("remove", name);
         let Some(network) = self.find_network(name).await? else { return Ok(Vec::new()) };
         // Check stopped containers too. The engine would remove the network anyway, and they could
         // no longer start.
@@ -153,7 +153,7 @@ impl DockerEngine {
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let users = self
             .connection
-            .call(&task, self.connection.limits.read, |api| {
+            .call(&context, self.connection.limits.read, |api| {
                 let options = options.clone();
                 async move { api.docker.list_containers(Some(options)).await }
             })
@@ -166,14 +166,14 @@ impl DockerEngine {
         let id = network.id.as_str();
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.change, |api| async move {
                 api.docker.remove_network(id).await
             })
             .await?;
         match result {
             Ok(()) => Ok(Vec::new()),
             Err(error) if is_status(&error, 404) => Ok(Vec::new()),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -183,7 +183,7 @@ impl DockerEngine {
         spec: &EngineSpec,
         network: &str,
     ) -> Result<(), Error> {
-        let task = OperationContext::network("join", network);
+        let context = OperationContext::network("join", network);
         let Some(container) = self.inspect_container(id).await? else {
             return Err(OperationContext::container("connect a network to", id).not_found());
         };
@@ -199,7 +199,7 @@ impl DockerEngine {
         let request =
             NetworkConnectRequest { container: id.to_owned(), endpoint_config: Some(settings) };
         self.connection
-            .call(&task, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.change, |api| {
                 let request = request.clone();
                 async move { api.docker.connect_network(network, request).await }
             })

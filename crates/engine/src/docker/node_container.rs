@@ -132,8 +132,8 @@ impl NodeContainer {
         let Some(found) = self.inspect().await? else { return Ok(None) };
         let config = found.config.unwrap_or_default();
         let labels = config.labels.unwrap_or_default();
-        let has = |(key, value): (&str, &str)| labels.get(key).is_some_and(|it| it == value);
-        if !has(TITLE) {
+        let has_label = |(key, value): (&str, &str)| labels.get(key).is_some_and(|it| it == value);
+        if !has_label(TITLE) {
             return Ok(None);
         }
         let state = found.state.unwrap_or_default();
@@ -145,22 +145,22 @@ impl NodeContainer {
             binds: found.host_config.and_then(|host| host.binds).unwrap_or_default(),
             process: process.filter(|_| state.running == Some(true)),
             exit_code: state.exit_code.unwrap_or_default(),
-            is_made_here: has(MADE_HERE),
+            is_made_here: has_label(MADE_HERE),
         }))
     }
 
     async fn inspect(&self) -> Result<Option<ContainerInspectResponse>, Error> {
-        let task = OperationContext::container("inspect", &self.name);
-        let asked = self
+        let context = OperationContext::container("inspect", &self.name);
+        let result = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| async move {
+            .try_call(&context, self.connection.limits.read, |api| async move {
                 api.docker.inspect_container(&self.name, None::<InspectContainerOptions>).await
             })
             .await?;
-        match asked {
+        match result {
             Ok(found) => Ok(Some(found)),
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.failed(&task, error)),
+            Err(error) => Err(self.failed(&context, error)),
         }
     }
 
@@ -179,23 +179,23 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn has_image(&self, reference: &str) -> Result<bool, Error> {
-        let task = OperationContext::image("inspect", reference);
+        let context = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
             return Ok(false);
         }
-        let asked = self
+        let result = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| async move {
+            .try_call(&context, self.connection.limits.read, |api| async move {
                 api.docker.inspect_image(reference).await
             })
             .await?;
-        match asked {
+        match result {
             Ok(image) => {
                 let labels = image.config.and_then(|config| config.labels).unwrap_or_default();
                 Ok(labels.get(TITLE.0).map(String::as_str) == Some(TITLE.1))
             }
             Err(error) if is_status(&error, 404) => Ok(false),
-            Err(error) => Err(self.failed(&task, error)),
+            Err(error) => Err(self.failed(&context, error)),
         }
     }
 
@@ -204,7 +204,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn make_image(&self, reference: &str, file_system: Bytes) -> Result<(), Error> {
-        let task = OperationContext::image("make", reference);
+        let context = OperationContext::image("make", reference);
         let (repository, tag) = reference.rsplit_once(':').unwrap_or((reference, "latest"));
         let options = CreateImageOptionsBuilder::new()
             .from_src("-")
@@ -221,7 +221,7 @@ impl NodeContainer {
         let mut steps =
             Box::pin(api.docker.create_image(Some(options), Some(body_full(file_system)), None));
         while let Some(step) = steps.next().await {
-            step.map_err(|error| self.failed(&task, error))?;
+            step.map_err(|error| self.failed(&context, error))?;
         }
         Ok(())
     }
@@ -232,7 +232,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request. No container is left behind.
     pub async fn run(&self, request: &NodeContainerRequest) -> Result<(), Error> {
-        let task = OperationContext::container("create", &self.name).with_image(&request.image);
+        let context = OperationContext::container("create", &self.name).with_image(&request.image);
         let body = ContainerCreateBody {
             image: Some(request.image.clone()),
             cmd: Some(request.arguments.clone()),
@@ -254,7 +254,7 @@ impl NodeContainer {
         };
         let options = CreateContainerOptionsBuilder::new().name(&self.name).build();
         self.connection
-            .call(&task, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.change, |api| {
                 let (options, body) = (options.clone(), body.clone());
                 async move { api.docker.create_container(Some(options), body).await }
             })
@@ -272,9 +272,9 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn start(&self) -> Result<(), Error> {
-        let task = OperationContext::container("start", &self.name);
+        let context = OperationContext::container("start", &self.name);
         self.connection
-            .call(&task, self.connection.limits.change, |api| async move {
+            .call(&context, self.connection.limits.change, |api| async move {
                 api.docker.start_container(&self.name, None::<StartContainerOptions>).await
             })
             .await
@@ -286,7 +286,7 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn enable_restart(&self) -> Result<(), Error> {
-        let task = OperationContext::container("update", &self.name);
+        let context = OperationContext::container("update", &self.name);
         let update = ContainerUpdateBody {
             restart_policy: Some(RestartPolicy {
                 name: Some(RestartPolicyNameEnum::UNLESS_STOPPED),
@@ -295,7 +295,7 @@ impl NodeContainer {
             ..ContainerUpdateBody::default()
         };
         self.connection
-            .call(&task, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.change, |api| {
                 let update = update.clone();
                 async move { api.docker.update_container(&self.name, update).await }
             })
@@ -306,12 +306,12 @@ impl NodeContainer {
     ///
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
-    pub async fn stop(&self, patience: Duration) -> Result<(), Error> {
-        let task = OperationContext::container("stop", &self.name);
-        let seconds = i32::try_from(patience.as_secs()).unwrap_or(i32::MAX);
+    pub async fn stop(&self, timeout: Duration) -> Result<(), Error> {
+        let context = OperationContext::container("stop", &self.name);
+        let seconds = i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::new().t(seconds).build();
         self.connection
-            .call(&task, patience + GRACE, |api| {
+            .call(&context, timeout + GRACE, |api| {
                 let options = options.clone();
                 async move { api.docker.stop_container(&self.name, Some(options)).await }
             })
@@ -322,12 +322,12 @@ impl NodeContainer {
     ///
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
-    pub async fn restart(&self, patience: Duration) -> Result<(), Error> {
-        let task = OperationContext::container("restart", &self.name);
-        let seconds = i32::try_from(patience.as_secs()).unwrap_or(i32::MAX);
+    pub async fn restart(&self, timeout: Duration) -> Result<(), Error> {
+        let context = OperationContext::container("restart", &self.name);
+        let seconds = i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX);
         let options = RestartContainerOptionsBuilder::new().t(seconds).build();
         self.connection
-            .call(&task, patience + GRACE, |api| {
+            .call(&context, timeout + GRACE, |api| {
                 let options = options.clone();
                 async move { api.docker.restart_container(&self.name, Some(options)).await }
             })
@@ -339,11 +339,11 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
     pub async fn remove(&self) -> Result<(), Error> {
-        let task = OperationContext::container("remove", &self.name);
+        let context = OperationContext::container("remove", &self.name);
         // Remove anonymous volumes too, or they would be orphaned.
         let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
         self.connection
-            .call(&task, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.change, |api| {
                 let options = options.clone();
                 async move { api.docker.remove_container(&self.name, Some(options)).await }
             })
@@ -355,16 +355,16 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn remove_image(&self, reference: &str) -> Result<(), Error> {
-        let task = OperationContext::image("remove", reference);
+        let context = OperationContext::image("remove", reference);
         let removed = self
             .connection
-            .try_call(&task, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.change, |api| async move {
                 api.docker.remove_image(reference, None::<RemoveImageOptions>, None).await
             })
             .await?;
         match removed {
             Err(error) if !is_status(&error, 404) && !is_status(&error, 409) => {
-                Err(self.failed(&task, error))
+                Err(self.failed(&context, error))
             }
             _ => Ok(()),
         }
@@ -375,20 +375,20 @@ impl NodeContainer {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn last_log(&self) -> Result<String, Error> {
-        let task = OperationContext::container("read the log of", &self.name);
+        let context = OperationContext::container("read the log of", &self.name);
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail(LAST_LINES).build();
         let api = self.connection.api().await?;
-        let mut pieces = api.docker.logs(&self.name, Some(options));
+        let mut chunks = api.docker.logs(&self.name, Some(options));
         let mut text = String::new();
-        while let Some(piece) = pieces.next().await {
-            let piece = piece.map_err(|error| self.failed(&task, error))?;
-            text.push_str(&String::from_utf8_lossy(&piece.into_bytes()));
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| self.failed(&context, error))?;
+            text.push_str(&String::from_utf8_lossy(&chunk.into_bytes()));
         }
         Ok(text)
     }
 
-    fn failed(&self, task: &OperationContext, error: bollard::errors::Error) -> Error {
-        classify(&self.connection.endpoint, task, error)
+    fn failed(&self, context: &OperationContext, error: bollard::errors::Error) -> Error {
+        classify(&self.connection.endpoint, context, error)
     }
 }
 

@@ -14,8 +14,8 @@ pub(super) type Process = (Option<Vec<String>>, Option<Vec<String>>);
 /// Returns the entrypoint and command to request. An entrypoint of one empty string means none,
 /// without falling back to the image's.
 pub(super) fn process(spec: &EngineSpec) -> Process {
-    let given = |list: &[String]| (!list.is_empty() && !is_emptied(list)).then(|| list.to_vec());
-    let (entrypoint, command) = (given(&spec.entrypoint), given(&spec.command));
+    let explicit = |list: &[String]| (!list.is_empty() && !is_emptied(list)).then(|| list.to_vec());
+    let (entrypoint, command) = (explicit(&spec.entrypoint), explicit(&spec.command));
     if !is_emptied(&spec.entrypoint) {
         return (entrypoint, command);
     }
@@ -28,14 +28,14 @@ impl DockerEngine {
     /// added.
     pub(super) async fn missing_entrypoint(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<Option<Vec<String>>, Error> {
         if !is_emptied(&spec.command) || !spec.entrypoint.is_empty() {
             return Ok(None);
         }
         let image = spec.image.as_str();
-        let found = self.connection.call(task, self.connection.limits.read, |api| async move {
+        let found = self.connection.call(context, self.connection.limits.read, |api| async move {
             api.docker.inspect_image(image).await
         });
         let own = found.await?.config.and_then(|config| config.entrypoint).unwrap_or_default();

@@ -76,15 +76,15 @@ impl SocketActivationGuard {
 
     /// Returns the descriptor link target (`socket:[inode]`) of the socket listening at this path.
     fn listening(&self, socket: &Path) -> Option<PathBuf> {
-        let real = fs::canonicalize(socket).ok()?;
+        let canonical = fs::canonicalize(socket).ok()?;
         let sockets = fs::read_to_string(self.proc.join("net/unix")).ok()?;
         sockets.lines().find_map(|line| {
             // Num RefCount Protocol Flags Type St Inode Path
             let words: Vec<&str> = line.split_whitespace().collect();
             let [_, _, _, flags, _, _, inode, path] = words.as_slice() else { return None };
             let listens = u32::from_str_radix(flags, 16).is_ok_and(|it| it & LISTENS != 0);
-            let same = fs::canonicalize(path).is_ok_and(|path| path == real);
-            (listens && same).then(|| PathBuf::from(format!("socket:[{inode}]")))
+            let is_same_path = fs::canonicalize(path).is_ok_and(|path| path == canonical);
+            (listens && is_same_path).then(|| PathBuf::from(format!("socket:[{inode}]")))
         })
     }
 

@@ -38,28 +38,28 @@ pub(super) struct LayerCache {
     places: Mutex<HashMap<String, Vec<String>>>,
 }
 
-fn recall(known: &Mutex<HashMap<String, Vec<String>>>, id: &str) -> Option<Vec<String>> {
-    known.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
+fn recall(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str) -> Option<Vec<String>> {
+    cache.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
 }
 
-fn remember(known: &Mutex<HashMap<String, Vec<String>>>, id: &str, list: &[String]) {
-    let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-    if known.len() >= REMEMBERED {
-        known.clear();
+fn remember(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str, list: &[String]) {
+    let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+    if cache.len() >= REMEMBERED {
+        cache.clear();
     }
-    known.insert(id.to_owned(), list.to_vec());
+    cache.insert(id.to_owned(), list.to_vec());
 }
 
 #[async_trait]
 impl ImageStore for DockerEngine {
     async fn image_content(&self, reference: &str) -> Result<Option<ImageContent>, Error> {
-        let task = OperationContext::image("inspect", reference);
+        let context = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
-            return Err(task.refused("invalid image reference"));
+            return Err(context.refused("invalid image reference"));
         }
         let found = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| async move {
+            .try_call(&context, self.connection.limits.read, |api| async move {
                 api.docker.inspect_image(reference).await
             })
             .await?;
@@ -75,7 +75,7 @@ impl ImageStore for DockerEngine {
                 Ok(Some(content))
             }
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -100,25 +100,25 @@ impl ImageStore for DockerEngine {
         Ok(present)
     }
 
-    async fn save_image(&self, id: &str, without: usize) -> Result<Archive<Error>, Error> {
-        let task = OperationContext::image("save", id);
-        let Some(image) = self.image_content(id).await? else { return Err(task.not_found()) };
-        let left_out = match without.min(image.layers.len()) {
+    async fn save_image(&self, id: &str, skip_layers: usize) -> Result<Archive<Error>, Error> {
+        let context = OperationContext::image("save", id);
+        let Some(image) = self.image_content(id).await? else { return Err(context.not_found()) };
+        let left_out = match skip_layers.min(image.layers.len()) {
             0 => BTreeSet::new(),
-            without => {
-                let places = self.layer_paths(&image).await?;
-                left_out(&image.layers, &places, without)
+            skip_layers => {
+                let paths = self.layer_paths(&image).await?;
+                left_out(&image.layers, &paths, skip_layers)
             }
         };
-        let whole = self.export(&image.id).await?;
+        let full_archive = self.export(&image.id).await?;
         if left_out.is_empty() {
-            return Ok(whole);
+            return Ok(full_archive);
         }
-        Ok(archive::without(whole, left_out, move |why| task.other(why)))
+        Ok(archive::without(full_archive, left_out, move |why| context.other(why)))
     }
 
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
-        let task = OperationContext::engine("load an image");
+        let context = OperationContext::engine("load an image");
         let api = self.connection.api().await?;
         let passed = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&passed);
@@ -126,13 +126,13 @@ impl ImageStore for DockerEngine {
             counter.fetch_add(1, Relaxed);
         });
         let options = ImportImageOptionsBuilder::new().quiet(true).build();
-        let mut answers = Box::pin(api.docker.import_image_stream(options, counted, None));
+        let mut responses = Box::pin(api.docker.import_image_stream(options, counted, None));
         // Unpacking a large layer reports no progress until it is done.
-        let patience = self.connection.limits.pull_silence * UNPACKING;
+        let timeout = self.connection.limits.pull_silence * UNPACKING;
         let (mut loaded, mut before) = (None, 0);
         loop {
-            match tokio::time::timeout(patience, answers.next()).await {
-                Err(_) if passed.load(Relaxed) == before => return Err(task.timeout(patience)),
+            match tokio::time::timeout(timeout, responses.next()).await {
+                Err(_) if passed.load(Relaxed) == before => return Err(context.timeout(timeout)),
                 Err(_) => before = passed.load(Relaxed),
                 Ok(Some(Ok(answer))) => {
                     loaded = answer.stream.as_deref().and_then(loaded_image).or(loaded);
@@ -141,29 +141,29 @@ impl ImageStore for DockerEngine {
                     if is_connection_error(&error) {
                         self.connection.forget(&api);
                     }
-                    return Err(self.classify(&task, error));
+                    return Err(self.classify(&context, error));
                 }
                 Ok(None) => break,
             }
         }
         let loaded =
-            loaded.ok_or_else(|| task.other("the response does not name the loaded image"))?;
+            loaded.ok_or_else(|| context.other("the response does not name the loaded image"))?;
         let found = self.image_content(&loaded).await?;
         found
             .map(|image| image.id)
-            .ok_or_else(|| task.other(format!("`{loaded}` not found after loading")))
+            .ok_or_else(|| context.other(format!("`{loaded}` not found after loading")))
     }
 
     async fn tag_image(&self, id: &str, reference: &str) -> Result<(), Error> {
-        let task = OperationContext::image("tag", reference);
+        let context = OperationContext::image("tag", reference);
         if !is_image_reference(id) || !is_image_reference(reference) || reference.contains('@') {
-            return Err(task.refused("invalid image reference"));
+            return Err(context.refused("invalid image reference"));
         }
         let parsed = ImageReference::parse(reference);
         let options =
             TagImageOptionsBuilder::new().repo(parsed.repository).tag(parsed.version).build();
         self.connection
-            .call(&task, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.change, |api| {
                 let options = options.clone();
                 async move { api.docker.tag_image(id, Some(options)).await }
             })
@@ -174,20 +174,20 @@ impl ImageStore for DockerEngine {
 impl DockerEngine {
     /// Returns whether the engine uses the containerd image store, which keeps registry blobs.
     async fn keeps_blobs(&self) -> Result<bool, Error> {
-        let task = OperationContext::engine("get system information");
+        let context = OperationContext::engine("get system information");
         let limit = self.connection.limits.read;
-        let info = self.connection.call(&task, limit, |api| async move { api.docker.info().await });
+        let info = self.connection.call(&context, limit, |api| async move { api.docker.info().await });
         let status = info.await?.driver_status.unwrap_or_default();
         Ok(status.iter().flatten().any(|it| it.starts_with("io.containerd.snapshotter")))
     }
 
     async fn export(&self, id: &str) -> Result<Archive<Error>, Error> {
-        let task = OperationContext::image("save", id);
+        let context = OperationContext::image("save", id);
         let (api, id) = (self.connection.api().await?, id.to_owned());
         let endpoint = self.connection.endpoint.clone();
-        let pieces = api.docker.export_image(&id);
+        let chunks = api.docker.export_image(&id);
         let classified =
-            pieces.map(move |piece| piece.map_err(|e| super::classify(&endpoint, &task, e)));
+            chunks.map(move |chunk| chunk.map_err(|e| super::classify(&endpoint, &context, e)));
         Ok(classified.boxed())
     }
 
@@ -197,27 +197,27 @@ impl DockerEngine {
             return Ok(known);
         }
         let by_digest = self.connection.api().await?.version >= ApiVersion::ARCHIVE_OF_BLOBS;
-        let places = if by_digest && !self.keeps_blobs().await? {
-            let place = |layer: &String| format!("blobs/{}", layer.replace(':', "/"));
-            image.layers.iter().map(place).collect()
+        let paths = if by_digest && !self.keeps_blobs().await? {
+            let blob_path = |layer: &String| format!("blobs/{}", layer.replace(':', "/"));
+            image.layers.iter().map(blob_path).collect()
         } else {
             // The paths are opaque and the manifest comes last, so read the whole archive.
             archive::layers(self.export(&image.id).await?).await
         };
-        remember(&self.contents.places, &image.id, &places);
-        Ok(places)
+        remember(&self.contents.places, &image.id, &paths);
+        Ok(paths)
     }
 }
 
-/// Returns the archive paths to omit when skipping the lowest `without` layers. A layer that also
+/// Returns the archive paths to omit when skipping the lowest `skip_layers` layers. A layer that also
 /// appears higher up is kept.
-fn left_out(layers: &[String], places: &[String], without: usize) -> BTreeSet<String> {
-    if layers.len() != places.len() {
+fn left_out(layers: &[String], paths: &[String], skip_layers: usize) -> BTreeSet<String> {
+    if layers.len() != paths.len() {
         return BTreeSet::new();
     }
-    let (below, above) = layers.split_at(without);
+    let (below, above) = layers.split_at(skip_layers);
     let unused = |(layer, _): &(&String, &String)| !above.contains(layer);
-    below.iter().zip(places).filter(unused).map(|(_, place)| place.clone()).collect()
+    below.iter().zip(paths).filter(unused).map(|(_, path)| path.clone()).collect()
 }
 
 /// Extracts the image from `Loaded image ID: sha256:...` or `Loaded image: web:dev`.

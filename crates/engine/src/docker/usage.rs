@@ -13,11 +13,11 @@ use crate::{error::Error, types::Usage};
 
 impl DockerEngine {
     pub(super) async fn container_usage(&self, id: &str) -> Result<Option<Usage>, Error> {
-        let task = OperationContext::container("get the resource usage of", id);
+        let context = OperationContext::container("get the resource usage of", id);
         let options = StatsOptionsBuilder::new().stream(false).one_shot(true).build();
         let answer = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| {
+            .try_call(&context, self.connection.limits.read, |api| {
                 let options = options.clone();
                 async move { Box::pin(api.docker.stats(id, Some(options))).try_next().await }
             })
@@ -25,7 +25,7 @@ impl DockerEngine {
         match answer {
             Ok(stats) => Ok(stats.as_ref().and_then(usage)),
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 }

@@ -28,8 +28,8 @@ fn inside(path: &str) -> String {
 
 impl DockerEngine {
     /// Fails if the volume does not exist, because mounting it would create it.
-    async fn look_for_volume(&self, task: &OperationContext, name: &str) -> Result<(), Error> {
-        self.find_volume(name).await?.map(|_| ()).ok_or_else(|| task.not_found())
+    async fn look_for_volume(&self, context: &OperationContext, name: &str) -> Result<(), Error> {
+        self.find_volume(name).await?.map(|_| ()).ok_or_else(|| context.not_found())
     }
 
     pub(super) async fn read_volume_files(
@@ -38,13 +38,13 @@ impl DockerEngine {
         image: &str,
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
-        let task = OperationContext::volume("read files from", volume);
-        self.look_for_volume(&task, volume).await?;
-        let helper = self.create_volume_helper(&task, volume, image).await?;
+        let context = OperationContext::volume("read files from", volume);
+        self.look_for_volume(&context, volume).await?;
+        let helper = self.create_volume_helper(&context, volume, image).await?;
         let read = async {
             let mut found = BTreeMap::new();
             for path in paths {
-                if let Some(file) = self.volume_file(&task, &helper, path).await? {
+                if let Some(file) = self.volume_file(&context, &helper, path).await? {
                     found.insert(path.clone(), file);
                 }
             }
@@ -57,12 +57,12 @@ impl DockerEngine {
 
     async fn volume_file(
         &self,
-        task: &OperationContext,
+        context: &OperationContext,
         helper: &str,
         path: &str,
     ) -> Result<Option<VolumeFile>, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(&inside(path)).build();
-        let read = self.connection.try_call(task, self.connection.limits.change, |api| {
+        let read = self.connection.try_call(context, self.connection.limits.change, |api| {
             let options = options.clone();
             async move {
                 let mut archive = api.docker.download_from_container(helper, Some(options));
@@ -78,7 +78,7 @@ impl DockerEngine {
         match read.await? {
             Ok(archive) => Ok(Some(only_file(&archive))),
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.classify(task, error)),
+            Err(error) => Err(self.classify(context, error)),
         }
     }
 
@@ -88,13 +88,13 @@ impl DockerEngine {
         image: &str,
         files: &[ContainerFile],
     ) -> Result<(), Error> {
-        let task = OperationContext::volume("write files to", volume);
-        self.look_for_volume(&task, volume).await?;
+        let context = OperationContext::volume("write files to", volume);
+        self.look_for_volume(&context, volume).await?;
         let files: Vec<_> =
             files.iter().map(|it| ContainerFile { path: inside(&it.path), ..it.clone() }).collect();
-        let archive = files::archive(&files).map_err(|error| task.refused(error.to_string()))?;
-        let helper = self.create_volume_helper(&task, volume, image).await?;
-        let written = self.upload(&task, &helper, "/", archive).await;
+        let archive = files::archive(&files).map_err(|error| context.refused(error.to_string()))?;
+        let helper = self.create_volume_helper(&context, volume, image).await?;
+        let written = self.upload(&context, &helper, "/", archive).await;
         self.remove_helper(&helper).await;
         written
     }
@@ -106,20 +106,20 @@ impl DockerEngine {
         image: &str,
         paths: &[String],
     ) -> Result<(), Error> {
-        let task = OperationContext::volume("remove files from", volume);
-        self.look_for_volume(&task, volume).await?;
+        let context = OperationContext::volume("remove files from", volume);
+        self.look_for_volume(&context, volume).await?;
         let words = ["rm", "-f", "--"].map(str::to_owned).into_iter();
         let command = words.chain(paths.iter().map(|path| inside(path))).collect();
         let mounts = vec![volume_mount(volume)];
-        let helper = self.make_helper(&task, &new_name(), image, mounts, command).await?;
+        let helper = self.make_helper(&context, &new_name(), image, mounts, command).await?;
         let limit = self.connection.limits.change;
         let run = async {
             self.start_container(&helper).await?;
             match tokio::time::timeout(limit, self.wait_for(&helper, "not-running")).await {
                 Ok(Ok(0)) => Ok(()),
-                Ok(Ok(code)) => Err(task.refused(format!("`rm` exited with code {code}"))),
+                Ok(Ok(code)) => Err(context.refused(format!("`rm` exited with code {code}"))),
                 Ok(Err(error)) => Err(error),
-                Err(_) => Err(task.timeout(limit)),
+                Err(_) => Err(context.timeout(limit)),
             }
         };
         let removed = run.await;

@@ -56,9 +56,9 @@ impl DockerEngine {
         &self,
         filters: &HashMap<&'static str, Vec<String>>,
     ) -> Result<Vec<Volume>, Error> {
-        let task = OperationContext::engine("list volumes");
+        let context = OperationContext::engine("list volumes");
         let options = ListVolumesOptionsBuilder::new().filters(filters).build();
-        let found = self.connection.call(&task, self.connection.limits.read, |api| {
+        let found = self.connection.call(&context, self.connection.limits.read, |api| {
             let options = options.clone();
             async move { api.docker.list_volumes(Some(options)).await }
         });
@@ -66,22 +66,22 @@ impl DockerEngine {
     }
 
     pub(super) async fn find_volume(&self, name: &str) -> Result<Option<Volume>, Error> {
-        let task = OperationContext::volume("inspect", name);
+        let context = OperationContext::volume("inspect", name);
         if !is_name(name) {
             return Err(
-                task.refused("a volume name may contain only letters, digits, `.`, `_` and `-`")
+                context.refused("a volume name may contain only letters, digits, `.`, `_` and `-`")
             );
         }
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| async move {
+            .try_call(&context, self.connection.limits.read, |api| async move {
                 api.docker.inspect_volume(name).await
             })
             .await?;
         match result {
             Ok(volume) => Ok(Some(convert(volume))),
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -100,7 +100,7 @@ impl DockerEngine {
                 },
             });
         }
-        let task = OperationContext::volume("create", &request.name);
+        let context = OperationContext::volume("create", &request.name);
         let mut labels: HashMap<String, String> = request.labels.clone().into_iter().collect();
         labels.extend(self.owner.labels());
         let body = VolumeCreateRequest {
@@ -111,7 +111,7 @@ impl DockerEngine {
             ..Default::default()
         };
         self.connection
-            .call(&task, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.change, |api| {
                 let body = body.clone();
                 async move { api.docker.create_volume(body).await }
             })
@@ -121,13 +121,13 @@ impl DockerEngine {
 
     /// Returns the mount points of the volumes that an image declares.
     pub(super) async fn declared_volumes(&self, reference: &str) -> Result<Vec<String>, Error> {
-        let task = OperationContext::image("inspect", reference);
+        let context = OperationContext::image("inspect", reference);
         if !is_image_reference(reference) {
-            return Err(task.refused("invalid image reference"));
+            return Err(context.refused("invalid image reference"));
         }
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.read, |api| async move {
+            .try_call(&context, self.connection.limits.read, |api| async move {
                 api.docker.inspect_image(reference).await
             })
             .await?;
@@ -136,7 +136,7 @@ impl DockerEngine {
             Err(error) if is_status(&error, 404) => {
                 Err(Error::ImageMissing { image: reference.to_owned(), source: None })
             }
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -146,21 +146,21 @@ impl DockerEngine {
         name: &str,
         is_ours: impl Fn(&Volume) -> bool,
     ) -> Result<(), Error> {
-        let task = OperationContext::volume("remove", name);
+        let context = OperationContext::volume("remove", name);
         let Some(volume) = self.find_volume(name).await? else { return Ok(()) };
         if !is_ours(&volume) {
-            return Err(task.not_ours());
+            return Err(context.not_ours());
         }
         let result = self
             .connection
-            .try_call(&task, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.change, |api| async move {
                 api.docker.remove_volume(name, None::<RemoveVolumeOptions>).await
             })
             .await?;
         match result {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
-            Err(error) => Err(self.classify(&task, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 }

@@ -32,10 +32,10 @@ impl MemoryEngine {
     pub(super) fn create_container(
         &self,
         spec: &EngineSpec,
-        own: &Ownership,
+        ownership: &Ownership,
     ) -> Result<String, Error> {
         let operation = format!("create {}", what(&spec.name));
-        if own.owner() != self.owner {
+        if ownership.owner() != self.owner {
             return Err(Error::NotOurs { what: what(&spec.name) });
         }
         if spec.files.iter().any(|f| !f.path.starts_with('/') || f.path.contains("/../")) {
@@ -69,7 +69,7 @@ impl MemoryEngine {
         let id = world.next_id();
         let now = world.now();
         let mut labels = spec.labels.clone();
-        labels.extend(own.labels(now));
+        labels.extend(ownership.labels(now));
         let container = Container {
             id: id.clone(),
             name: spec.name.clone(),
@@ -77,7 +77,7 @@ impl MemoryEngine {
             created_at: Some(now),
             image: spec.image.clone(),
             image_id: world.image_id(&spec.image),
-            ownership: Some(own.clone()),
+            ownership: Some(ownership.clone()),
             labels,
             mounts: spec.mounts.iter().filter(|it| it.kind != MountKind::Tmpfs).cloned().collect(),
             ..Default::default()
@@ -87,7 +87,7 @@ impl MemoryEngine {
         let command: Vec<String> = words.flatten().cloned().collect();
         let program = arranged.cloned();
         let program = program.or_else(|| Program::from_command(&command, &spec.files));
-        let cell = SimulatedContainer {
+        let simulated = SimulatedContainer {
             container,
             spec: spec.clone(),
             program: program.unwrap_or_else(Program::forever),
@@ -96,7 +96,7 @@ impl MemoryEngine {
             networks,
             spoiled: false,
         };
-        world.containers.insert(id.clone(), cell);
+        world.containers.insert(id.clone(), simulated);
         world.emit(&id, EngineEventKind::Created);
         Ok(id)
     }
@@ -108,10 +108,10 @@ impl MemoryEngine {
             return Ok(());
         }
         let spoils = world.spoil > 0;
-        if let Some(cell) = world.containers.get_mut(&id)
-            && (spoils || cell.spoiled)
+        if let Some(simulated) = world.containers.get_mut(&id)
+            && (spoils || simulated.spoiled)
         {
-            if !std::mem::replace(&mut cell.spoiled, true) {
+            if !std::mem::replace(&mut simulated.spoiled, true) {
                 world.spoil -= 1;
             }
             let operation = format!("start {}", what(id_or_name));
@@ -128,10 +128,10 @@ impl MemoryEngine {
         match program.lasts {
             None => {}
             Some(Duration::ZERO) => world.end(&id, Some(run), program.exit_code),
-            Some(lasts) => {
+            Some(run_time) => {
                 let shared = Arc::clone(&self.world);
                 tokio::spawn(async move {
-                    tokio::time::sleep(lasts).await;
+                    tokio::time::sleep(run_time).await;
                     let mut world =
                         shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
                     world.end(&id, Some(run), program.exit_code);
@@ -151,7 +151,7 @@ impl MemoryEngine {
         let (run, obeys) = {
             let world = self.world();
             match world.containers.get(&id) {
-                Some(cell) if cell.container.is_running() => (cell.run, cell.program.obeys),
+                Some(simulated) if simulated.container.is_running() => (simulated.run, simulated.program.obeys),
                 _ => return Ok(()),
             }
         };
@@ -180,8 +180,8 @@ impl MemoryEngine {
             }
             None => {}
         }
-        if let Some(cell) = world.containers.get_mut(&id) {
-            name.clone_into(&mut cell.container.name);
+        if let Some(simulated) = world.containers.get_mut(&id) {
+            name.clone_into(&mut simulated.container.name);
         }
         world.touch();
         Ok(())

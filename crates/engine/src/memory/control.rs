@@ -34,8 +34,8 @@ impl MemoryEngine {
     }
 
     /// Sets the result of pulling an image. Pulls of other images fail as not found.
-    pub fn set_pull(&self, reference: &str, answer: Result<(), PullFailure>) {
-        self.world().registry.insert(reference.to_owned(), answer);
+    pub fn set_pull(&self, reference: &str, result: Result<(), PullFailure>) {
+        self.world().registry.insert(reference.to_owned(), result);
     }
 
     /// Sets the behavior of new containers with this name or image, and of commands with this first
@@ -61,8 +61,8 @@ impl MemoryEngine {
         } else {
             (EngineState::Running, EngineEventKind::Unpaused)
         };
-        if let Some(cell) = world.containers.get_mut(&id) {
-            cell.container.state = state;
+        if let Some(simulated) = world.containers.get_mut(&id) {
+            simulated.container.state = state;
         }
         world.emit(&id, event);
     }
@@ -118,8 +118,8 @@ impl MemoryEngine {
         let Some(id) = world.resolve(id_or_name) else { return };
         world.emit(&id, EngineEventKind::OutOfMemory);
         world.end(&id, None, 137);
-        if let Some(cell) = world.containers.get_mut(&id) {
-            cell.container.oom_killed = true;
+        if let Some(simulated) = world.containers.get_mut(&id) {
+            simulated.container.oom_killed = true;
         }
     }
 
@@ -127,9 +127,9 @@ impl MemoryEngine {
     pub fn disconnect(&self, id_or_name: &str, network: &str) {
         let mut world = self.world();
         let Some(id) = world.resolve(id_or_name) else { return };
-        if let Some(cell) = world.containers.get_mut(&id) {
-            cell.container.addresses.remove(network);
-            cell.container.gateways.remove(network);
+        if let Some(simulated) = world.containers.get_mut(&id) {
+            simulated.container.addresses.remove(network);
+            simulated.container.gateways.remove(network);
         }
         world.emit(&id, EngineEventKind::Disconnected(network.to_owned()));
     }
@@ -146,8 +146,8 @@ impl MemoryEngine {
     pub fn set_health(&self, id_or_name: &str, health: Health) {
         let mut world = self.world();
         let Some(id) = world.resolve(id_or_name) else { return };
-        if let Some(cell) = world.containers.get_mut(&id) {
-            cell.container.health = health;
+        if let Some(simulated) = world.containers.get_mut(&id) {
+            simulated.container.health = health;
         }
         world.emit(&id, EngineEventKind::Health(health));
     }
@@ -191,7 +191,7 @@ impl MemoryEngine {
             started_at: Some(now),
             ..Default::default()
         };
-        let cell = SimulatedContainer {
+        let simulated = SimulatedContainer {
             container,
             spec: EngineSpec::default(),
             program: Program::forever(),
@@ -200,7 +200,7 @@ impl MemoryEngine {
             networks: Vec::new(),
             spoiled: false,
         };
-        world.containers.insert(id.clone(), cell);
+        world.containers.insert(id.clone(), simulated);
         id
     }
 
@@ -208,21 +208,21 @@ impl MemoryEngine {
     pub fn container(&self, id_or_name: &str) -> Option<Container> {
         let world = self.world();
         let id = world.resolve(id_or_name)?;
-        world.containers.get(&id).map(|cell| cell.container.clone())
+        world.containers.get(&id).map(|simulated| simulated.container.clone())
     }
 
     /// Returns the spec that a container was created from.
     pub fn spec(&self, id_or_name: &str) -> Option<EngineSpec> {
         let world = self.world();
         let id = world.resolve(id_or_name)?;
-        world.containers.get(&id).map(|cell| cell.spec.clone())
+        world.containers.get(&id).map(|simulated| simulated.spec.clone())
     }
 
     /// Returns the sorted names of all containers, of any owner.
     pub fn names(&self) -> Vec<String> {
         let world = self.world();
         let mut names: Vec<String> =
-            world.containers.values().map(|cell| cell.container.name.clone()).collect();
+            world.containers.values().map(|simulated| simulated.container.name.clone()).collect();
         names.sort();
         names
     }

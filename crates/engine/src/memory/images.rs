@@ -43,10 +43,10 @@ impl ImageStore for MemoryEngine {
 
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
         self.enter(Operation::LoadImage, "").await?;
-        let pieces: Result<Vec<Bytes>, io::Error> = archive.try_collect().await;
+        let chunks: Result<Vec<Bytes>, io::Error> = archive.try_collect().await;
         let failed =
             |why: &str| Error::Other { operation: "load an image".into(), source: source(why) };
-        let bytes = pieces.map_err(|error| failed(&error.to_string()))?.concat();
+        let bytes = chunks.map_err(|error| failed(&error.to_string()))?.concat();
         let id = String::from_utf8(bytes).map_err(|_| failed("not an archive"))?;
         let mut world = self.world();
         world.images.insert(id.clone());

@@ -81,10 +81,10 @@ impl Program {
                 self.exit_code = 0;
             }
             ["trap", "''", "TERM"] => self.obeys = false,
-            ["echo", said @ .., ">&2"] => {
-                self.output.push(chunk(Channel::Stderr, said.join(" ") + "\n"));
+            ["echo", text_words @ .., ">&2"] => {
+                self.output.push(chunk(Channel::Stderr, text_words.join(" ") + "\n"));
             }
-            ["echo", said @ ..] => self.output.push(chunk(Channel::Stdout, said.join(" ") + "\n")),
+            ["echo", text_words @ ..] => self.output.push(chunk(Channel::Stdout, text_words.join(" ") + "\n")),
             ["cat", path] => match files.get(path) {
                 Some(file) => self.output.push(chunk(Channel::Stdout, file.content.clone())),
                 None => self.fail(format!("cat: can't open '{path}'\n")),

@@ -24,15 +24,15 @@ impl MemoryEngine {
     fn program_of(&self, id_or_name: &str, command: &[String]) -> Result<Program, Error> {
         let world = self.world();
         let id = world.resolve(id_or_name).ok_or_else(|| Self::not_found(id_or_name))?;
-        let cell = &world.containers[&id];
-        if !cell.container.is_running() {
+        let simulated = &world.containers[&id];
+        if !simulated.container.is_running() {
             return Err(Error::Other {
                 operation: format!("run a command in container `{id_or_name}`"),
                 source: "the container is not running".into(),
             });
         }
         let arranged = command.first().and_then(|word| world.programs.get(word)).cloned();
-        let known = arranged.or_else(|| Program::from_command(command, &cell.spec.files));
+        let known = arranged.or_else(|| Program::from_command(command, &simulated.spec.files));
         Ok(known.unwrap_or_else(|| Program::ends(Duration::ZERO, 127)))
     }
 
@@ -45,7 +45,7 @@ impl MemoryEngine {
         let program = self.program_of(id, command)?;
         let bytes: Vec<u8> = program.output.iter().flat_map(|c| c.bytes.to_vec()).collect();
         let output = String::from_utf8_lossy(&bytes).into_owned();
-        let timed_out = program.lasts.is_none_or(|lasts| lasts > timeout);
+        let timed_out = program.lasts.is_none_or(|run_time| run_time > timeout);
         tokio::time::sleep(program.lasts.unwrap_or(timeout).min(timeout)).await;
         let exit_code = if timed_out { 124 } else { program.exit_code };
         Ok(ExecOutcome { exit_code, timed_out, output })
@@ -81,7 +81,7 @@ impl MemoryEngine {
                     }
                 }
                 match program.lasts {
-                    Some(lasts) => tokio::time::sleep(lasts).await,
+                    Some(run_time) => tokio::time::sleep(run_time).await,
                     None => sender.closed().await,
                 }
             });
@@ -100,9 +100,9 @@ impl MemoryEngine {
         if let Some(tail) = request.tail {
             lines.drain(..lines.len().saturating_sub(usize::try_from(tail).unwrap_or(usize::MAX)));
         }
-        let past = stream::iter(lines.into_iter().map(Ok));
+        let backlog = stream::iter(lines.into_iter().map(Ok));
         if !request.follow {
-            return Ok(past.boxed());
+            return Ok(backlog.boxed());
         }
         let (sender, receiver) = mpsc::unbounded_channel();
         let (engine, id) = (self.clone(), container.id);
@@ -126,12 +126,12 @@ impl MemoryEngine {
                 }
             }
         });
-        Ok(past.chain(receive(receiver)).boxed())
+        Ok(backlog.chain(receive(receiver)).boxed())
     }
 
     fn lines(&self, id: &str, skip: usize, request: LogRequest) -> Vec<Chunk> {
         let world = self.world();
-        let logs = world.containers.get(id).map(|cell| cell.logs.as_slice()).unwrap_or_default();
+        let logs = world.containers.get(id).map(|simulated| simulated.logs.as_slice()).unwrap_or_default();
         logs.iter()
             .skip(skip)
             .filter(|(time, _)| request.since.is_none_or(|since| *time >= since))
@@ -152,9 +152,9 @@ impl MemoryEngine {
         let mut world = self.world();
         let now = world.now();
         let Some(id) = world.resolve(id_or_name) else { return };
-        if let Some(cell) = world.containers.get_mut(&id) {
+        if let Some(simulated) = world.containers.get_mut(&id) {
             let bytes = Bytes::copy_from_slice(text.as_bytes());
-            cell.logs.push((now, Chunk { channel, bytes }));
+            simulated.logs.push((now, Chunk { channel, bytes }));
         }
         world.touch();
     }

@@ -148,22 +148,22 @@ impl World {
         }
         self.containers
             .values()
-            .find(|cell| cell.container.name == id_or_name)
-            .map(|cell| cell.container.id.clone())
+            .find(|simulated| simulated.container.name == id_or_name)
+            .map(|simulated| simulated.container.id.clone())
     }
 
     pub(super) fn emit(&mut self, id: &str, kind: EngineEventKind) {
-        let Some(cell) = self.containers.get(id) else { return };
+        let Some(simulated) = self.containers.get(id) else { return };
         let of_network =
             matches!(kind, EngineEventKind::Connected(_) | EngineEventKind::Disconnected(_));
         let event = EngineEvent {
             time: self.now(),
             container_id: id.to_owned(),
-            name: if of_network { String::new() } else { cell.container.name.clone() },
-            ownership: if of_network { None } else { cell.container.ownership.clone() },
+            name: if of_network { String::new() } else { simulated.container.name.clone() },
+            ownership: if of_network { None } else { simulated.container.ownership.clone() },
             kind,
         };
-        let labels = &cell.container.labels;
+        let labels = &simulated.container.labels;
         self.subscribers.retain(|subscriber| {
             !subscriber.owner.owns(labels) || subscriber.sender.send(event.clone()).is_ok()
         });
@@ -174,33 +174,33 @@ impl World {
     pub(super) fn taken_port(&self, id: &str) -> Option<String> {
         let wanted = &self.containers.get(id)?.spec.ports;
         let others = self.containers.values();
-        let running = others.filter(|cell| cell.container.is_running() && cell.container.id != id);
-        let taken: BTreeSet<_> = running
-            .flat_map(|cell| &cell.spec.ports)
+        let running = others.filter(|simulated| simulated.container.is_running() && simulated.container.id != id);
+        let used_ports: BTreeSet<_> = running
+            .flat_map(|simulated| &simulated.spec.ports)
             .filter_map(|port| Some((port.host.filter(|p| *p != 0)?, port.protocol)))
             .collect();
         wanted
             .iter()
             .filter_map(|port| Some((port.host?, port.protocol)))
-            .find(|key| taken.contains(key))
+            .find(|key| used_ports.contains(key))
             .map(|(port, _)| port.to_string())
     }
 
     pub(super) fn begin(&mut self, id: &str) -> Option<(u64, Program)> {
         let now = self.now();
-        let cell = self.containers.get_mut(id)?;
+        let simulated = self.containers.get_mut(id)?;
         let number = u64::from_str_radix(id, 16).unwrap_or(1);
-        cell.run += 1;
-        let container = &mut cell.container;
+        simulated.run += 1;
+        let container = &mut simulated.container;
         container.state = EngineState::Running;
         container.exit_code = None;
         container.oom_killed = false;
         container.error = String::new();
         container.started_at = Some(now);
         container.pid = Some(1000 + number as u32);
-        cell.logs.extend(cell.program.output.iter().map(|chunk| (now, chunk.clone())));
-        let (run, program) = (cell.run, cell.program.clone());
-        for name in cell.networks.clone() {
+        simulated.logs.extend(simulated.program.output.iter().map(|chunk| (now, chunk.clone())));
+        let (run, program) = (simulated.run, simulated.program.clone());
+        for name in simulated.networks.clone() {
             self.join(id, &name);
         }
         self.emit(id, EngineEventKind::Started);
@@ -209,10 +209,10 @@ impl World {
 
     pub(super) fn join(&mut self, id: &str, network: &str) {
         let number = u64::from_str_radix(id, 16).unwrap_or(1);
-        let ends = self.address(network, number).zip(self.address(network, 0));
-        if let (Some(cell), Some((address, gateway))) = (self.containers.get_mut(id), ends) {
-            cell.container.addresses.insert(network.to_owned(), address);
-            cell.container.gateways.insert(network.to_owned(), gateway);
+        let assigned = self.address(network, number).zip(self.address(network, 0));
+        if let (Some(simulated), Some((address, gateway))) = (self.containers.get_mut(id), assigned) {
+            simulated.container.addresses.insert(network.to_owned(), address);
+            simulated.container.gateways.insert(network.to_owned(), gateway);
         }
         self.emit(id, EngineEventKind::Connected(network.to_owned()));
     }
@@ -229,18 +229,18 @@ impl World {
     /// Ends a run, unless it has ended already.
     pub(super) fn end(&mut self, id: &str, run: Option<u64>, exit_code: i64) {
         let now = self.now();
-        let Some(cell) = self.containers.get_mut(id) else { return };
-        if !cell.container.is_running() || run.is_some_and(|run| run != cell.run) {
+        let Some(simulated) = self.containers.get_mut(id) else { return };
+        if !simulated.container.is_running() || run.is_some_and(|run| run != simulated.run) {
             return;
         }
-        let container = &mut cell.container;
+        let container = &mut simulated.container;
         container.state = EngineState::Exited;
         container.exit_code = Some(exit_code);
         container.finished_at = Some(now);
         container.pid = None;
         container.addresses.clear();
         container.gateways.clear();
-        let networks = cell.networks.clone();
+        let networks = simulated.networks.clone();
         self.emit(id, EngineEventKind::Died(exit_code));
         for name in networks {
             self.emit(id, EngineEventKind::Disconnected(name));

@@ -54,13 +54,13 @@ impl WatchStream {
     pub(super) fn new(
         shared: Shared,
         requests: Streaming<WatchRequest>,
-        answers: mpsc::Sender<Result<WatchResponse, Status>>,
+        responses: mpsc::Sender<Result<WatchResponse, Status>>,
         needs_leader: bool,
     ) -> Self {
         Self {
             shared,
             requests,
-            answers,
+            answers: responses,
             watchers: HashMap::new(),
             waiting: FuturesUnordered::new(),
             next_id: 0,
@@ -72,13 +72,13 @@ impl WatchStream {
     /// Runs until the client ends the stream, or the server stops.
     pub(super) async fn run(mut self) {
         let stop = self.shared.stop.clone();
-        let answers = self.answers.clone();
+        let responses = self.answers.clone();
         tokio::select! {
             Ended = self.serve() => {}
-            () = answers.closed() => {}
+            () = responses.closed() => {}
             () = stop.cancelled() => {
                 // If the queue is full, the client just sees the connection close.
-                let _ = answers.try_send(Err(status::stopped()));
+                let _ = responses.try_send(Err(status::stopped()));
             }
         }
     }
@@ -127,11 +127,11 @@ impl WatchStream {
         } else {
             None
         };
-        let (place, refusal) = match refusal {
+        let (permit, refusal) = match refusal {
             Some(refusal) => (None, refusal),
             None => (self.shared.watch_permit(), "etcdserver: too many watches"),
         };
-        let Some(place) = place else {
+        let Some(permit) = permit else {
             return self.refuse(NO_WATCH, refusal).await;
         };
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
@@ -151,7 +151,7 @@ impl WatchStream {
         match opened {
             Ok(watch) => {
                 self.next_serial += 1;
-                let watcher = Watcher::new(id, self.next_serial, target, request, place);
+                let watcher = Watcher::new(id, self.next_serial, target, request, permit);
                 self.wait(watcher, watch);
                 Ok(())
             }
@@ -192,8 +192,8 @@ impl WatchStream {
         };
         match next {
             Some(Ok(batch)) => {
-                let most = self.shared.options.limits.request_bytes;
-                let responses = watcher.responses(&self.shared, &batch, most);
+                let max_bytes = self.shared.options.limits.request_bytes;
+                let responses = watcher.responses(&self.shared, &batch, max_bytes);
                 drop(batch);
                 watcher.active |= !responses.is_empty();
                 for response in responses {

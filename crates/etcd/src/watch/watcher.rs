@@ -37,7 +37,7 @@ impl Watcher {
         serial: u64,
         target: Target,
         request: &WatchCreateRequest,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Self {
         let filters = |filter: FilterType| request.filters.contains(&(filter as i32));
         Self {
@@ -50,7 +50,7 @@ impl Watcher {
             no_deletes: filters(FilterType::Nodelete),
             progress_notify: request.progress_notify,
             active: false,
-            _place: place,
+            _place: permit,
         }
     }
 
@@ -59,9 +59,9 @@ impl Watcher {
         &self,
         shared: &Shared,
         batch: &WatchBatch,
-        most_bytes: usize,
+        max_bytes: usize,
     ) -> Vec<WatchResponse> {
-        let mut pieces: Vec<Vec<mvccpb::Event>> = Vec::new();
+        let mut chunks: Vec<Vec<mvccpb::Event>> = Vec::new();
         let mut bytes = 0;
         for event in batch.events.iter() {
             let unwanted = match event.kind {
@@ -79,18 +79,18 @@ impl Watcher {
             let Some(event) = area::show_event(event) else { continue };
             let event = convert::event(event, self.prev_kv);
             let size = prost::Message::encoded_len(&event) + 8;
-            match pieces.last_mut() {
-                Some(piece) if !self.fragment || bytes + size <= most_bytes => {
+            match chunks.last_mut() {
+                Some(chunk) if !self.fragment || bytes + size <= max_bytes => {
                     bytes += size;
-                    piece.push(event);
+                    chunk.push(event);
                 }
                 _ => {
                     bytes = size;
-                    pieces.push(vec![event]);
+                    chunks.push(vec![event]);
                 }
             }
         }
-        let last = pieces.len().saturating_sub(1);
+        let last = chunks.len().saturating_sub(1);
         let header = shared.header(batch.revision);
         let response = |(index, events)| WatchResponse {
             header,
@@ -99,7 +99,7 @@ impl Watcher {
             events,
             ..WatchResponse::default()
         };
-        pieces.into_iter().enumerate().map(response).collect()
+        chunks.into_iter().enumerate().map(response).collect()
     }
 }
 

@@ -120,8 +120,8 @@ impl Exchange {
     }
 
     fn redirected(&self, to: &Url, why: &'static str) -> Error {
-        let place = to.path().trim_end_matches("/info/refs");
-        let to = format!("{}{place}", to.origin().ascii_serialization());
+        let repo_path = to.path().trim_end_matches("/info/refs");
+        let to = format!("{}{repo_path}", to.origin().ascii_serialization());
         Error::Redirected { address: self.session.address(), to, why }
     }
 
@@ -226,8 +226,8 @@ impl Write for Exchange {
 
 /// Returns the path of the system CA bundle, if there is one.
 pub fn system_ca_bundle() -> Option<PathBuf> {
-    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut bundles = named.into_iter().chain(BUNDLES.iter().map(PathBuf::from));
+    let from_env = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let mut bundles = from_env.into_iter().chain(BUNDLES.iter().map(PathBuf::from));
     bundles.find(|path| path.is_file())
 }
 

@@ -23,12 +23,12 @@ pub(super) struct Socket {
 impl Socket {
     pub(super) fn open(session: Arc<Session>, program: &str) -> io::Result<Self> {
         let address = &session.source.address;
-        let place = (address.host.as_str(), address.port.unwrap_or(PORT));
+        let target = (address.host.as_str(), address.port.unwrap_or(PORT));
         let request = format!("{program} {}\0host={}\0", address.path, address.host);
         let request = format!("{:04x}{request}", request.len() + 4);
         let stream = session.wait(async {
             let failed = |error: io::Error| session.unreachable(error);
-            let mut stream = TcpStream::connect(place).await.map_err(failed)?;
+            let mut stream = TcpStream::connect(target).await.map_err(failed)?;
             stream.write_all(request.as_bytes()).await.map_err(failed)?;
             Ok(stream)
         })?;

@@ -73,12 +73,12 @@ async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKey>, Erro
         .map_err(|error| Error::Key { why: error.to_string() })?;
     let known = source.host_key.clone();
     let config = client::Config { preferred: preferred(known.as_deref()), ..Default::default() };
-    let place = (address.host.as_str(), address.port.unwrap_or(PORT));
+    let target = (address.host.as_str(), address.port.unwrap_or(PORT));
     let guard = HostKey { session: Arc::clone(session), known: known.clone() };
-    let connected = client::connect(Arc::new(config), place, guard).await;
+    let connected = client::connect(Arc::new(config), target, guard).await;
     let mut handle = connected.map_err(|error| {
-        let shown = session.host_key.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        match (known, shown) {
+        let presented = session.host_key.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        match (known, presented) {
             (Some(known), Some(found)) if !same(&known, &found) => Error::HostKeyChanged {
                 host: address.host.clone(),
                 known: fingerprint(&known),
@@ -128,13 +128,13 @@ impl client::Handler for HostKey {
 
     async fn check_server_key(
         &mut self,
-        shown: &PublicKeyOrCertificate,
+        presented: &PublicKeyOrCertificate,
     ) -> Result<bool, Self::Error> {
-        let PublicKeyOrCertificate::PublicKey { key, .. } = shown else { return Ok(false) };
+        let PublicKeyOrCertificate::PublicKey { key, .. } = presented else { return Ok(false) };
         let found = key.to_openssh().unwrap_or_default();
         let is_right = self.known.as_ref().is_none_or(|known| same(known, &found));
-        let mut place = self.session.host_key.lock().unwrap_or_else(PoisonError::into_inner);
-        *place = Some(found);
+        let mut recorded = self.session.host_key.lock().unwrap_or_else(PoisonError::into_inner);
+        *recorded = Some(found);
         Ok(is_right)
     }
 }
@@ -159,17 +159,17 @@ fn fingerprint(line: &str) -> String {
 
 impl Read for Channel {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Self { session, channel, left, has_answered, said, .. } = self;
-        while left.is_empty() {
+        let Self { session, channel, left: unread, has_answered: has_responded, said: stderr, .. } = self;
+        while unread.is_empty() {
             let is_over = session.wait(async {
                 match channel.wait().await {
                     Some(ChannelMsg::Data { data }) => {
                         session.received(data.len())?;
-                        *has_answered = true;
-                        *left = data;
+                        *has_responded = true;
+                        *unread = data;
                     }
-                    Some(ChannelMsg::ExtendedData { data, .. }) if said.len() < MAX_STDERR => {
-                        said.push_str(&String::from_utf8_lossy(&data));
+                    Some(ChannelMsg::ExtendedData { data, .. }) if stderr.len() < MAX_STDERR => {
+                        stderr.push_str(&String::from_utf8_lossy(&data));
                     }
                     // Wait for `Close`: EOF may arrive before the stderr output.
                     Some(ChannelMsg::Close) | None => return Ok(true),
@@ -180,17 +180,17 @@ impl Read for Channel {
             if !is_over {
                 continue;
             }
-            let said = said.lines().map(str::trim).find(|line| !line.is_empty());
-            return match said {
-                Some(said) if !*has_answered => Err(session.fail(Error::Refused {
+            let stderr = stderr.lines().map(str::trim).find(|line| !line.is_empty());
+            return match stderr {
+                Some(stderr) if !*has_responded => Err(session.fail(Error::Refused {
                     address: session.address(),
-                    said: said.chars().take(MAX_STDERR).collect(),
+                    said: stderr.chars().take(MAX_STDERR).collect(),
                 })),
                 _ => Ok(0),
             };
         }
-        let count = buffer.len().min(left.len());
-        buffer[..count].copy_from_slice(&left.split_to(count));
+        let count = buffer.len().min(unread.len());
+        buffer[..count].copy_from_slice(&unread.split_to(count));
         Ok(count)
     }
 }

@@ -80,13 +80,13 @@ impl FromStr for Affinity {
             let target = AffinityTarget::Label { key: key.to_owned(), value };
             return Ok(Self { target, anti, soft });
         }
-        let part = |it: &str| !it.is_empty() && !it.contains(|c: char| c.is_whitespace());
+        let is_segment = |it: &str| !it.is_empty() && !it.contains(|c: char| c.is_whitespace());
         match rest.split('/').collect::<Vec<_>>().as_slice() {
-            ["containers", group, name] if part(group) && part(name) => {
+            ["containers", group, name] if is_segment(group) && is_segment(name) => {
                 let (group, name) = ((*group).to_owned(), (*name).to_owned());
                 Ok(Self { target: AffinityTarget::Object { group, name }, anti, soft })
             }
-            [group, name] if *group != "containers" && part(group) && part(name) => {
+            [group, name] if *group != "containers" && is_segment(group) && is_segment(name) => {
                 Err(target(&format!("did you mean `containers/{group}/{name}`?")))
             }
             _ => Err(target(ALLOWED)),

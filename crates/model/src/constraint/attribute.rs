@@ -129,17 +129,17 @@ fn hint(name: &str) -> String {
     let nearest_to = |name: &str| {
         // Leave out the first segment: many names share it, so it would make them all look similar.
         let (first, rest) = name.split_once('.')?;
-        let rests = canonical().filter_map(|it| it.split_once('.')).filter(|it| it.0 == first);
-        nearest(rest, rests.map(|it| it.1)).map(|rest| format!("{first}.{rest}"))
+        let suffixes = canonical().filter_map(|it| it.split_once('.')).filter(|it| it.0 == first);
+        nearest(rest, suffixes.map(|it| it.1)).map(|rest| format!("{first}.{rest}"))
     };
-    if let Some(meant) = nearest_to(name) {
-        return format!("did you mean `{meant}`?");
+    if let Some(suggestion) = nearest_to(name) {
+        return format!("did you mean `{suggestion}`?");
     }
     let mut parts = name.splitn(3, '.');
     if let (Some(first), Some(second), Some(label)) = (parts.next(), parts.next(), parts.next())
-        && let Some(meant) = nearest(&format!("{first}.{second}"), LABELS.iter().copied())
+        && let Some(suggestion) = nearest(&format!("{first}.{second}"), LABELS.iter().copied())
     {
-        return format!("did you mean `{meant}.{label}`?");
+        return format!("did you mean `{suggestion}.{label}`?");
     }
     let label = name.strip_prefix("node.").unwrap_or(name);
     if !label.contains('.') {

@@ -72,8 +72,8 @@ fn scalar(node: &Node) -> Option<&str> {
 }
 
 fn get<'a>(entries: &'a [Entry], names: &[&str]) -> Option<&'a Node> {
-    let is = |entry: &&Entry| names.iter().any(|name| same_word(name, &entry.key));
-    entries.iter().find(is).map(|entry| &entry.value)
+    let is_match = |entry: &&Entry| names.iter().any(|name| same_word(name, &entry.key));
+    entries.iter().find(is_match).map(|entry| &entry.value)
 }
 
 /// Converts the mapping entry `LEVEL: debug` to `LEVEL=debug`. An entry without a value stays null
@@ -115,7 +115,7 @@ fn port(item: &Node) -> Option<Node> {
                 match port.split_once('/') {
                     None if protocol == "tcp" => Some(port.to_owned()),
                     None => Some(format!("{port}/{protocol}")),
-                    Some((_, same)) => (same == protocol).then(|| port.to_owned()),
+                    Some((_, existing)) => (existing == protocol).then(|| port.to_owned()),
                 }
             }) | fold(&mut entries, &["hostIP", "ip"], &HOST, |port, address| {
                 let address = address.trim_start_matches('[').trim_end_matches(']');

@@ -129,12 +129,12 @@ impl Loader<'_> {
                 self.open(start, anchor, tag.as_deref(), Inner::Map(map))?;
             }
             Event::SequenceEnd | Event::MappingEnd => {
-                if let Some(Frame { start, anchor, oddity, inner }) = self.stack.pop() {
+                if let Some(Frame { start, anchor, oddity: anomaly, inner }) = self.stack.pop() {
                     let content = match inner {
                         Inner::List(items) => Content::List(items),
                         Inner::Map(map) => Content::Map(self.merge(map)),
                     };
-                    return self.complete(Node { position: start, content, oddity }, anchor);
+                    return self.complete(Node { position: start, content, oddity: anomaly }, anchor);
                 }
             }
             Event::Alias(id) => {
@@ -157,16 +157,16 @@ impl Loader<'_> {
         let raw = span.slice(self.text).unwrap_or_default();
         let is_plain = style == ScalarStyle::Plain;
         let plain = is_plain && !tag.is_some_and(|tag| tag.is_yaml_core_schema_tag("str"));
-        let oddity = match tag.and_then(|tag| Oddity::of_tag(tag, is_plain)) {
+        let anomaly = match tag.and_then(|tag| Oddity::of_tag(tag, is_plain)) {
             None if anchor != 0 && is_plain && raw.is_empty() => Some(Oddity::Anchor),
             None => Oddity::of_text(&text, style, raw),
             tag => tag,
         };
-        let position = match oddity {
+        let position = match anomaly {
             Some(Oddity::Tag { .. }) => position(span.tag_start.unwrap_or(span.start)),
             _ => position(span.start),
         };
-        Node { position, content: Content::Scalar { text, plain }, oddity }
+        Node { position, content: Content::Scalar { text, plain }, oddity: anomaly }
     }
 
     fn open(
@@ -190,8 +190,8 @@ impl Loader<'_> {
             let position = if is_template { *outer } else { start };
             return Err(SyntaxError { hint: hint.to_owned(), ..mistake(position, NO_KEY) });
         }
-        let oddity = tag.and_then(|tag| Oddity::of_tag(tag, false));
-        self.stack.push(Frame { start, anchor, oddity, inner });
+        let anomaly = tag.and_then(|tag| Oddity::of_tag(tag, false));
+        self.stack.push(Frame { start, anchor, oddity: anomaly, inner });
         Ok(())
     }
 
@@ -295,12 +295,12 @@ impl Key {
             return None;
         }
         let first = self.text.chars().next().and_then(invisible_char_name);
-        if let Some(unseen) = first {
-            let message = format!("a {unseen} precedes this key");
+        if let Some(char_name) = first {
+            let message = format!("a {char_name} precedes this key");
             return Some((message, "indent with ordinary spaces"));
         }
-        if let Some(unseen) = self.text.chars().next_back().and_then(invisible_char_name) {
-            return Some((format!("a {unseen} is between this key and its `:`"), "remove it"));
+        if let Some(char_name) = self.text.chars().next_back().and_then(invisible_char_name) {
+            return Some((format!("a {char_name} is between this key and its `:`"), "remove it"));
         }
         // `{a:1}` has one key and no value.
         let is_omitted = value.is_null() && value.oddity.is_none();

@@ -76,7 +76,7 @@ impl Node {
     pub fn oddity_issue(&self) -> Option<(Severity, String, String)> {
         match &self.oddity {
             Some(Oddity::Tag { .. } | Oddity::Nothing) | None => None,
-            Some(oddity) => Some(oddity.describe(false)),
+            Some(anomaly) => Some(anomaly.describe(false)),
         }
     }
 

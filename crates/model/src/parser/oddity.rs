@@ -58,8 +58,8 @@ impl Oddity {
             .suffix_in_namespace("tag:yaml.org,2002:")
             .is_some_and(|name| TAGS.contains(&name.as_ref()));
         // A bare `!` only forces a string, which is redundant on a quoted scalar.
-        let says_nothing = !is_text && tag.original() == "!";
-        (!known && !says_nothing).then(|| Self::Tag { name: tag.original(), is_text })
+        let is_redundant = !is_text && tag.original() == "!";
+        (!known && !is_redundant).then(|| Self::Tag { name: tag.original(), is_text })
     }
 
     /// Returns the oddity of a scalar, if any. `raw` is its source text, including quotes.
@@ -148,12 +148,12 @@ fn quotes(line: &str) -> Option<Oddity> {
     let mut inner = value.chars();
     let first = inner.next()?;
     let last = inner.next_back();
-    let around = |kind: &dyn Fn(char) -> bool| {
+    let enclosed_by = |kind: &dyn Fn(char) -> bool| {
         kind(first) && last.is_some_and(kind) && !inner.clone().any(kind)
     };
     // In a flow list, `“a, b”` is split into two items.
-    let half = double(first) && !value.chars().skip(1).any(double);
-    (around(&double) || around(&single) || half).then_some(Oddity::Quotes(first))
+    let unclosed = double(first) && !value.chars().skip(1).any(double);
+    (enclosed_by(&double) || enclosed_by(&single) || unclosed).then_some(Oddity::Quotes(first))
 }
 
 #[cfg(test)]

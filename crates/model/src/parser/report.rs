@@ -56,7 +56,7 @@ impl Reporter {
 
     /// Returns whether an error was reported for this field, an ancestor or a descendant.
     pub(super) fn failed_at(&self, path: &str) -> bool {
-        let inside = |outer: &str, inner: &str| {
+        let encloses = |outer: &str, inner: &str| {
             inner
                 .strip_prefix(outer)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -65,7 +65,7 @@ impl Reporter {
             i.document == self.document
                 && i.is_error()
                 && !i.path.is_empty()
-                && (inside(&i.path, path) || inside(path, &i.path))
+                && (encloses(&i.path, path) || encloses(path, &i.path))
         })
     }
 

@@ -104,8 +104,8 @@ impl ErrorContext<'_> {
             | ErrorKind::InvalidGlobalTagCharacter
             | ErrorKind::UnclosedVerbatimTag => hint("`!` starts a YAML tag; quote the value"),
             ErrorKind::InvalidBlockScalarHeader => {
-                let begin = if self.text[self.at..].starts_with('|') { '|' } else { '>' };
-                in_quotes(begin)
+                let indicator = if self.text[self.at..].starts_with('|') { '|' } else { '>' };
+                in_quotes(indicator)
             }
             ErrorKind::UnexpectedCharacter { .. }
                 if self.line(self.at).trim_start().starts_with("```") =>
@@ -119,8 +119,8 @@ impl ErrorContext<'_> {
             | ErrorKind::TabInBlockIndentation
             | ErrorKind::TabInIndentation => hint("indent with spaces"),
             ErrorKind::ExpectedBlockMappingKey => {
-                let begun = self.text.get(self.before.last.clone()).unwrap_or_default();
-                match begun {
+                let last_token = self.text.get(self.before.last.clone()).unwrap_or_default();
+                match last_token {
                     "]" => in_quotes('['),
                     "}" => in_quotes('{'),
                     _ => hint("align it with the other lines of its block"),
@@ -133,15 +133,15 @@ impl ErrorContext<'_> {
     /// Diagnoses a misplaced `: `. Either the preceding string needs quotes, or it continues from
     /// an earlier line that lacks its own `: `.
     fn second_colon(&self) -> Diagnosis {
-        let begin = self.before.last.start;
+        let token_start = self.before.last.start;
         let continued = self.before.is_text
             && self.before.last.end == self.at
-            && self.text[begin..self.at].contains(['\n', '\r']);
+            && self.text[token_start..self.at].contains(['\n', '\r']);
         if !continued {
             let hint = "quote strings that contain `: `";
             return (None, None, hint.to_owned());
         }
-        let mut offset = begin;
+        let mut offset = token_start;
         while offset < self.at {
             let line = self.line_range(offset);
             if line.end >= self.at {
@@ -155,7 +155,7 @@ impl ErrorContext<'_> {
         let line = position_of(self.text, self.at).line;
         let message = format!("this string continues on line {line}, which contains a key");
         let hint = "a `:` is missing here, or that line is indented too far";
-        (Some(begin), Some(message), hint.to_owned())
+        (Some(token_start), Some(message), hint.to_owned())
     }
 
     /// Finds a malformed `: ` separator in the line at `offset`.
@@ -208,10 +208,10 @@ pub(super) fn missing_colon(line: &str) -> Option<(usize, String)> {
 /// Converts a byte offset to a 1-based line and column.
 fn position_of(text: &str, offset: usize) -> Position {
     let before = &text[..offset];
-    let ends = before.replace("\r\n", "\n");
+    let normalized = before.replace("\r\n", "\n");
     let start = before.rfind(['\n', '\r']).map_or(0, |end| end + 1);
     Position {
-        line: ends.matches(['\n', '\r']).count() + 1,
+        line: normalized.matches(['\n', '\r']).count() + 1,
         column: before[start..].chars().count() + 1,
     }
 }

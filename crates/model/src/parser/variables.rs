@@ -74,8 +74,8 @@ fn map(entries: &[Entry], path: &str, report: &mut Reporter) -> Variables {
     let mut variables = Variables::new();
     for entry in entries {
         let path = field_path(path, &entry.key);
-        let place = (entry.key.as_str(), entry.position);
-        if let Some((first, at)) = names.insert(entry.key.to_lowercase(), place) {
+        let occurrence = (entry.key.as_str(), entry.position);
+        if let Some((first, at)) = names.insert(entry.key.to_lowercase(), occurrence) {
             let message = format!(
                 "`{}` and `{}` (line {}) are the same variable",
                 truncate_for_message(&entry.key),

@@ -123,8 +123,8 @@ impl<'a> Walk<'a> {
             }
         }
         for field in object.fields.iter().filter(|f| f.required) {
-            let given = out.contains_key(&field.name);
-            if !given && !self.report.failed_at(&field_path(path, &field.name)) {
+            let is_set = out.contains_key(&field.name);
+            if !is_set && !self.report.failed_at(&field_path(path, &field.name)) {
                 let message = "is missing".to_owned();
                 self.report.error(
                     node.position,
@@ -167,9 +167,9 @@ impl<'a> Walk<'a> {
 
     fn unknown(&mut self, entry: &Entry, at: &str, object: &ObjectShape) {
         let names = || object.fields.iter().map(|f| f.name.as_str());
-        let meant = spelling::suggested_field(&object.title, &entry.key)
+        let suggestion = spelling::suggested_field(&object.title, &entry.key)
             .or_else(|| nearest(&entry.key, names()));
-        let hint = match meant {
+        let hint = match suggestion {
             Some(name) => format!("did you mean `{name}`?"),
             None if object.title == "DataSpec" => {
                 "nest `data:` under `spec:`, and the values under `data:`".to_owned()
@@ -177,11 +177,11 @@ impl<'a> Walk<'a> {
             None => fields(object),
         };
         // In a data object, entries outside `data` would be lost, so that is an error.
-        let matters = match meant {
+        let is_critical = match suggestion {
             Some(name) => spelling::is_critical_field(&object.title, name),
             None => object.title == "DataSpec",
         };
-        if matters {
+        if is_critical {
             self.report.error(entry.position, at, "unknown field".to_owned(), hint);
         } else {
             let message = "unknown field, ignored".to_owned();
@@ -206,12 +206,12 @@ impl<'a> Walk<'a> {
         match &node.oddity {
             // For a field, a null keyword just means "not set".
             None | Some(Oddity::Nothing) => true,
-            Some(oddity) => self.report_oddity(oddity, node, path),
+            Some(anomaly) => self.report_oddity(anomaly, node, path),
         }
     }
 
-    fn report_oddity(&mut self, oddity: &Oddity, node: &Node, path: &str) -> bool {
-        let (severity, message, hint) = oddity.describe(self.confidential);
+    fn report_oddity(&mut self, anomaly: &Oddity, node: &Node, path: &str) -> bool {
+        let (severity, message, hint) = anomaly.describe(self.confidential);
         self.report.add(severity, node.position, path, message, hint);
         severity != Severity::Error
     }

@@ -225,17 +225,17 @@ impl fmt::Debug for ContainersSpec {
     /// Masks environment values, variables and registry credentials, which may be inline secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hide = |value: &mut String| crate::redact::MASK.clone_into(value);
-        let mut shown = self.clone();
-        if !shown.registry_auth.is_empty() {
-            hide(&mut shown.registry_auth);
+        let mut redacted = self.clone();
+        if !redacted.registry_auth.is_empty() {
+            hide(&mut redacted.registry_auth);
         }
-        for env in &mut shown.envs {
+        for env in &mut redacted.envs {
             let name = env.split('=').next().unwrap_or_default();
             *env = format!("{name}=...");
         }
-        shown.configuration.values_mut().for_each(hide);
+        redacted.configuration.values_mut().for_each(hide);
         f.write_str("ContainersSpec ")?;
-        f.write_str(&crate::digest::canonical_json(&shown))
+        f.write_str(&crate::digest::canonical_json(&redacted))
     }
 }
 

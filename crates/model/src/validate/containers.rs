@@ -53,8 +53,8 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
         ("update", init.update.is_some()),
         ("restart", init.restart != RestartPolicy::default()),
     ];
-    for (field, given) in unused {
-        if given {
+    for (field, is_set) in unused {
+        if is_set {
             let path = format!("initContainer.{field}");
             problems.warning(path, "has no effect on an init container", "");
         }
@@ -148,9 +148,9 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
     if !spec.has_addresses() {
         let message = format!("cannot be combined with `network_mode: {}`", spec.network_mode);
-        let given =
+        let is_set =
             [("networks", !spec.networks.is_empty()), ("endpoint", spec.endpoint.is_some())];
-        for (field, _) in given.iter().filter(|(_, given)| *given) {
+        for (field, _) in is_set.iter().filter(|(_, is_set)| *is_set) {
             problems.error(format!("{root}.{field}"), message.clone(), "remove one of the two");
         }
     }
@@ -199,19 +199,19 @@ fn published_ports(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
     // Parse each entry separately, so that an error in one does not hide collisions among the
     // others.
-    let mut taken: BTreeMap<(Protocol, u16), Vec<(String, usize)>> = BTreeMap::new();
+    let mut bound: BTreeMap<(Protocol, u16), Vec<(String, usize)>> = BTreeMap::new();
     let mut fixed = None;
     for (index, port) in spec.ports.iter().enumerate() {
-        let one = ContainersSpec { ports: vec![port.clone()], ..ContainersSpec::default() };
+        let single = ContainersSpec { ports: vec![port.clone()], ..ContainersSpec::default() };
         let mut collided = false;
-        for binding in ports(&one).unwrap_or_default() {
+        for binding in ports(&single).unwrap_or_default() {
             let Some(host) = binding.host.filter(|host| *host != 0) else { continue };
             fixed = fixed.or(Some((index, host)));
-            let everywhere = |ip: &str| matches!(ip, "" | "0.0.0.0" | "::");
-            let others = taken.entry((binding.protocol, host)).or_default();
+            let is_wildcard = |ip: &str| matches!(ip, "" | "0.0.0.0" | "::");
+            let others = bound.entry((binding.protocol, host)).or_default();
             let ip = &binding.host_ip;
             let other = others.iter().find(|(other, i)| {
-                *i != index && (other == ip || everywhere(other) || everywhere(ip))
+                *i != index && (other == ip || is_wildcard(other) || is_wildcard(ip))
             });
             if let (Some((_, other)), false) = (other, collided) {
                 collided = true;

@@ -125,13 +125,13 @@ fn files(volume: &Volume, path: &str, problems: &mut Problems) {
 /// Warns if replicas on the same node would write to the same volume, which few programs tolerate.
 fn shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: &mut Problems) {
     let placement = spec.placement.as_ref();
-    let apart = placement
+    let one_per_node = placement
         .is_some_and(|it| it.strategy == Some(Strategy::Global) || it.max_per_node == Some(1));
     let is_shared = volume.kind == VolumeType::Volume
         && !volume.read_only
         && spec.replica_count() > 1
         && !volume.name.contains("((");
-    if is_shared && !apart {
+    if is_shared && !one_per_node {
         problems.warning(
             format!("{path}.name"),
             "replicas on the same node write to the same volume",

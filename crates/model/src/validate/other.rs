@@ -121,11 +121,11 @@ fn overlay_options(spec: &NetworkSpec, problems: &mut Problems) {
 
 /// Validates an IPv4 CIDR range. Host bits must be zero.
 fn cidr(text: &str) -> Result<(), String> {
-    let wrong = || format!("`{text}` is not an IPv4 address range");
-    let (address, length) = text.split_once('/').ok_or_else(wrong)?;
-    let length: u32 = length.parse().map_err(|_| wrong())?;
-    let IpAddr::V4(address) = address.parse::<IpAddr>().map_err(|_| wrong())? else {
-        return Err(wrong());
+    let invalid = || format!("`{text}` is not an IPv4 address range");
+    let (address, length) = text.split_once('/').ok_or_else(invalid)?;
+    let length: u32 = length.parse().map_err(|_| invalid())?;
+    let IpAddr::V4(address) = address.parse::<IpAddr>().map_err(|_| invalid())? else {
+        return Err(invalid());
     };
     if !(1..=30).contains(&length) {
         return Err(format!(
@@ -177,10 +177,10 @@ pub(super) fn gitops(spec: &GitopsSpec, problems: &mut Problems) {
     }
 }
 
-/// Validates a reference to a pack in a registry. `place` is the URL without `oci://`.
-fn pack(place: &str, spec: &GitopsSpec, problems: &mut Problems) {
+/// Validates a reference to a pack in a registry. `reference` is the URL without `oci://`.
+fn pack(reference: &str, spec: &GitopsSpec, problems: &mut Problems) {
     let url = spec.repo_url.as_str();
-    let (host, repository) = place.split_once('/').unwrap_or((place, ""));
+    let (host, repository) = reference.split_once('/').unwrap_or((reference, ""));
     let version = repository.split_once('@').or_else(|| repository.split_once(':'));
     if host.contains('@') {
         let hint = "store the username and password in an `httpauth` object and reference it in `httpAuthRef`";
@@ -192,7 +192,7 @@ fn pack(place: &str, spec: &GitopsSpec, problems: &mut Problems) {
         let hint = format!("move `{version}` to `revision`");
         problems.error("spec.repoURL", "includes a version", &hint);
     }
-    if spec.revision.is_empty() && host != place && version.is_none() {
+    if spec.revision.is_empty() && host != reference && version.is_none() {
         let hint = "specify the pack's version or digest";
         problems.error("spec.revision", "is missing", hint);
     }

@@ -94,15 +94,15 @@ fn constraints(placement: &Placement, root: &str, problems: &mut Problems) {
 }
 
 /// Returns whether the two constraints certainly contradict each other.
-fn excludes(one: &Constraint, other: &Constraint) -> bool {
-    if one.soft || other.soft || one.attribute != other.attribute {
+fn excludes(first: &Constraint, second: &Constraint) -> bool {
+    if first.soft || second.soft || first.attribute != second.attribute {
         return false;
     }
     let numbers = |c: &Constraint| match c.value {
         Value::Number(number) => Some((c.operator, number)),
         _ => None,
     };
-    if let (Some((one, x)), Some((other, y))) = (numbers(one), numbers(other)) {
+    if let (Some((first, x)), Some((second, y))) = (numbers(first), numbers(second)) {
         // If any number satisfies both, then zero, one of the bounds or a neighbor of a bound does.
         let candidates = [
             0,
@@ -113,20 +113,20 @@ fn excludes(one: &Constraint, other: &Constraint) -> bool {
             x.saturating_sub(1),
             y.saturating_sub(1),
         ];
-        return !candidates.iter().any(|n| one.holds(n.cmp(&x)) && other.holds(n.cmp(&y)));
+        return !candidates.iter().any(|n| first.holds(n.cmp(&x)) && second.holds(n.cmp(&y)));
     }
     let plain = |c: &Constraint| match &c.value {
         Value::Text(text) if !text.contains('*') => Some((c.operator, text.to_lowercase())),
         _ => None,
     };
     // `node` is an id or a name, so two different values may be the same node.
-    if one.attribute == Attribute::Node {
+    if first.attribute == Attribute::Node {
         return false;
     }
-    match (plain(one), plain(other)) {
-        (Some((Operator::Equal, one)), Some((Operator::Equal, other))) => one != other,
-        (Some((Operator::Equal, one)), Some((Operator::NotEqual, other)))
-        | (Some((Operator::NotEqual, one)), Some((Operator::Equal, other))) => one == other,
+    match (plain(first), plain(second)) {
+        (Some((Operator::Equal, first)), Some((Operator::Equal, second))) => first != second,
+        (Some((Operator::Equal, first)), Some((Operator::NotEqual, second)))
+        | (Some((Operator::NotEqual, first)), Some((Operator::Equal, second))) => first == second,
         _ => false,
     }
 }
@@ -172,12 +172,12 @@ fn spread_over(placement: &Placement, root: &str, problems: &mut Problems) {
 }
 
 fn platforms(placement: &Placement, root: &str, problems: &mut Problems) {
-    let part = |it: &str| {
+    let is_segment = |it: &str| {
         !it.is_empty() && it.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
     };
     for (index, text) in placement.platforms.iter().enumerate().take(MOST_RULES) {
         let parts: Vec<&str> = text.split('/').collect();
-        if parts.len() > 3 || !parts.iter().all(|it| part(it)) {
+        if parts.len() > 3 || !parts.iter().all(|it| is_segment(it)) {
             let message = format!("`{text}` is not a platform");
             let hint = "allowed: `linux/amd64`, `linux/arm/v7`, `arm64`";
             problems.error(format!("{root}.platforms[{index}]"), message, hint);

@@ -7,10 +7,10 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, probe) in spec.readiness.iter().enumerate() {
         let path = format!("{root}.readiness[{index}]");
         one(probe, &path, problems);
-        for (name, given) in
+        for (name, is_set) in
             [("interval", probe.interval.is_some()), ("failures", probe.failures.is_some())]
         {
-            if given {
+            if is_set {
                 let message = "has no effect on readiness checks";
                 problems.warning(
                     format!("{path}.{name}"),
@@ -50,14 +50,14 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
 }
 
 fn one(probe: &Probe, path: &str, problems: &mut Problems) {
-    let given = [
+    let checks = [
         ("command", !probe.command.is_empty()),
         ("url", !probe.url.is_empty()),
         ("tcp", !probe.tcp.is_empty()),
         ("healthcheck", probe.healthcheck),
     ];
-    let given: Vec<&str> = given.iter().filter(|(_, is)| *is).map(|(name, _)| *name).collect();
-    match given.as_slice() {
+    let checks: Vec<&str> = checks.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
+    match checks.as_slice() {
         [_] => {}
         [] => problems.error(
             path,
@@ -95,10 +95,10 @@ fn one(probe: &Probe, path: &str, problems: &mut Problems) {
         problems.error(format!("{path}.tcp"), message, "allowed: 1 to 65535");
     }
     if probe.url.is_empty() {
-        for (name, given) in [("method", probe.method.is_some()), ("body", !probe.body.is_empty())]
+        for (name, checks) in [("method", probe.method.is_some()), ("body", !probe.body.is_empty())]
         {
             // Only a warning, because published examples set `method` together with `command`.
-            if given {
+            if checks {
                 let message = "has no effect without `url`";
                 problems.warning(format!("{path}.{name}"), message, "");
             }

@@ -27,8 +27,8 @@ impl Backend for Routes {
         0
     }
 
-    fn lease(&self, said: &LeaseInput<'_>) -> Lease {
-        Lease::host_gw(said.node, said.public)
+    fn lease(&self, input: &LeaseInput<'_>) -> Lease {
+        Lease::host_gw(input.node, input.public)
     }
 
     fn adapt_plan(
@@ -38,8 +38,8 @@ impl Backend for Routes {
         plan: &mut Plan,
         host: &mut HostPlan,
     ) -> Vec<NetworkPeer> {
-        let (found, problems) = gateways(view);
-        let known = found.iter().map(|(subnet, at)| routed(view, subnet, at.to_string())).collect();
+        let (routes, problems) = gateways(view);
+        let routed_peers = routes.iter().map(|(subnet, at)| routed(view, subnet, at.to_string())).collect();
         plan.problems = problems;
         host.device.clear();
         host.addresses.clear();
@@ -47,8 +47,8 @@ impl Backend for Routes {
         host.confine = false;
         // `alloc` only leases subnets and leaves all routes to the administrator.
         if view.config.backend.kind != "alloc" {
-            host.gateways = found;
+            host.gateways = routes;
         }
-        known
+        routed_peers
     }
 }

@@ -36,8 +36,8 @@ impl Backend for Kernel {
         network.and_then(|it| it.backend.port).unwrap_or(PORT)
     }
 
-    fn lease(&self, said: &LeaseInput<'_>) -> Lease {
-        Lease::vxlan(said.node, said.public, vni(said.network), Vxlan::mac_of(said.node))
+    fn lease(&self, input: &LeaseInput<'_>) -> Lease {
+        Lease::vxlan(input.node, input.public, vni(input.network), Vxlan::mac_of(input.node))
     }
 
     fn adapt_plan(
@@ -49,7 +49,7 @@ impl Backend for Kernel {
     ) -> Vec<NetworkPeer> {
         let (peers, problems) = vxlan_peers(view);
         let port = self.port(0, Some(view.config));
-        let known = peers
+        let routed_peers = peers
             .iter()
             .map(|it| routed(view, &it.subnet, SocketAddr::new(it.remote, port).to_string()))
             .collect();
@@ -63,6 +63,6 @@ impl Backend for Kernel {
             mac: Vxlan::mac_of(view.me),
             peers,
         });
-        known
+        routed_peers
     }
 }

@@ -38,32 +38,32 @@ impl Backend for Wireguard {
         own
     }
 
-    fn lease(&self, said: &LeaseInput<'_>) -> Lease {
-        Lease::wireguard(said.node, said.public, said.port, said.keys.in_use).announcing(&said.keys)
+    fn lease(&self, input: &LeaseInput<'_>) -> Lease {
+        Lease::wireguard(input.node, input.public, input.port, input.keys.in_use).announcing(&input.keys)
     }
 
     async fn create_device(
         &self,
-        part: &NetworkContext,
+        context: &NetworkContext,
         host: Option<&HostNet>,
-        place: &NodeSubnet,
+        subnet: &NodeSubnet,
         key: &PrivateKey,
     ) -> Option<Arc<TunnelDevice>> {
         if self.in_kernel {
-            kernel(part, host, key).await
+            kernel(context, host, key).await
         } else {
-            device(part, host, place, key).await
+            device(context, host, subnet, key).await
         }
     }
 }
 
 async fn device(
-    part: &NetworkContext,
+    context: &NetworkContext,
     host: Option<&HostNet>,
-    place: &NodeSubnet,
+    subnet: &NodeSubnet,
     key: &PrivateKey,
 ) -> Option<Arc<TunnelDevice>> {
-    let overlay = &part.config.overlay;
+    let overlay = &context.config.overlay;
     // Another backend may have left an interface with this name.
     if let Some(host) = host
         && let Err(error) = host.remove_device(&overlay.interface).await
@@ -72,12 +72,12 @@ async fn device(
     }
     let mut options = DeviceOptions::new(overlay.interface.clone(), key.clone());
     options.port = overlay.port;
-    options.mtu = place.mtu;
+    options.mtu = subnet.mtu;
     options.offload = overlay.offload;
-    let mut plain = options.clone();
-    plain.uapi = None;
+    let mut without_uapi = options.clone();
+    without_uapi.uapi = None;
     let started = Device::start(options).or_else(|error| {
-        let device = Device::start(plain)?;
+        let device = Device::start(without_uapi)?;
         tracing::warn!(error = %error_chain(&error), "`wg show` will not list the overlay interface");
         Ok::<_, smr_overlay::device::Error>(device)
     });
@@ -88,7 +88,7 @@ async fn device(
                 port = device.port(),
                 "the overlay interface is up"
             );
-            part.shared.set_problems("device", Vec::new());
+            context.shared.set_problems("device", Vec::new());
             Some(Arc::new(TunnelDevice::Device(device)))
         }
         Err(error) => {
@@ -96,33 +96,33 @@ async fn device(
                 "{}; containers on this node cannot reach containers on other nodes",
                 error_chain(&error)
             );
-            part.shared.set_problems("device", vec![text]);
+            context.shared.set_problems("device", vec![text]);
             None
         }
     }
 }
 
 async fn kernel(
-    part: &NetworkContext,
+    context: &NetworkContext,
     host: Option<&HostNet>,
     key: &PrivateKey,
 ) -> Option<Arc<TunnelDevice>> {
-    let made = async {
+    let created = async {
         let host = host.ok_or_else(|| anyhow::anyhow!("cannot configure the host network"))?;
-        let mut kernel = host.kernel_device(&part.config.overlay.interface).await?;
-        kernel.configure(key, part.config.overlay.port)?;
+        let mut kernel = host.kernel_device(&context.config.overlay.interface).await?;
+        kernel.configure(key, context.config.overlay.port)?;
         Ok::<_, anyhow::Error>(kernel)
     };
-    match made.await {
+    match created.await {
         Ok(kernel) => {
-            part.shared.set_problems("device", Vec::new());
+            context.shared.set_problems("device", Vec::new());
             Some(Arc::new(TunnelDevice::Kernel(Mutex::new(kernel))))
         }
         Err(error) => {
             let text = format!(
                 "{error:#}; containers on this node cannot reach containers on other nodes"
             );
-            part.shared.set_problems("device", vec![text]);
+            context.shared.set_problems("device", vec![text]);
             None
         }
     }

@@ -42,7 +42,7 @@ impl Apis {
         let tls = identity.tls.server_config()?;
         let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
         let bound = server.addresses().to_vec();
-        let pages =
+        let dashboard_server =
             DashboardServer::start(config, certificate, identity, control, server.within())?;
         let render = telemetry::renderer(control.clone(), network.shared());
         let mut telemetry = Vec::new();
@@ -64,15 +64,15 @@ impl Apis {
             }
         }
         identity.make_local_context(control, &bound)?;
-        Ok(Self { server, pages, telemetry })
+        Ok(Self { server, pages: dashboard_server, telemetry })
     }
 
     pub(super) async fn shutdown(self) {
         for telemetry in self.telemetry {
             telemetry.shutdown().await;
         }
-        if let Some(pages) = self.pages {
-            pages.shutdown().await;
+        if let Some(dashboard) = self.pages {
+            dashboard.shutdown().await;
         }
         self.server.shutdown().await;
     }

@@ -38,7 +38,7 @@ impl Controllers {
         Ok(Self { gitops, alerting, pack_keys })
     }
 
-    pub(super) fn start(&self, config: &Config, control: &Control, links: &PeerNetwork) -> Leader {
+    pub(super) fn start(&self, config: &Config, control: &Control, peer_network: &PeerNetwork) -> Leader {
         let (gitops, alerting) = (self.gitops.clone(), self.alerting.clone());
         let controller: smr_leader::Controller = Arc::new(move |term| {
             let gitops = gitops.clone();
@@ -51,7 +51,7 @@ impl Controllers {
         Leader::start(smr_leader::Options {
             controllers: vec![("gitops", controller), ("alerts", alerts)],
             control: control.clone(),
-            pings: Arc::new(Pings { peers: links.peers.clone(), store: control.store().clone() }),
+            pings: Arc::new(Pings { peers: peer_network.peers.clone(), store: control.store().clone() }),
             settings: cluster::leader_settings(config),
         })
     }

@@ -22,7 +22,7 @@ pub(super) fn assemble(
     config: &Config,
     control: &Control,
     identity: &Arc<Identity>,
-    links: &PeerNetwork,
+    peer_network: &PeerNetwork,
     program: &Arc<Program>,
     Workloads { engine, network, agent, past_logs }: &Workloads,
     Controllers { gitops, alerting, .. }: &Controllers,
@@ -42,7 +42,7 @@ pub(super) fn assemble(
         images: Arc::new(NodeImages {
             control: control.clone(),
             engine: Arc::clone(engine),
-            others: PeerImages { control: control.clone(), peers: links.peers.clone() },
+            others: PeerImages { control: control.clone(), peers: peer_network.peers.clone() },
         }),
         replicas: Arc::new(AllReplicas {
             others: others.clone(),
@@ -67,7 +67,7 @@ pub(super) fn assemble(
         node: Arc::new(RunningNode {
             control: control.clone(),
             others,
-            peers: links.peers.clone(),
+            peers: peer_network.peers.clone(),
             engine_status: agent.engine_status(),
             engine_info,
             settled: agent.settled(),

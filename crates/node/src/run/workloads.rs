@@ -29,17 +29,17 @@ impl Workloads {
     pub(super) async fn start(
         config: &Config,
         control: &Control,
-        links: &PeerNetwork,
+        peer_network: &PeerNetwork,
         owner: Owner,
     ) -> anyhow::Result<Self> {
         let limit = config.docker.request_timeout;
         let engine: Arc<dyn ContainerEngine> =
             Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
         control.set_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
-        let _ = links.images.set(OwnImages::new(Arc::clone(&engine)));
+        let _ = peer_network.images.set(OwnImages::new(Arc::clone(&engine)));
         let own_network = has_own_network(config).await;
         let mut network =
-            Network::prepare(config, control, &links.peers, &links.names, own_network);
+            Network::prepare(config, control, &peer_network.peers, &peer_network.names, own_network);
         let past_logs = PastLogs::open(config.data.dir.join("logs"))
             .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
         let volume_seeds = VolumeSeeds::open(config.data.dir.join("seeds"))
@@ -56,27 +56,27 @@ impl Workloads {
             volume_seeds,
             images: Some(Arc::new(PeerImages {
                 control: control.clone(),
-                peers: links.peers.clone(),
+                peers: peer_network.peers.clone(),
             })),
         })
         .await?;
         network.start(&agent);
-        let _ = links.engine.set(agent.engine_status());
+        let _ = peer_network.engine.set(agent.engine_status());
         Ok(Self { engine, network, agent, past_logs })
     }
 
     /// Waits for the first engine check and for the cluster to store its result. Until then, the
     /// stored statuses are from the previous run, so the node must not report readiness.
     pub(super) async fn wait_for_engine(&self, control: &Control) {
-        let mut asked = self.agent.engine_status();
-        let first_answer = async {
-            let answer = asked.wait_for(|status| *status != EngineStatus::Unknown).await;
+        let mut statuses = self.agent.engine_status();
+        let first_check = async {
+            let checked = statuses.wait_for(|status| *status != EngineStatus::Unknown).await;
             // Drop the guard at once: holding it blocks the agent's updates, and on a single-core host
             // everything else too.
-            answer.is_ok_and(|status| *status == EngineStatus::Ready)
+            checked.is_ok_and(|status| *status == EngineStatus::Ready)
         };
-        let answered = tokio::time::timeout(ENGINE_PATIENCE, first_answer).await;
-        let is_ready = answered.unwrap_or(false);
+        let result = tokio::time::timeout(ENGINE_PATIENCE, first_check).await;
+        let is_ready = result.unwrap_or(false);
         let _ =
             tokio::time::timeout(REPORT_PATIENCE, node_status::engine_is_known(control, is_ready))
                 .await;

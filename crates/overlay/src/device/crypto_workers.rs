@@ -56,17 +56,17 @@ pub(super) struct Work {
 
 impl CryptoWorkers {
     pub(super) fn new(count: usize) -> (Self, Vec<Work>) {
-        let (give_back, back) = sync_channel(count * (DEPTH + 2) + 2);
-        let mut lanes = Vec::with_capacity(count);
-        let mut works = Vec::with_capacity(count);
+        let (recycle, back) = sync_channel(count * (DEPTH + 2) + 2);
+        let mut workers = Vec::with_capacity(count);
+        let mut tasks = Vec::with_capacity(count);
         for _ in 0..count {
             let (sender, receiver) = sync_channel(DEPTH);
             let pending = Arc::new(AtomicUsize::new(0));
-            let back = give_back.clone();
-            lanes.push(Worker { sender, pending: Arc::clone(&pending) });
-            works.push(Work { receiver, pending, back });
+            let back = recycle.clone();
+            workers.push(Worker { sender, pending: Arc::clone(&pending) });
+            tasks.push(Work { receiver, pending, back });
         }
-        (Self { lanes, back }, works)
+        (Self { lanes: workers, back }, tasks)
     }
 
     /// Returns whether there are any workers.
@@ -79,15 +79,15 @@ impl CryptoWorkers {
     pub(super) fn takes(&self, peer: usize, length: usize) -> bool {
         self.lanes
             .get(peer % self.lanes.len().max(1))
-            .is_some_and(|lane| length >= BULK || lane.pending.load(Ordering::Acquire) > 0)
+            .is_some_and(|worker| length >= BULK || worker.pending.load(Ordering::Acquire) > 0)
     }
 
     /// Queues a read on the peer's worker. Returns a buffer for the next read.
     pub(super) fn hand_over(&self, peer: usize, buffer: Box<[u8]>, length: usize) -> Box<[u8]> {
-        let lane = &self.lanes[peer % self.lanes.len()];
-        lane.pending.fetch_add(1, Ordering::AcqRel);
+        let worker = &self.lanes[peer % self.lanes.len()];
+        worker.pending.fetch_add(1, Ordering::AcqRel);
         // Fails only if the worker thread has exited, in which case the device is stopping.
-        let _ = lane.sender.send(Read { buffer, length });
+        let _ = worker.sender.send(Read { buffer, length });
         // Allocates only until there are enough buffers to fill the queues.
         self.back.try_recv().unwrap_or_else(|_| vec![0; READ].into_boxed_slice())
     }
@@ -109,7 +109,7 @@ impl Work {
             while let Some(Read { mut buffer, length }) = next.take() {
                 let now = Instant::now();
                 match Segments::from_read(&mut buffer[..length]) {
-                    Ok(mut pieces) => outbound.packets(plane, &table, &mut pieces, now, out),
+                    Ok(mut segmented) => outbound.packets(plane, &table, &mut segmented, now, out),
                     Err(_) => plane.drops.count(DropReason::Unreadable),
                 }
                 done += 1;

@@ -157,16 +157,16 @@ impl DataPlane {
 
     /// Drops the previous key if its grace period has expired.
     pub(super) fn retire(&self, now: Instant) {
-        let over = |identities: &Identities| {
+        let is_expired = |identities: &Identities| {
             let until = identities.previous.as_ref().and_then(|(_, until)| *until);
             until.is_some_and(|until| until <= now)
         };
-        if !over(&self.identities.read()) {
+        if !is_expired(&self.identities.read()) {
             return;
         }
         let _changes = self.changes.lock();
         let identities = self.identities();
-        if !over(&identities) {
+        if !is_expired(&identities) {
             return;
         }
         let current = Arc::clone(&identities.current);

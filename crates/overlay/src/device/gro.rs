@@ -125,17 +125,17 @@ impl Gro {
     ) {
         let expected = self.growing.and_then(|at| Some((at, self.slots[at].lends(size)?)));
         let Some((at, (start, header))) = expected else {
-            let room = &mut self.slots[self.next].buffer[VIRTIO_NET_HDR_LEN..];
-            if let Some(length) = fill(room) {
+            let spare = &mut self.slots[self.next].buffer[VIRTIO_NET_HDR_LEN..];
+            if let Some(length) = fill(spare) {
                 self.place(length, write);
             }
             return;
         };
-        let lent = start..start + header;
+        let overlap = start..start + header;
         let mut saved = [0; HEADERS];
-        saved[..header].copy_from_slice(&self.slots[at].buffer[lent.clone()]);
+        saved[..header].copy_from_slice(&self.slots[at].buffer[overlap.clone()]);
         let filled = fill(&mut self.slots[at].buffer[start..]);
-        let mut belongs = false;
+        let mut appended = false;
         if let Some(length) = filled {
             let slot = &self.slots[at];
             let packet = &slot.buffer[start..start + length];
@@ -145,14 +145,14 @@ impl Gro {
             });
             if let Some(flow) = flow {
                 self.slots[at].grow(&flow);
-                belongs = true;
+                appended = true;
             } else if let Ok([slot, next]) = self.slots.get_disjoint_mut([at, self.next]) {
                 next.buffer[VIRTIO_NET_HDR_LEN..VIRTIO_NET_HDR_LEN + length]
                     .copy_from_slice(&slot.buffer[start..start + length]);
             }
         }
-        self.slots[at].buffer[lent].copy_from_slice(&saved[..header]);
-        if let Some(length) = filled.filter(|_| !belongs) {
+        self.slots[at].buffer[overlap].copy_from_slice(&saved[..header]);
+        if let Some(length) = filled.filter(|_| !appended) {
             self.growing = None;
             self.place(length, write);
         }
@@ -218,8 +218,8 @@ impl Gro {
             return false;
         }
         if !target.checked {
-            let right = |head: &Flow| head.checksum_is_right(target.packet());
-            if !target.flow.as_ref().is_some_and(right) {
+            let is_valid = |head: &Flow| head.checksum_is_right(target.packet());
+            if !target.flow.as_ref().is_some_and(is_valid) {
                 return false;
             }
             target.checked = true;

@@ -80,9 +80,9 @@ impl Inbound {
         write: &mut impl FnMut(&[u8]),
     ) {
         let mut rest = buffer;
-        let next = |rest: &[u8]| stride.clamp(1, rest.len().max(1)).min(rest.len());
+        let next_len = |rest: &[u8]| stride.clamp(1, rest.len().max(1)).min(rest.len());
         while !rest.is_empty() {
-            let datagram = &rest[..next(rest)];
+            let datagram = &rest[..next_len(rest)];
             match MessageKind::from_datagram(datagram) {
                 MessageKind::Data(index) => {
                     let Some(peer) = table.indexed(index) else {
@@ -90,18 +90,18 @@ impl Inbound {
                         rest = &rest[datagram.len()..];
                         continue;
                     };
-                    let mut run = DataBatch::new(plane, table, peer, index);
+                    let mut batch = DataBatch::new(plane, table, peer, index);
                     let mut state = peer.state.lock();
                     while !rest.is_empty() {
-                        let datagram = &rest[..next(rest)];
+                        let datagram = &rest[..next_len(rest)];
                         if !matches!(MessageKind::from_datagram(datagram), MessageKind::Data(other) if other == index)
                         {
                             break;
                         }
                         rest = &rest[datagram.len()..];
-                        run.datagram(&mut state, &mut self.gro, datagram, write);
+                        batch.datagram(&mut state, &mut self.gro, datagram, write);
                     }
-                    run.finish(&mut state, from, now, out);
+                    batch.finish(&mut state, from, now, out);
                 }
                 MessageKind::Handshake => {
                     rest = &rest[datagram.len()..];
@@ -132,10 +132,10 @@ impl Inbound {
             let reply = &mut self.reply[..];
             match identity.limiter.verify_packet(Some(from_ip), datagram, reply) {
                 Ok(packet) => {
-                    let Some(whose) = HandshakeTarget::from_packet(table, identity, &packet) else {
+                    let Some(target) = HandshakeTarget::from_packet(table, identity, &packet) else {
                         continue;
                     };
-                    self.process_handshake(plane, whose, from, datagram, now, out);
+                    self.process_handshake(plane, target, from, datagram, now, out);
                     return;
                 }
                 Err(TunnResult::WriteToNetwork(cookie)) => {
@@ -157,13 +157,13 @@ impl Inbound {
     fn process_handshake(
         &mut self,
         plane: &DataPlane,
-        whose: HandshakeTarget<'_>,
+        target: HandshakeTarget<'_>,
         from: SocketAddr,
         datagram: &[u8],
         now: Instant,
         out: &mut impl DatagramSink,
     ) {
-        let HandshakeTarget { peer, index, kind } = whose;
+        let HandshakeTarget { peer, index, kind } = target;
         let mut state = peer.state.lock();
         let Some(session) = state.session(index) else {
             plane.drops.count(DropReason::UnknownSession);
@@ -260,7 +260,7 @@ impl<'a> DataBatch<'a> {
         datagram: &[u8],
         write: &mut impl FnMut(&[u8]),
     ) {
-        let stands_for = state.config.stands_for;
+        let primary_key = state.config.stands_for;
         let counter = u64::from_le_bytes(datagram[8..16].try_into().expect("eight bytes"));
         let Some(session) = state.session(self.index).filter(|_| counter < REJECT_AFTER_MESSAGES)
         else {
@@ -269,12 +269,12 @@ impl<'a> DataBatch<'a> {
         };
         // boringtun needs room for the tag as well.
         let size = datagram.len() - HEADER;
-        let decrypt = |room: &mut [u8]| match session.tunn.decapsulate(None, datagram, room) {
+        let decrypt = |buffer: &mut [u8]| match session.tunn.decapsulate(None, datagram, buffer) {
             TunnResult::WriteToTunnelV4(packet, source) => {
-                self.accept(datagram, packet.len(), source.into(), stands_for.as_ref())
+                self.accept(datagram, packet.len(), source.into(), primary_key.as_ref())
             }
             TunnResult::WriteToTunnelV6(packet, source) => {
-                self.accept(datagram, packet.len(), source.into(), stands_for.as_ref())
+                self.accept(datagram, packet.len(), source.into(), primary_key.as_ref())
             }
             TunnResult::Done => {
                 self.count(datagram);
@@ -304,11 +304,11 @@ impl<'a> DataBatch<'a> {
         datagram: &[u8],
         length: usize,
         source: IpAddr,
-        stands_for: Option<&PublicKey>,
+        primary_key: Option<&PublicKey>,
     ) -> Option<usize> {
         self.count(datagram);
-        let least = if source.is_ipv4() { 20 } else { 40 };
-        if length < least || !self.is_from(source, stands_for) {
+        let min_len = if source.is_ipv4() { 20 } else { 40 };
+        if length < min_len || !self.is_from(source, primary_key) {
             self.drop(DropReason::WrongSource);
             return None;
         }
@@ -316,18 +316,18 @@ impl<'a> DataBatch<'a> {
     }
 
     /// Returns whether the peer may use this source address.
-    fn is_from(&mut self, source: IpAddr, stands_for: Option<&PublicKey>) -> bool {
+    fn is_from(&mut self, source: IpAddr, primary_key: Option<&PublicKey>) -> bool {
         if self.source == Some(source) {
             return true;
         }
-        let right = self
+        let is_allowed = self
             .table
             .route(source)
-            .is_some_and(|owner| Arc::ptr_eq(owner, self.peer) || stands_for == Some(&owner.key));
-        if right {
+            .is_some_and(|owner| Arc::ptr_eq(owner, self.peer) || primary_key == Some(&owner.key));
+        if is_allowed {
             self.source = Some(source);
         }
-        right
+        is_allowed
     }
 
     fn count(&mut self, datagram: &[u8]) {

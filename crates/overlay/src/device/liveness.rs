@@ -178,10 +178,10 @@ impl Liveness {
     /// Marks the peer as silent after too many unanswered attempts. Returns true on that
     /// transition.
     pub(super) fn fell_silent(&mut self) -> bool {
-        let since =
+        let is_unanswered =
             self.first_attempt_at.is_some_and(|first| self.received.is_none_or(|at| at < first));
         let tries = if self.alive == Some(true) { SILENT_FAST_TRIES } else { SILENT_TRIES };
-        if since && self.attempts > tries && self.alive != Some(false) {
+        if is_unanswered && self.attempts > tries && self.alive != Some(false) {
             self.alive = Some(false);
             return true;
         }
@@ -196,21 +196,21 @@ impl Liveness {
         self.unanswered.is_some_and(|at| now.saturating_duration_since(at) >= SUSPECT_AFTER)
     }
 
-    /// Returns the action that is due. `ready` is whether a session exists, `queue` whether packets
+    /// Returns the action that is due. `ready` is whether a session exists, `has_queue` whether packets
     /// are waiting for one.
     pub(super) fn due(
         &self,
         now: Instant,
         ready: bool,
-        queue: bool,
+        has_queue: bool,
         keepalive: Option<u16>,
     ) -> Due {
-        let past = |at: Option<Instant>, span: Duration| {
-            at.is_none_or(|at| now.saturating_duration_since(at) >= span)
+        let has_elapsed = |at: Option<Instant>, interval: Duration| {
+            at.is_none_or(|at| now.saturating_duration_since(at) >= interval)
         };
         // While a handshake is unanswered, retry it on schedule or give up.
         if let Some(tried) = self.last_attempt_at {
-            let pause = if self.alive == Some(true) && self.attempts <= SILENT_FAST_TRIES {
+            let delay = if self.alive == Some(true) && self.attempts <= SILENT_FAST_TRIES {
                 (self.round_trip * 2).clamp(RETRY_FAST, RETRY)
             } else if self.attempts < FAST_TRIES {
                 RETRY + self.phase
@@ -220,26 +220,26 @@ impl Liveness {
             if self.attempts >= TRIES && keepalive.is_none() {
                 return Due::GiveUp;
             }
-            if now.saturating_duration_since(tried) >= pause {
+            if now.saturating_duration_since(tried) >= delay {
                 return Due::Handshake;
             }
             // The old session may still work while a new handshake is pending.
         } else if self.wanted
-            || (!ready && (queue || keepalive.is_some()))
-            || (self.is_doubtful(now) && past(self.last_suspect_probe_at, self.patience()))
+            || (!ready && (has_queue || keepalive.is_some()))
+            || (self.is_doubtful(now) && has_elapsed(self.last_suspect_probe_at, self.patience()))
         {
             return Due::Handshake;
         }
         if let Some(seconds) = keepalive.filter(|&seconds| seconds > 0) {
-            let span = Duration::from_secs(seconds.into());
+            let interval = Duration::from_secs(seconds.into());
             // The peer's own keepalive is overdue: probe it.
             if self.last_attempt_at.is_none()
-                && past(self.received, span + LATE)
-                && past(self.initiated, span)
+                && has_elapsed(self.received, interval + LATE)
+                && has_elapsed(self.initiated, interval)
             {
                 return Due::Handshake;
             }
-            if ready && past(self.sent, span) {
+            if ready && has_elapsed(self.sent, interval) {
                 return Due::Keepalive;
             }
         }

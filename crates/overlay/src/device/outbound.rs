@@ -47,37 +47,37 @@ impl Outbound {
         &mut self,
         plane: &DataPlane,
         table: &Table,
-        pieces: &mut Segments<'_>,
+        segments: &mut Segments<'_>,
         now: Instant,
         out: &mut impl DatagramSink,
     ) {
-        let lost = |pieces: &Segments<'_>, reason| {
-            let count = pieces.left() as u64;
+        let drop_all = |segments: &Segments<'_>, reason| {
+            let count = segments.left() as u64;
             plane.drops.add(reason, count);
             count
         };
-        let Some(to) = pieces.destination() else {
-            lost(pieces, DropReason::Unreadable);
+        let Some(to) = segments.destination() else {
+            drop_all(segments, DropReason::Unreadable);
             return;
         };
         let Some(peer) = table.route(to) else {
-            lost(pieces, DropReason::NoPeer);
+            drop_all(segments, DropReason::NoPeer);
             return;
         };
         let mut state = peer.state.lock();
         let Some(endpoint) = state.endpoint else {
             drop(state);
-            peer.traffic.dropped(lost(pieces, DropReason::NoEndpoint));
+            peer.traffic.dropped(drop_all(segments, DropReason::NoEndpoint));
             return;
         };
         let Some(session) = state.sending_mut() else {
-            while let Some(packet) = pieces.next_segment() {
+            while let Some(packet) = segments.next_segment() {
                 wait_for_session(plane, peer, &mut state, packet, now, out);
             }
             return;
         };
         let (mut count, mut bytes) = (0, 0);
-        while let Some(packet) = pieces.next_segment() {
+        while let Some(packet) = segments.next_segment() {
             bytes += self.packet(session, endpoint, packet, out);
             count += 1;
         }
@@ -104,8 +104,8 @@ impl Outbound {
             self.to = Some(endpoint);
             self.segment = length;
         }
-        let room = &mut self.buffer[self.length..];
-        match session.tunn.encapsulate(packet, room) {
+        let spare = &mut self.buffer[self.length..];
+        match session.tunn.encapsulate(packet, spare) {
             TunnResult::WriteToNetwork(datagram) => {
                 let length = datagram.len();
                 self.length += length;
@@ -143,10 +143,10 @@ fn wait_for_session(
     now: Instant,
     out: &mut impl DatagramSink,
 ) {
-    let gone = state.enqueue(packet);
-    if gone > 0 {
-        plane.drops.add(DropReason::QueueFull, gone);
-        peer.traffic.dropped(gone);
+    let evicted = state.enqueue(packet);
+    if evicted > 0 {
+        plane.drops.add(DropReason::QueueFull, evicted);
+        peer.traffic.dropped(evicted);
     }
     if state.life.is_trying() {
         return;

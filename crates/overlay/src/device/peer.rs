@@ -187,21 +187,21 @@ impl State {
     pub(super) fn enqueue(&mut self, packet: &[u8]) -> u64 {
         self.queue.push_back(packet.to_vec());
         self.queued += packet.len();
-        let mut gone = 0;
+        let mut dropped = 0;
         while self.queued > QUEUE_BYTES || self.queue.len() > QUEUE_PACKETS {
             let Some(packet) = self.queue.pop_front() else { break };
             self.queued -= packet.len();
-            gone += 1;
+            dropped += 1;
         }
-        gone
+        dropped
     }
 
     /// Drops all queued packets and returns their number.
     pub(super) fn clear_queue(&mut self) -> u64 {
-        let gone = self.queue.len() as u64;
+        let dropped = self.queue.len() as u64;
         self.queue = VecDeque::new();
         self.queued = 0;
-        gone
+        dropped
     }
 
     /// Returns whether packets are waiting for a handshake.
@@ -248,8 +248,8 @@ impl State {
         // While the peer does not reply, alternate between the last seen and the configured
         // endpoint.
         let endpoint = match self.config.endpoint {
-            Some(said) if self.life.attempts() % 2 == 1 => said,
-            said => self.endpoint.or(said)?,
+            Some(configured) if self.life.attempts() % 2 == 1 => configured,
+            configured => self.endpoint.or(configured)?,
         };
         if !self.life.may_initiate(now) {
             return None;

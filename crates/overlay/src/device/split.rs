@@ -59,9 +59,9 @@ impl<'a> Segments<'a> {
             }
             return Ok(Self::whole(packet));
         }
-        let cut = SegmentLayout::new(header, packet)?;
+        let layout = SegmentLayout::new(header, packet)?;
         let destination = destination(packet);
-        Ok(Self { packet, destination, at: cut.length, number: 0, cut: Some(cut) })
+        Ok(Self { packet, destination, at: layout.length, number: 0, cut: Some(layout) })
     }
 
     /// Wraps a packet that needs no segmentation.
@@ -81,24 +81,24 @@ impl<'a> Segments<'a> {
         if self.at >= end {
             return None;
         }
-        let Some(cut) = &self.cut else {
+        let Some(layout) = &self.cut else {
             self.at = end;
             return Some(&*self.packet);
         };
-        let from = self.at - cut.length;
-        let to = end.min(self.at + cut.segment);
-        let piece = &mut self.packet[from..to];
-        cut.finish(piece, self.number, to == end);
+        let from = self.at - layout.length;
+        let to = end.min(self.at + layout.segment);
+        let segment = &mut self.packet[from..to];
+        layout.finish(segment, self.number, to == end);
         self.at = to;
         self.number += 1;
-        Some(piece)
+        Some(segment)
     }
 
     /// Returns the number of remaining packets.
     pub(super) fn left(&self) -> usize {
         let rest = self.packet.len() - self.at.min(self.packet.len());
         match &self.cut {
-            Some(cut) => rest.div_ceil(cut.segment),
+            Some(layout) => rest.div_ceil(layout.segment),
             None => usize::from(rest > 0),
         }
     }
@@ -114,8 +114,8 @@ impl SegmentLayout {
             (VIRTIO_NET_HDR_GSO_UDP_L4, 0) => (false, 6),
             _ => return Err(invalid("unexpected packet offload type")),
         };
-        let least = if v6 { 40 } else { 20 };
-        if usize::from(header.csum_offset) != offset || ip < least || header.gso_size == 0 {
+        let min_ip_len = if v6 { 40 } else { 20 };
+        if usize::from(header.csum_offset) != offset || ip < min_ip_len || header.gso_size == 0 {
             return Err(invalid("the packet does not match its header"));
         }
         // Do not trust `hdr_len`: for forwarded packets it may cover the whole first segment.
@@ -142,42 +142,42 @@ impl SegmentLayout {
     }
 
     /// Writes the headers of segment `number` in front of its payload.
-    fn finish(&self, piece: &mut [u8], number: usize, last: bool) {
-        let (ip, total) = (self.ip, piece.len());
-        piece[..self.length].copy_from_slice(&self.headers[..self.length]);
+    fn finish(&self, packet: &mut [u8], number: usize, last: bool) {
+        let (ip, total) = (self.ip, packet.len());
+        packet[..self.length].copy_from_slice(&self.headers[..self.length]);
         if self.v6 {
-            piece[4..6].copy_from_slice(&((total - 40) as u16).to_be_bytes());
+            packet[4..6].copy_from_slice(&((total - 40) as u16).to_be_bytes());
         } else {
-            piece[2..4].copy_from_slice(&(total as u16).to_be_bytes());
-            piece[4..6].copy_from_slice(&self.id.wrapping_add(number as u16).to_be_bytes());
-            piece[10..12].fill(0);
-            let sum = checksum::fold(checksum::add(&piece[..ip], 0));
-            piece[10..12].copy_from_slice(&[!sum[0], !sum[1]]);
+            packet[2..4].copy_from_slice(&(total as u16).to_be_bytes());
+            packet[4..6].copy_from_slice(&self.id.wrapping_add(number as u16).to_be_bytes());
+            packet[10..12].fill(0);
+            let sum = checksum::fold(checksum::add(&packet[..ip], 0));
+            packet[10..12].copy_from_slice(&[!sum[0], !sum[1]]);
         }
         let field = if self.tcp {
             let sequence = self.sequence.wrapping_add((number * self.segment) as u32);
-            piece[ip + 4..ip + 8].copy_from_slice(&sequence.to_be_bytes());
+            packet[ip + 4..ip + 8].copy_from_slice(&sequence.to_be_bytes());
             if number > 0 {
-                piece[ip + 13] &= !CWR;
+                packet[ip + 13] &= !CWR;
             }
             if !last {
-                piece[ip + 13] &= !FIN_PSH;
+                packet[ip + 13] &= !FIN_PSH;
             }
             ip + 16
         } else {
-            piece[ip + 4..ip + 6].copy_from_slice(&((total - ip) as u16).to_be_bytes());
+            packet[ip + 4..ip + 6].copy_from_slice(&((total - ip) as u16).to_be_bytes());
             ip + 6
         };
-        piece[field..field + 2].fill(0);
+        packet[field..field + 2].fill(0);
         let addresses = if self.v6 { 8..40 } else { 12..20 };
         let protocol = if self.tcp { 6 } else { 17 };
-        let pseudo = checksum::pseudo(&piece[addresses], protocol, total - ip);
-        let sum = checksum::fold(checksum::add(&piece[ip..], pseudo));
+        let pseudo = checksum::pseudo(&packet[addresses], protocol, total - ip);
+        let sum = checksum::fold(checksum::add(&packet[ip..], pseudo));
         let mut sum = [!sum[0], !sum[1]];
         if sum == [0, 0] && !self.tcp {
             sum = [0xff, 0xff];
         }
-        piece[field..field + 2].copy_from_slice(&sum);
+        packet[field..field + 2].copy_from_slice(&sum);
     }
 }
 

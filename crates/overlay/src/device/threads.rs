@@ -71,20 +71,20 @@ impl DeviceContext {
     }
 
     /// Starts all threads.
-    pub(super) fn start(&self, lanes: usize) -> Result<Vec<JoinHandle<()>>, Error> {
-        let (lanes, works) = CryptoWorkers::new(lanes);
+    pub(super) fn start(&self, workers: usize) -> Result<Vec<JoinHandle<()>>, Error> {
+        let (workers, tasks) = CryptoWorkers::new(workers);
         let mut threads =
-            vec![self.spawn("smr-wg-tun", move |parts| read_interface(parts, &lanes))?];
-        for (number, work) in works.into_iter().enumerate() {
-            threads.push(self.spawn(&format!("smr-wg-out{number}"), move |parts| {
-                let segments = parts.sockets[0].segments();
-                work.run(&parts.plane, segments, &mut parts.via(0))
+            vec![self.spawn("smr-wg-tun", move |context| read_interface(context, &workers))?];
+        for (number, task) in tasks.into_iter().enumerate() {
+            threads.push(self.spawn(&format!("smr-wg-out{number}"), move |context| {
+                let segments = context.sockets[0].segments();
+                task.run(&context.plane, segments, &mut context.via(0))
             })?);
         }
         for socket in 0..self.sockets.len() {
             threads.push(
-                self.spawn(&format!("smr-wg-udp{socket}"), move |parts| {
-                    read_network(parts, socket)
+                self.spawn(&format!("smr-wg-udp{socket}"), move |context| {
+                    read_network(context, socket)
                 })?,
             );
         }
@@ -97,13 +97,13 @@ impl DeviceContext {
         name: &str,
         work: impl FnOnce(&Self) -> io::Result<()> + Send + 'static,
     ) -> Result<JoinHandle<()>, Error> {
-        let parts = self.clone();
+        let context = self.clone();
         let failed = |source| Error::Thread { name: name.to_owned(), source };
         let label = name.to_owned();
         thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
-                if let Err(error) = work(&parts) {
+                if let Err(error) = work(&context) {
                     tracing::error!(thread = label, %error, "an overlay thread failed");
                 }
             })
@@ -112,15 +112,15 @@ impl DeviceContext {
 }
 
 /// Moves packets from the interface to the network.
-fn read_interface(parts: &DeviceContext, lanes: &CryptoWorkers) -> io::Result<()> {
-    let mut out = parts.via(0);
-    let mut outbound = Outbound::new(parts.sockets[0].segments());
+fn read_interface(context: &DeviceContext, workers: &CryptoWorkers) -> io::Result<()> {
+    let mut out = context.via(0);
+    let mut outbound = Outbound::new(context.sockets[0].segments());
     let mut buffer = vec![0; crypto_workers::READ].into_boxed_slice();
     loop {
-        let table = parts.plane.table();
+        let table = context.plane.table();
         let now = Instant::now();
         for _ in 0..BURST {
-            let length = match parts.tun.recv(&mut buffer) {
+            let length = match context.tun.recv(&mut buffer) {
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 // The interface was deleted.
@@ -129,52 +129,52 @@ fn read_interface(parts: &DeviceContext, lanes: &CryptoWorkers) -> io::Result<()
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot read from the interface");
-                    wait(&parts.stop, None, Some(TICK))?;
+                    wait(&context.stop, None, Some(TICK))?;
                     break;
                 }
             };
             let packet = || buffer[..length].get(VIRTIO_NET_HDR_LEN..).unwrap_or_default();
             let peer = || Some(table.route(destination(packet())?)?.number);
-            if let Some(peer) = lanes.has_workers().then(peer).flatten()
-                && lanes.takes(peer, length)
+            if let Some(peer) = workers.has_workers().then(peer).flatten()
+                && workers.takes(peer, length)
             {
                 // Flush this thread's batch first to preserve order.
                 outbound.flush(&mut out);
-                buffer = lanes.hand_over(peer, buffer, length);
+                buffer = workers.hand_over(peer, buffer, length);
                 continue;
             }
             match Segments::from_read(&mut buffer[..length]) {
-                Ok(mut pieces) => {
-                    outbound.packets(&parts.plane, &table, &mut pieces, now, &mut out);
+                Ok(mut segmented) => {
+                    outbound.packets(&context.plane, &table, &mut segmented, now, &mut out);
                 }
-                Err(_) => parts.plane.drops.count(DropReason::Unreadable),
+                Err(_) => context.plane.drops.count(DropReason::Unreadable),
             }
         }
         outbound.flush(&mut out);
-        if wait(&parts.stop, Some((&*parts.tun, false)), None)? == Ready::Signal {
+        if wait(&context.stop, Some((&*context.tun, false)), None)? == Ready::Signal {
             return Ok(());
         }
     }
 }
 
 /// Moves packets from the network to the interface.
-fn read_network(parts: &DeviceContext, socket: usize) -> io::Result<()> {
-    let mut out = parts.via(socket);
-    let udp = &parts.sockets[socket];
-    let mut inbound = Inbound::new(parts.tun.udp_gso());
+fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
+    let mut out = context.via(socket);
+    let udp = &context.sockets[socket];
+    let mut inbound = Inbound::new(context.tun.udp_gso());
     let mut buffers = vec![0; READS * READ];
     let mut meta = [RecvMeta::default(); READS];
-    let drops = &parts.plane.drops;
+    let drops = &context.plane.drops;
     let mut write = |packet: &[u8]| {
-        if parts.tun.send(packet).is_err() {
+        if context.tun.send(packet).is_err() {
             drops.count(DropReason::TunFailed);
         }
     };
     loop {
-        if wait(&parts.stop, Some((udp.file(), false)), None)? == Ready::Signal {
+        if wait(&context.stop, Some((udp.file(), false)), None)? == Ready::Signal {
             return Ok(());
         }
-        let table = parts.plane.table();
+        let table = context.plane.table();
         for _ in 0..ROUNDS {
             let mut chunks = buffers.chunks_exact_mut(READ);
             let mut slices: [IoSliceMut<'_>; READS] = std::array::from_fn(|_| {
@@ -188,7 +188,7 @@ fn read_network(parts: &DeviceContext, socket: usize) -> io::Result<()> {
             let now = Instant::now();
             for (buffer, meta) in slices.iter().zip(&meta).take(count) {
                 inbound.datagrams(
-                    &parts.plane,
+                    &context.plane,
                     &table,
                     meta.addr,
                     &buffer[..meta.len],
@@ -207,19 +207,19 @@ fn read_network(parts: &DeviceContext, socket: usize) -> io::Result<()> {
     }
 }
 
-fn run_timers(parts: &DeviceContext) -> io::Result<()> {
-    let mut out = parts.via(0);
-    let mut tried = Instant::now();
+fn run_timers(context: &DeviceContext) -> io::Result<()> {
+    let mut out = context.via(0);
+    let mut last_offload_retry = Instant::now();
     loop {
-        if tried.elapsed() >= OFFLOAD {
-            tried = Instant::now();
-            parts.sockets.iter().for_each(Udp::retry_offload);
+        if last_offload_retry.elapsed() >= OFFLOAD {
+            last_offload_retry = Instant::now();
+            context.sockets.iter().for_each(Udp::retry_offload);
         }
-        let hurried = timers::tick(&parts.plane, Instant::now(), &mut out);
-        let pause = if hurried { HURRY } else { TICK };
-        match wait(&parts.stop, Some((&*parts.look, false)), Some(pause))? {
+        let is_fast_retry = timers::tick(&context.plane, Instant::now(), &mut out);
+        let pause = if is_fast_retry { HURRY } else { TICK };
+        match wait(&context.stop, Some((&*context.look, false)), Some(pause))? {
             Ready::Signal => return Ok(()),
-            Ready::File => parts.look.lower(),
+            Ready::File => context.look.lower(),
             Ready::Time => {}
         }
     }

@@ -21,11 +21,11 @@ pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl DatagramSink)
         identity.limiter.reset_count();
     }
     plane.retire(now);
-    let mut hurried = false;
+    let mut is_fast_retry = false;
     for peer in &plane.table().peers {
-        hurried |= look_after(plane, peer, now, out);
+        is_fast_retry |= look_after(plane, peer, now, out);
     }
-    hurried
+    is_fast_retry
 }
 
 /// Initiates a handshake with a peer immediately, regardless of its session. Returns false if its
@@ -94,9 +94,9 @@ fn look_after(
             state.life.sent_other(now);
         }
         Due::GiveUp => {
-            let gone = state.clear_queue();
-            plane.drops.add(DropReason::QueueFull, gone);
-            peer.traffic.dropped(gone);
+            let discarded = state.clear_queue();
+            plane.drops.add(DropReason::QueueFull, discarded);
+            peer.traffic.dropped(discarded);
             state.life.give_up();
         }
     }

@@ -75,13 +75,13 @@ impl Uapi {
         // Set the permissions before renaming the socket into place. This replaces a stale socket
         // of a killed process.
         let name = self.path.file_stem().unwrap_or_default().to_string_lossy();
-        let draft = directory.join(format!(".{name}.{}", std::process::id()));
-        let _ = fs::remove_file(&draft);
-        let listener = UnixListener::bind(&draft)?;
-        fs::set_permissions(&draft, Permissions::from_mode(0o600))?;
+        let temp_path = directory.join(format!(".{name}.{}", std::process::id()));
+        let _ = fs::remove_file(&temp_path);
+        let listener = UnixListener::bind(&temp_path)?;
+        fs::set_permissions(&temp_path, Permissions::from_mode(0o600))?;
         listener.set_nonblocking(true)?;
-        self.file = identity(&draft);
-        fs::rename(&draft, &self.path)?;
+        self.file = identity(&temp_path);
+        fs::rename(&temp_path, &self.path)?;
         self.listener = Some(listener);
         Ok(())
     }
@@ -133,15 +133,15 @@ fn answer(stream: &UnixStream, plane: &DataPlane, port: u16) -> io::Result<()> {
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
     let mut lines = BufReader::new(stream.take(LONGEST)).lines();
-    let mut question = Vec::new();
+    let mut request = Vec::new();
     for line in &mut lines {
         let line = line?;
         if line.is_empty() {
             break;
         }
-        question.push(line);
+        request.push(line);
     }
-    let text = match question.first().map(String::as_str) {
+    let text = match request.first().map(String::as_str) {
         Some("get=1") => describe(plane, port),
         Some("set=1") => Zeroizing::new(format!("errno={REFUSED}\n\n")),
         _ => Zeroizing::new(format!("errno={NOT_UNDERSTOOD}\n\n")),

@@ -154,14 +154,14 @@ impl Udp {
         stop: &Signal,
         drops: &Drops,
     ) {
-        let many = datagrams.len() > segment;
-        if many && self.segments() == 1 {
+        let is_batch = datagrams.len() > segment;
+        if is_batch && self.segments() == 1 {
             for datagram in datagrams.chunks(segment) {
                 self.send_one(to, datagram, None, stop, drops);
             }
             return;
         }
-        self.send_one(to, datagrams, many.then_some(segment), stop, drops);
+        self.send_one(to, datagrams, is_batch.then_some(segment), stop, drops);
     }
 
     fn send_one(
@@ -190,8 +190,8 @@ impl Udp {
                 Err(error) => {
                     // Offload may just have been disabled, or the path MTU is smaller than a
                     // segment. Send the datagrams separately, so that the kernel can fragment each.
-                    let is_long = Errno::from_io_error(&error) == Some(Errno::MSGSIZE);
-                    if let Some(segment) = segment_size.filter(|_| is_long || self.segments() == 1)
+                    let is_too_long = Errno::from_io_error(&error) == Some(Errno::MSGSIZE);
+                    if let Some(segment) = segment_size.filter(|_| is_too_long || self.segments() == 1)
                     {
                         for datagram in contents.chunks(segment) {
                             self.send_one(to, datagram, None, stop, drops);

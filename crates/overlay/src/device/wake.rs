@@ -49,16 +49,16 @@ pub(super) enum Ready {
     Time,
 }
 
-/// Waits until `signal` is raised, `file` is readable (writable if its flag is set), or `time` has
+/// Waits until `signal` is raised, `file` is readable (writable if its flag is set), or `timeout` has
 /// elapsed.
 pub(super) fn wait(
     signal: &Signal,
     file: Option<(&dyn AsFdDyn, bool)>,
-    time: Option<Duration>,
+    timeout: Option<Duration>,
 ) -> io::Result<Ready> {
-    let time = time.map(|time| Timespec {
-        tv_sec: time.as_secs().try_into().unwrap_or(i64::MAX),
-        tv_nsec: time.subsec_nanos().into(),
+    let timeout = timeout.map(|timeout| Timespec {
+        tv_sec: timeout.as_secs().try_into().unwrap_or(i64::MAX),
+        tv_nsec: timeout.subsec_nanos().into(),
     });
     let signal = PollFd::new(&signal.0, PollFlags::IN);
     let result = match file {
@@ -66,11 +66,11 @@ pub(super) fn wait(
             let flags = if write { PollFlags::OUT } else { PollFlags::IN };
             let file = file.borrowed();
             let mut all = [signal, PollFd::from_borrowed_fd(file, flags)];
-            poll(&mut all, time.as_ref()).map(|_| (all[0].revents(), all[1].revents()))
+            poll(&mut all, timeout.as_ref()).map(|_| (all[0].revents(), all[1].revents()))
         }
         None => {
             let mut all = [signal];
-            poll(&mut all, time.as_ref()).map(|_| (all[0].revents(), PollFlags::empty()))
+            poll(&mut all, timeout.as_ref()).map(|_| (all[0].revents(), PollFlags::empty()))
         }
     };
     match result {

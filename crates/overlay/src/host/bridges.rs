@@ -31,23 +31,23 @@ pub(super) enum Bridges {
 
 impl Bridges {
     /// Inspects the host's interfaces and routes if the plan has isolated networks. Kernel support
-    /// is probed once and cached in `knows_kinds`.
+    /// is probed once and cached in `supports_kinds`.
     pub(super) async fn find(
         socket: &mut Netlink,
         ip: &RouteNetlink,
         plan: &HostPlan,
-        knows_kinds: &mut Option<bool>,
+        supports_kinds: &mut Option<bool>,
     ) -> Result<Self, HostError> {
         if plan.bridges.iter().all(|bridge| bridge.only.is_empty()) {
             return Ok(Self::ByKind(BTreeSet::new())); // no rule uses it
         }
-        let knows = match *knows_kinds {
-            Some(knows) => knows,
-            None => *knows_kinds.insert(ask(socket)?),
+        let is_supported = match *supports_kinds {
+            Some(is_supported) => is_supported,
+            None => *supports_kinds.insert(ask(socket)?),
         };
         let mut uplinks = ip.bridged_uplinks().await?;
-        uplinks.retain(|name| plan.bridges.iter().all(|ours| ours.name != *name));
-        if knows {
+        uplinks.retain(|name| plan.bridges.iter().all(|planned| planned.name != *name));
+        if is_supported {
             return Ok(Self::ByKind(uplinks));
         }
         let mut members: BTreeSet<String> = ip.no_bridges().await?;

@@ -100,24 +100,24 @@ struct Timeouts {
 
 impl Timeouts {
     fn read() -> Self {
-        let of = |names: &[&str]| {
+        let sysctls = |names: &[&str]| {
             let path = |name: &&str| format!("/proc/sys/net/netfilter/nf_conntrack_{name}");
             let values = names.iter().filter_map(|name| fs::read_to_string(path(name)).ok());
             values.filter_map(|text| text.trim().parse().ok()).collect()
         };
         Self {
             tcp: [
-                of(&["tcp_timeout_syn_sent"]),
-                of(&["tcp_timeout_syn_recv"]),
-                of(&[
+                sysctls(&["tcp_timeout_syn_sent"]),
+                sysctls(&["tcp_timeout_syn_recv"]),
+                sysctls(&[
                     "tcp_timeout_established",
                     "tcp_timeout_unacknowledged",
                     "tcp_timeout_max_retrans",
                 ]),
-                of(&["tcp_timeout_fin_wait", "tcp_timeout_max_retrans"]),
-                of(&["tcp_timeout_close_wait", "tcp_timeout_max_retrans"]),
+                sysctls(&["tcp_timeout_fin_wait", "tcp_timeout_max_retrans"]),
+                sysctls(&["tcp_timeout_close_wait", "tcp_timeout_max_retrans"]),
             ],
-            udp: of(&["udp_timeout", "udp_timeout_stream"]),
+            udp: sysctls(&["udp_timeout", "udp_timeout_stream"]),
         }
     }
 
@@ -154,8 +154,8 @@ impl Connections {
             let wanted = Attributes::new().nested(REPLY, Attributes::new().nested(1, source));
             body.extend(wanted.nested(FILTER, filter).as_slice());
         }
-        let answers = self.0.dump(&Message { kind: GET, flags: REQUEST | DUMP, body })?;
-        let all = answers.iter().filter_map(|body| read(body));
+        let responses = self.0.dump(&Message { kind: GET, flags: REQUEST | DUMP, body })?;
+        let all = responses.iter().filter_map(|body| read(body));
         Ok(all.filter(|it| replica.is_none_or(|replica| it.replica == replica)).collect())
     }
 
@@ -170,7 +170,7 @@ impl Connections {
     pub(super) fn forget(
         &mut self,
         replicas: Option<&BTreeSet<Ipv4Addr>>,
-        has_left: impl Fn(&Ipv4Addr, &Ipv4Addr) -> bool,
+        is_removed: impl Fn(&Ipv4Addr, &Ipv4Addr) -> bool,
         is_local: impl Fn(&Ipv4Addr) -> bool,
         overdue: &Handshakes,
     ) -> io::Result<Handshakes> {
@@ -183,7 +183,7 @@ impl Connections {
             }
             None => found = self.list(None)?,
         }
-        found.retain(|it| has_left(&it.address, &it.replica));
+        found.retain(|it| is_removed(&it.address, &it.replica));
         let (closed, open): (Vec<_>, Vec<_>) = found.into_iter().partition(Connection::is_closed);
         let (stale, pending) = stale_and_pending(open, overdue);
         let closed = closed.into_iter().filter(|it| is_local(&it.replica));
@@ -215,8 +215,8 @@ impl Handshakes {
 /// Listing and deleting are separate steps. If a reply arrives between them, deleting breaks an
 /// established connection. So a handshake is deleted only if a second listing also finds it
 /// unanswered.
-fn stale_and_pending(left: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connection>, Handshakes) {
-    let open = left.into_iter().filter(|it| it.protocol != TCP || !it.is_answered);
+fn stale_and_pending(connections: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connection>, Handshakes) {
+    let open = connections.into_iter().filter(|it| it.protocol != TCP || !it.is_answered);
     let (stale, pending): (Vec<_>, Vec<_>) =
         open.partition(|it| it.protocol != TCP || overdue.0.contains(it.name.as_slice()));
     (stale, Handshakes(pending.iter().map(|it| it.name.as_slice().to_vec()).collect()))
@@ -225,7 +225,7 @@ fn stale_and_pending(left: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connec
 /// Returns whether any connection to these containers has carried a packet within the last second.
 pub fn has_busy_connections(containers: &[IpAddr]) -> Result<bool, HostError> {
     let timeouts = Timeouts::read();
-    let look = || -> io::Result<bool> {
+    let check = || -> io::Result<bool> {
         let mut connections = Connections::open()?;
         for container in containers {
             let IpAddr::V4(container) = container else { continue };
@@ -236,7 +236,7 @@ pub fn has_busy_connections(containers: &[IpAddr]) -> Result<bool, HostError> {
         }
         Ok(false)
     };
-    look().map_err(|source| refused("list connections", source))
+    check().map_err(|source| refused("list connections", source))
 }
 
 #[cfg(test)]

@@ -134,13 +134,13 @@ struct Rule(&'static str, Expressions, &'static str);
 /// Returns the sets of addresses that each isolated bridge may communicate with, paired with the
 /// bridge name.
 fn sets(plan: &HostPlan) -> Vec<(&str, Set)> {
-    let closed = plan.bridges.iter().filter(|bridge| !bridge.only.is_empty());
-    let versions = closed.flat_map(|bridge| [(bridge, true), (bridge, false)]);
+    let isolated = plan.bridges.iter().filter(|bridge| !bridge.only.is_empty());
+    let versions = isolated.flat_map(|bridge| [(bridge, true), (bridge, false)]);
     let numbered = (1_u32..).zip(versions);
     numbered
-        .map(|(id, (Bridge { name, only, .. }, v4))| {
+        .map(|(id, (Bridge { name, only: allowed_subnets, .. }, v4))| {
             let set = format!("{}-{name}", if v4 { "only4" } else { "only6" });
-            (name.as_str(), Set::new(set, id, v4, only))
+            (name.as_str(), Set::new(set, id, v4, allowed_subnets))
         })
         .collect()
 }
@@ -154,18 +154,18 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
         .into_iter()
         .chain(plan.bridges.iter().map(|bridge| bridge.name.as_str()))
         .collect();
-    let elsewhere =
+    let on_other_interface =
         |side| local.iter().fold(Expressions::new(), |rule, name| rule.not_interface(side, name));
     let mut rules = Vec::new();
     for cidr in plan.cidrs.iter().filter(|_| plan.confine) {
-        let from_outside = elsewhere(Side::From).within(Side::From, *cidr);
+        let from_outside = on_other_interface(Side::From).within(Side::From, *cidr);
         rules.push(Rule(
             "prerouting",
             from_outside.counter().drop(),
             "an address of the overlay from outside of it",
         ));
         rules.extend(plan.bridges.iter().filter_map(|bridge| anti_spoofing_rule(*cidr, bridge)));
-        let leaving = elsewhere(Side::To).within(Side::To, *cidr);
+        let leaving = on_other_interface(Side::To).within(Side::To, *cidr);
         rules.push(Rule("guard", leaving.counter().drop(), "unencrypted packets for the overlay"));
     }
     let redirect = Expressions::new().interface(Side::To, device).icmp_redirect();
@@ -173,10 +173,10 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
     for (bridge, set) in sets(plan) {
         let inward = Expressions::new().interface(Side::From, device).interface(Side::To, bridge);
         let outward = Expressions::new().interface(Side::From, bridge).interface(Side::To, device);
-        for (rule, far) in [(inward, Side::From), (outward, Side::To)] {
+        for (rule, remote_side) in [(inward, Side::From), (outward, Side::To)] {
             rules.push(Rule(
                 "forward",
-                rule.not_in_set(far, &set).counter().drop(),
+                rule.not_in_set(remote_side, &set).counter().drop(),
                 "packets between closed networks",
             ));
         }
@@ -200,7 +200,7 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
     }
     for Bridge { subnets, .. } in plan.bridges.iter().filter(|_| plan.masquerade) {
         for subnet in subnets {
-            let rule = elsewhere(Side::To).within(Side::From, *subnet).masquerade();
+            let rule = on_other_interface(Side::To).within(Side::From, *subnet).masquerade();
             rules.push(Rule("postrouting", rule, "containers leave with the address of the host"));
         }
     }
@@ -216,19 +216,19 @@ fn isolation_rules(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule
         || Expressions::new().interface(Side::From, name).not_interface(Side::To, name),
         || Expressions::new().interface(Side::To, name).not_interface(Side::From, name),
     );
-    let among = "packets between closed networks";
+    let comment = "packets between closed networks";
     let mut rules = vec![
-        Rule("forward", bridges.only(Side::To, outward()).counter().drop(), among),
-        Rule("forward", bridges.only(Side::From, inward()).counter().drop(), among),
+        Rule("forward", bridges.only(Side::To, outward()).counter().drop(), comment),
+        Rule("forward", bridges.only(Side::From, inward()).counter().drop(), comment),
     ];
-    let from_elsewhere = inward().not_interface(Side::From, device);
+    let from_external = inward().not_interface(Side::From, device);
     if bridge.internal {
-        let elsewhere = outward().not_interface(Side::To, device);
-        let why = "packets of a network without a way out";
-        rules.push(Rule("forward", elsewhere.counter().drop(), why));
-        rules.push(Rule("forward", from_elsewhere.counter().drop(), why));
+        let to_external = outward().not_interface(Side::To, device);
+        let reason = "packets of a network without a way out";
+        rules.push(Rule("forward", to_external.counter().drop(), reason));
+        rules.push(Rule("forward", from_external.counter().drop(), reason));
     } else {
-        let rule = from_elsewhere.unasked().counter().drop();
+        let rule = from_external.unasked().counter().drop();
         rules.push(Rule("forward", rule, "packets for a closed network from outside"));
     }
     rules
@@ -237,8 +237,8 @@ fn isolation_rules(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule
 /// Returns the rule that stops containers from using overlay source addresses outside their
 /// bridge's subnets.
 fn anti_spoofing_rule(cidr: IpNet, Bridge { name, subnets, .. }: &Bridge) -> Option<Rule> {
-    let same = |net: &&IpNet| net.addr().is_ipv4() == cidr.addr().is_ipv4();
-    let own: Vec<&IpNet> = subnets.iter().filter(same).collect();
+    let is_same_family = |net: &&IpNet| net.addr().is_ipv4() == cidr.addr().is_ipv4();
+    let own: Vec<&IpNet> = subnets.iter().filter(is_same_family).collect();
     if own.is_empty() {
         return None;
     }
@@ -257,24 +257,24 @@ fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
         rules.push(Rule("postrouting", inner, "packets between containers keep their source"));
     }
     for (name, set) in &sets(plan) {
-        let among = "packets between closed networks";
+        let comment = "packets between closed networks";
         let internal = plan.bridges.iter().any(|bridge| bridge.name == *name && bridge.internal);
         let outward =
             || Expressions::new().interface(Side::From, name).not_interface(Side::To, name);
         let inward =
             || Expressions::new().interface(Side::To, name).not_interface(Side::From, name);
-        rules.push(Rule("forward", bridges.only(Side::To, outward()).counter().drop(), among));
-        rules.push(Rule("forward", bridges.only(Side::From, inward()).counter().drop(), among));
-        let strangers = |rule: Expressions, far| rule.not_in_set(far, set).counter().drop();
+        rules.push(Rule("forward", bridges.only(Side::To, outward()).counter().drop(), comment));
+        rules.push(Rule("forward", bridges.only(Side::From, inward()).counter().drop(), comment));
+        let drop_outsiders = |rule: Expressions, remote_side| rule.not_in_set(remote_side, set).counter().drop();
         if internal {
-            rules.push(Rule("forward", strangers(outward(), Side::To), among));
-            rules.push(Rule("forward", strangers(inward(), Side::From), among));
+            rules.push(Rule("forward", drop_outsiders(outward(), Side::To), comment));
+            rules.push(Rule("forward", drop_outsiders(inward(), Side::From), comment));
         } else {
             for cidr in plan.cidrs.iter().filter(|cidr| cidr.addr().is_ipv4() == set.v4) {
                 let outward = outward().within(Side::To, *cidr);
-                rules.push(Rule("forward", strangers(outward, Side::To), among));
+                rules.push(Rule("forward", drop_outsiders(outward, Side::To), comment));
             }
-            rules.push(Rule("forward", strangers(inward().unasked(), Side::From), among));
+            rules.push(Rule("forward", drop_outsiders(inward().unasked(), Side::From), comment));
         }
     }
     for Bridge { name, subnets, .. } in plan.bridges.iter().filter(|_| plan.masquerade) {
@@ -312,9 +312,9 @@ impl TableListing {
         let mut written: Vec<_> =
             written.iter().map(|Rule(chain, _, comment)| (*chain, Some(*comment))).collect();
         written.sort_by_key(|(chain, _)| *chain);
-        let shown =
+        let listed =
             self.rules.iter().map(|(chain, comment, _)| (chain.as_str(), comment.as_deref()));
-        self.chains.len() == CHAINS.len() && shown.eq(written)
+        self.chains.len() == CHAINS.len() && listed.eq(written)
     }
 }
 
@@ -343,7 +343,7 @@ impl Installed {
         tag: &str,
         plan: &HostPlan,
         ip: &RouteNetlink,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         let mut socket = open()?;
         let bridges = Bridges::find(&mut socket, ip, plan, &mut self.knows_kinds).await?;
@@ -354,13 +354,13 @@ impl Installed {
             self.shown = shown(&mut socket, tag, &sets)?;
             // Another program may have changed the table between writing and listing it. In that
             // case the plan is not recorded, so the kernel's notification causes a rewrite.
-            let is_whole = self.shown.has_only(&rules(plan, &wanted.1));
-            self.plan = is_whole.then_some(wanted);
-            ensured.changes.push(format!("firewall table `inet {tag}` created"));
+            let is_intact = self.shown.has_only(&rules(plan, &wanted.1));
+            self.plan = is_intact.then_some(wanted);
+            outcome.changes.push(format!("firewall table `inet {tag}` created"));
         }
-        foreign::ensure(&mut socket, tag, plan, ensured)?;
-        raw::ensure(&mut socket, tag, Some(plan), ensured)?;
-        super::legacy::ensure(tag, plan, ensured).await
+        foreign::ensure(&mut socket, tag, plan, outcome)?;
+        raw::ensure(&mut socket, tag, Some(plan), outcome)?;
+        super::legacy::ensure(tag, plan, outcome).await
     }
 
     pub(super) async fn remove(&mut self, tag: &str) -> Result<(), HostError> {
@@ -418,20 +418,20 @@ fn set_names(plan: &HostPlan, bridges: &Bridges) -> Vec<String> {
 }
 
 fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<TableListing, HostError> {
-    let read = |source| refused("list smr's firewall rules", source);
-    let rules = nft::rules(socket, Family::Inet, tag, None).map_err(read)?.into_iter();
+    let list_error = |source| refused("list smr's firewall rules", source);
+    let rules = nft::rules(socket, Family::Inet, tag, None).map_err(list_error)?.into_iter();
     let rules = rules.map(|RuleSeen { chain, comment, body, .. }| (chain, comment, body));
-    let chains = nft::chains(socket, Family::Inet).map_err(read)?.into_iter();
+    let chains = nft::chains(socket, Family::Inet).map_err(list_error)?.into_iter();
     let chains = chains.filter(|chain| chain.table == tag);
     let chains = chains.map(|chain| format!("{} {:?} {}", chain.name, chain.hook, chain.drops));
     let sets = sets.iter();
-    let sets = sets.map(|set| nft::elements(socket, Family::Inet, tag, set).map_err(read));
+    let sets = sets.map(|set| nft::elements(socket, Family::Inet, tag, set).map_err(list_error));
     let sets = sets.collect::<Result<_, _>>()?;
-    let mut shown = TableListing { chains: chains.collect(), rules: rules.collect(), sets };
+    let mut listing = TableListing { chains: chains.collect(), rules: rules.collect(), sets };
     // Order matters within a chain, but not between chains.
-    shown.rules.sort_by(|one, two| one.0.cmp(&two.0));
-    shown.chains.sort();
-    Ok(shown)
+    listing.rules.sort_by(|a, b| a.0.cmp(&b.0));
+    listing.chains.sort();
+    Ok(listing)
 }
 
 pub(super) fn refused(action: &str, source: io::Error) -> HostError {

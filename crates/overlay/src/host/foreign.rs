@@ -75,15 +75,15 @@ pub(super) fn pairs(plan: &HostPlan, v4: bool) -> Vec<Pair<'_>> {
         .collect();
     let device = (!plan.device.is_empty()).then_some(RuleMatch::Interface(plan.device.as_str()));
     // If there is a device, it is the remote end of every pair; our own table filters its traffic.
-    let far: Vec<RuleMatch<'_>> = match device {
+    let remote: Vec<RuleMatch<'_>> = match device {
         Some(device) => cidrs.first().map(|_| device).into_iter().collect(),
         None => cidrs,
     };
-    let among = far.iter().filter(|_| device.is_some()).map(|device| (*device, *device));
+    let relayed = remote.iter().filter(|_| device.is_some()).map(|device| (*device, *device));
     let bridges = plan.bridges.iter().map(|bridge| RuleMatch::Interface(bridge.name.as_str()));
-    let ways =
-        bridges.flat_map(|bridge| far.iter().flat_map(move |far| [(*far, bridge), (bridge, *far)]));
-    among.chain(ways).collect()
+    let bridge_pairs =
+        bridges.flat_map(|bridge| remote.iter().flat_map(move |remote| [(*remote, bridge), (bridge, *remote)]));
+    relayed.chain(bridge_pairs).collect()
 }
 
 /// Returns the comment that marks the rule for a pair.
@@ -100,12 +100,12 @@ pub(super) fn ensure(
     socket: &mut Netlink,
     tag: &str,
     plan: &HostPlan,
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     for family in [Family::V4, Family::V6] {
-        ensure_family(socket, family, tag, &pairs(plan, family == Family::V4), ensured)?;
+        ensure_family(socket, family, tag, &pairs(plan, family == Family::V4), outcome)?;
     }
-    warn(socket, tag, &plan.device, ensured)
+    warn(socket, tag, &plan.device, outcome)
 }
 
 fn ensure_family(
@@ -113,7 +113,7 @@ fn ensure_family(
     family: Family,
     tag: &str,
     pairs: &[Pair<'_>],
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     let chains = list(nft::chains(socket, family))?;
     let rules = if chains.iter().any(|chain| chain.table == TABLE) {
@@ -121,35 +121,35 @@ fn ensure_family(
     } else {
         Vec::new()
     };
-    let home = target_chain(&chains, &rules, tag);
-    let ours = |rule: &&RuleSeen| {
+    let target = target_chain(&chains, &rules, tag);
+    let is_ours = |rule: &&RuleSeen| {
         rule.comment.as_deref().is_some_and(|text| text.starts_with(&prefix(tag)))
     };
     let comments: Vec<String> = pairs.iter().map(|pair| comment(tag, *pair)).collect();
 
-    let mut right = BTreeSet::new();
+    let mut kept = BTreeSet::new();
     let mut changes: Vec<Change> = Vec::new();
-    let mut decided = false; // whether an earlier rule is terminal
-    let mut last = None; // the handle of the first terminal rule
+    let mut past_terminal = false; // whether an earlier rule is terminal
+    let mut terminal_handle = None; // the handle of the first terminal rule
     for rule in &rules {
-        let at_home = home == Some(rule.chain.as_str());
-        if at_home && rule.unconditional && !decided {
-            (decided, last) = (true, Some(rule.handle));
+        let in_target = target == Some(rule.chain.as_str());
+        if in_target && rule.unconditional && !past_terminal {
+            (past_terminal, terminal_handle) = (true, Some(rule.handle));
         }
-        if !ours(&rule) {
+        if !is_ours(&rule) {
             continue;
         }
         let text = rule.comment.as_deref().unwrap_or_default();
         let wanted = comments.iter().any(|comment| comment == text);
-        if !(at_home && !decided && wanted && right.insert(text.to_owned())) {
+        if !(in_target && !past_terminal && wanted && kept.insert(text.to_owned())) {
             changes.push(nft::delete_rule(family, TABLE, &rule.chain, rule.handle));
         }
     }
-    let Some(home) = home else { return finish(socket, family, changes, ensured) };
+    let Some(target) = target else { return finish(socket, family, changes, outcome) };
     let missing: Vec<_> =
-        pairs.iter().zip(&comments).filter(|(_, comment)| !right.contains(*comment)).collect();
+        pairs.iter().zip(&comments).filter(|(_, comment)| !kept.contains(*comment)).collect();
     if missing.is_empty() {
-        return finish(socket, family, changes, ensured);
+        return finish(socket, family, changes, outcome);
     }
     // Both `nft` and `iptables` print a comment stored in the rule's user data.
     let add = |((from, to), text): (&Pair<'_>, &String)| {
@@ -157,28 +157,28 @@ fn ensure_family(
         let rule = rule.counter().accept();
         // The administrator's rules come first, except in `FORWARD`, where ours must precede
         // Docker's drop.
-        match last {
-            Some(_) => nft::insert_rule(family, TABLE, home, rule, last, text),
-            None if home == FORWARD => nft::insert_rule(family, TABLE, home, rule, None, text),
-            None => nft::append_rule(family, TABLE, home, rule, text),
+        match terminal_handle {
+            Some(_) => nft::insert_rule(family, TABLE, target, rule, terminal_handle, text),
+            None if target == FORWARD => nft::insert_rule(family, TABLE, target, rule, None, text),
+            None => nft::append_rule(family, TABLE, target, rule, text),
         }
     };
-    let (action, count) = (format!("allow overlay traffic in chain `{home}`"), missing.len());
+    let (action, count) = (format!("allow overlay traffic in chain `{target}`"), missing.len());
     commit(socket, &action, missing.into_iter().map(add).collect())?;
-    ensured.changes.push(format!("{} rules added to chain `{home}`", count));
-    finish(socket, family, changes, ensured)
+    outcome.changes.push(format!("{} rules added to chain `{target}`", count));
+    finish(socket, family, changes, outcome)
 }
 
 fn finish(
     socket: &mut Netlink,
     family: Family,
     changes: Vec<Change>,
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     if changes.is_empty() {
         return Ok(());
     }
-    ensured
+    outcome
         .changes
         .push(format!("{} outdated rules deleted from `{TABLE}` ({family:?})", changes.len()));
     commit(socket, "delete smr's outdated rules", changes)
@@ -204,7 +204,7 @@ fn warn(
     socket: &mut Netlink,
     tag: &str,
     device: &str,
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     for (family, name) in [(Family::Inet, "inet"), (Family::V4, "ip"), (Family::V6, "ip6")] {
         for chain in list(nft::chains(socket, family))? {
@@ -212,11 +212,11 @@ fn warn(
             if known || chain.hook.is_none_or(|(hook, _)| hook != FORWARD_HOOK) {
                 continue;
             }
-            let ends = |rules: Vec<RuleSeen>| {
+            let ends_with_drop = |rules: Vec<RuleSeen>| {
                 rules.last().is_some_and(|rule| rule.unconditional && rule.refuses)
             };
             if chain.drops
-                || ends(list(nft::rules(socket, family, &chain.table, Some(&chain.name)))?)
+                || ends_with_drop(list(nft::rules(socket, family, &chain.table, Some(&chain.name)))?)
             {
                 // Firewalld has several such chains and tables; report them as one warning.
                 let warning = if chain.table.starts_with(FIREWALLD) && !device.is_empty() {
@@ -224,8 +224,8 @@ fn warn(
                 } else {
                     Warning::ForeignDrop(format!("{name} {} {}", chain.table, chain.name))
                 };
-                if !ensured.warnings.contains(&warning) {
-                    ensured.warnings.push(warning);
+                if !outcome.warnings.contains(&warning) {
+                    outcome.warnings.push(warning);
                 }
             }
         }
@@ -241,6 +241,6 @@ pub(super) fn remove(socket: &mut Netlink, tag: &str) -> Result<(), HostError> {
     Ok(())
 }
 
-fn list<T>(answer: io::Result<T>) -> Result<T, HostError> {
-    answer.map_err(|source| refused("list firewall rules", source))
+fn list<T>(result: io::Result<T>) -> Result<T, HostError> {
+    result.map_err(|source| refused("list firewall rules", source))
 }

@@ -117,30 +117,30 @@ pub async fn keep_ingress(
     loop {
         let all = wanted.borrow_and_update().clone();
         let outcome = ensure(tag, &all).await;
-        let pause = if outcome.is_err() { RETRY } else { SAFETY };
+        let delay = if outcome.is_err() { RETRY } else { SAFETY };
         // Report an error once, and again when it clears.
-        let trouble = outcome.as_ref().err().map(ToString::to_string);
-        if outcome.as_ref().is_ok_and(|changes| !changes.is_empty()) || last != trouble {
+        let problem = outcome.as_ref().err().map(ToString::to_string);
+        if outcome.as_ref().is_ok_and(|changes| !changes.is_empty()) || last != problem {
             report(outcome);
         }
-        last = trouble;
+        last = problem;
         tokio::select! {
             changed = wanted.changed() => if changed.is_err() {
                 return Ok(());
             },
             heard = keep::burst(&mut changes) => heard?,
-            () = sleep_until(Instant::now() + pause) => {}
+            () = sleep_until(Instant::now() + delay) => {}
         }
     }
 }
 
 /// Applies the rules. Returns descriptions of the changes.
 pub(super) async fn ensure(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
-    let mut done = native(tag, wanted)?;
+    let mut applied = native(tag, wanted)?;
     if let Some(program) = legacy::program_of_filter().await {
-        done.extend(legacy::ensure_ingress(program, &prefix(tag), &listed(wanted)).await?);
+        applied.extend(legacy::ensure_ingress(program, &prefix(tag), &listed(wanted)).await?);
     }
-    Ok(done)
+    Ok(applied)
 }
 
 /// Returns the `iptables` arguments and comment of each rule.
@@ -149,36 +149,36 @@ fn listed(wanted: &[Ingress]) -> Vec<(Vec<String>, String)> {
 }
 
 fn native(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
-    let read = |source| refused("list firewall rules", source);
+    let list_error = |source| refused("list firewall rules", source);
     let mut socket =
         Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
-    let mut done = Vec::new();
+    let mut applied = Vec::new();
     for family in [Family::Inet, Family::V4] {
-        let chains = nft::chains(&mut socket, family).map_err(read)?;
+        let chains = nft::chains(&mut socket, family).map_err(list_error)?;
         let is_input = |chain: &&ChainSeen| chain.hook.is_some_and(|(hook, _)| hook == INPUT_HOOK);
         for chain in chains.iter().filter(is_input).filter(|chain| chain.table != FIREWALLD) {
-            let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(read)?;
+            let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(list_error)?;
             let wanted = if refuses(chain, &chains, &rules) { wanted } else { &[] };
             let changes = changes(family, &prefix(tag), chain, &rules, wanted);
             if !changes.is_empty() {
                 let action =
                     format!("allow container traffic in chain `{} {}`", chain.table, chain.name);
-                done.push(format!("{} rules changed in `{}`", changes.len(), chain.name));
+                applied.push(format!("{} rules changed in `{}`", changes.len(), chain.name));
                 commit(&mut socket, &action, changes)?;
             }
         }
     }
-    Ok(done)
+    Ok(applied)
 }
 
 /// Returns whether a chain, or one that it may jump to, denies by default.
 fn refuses(chain: &ChainSeen, chains: &[ChainSeen], rules: &[RuleSeen]) -> bool {
-    let is_entered = |name: &str| {
+    let is_jump_target = |name: &str| {
         let others = chains.iter().filter(|it| it.table == chain.table && it.name != chain.name);
         !others.into_iter().any(|it| it.name == name && it.hook.is_some())
     };
     chain.drops
-        || rules.iter().any(|rule| rule.refuses && rule.unconditional && is_entered(&rule.chain))
+        || rules.iter().any(|rule| rule.refuses && rule.unconditional && is_jump_target(&rule.chain))
 }
 
 /// Returns the changes that insert missing rules at the start and delete outdated or unreachable
@@ -191,20 +191,20 @@ fn changes(
     wanted: &[Ingress],
 ) -> Vec<Change> {
     let (table, name) = (chain.table.as_str(), chain.name.as_str());
-    let (mut right, mut changes, mut is_decided) = (BTreeSet::new(), Vec::new(), false);
+    let (mut kept, mut changes, mut past_terminal) = (BTreeSet::new(), Vec::new(), false);
     for rule in rules.iter().filter(|rule| rule.chain == name) {
-        is_decided |= rule.unconditional && (rule.refuses || rule.accepts);
+        past_terminal |= rule.unconditional && (rule.refuses || rule.accepts);
         let Some(text) = rule.comment.as_deref().and_then(|text| text.strip_prefix(prefix)) else {
             continue;
         };
-        let is_wanted = !is_decided && wanted.iter().any(|it| it.to_string() == text);
-        if !(is_wanted && right.insert(text.to_owned())) {
+        let is_wanted = !past_terminal && wanted.iter().any(|it| it.to_string() == text);
+        if !(is_wanted && kept.insert(text.to_owned())) {
             changes.push(nft::delete_rule(family, table, name, rule.handle));
         }
     }
     // These names identify a chain of `iptables`, which can only parse rules in its own form.
     let as_iptables = (family, table, name) == (Family::V4, "filter", "INPUT");
-    for it in wanted.iter().filter(|it| !right.contains(&it.to_string())) {
+    for it in wanted.iter().filter(|it| !kept.contains(&it.to_string())) {
         let comment = format!("{prefix}{it}");
         let protocol = as_iptables.then(|| it.protocol.number());
         changes.push(nft::insert_first(

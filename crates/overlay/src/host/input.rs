@@ -41,15 +41,15 @@ impl HostNet {
 }
 
 fn native(port: u16) -> Result<Vec<ClosedPort>, HostError> {
-    let read = |source| refused("list firewall rules", source);
+    let list_error = |source| refused("list firewall rules", source);
     let mut socket =
         Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
     let mut closed = Vec::new();
     for (family, name) in [(Family::Inet, "inet"), (Family::V4, "ip")] {
-        let chains = nft::chains(&mut socket, family).map_err(read)?;
+        let chains = nft::chains(&mut socket, family).map_err(list_error)?;
         let is_input = |hook: Option<(u32, i32)>| hook.is_some_and(|(hook, _)| hook == INPUT_HOOK);
         for chain in chains.iter().filter(|chain| is_input(chain.hook)) {
-            let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(read)?;
+            let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(list_error)?;
             if is_closed(&rules, &chain.name, chain.drops, port) {
                 let has_ufw = chains.iter().any(|it| it.name.starts_with("ufw-"));
                 closed.push(ClosedPort {
@@ -90,11 +90,11 @@ fn command(family: &str, table: &str, chain: &str, has_ufw: bool, port: u16) -> 
 
 /// Like `is_closed`, for the output of `iptables -S INPUT`.
 fn refuses(rules: &[Vec<String>], port: u16) -> bool {
-    let after = |rule: &[String], option: &str| {
+    let option_value = |rule: &[String], option: &str| {
         rule.windows(2).find(|words| words[0] == option).map(|words| words[1].clone())
     };
     let opens = |rule: &Vec<String>| {
-        let ports = after(rule, "--dport").or_else(|| after(rule, "--dports"));
+        let ports = option_value(rule, "--dport").or_else(|| option_value(rule, "--dports"));
         let contains = |ports: &str| {
             ports.split(',').any(|part| {
                 let (first, last) = part.split_once(':').unwrap_or((part, part));
@@ -102,12 +102,12 @@ fn refuses(rules: &[Vec<String>], port: u16) -> bool {
                 number(first).zip(number(last)).is_some_and(|(a, b)| (a..=b).contains(&port))
             })
         };
-        after(rule, "-j").as_deref() == Some("ACCEPT")
-            && after(rule, "-p").is_none_or(|protocol| protocol == "udp" || protocol == "all")
+        option_value(rule, "-j").as_deref() == Some("ACCEPT")
+            && option_value(rule, "-p").is_none_or(|protocol| protocol == "udp" || protocol == "all")
             && ports.as_deref().is_some_and(contains)
     };
     let policy = rules.iter().find(|rule| rule.first().is_some_and(|word| word == "-P"));
-    let end = rules.iter().find_map(|rule| match rule.as_slice() {
+    let terminal_denies = rules.iter().find_map(|rule| match rule.as_slice() {
         [command, _, jump, verdict, ..] if command == "-A" && jump == "-j" => {
             match verdict.as_str() {
                 "DROP" | "REJECT" => Some(true),
@@ -118,7 +118,7 @@ fn refuses(rules: &[Vec<String>], port: u16) -> bool {
         _ => None,
     });
     let drops = policy.and_then(|rule| rule.last()).is_some_and(|verdict| verdict == "DROP");
-    end.unwrap_or(drops) && !rules.iter().any(opens)
+    terminal_denies.unwrap_or(drops) && !rules.iter().any(opens)
 }
 
 #[cfg(test)]

@@ -161,9 +161,9 @@ impl RouteNetlink {
         &self,
         link: &Link,
         plan: &HostPlan,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
-        self.ensure_link(link, plan.mtu, ensured).await?;
+        self.ensure_link(link, plan.mtu, outcome).await?;
         let name = &link.name;
         let (mut missing, mut superfluous) = (plan.addresses.clone(), Vec::new());
         for (message, address) in self
@@ -189,7 +189,7 @@ impl RouteNetlink {
             }
             let action = || format!("add address `{address}` to `{name}`");
             request.execute().await.map_err(|error| refused(action(), error))?;
-            ensured.changes.push(format!("address `{address}` added to `{name}`"));
+            outcome.changes.push(format!("address `{address}` added to `{name}`"));
         }
         for (message, address) in superfluous {
             let action = || format!("delete address `{address}` from `{name}`");
@@ -199,16 +199,16 @@ impl RouteNetlink {
                 .execute()
                 .await
                 .map_err(|error| refused(action(), error))?;
-            ensured.changes.push(format!("address `{address}` deleted from `{name}`"));
+            outcome.changes.push(format!("address `{address}` deleted from `{name}`"));
         }
         let gateways = plan.vxlan.iter().flat_map(|vxlan| &vxlan.peers);
         let wanted: BTreeSet<DesiredRoute> = match plan.vxlan {
             Some(_) => gateways.map(|peer| (peer.subnet, Some(peer.gateway), link.index)).collect(),
             None => plan.routes.iter().map(|route| (*route, None, link.index)).collect(),
         };
-        self.ensure_routes(wanted, &plan.addresses, ensured).await?;
+        self.ensure_routes(wanted, &plan.addresses, outcome).await?;
         match &plan.vxlan {
-            Some(vxlan) => self.ensure_vxlan_peers(link, vxlan, ensured).await,
+            Some(vxlan) => self.ensure_vxlan_peers(link, vxlan, outcome).await,
             None => Ok(()),
         }
     }
@@ -217,7 +217,7 @@ impl RouteNetlink {
         &self,
         link: &Link,
         mtu: u16,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         if link.up && link.mtu == u32::from(mtu) {
             return Ok(());
@@ -230,7 +230,7 @@ impl RouteNetlink {
             .execute()
             .await
             .map_err(|error| refused(action(), error))?;
-        ensured.changes.push(format!("`{}` is up with MTU {mtu}", link.name));
+        outcome.changes.push(format!("`{}` is up with MTU {mtu}", link.name));
         Ok(())
     }
 
@@ -238,15 +238,15 @@ impl RouteNetlink {
         &self,
         mut missing: BTreeSet<DesiredRoute>,
         addresses: &[IpNet],
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
-        let ours = |message: &RouteMessage| is_ours(message) && !is_of_services(message);
-        for message in self.all_routes().await?.into_iter().filter(ours) {
+        let is_managed = |message: &RouteMessage| is_ours(message) && !is_of_services(message);
+        for message in self.all_routes().await?.into_iter().filter(is_managed) {
             let Some(route) = read_route(&message) else { continue };
-            let right = route.interface.is_some_and(|interface| {
+            let is_wanted = route.interface.is_some_and(|interface| {
                 missing.remove(&(route.network, route.gateway, interface))
             });
-            if !right {
+            if !is_wanted {
                 let action = || format!("delete route `{}`", route.network);
                 self.handle
                     .route()
@@ -254,7 +254,7 @@ impl RouteNetlink {
                     .execute()
                     .await
                     .map_err(|error| refused(action(), error))?;
-                ensured.changes.push(format!("route `{}` deleted", route.network));
+                outcome.changes.push(format!("route `{}` deleted", route.network));
             }
         }
         for (network, gateway, interface) in missing {
@@ -273,7 +273,7 @@ impl RouteNetlink {
                 .execute()
                 .await
                 .map_err(|error| refused(action(), error))?;
-            ensured.changes.push(format!("route `{network}` added"));
+            outcome.changes.push(format!("route `{network}` added"));
         }
         Ok(())
     }
@@ -284,7 +284,7 @@ impl RouteNetlink {
     pub(super) async fn ensure_fallback(
         &self,
         plan: &HostPlan,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         let mut missing: BTreeSet<IpNet> =
             plan.cidrs.iter().filter(|_| plan.confine).copied().collect();
@@ -300,13 +300,13 @@ impl RouteNetlink {
                 .execute()
                 .await
                 .map_err(|error| refused(action(), error))?;
-            ensured.changes.push(format!("route `blackhole {network}` deleted"));
+            outcome.changes.push(format!("route `blackhole {network}` deleted"));
         }
         for network in missing {
             let action = || format!("add route `blackhole {network}`");
             let request = self.handle.route().add(fallback(network));
             request.execute().await.map_err(|error| refused(action(), error))?;
-            ensured.changes.push(format!("route `blackhole {network}` added"));
+            outcome.changes.push(format!("route `blackhole {network}` added"));
         }
         Ok(())
     }
@@ -334,8 +334,8 @@ impl RouteNetlink {
             self.delete_link(&link).await?;
         }
         let message = LinkMessageBuilder::<rtnetlink::LinkWireguard>::new(name).build();
-        let made = self.handle.link().add(message).execute().await;
-        made.map_err(|error| {
+        let created = self.handle.link().add(message).execute().await;
+        created.map_err(|error| {
             match refused(format!("create WireGuard interface `{name}`"), error) {
                 // EOPNOTSUPP: the kernel does not know this kind of link
                 HostError::Route { source, .. } if source.raw_os_error() == Some(95) => {
@@ -384,14 +384,14 @@ impl RouteNetlink {
             .destination_prefix(target, len)
             .expect("the length fits")
             .build();
-        let mut answers = std::pin::pin!(self.handle.route().get(message).execute());
+        let mut responses = std::pin::pin!(self.handle.route().get(message).execute());
         // ENETUNREACH and similar errors mean that there is no route.
-        let Some(Ok(answer)) = answers.next().await else { return Ok(None) };
-        let index = answer.attributes.iter().find_map(|attribute| match attribute {
+        let Some(Ok(response)) = responses.next().await else { return Ok(None) };
+        let index = response.attributes.iter().find_map(|attribute| match attribute {
             RouteAttribute::Oif(index) => Some(*index),
             _ => None,
         });
-        let source = answer.attributes.iter().find_map(|attribute| match attribute {
+        let source = response.attributes.iter().find_map(|attribute| match attribute {
             RouteAttribute::PrefSource(address) => ip(address),
             _ => None,
         });
@@ -421,11 +421,11 @@ impl RouteNetlink {
     /// Returns the addresses of the host with their interface names.
     pub(super) async fn own_addresses(&self) -> Result<Vec<(String, IpAddr)>, HostError> {
         let links = self.links().await?;
-        let of = |(message, address): (AddressMessage, IpNet)| {
+        let with_name = |(message, address): (AddressMessage, IpNet)| {
             let link = links.iter().find(|link| link.index == message.header.index)?;
             Some((link.name.clone(), address.addr()))
         };
-        Ok(self.addresses().await?.into_iter().filter_map(of).collect())
+        Ok(self.addresses().await?.into_iter().filter_map(with_name).collect())
     }
 
     pub(super) async fn host_routes(&self) -> Result<Vec<HostRoute>, HostError> {
@@ -546,12 +546,12 @@ fn read_route(message: &RouteMessage) -> Option<Route> {
     {
         return None;
     }
-    let any = match message.header.address_family {
+    let unspecified = match message.header.address_family {
         AddressFamily::Inet => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         AddressFamily::Inet6 => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
         _ => return None,
     };
-    let (mut destination, mut gateway, mut interface) = (any, None, None);
+    let (mut destination, mut gateway, mut interface) = (unspecified, None, None);
     for attribute in &message.attributes {
         match attribute {
             RouteAttribute::Destination(address) => destination = ip(address)?,
@@ -569,12 +569,12 @@ fn default_ways(message: &RouteMessage) -> Vec<u32> {
     if read_route(message).is_none_or(|route| route.network.prefix_len() > 0) {
         return Vec::new();
     }
-    let ways = message.attributes.iter().flat_map(|attribute| match attribute {
+    let interfaces = message.attributes.iter().flat_map(|attribute| match attribute {
         RouteAttribute::Oif(index) => vec![*index],
         RouteAttribute::MultiPath(hops) => hops.iter().map(|hop| hop.interface_index).collect(),
         _ => Vec::new(),
     });
-    ways.collect()
+    interfaces.collect()
 }
 
 fn read_link(message: LinkMessage) -> Link {
@@ -614,9 +614,9 @@ pub(crate) fn read_address(message: &AddressMessage) -> Option<IpNet> {
         AddressAttribute::Local(address) => Some(*address),
         _ => None,
     });
-    let any = message.attributes.iter().find_map(|attribute| match attribute {
+    let fallback = message.attributes.iter().find_map(|attribute| match attribute {
         AddressAttribute::Address(address) => Some(*address),
         _ => None,
     });
-    IpNet::new(local.or(any)?, message.header.prefix_len).ok()
+    IpNet::new(local.or(fallback)?, message.header.prefix_len).ok()
 }

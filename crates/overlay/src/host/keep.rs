@@ -52,7 +52,7 @@ impl HostNet {
         let mut last: Option<(Vec<String>, bool)> = None;
         loop {
             let plan = plans.borrow_and_update().clone();
-            let mut pause = SAFETY;
+            let mut delay = SAFETY;
             if let Some(plan) = plan {
                 if plan.vxlan.is_none() {
                     neighbours = None;
@@ -61,22 +61,22 @@ impl HostNet {
                 }
                 let outcome = self.ensure(&plan).await;
                 if outcome.is_err() {
-                    pause = RETRY;
+                    delay = RETRY;
                 }
                 // Report the same problem only once.
-                let trouble = match &outcome {
-                    Ok(ensured) => {
-                        (ensured.warnings.iter().map(ToString::to_string).collect(), false)
+                let problems = match &outcome {
+                    Ok(result) => {
+                        (result.warnings.iter().map(ToString::to_string).collect(), false)
                     }
                     Err(error) => (vec![error.to_string()], true),
                 };
-                let changed = outcome.as_ref().is_ok_and(|ensured| !ensured.changes.is_empty());
-                if changed || last.as_ref().is_none_or(|last| *last != trouble) {
+                let changed = outcome.as_ref().is_ok_and(|result| !result.changes.is_empty());
+                if changed || last.as_ref().is_none_or(|last| *last != problems) {
                     report(outcome);
                 }
-                last = Some(trouble);
+                last = Some(problems);
             }
-            let safety = Instant::now() + pause;
+            let next_poll = Instant::now() + delay;
             tokio::select! {
                 changed = plans.changed() => match changed {
                     Ok(()) => continue,
@@ -85,7 +85,7 @@ impl HostNet {
                 heard = heard(&mut route) => heard.map_err(|source| HostError::Open { family: "route", source })?,
                 heard = neighbour(&mut neighbours, self.device.load(Ordering::Relaxed)) => heard.map_err(|source| HostError::Open { family: "route", source })?,
                 heard = heard(&mut filter) => heard.map_err(|source| HostError::Open { family: "netfilter", source })?,
-                () = sleep_until(safety) => {}
+                () = sleep_until(next_poll) => {}
             }
             settle(&mut route, &mut filter).await;
         }
@@ -145,10 +145,10 @@ async fn neighbour(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()
 }
 
 /// Returns whether any of these notifications is about a neighbour of the link.
-fn concerns(notices: &[u8], link: u32) -> bool {
-    split(notices).any(|(header, body)| {
-        let about = body.get(4..8).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
-        NEIGHBOUR_NOTICES.contains(&header.kind) && about == Some(link)
+fn concerns(notifications: &[u8], link: u32) -> bool {
+    split(notifications).any(|(header, body)| {
+        let index = body.get(4..8).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
+        NEIGHBOUR_NOTICES.contains(&header.kind) && index == Some(link)
     })
 }
 

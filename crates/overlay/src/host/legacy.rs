@@ -32,7 +32,7 @@ const PROGRAMS: [(&str, &str, &str, bool); 2] = [
 pub(super) async fn ensure(
     tag: &str,
     plan: &HostPlan,
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     for (program, other, names, v4) in PROGRAMS {
         let (filter, raw) = (in_use(names, "filter"), in_use(names, raw::TABLE));
@@ -47,10 +47,10 @@ pub(super) async fn ensure(
             return Err(HostError::NoLegacyProgram);
         };
         if filter {
-            ensure_pairs(program, tag, &pairs, ensured).await?;
+            ensure_pairs(program, tag, &pairs, outcome).await?;
         }
         if raw {
-            ensure_raw(program, tag, &raw::ways(tag, plan, v4), ensured).await?;
+            ensure_raw(program, tag, &raw::ways(tag, plan, v4), outcome).await?;
         }
     }
     Ok(())
@@ -94,9 +94,9 @@ pub(super) async fn ensure_ingress(
     wanted: &[(Vec<String>, String)],
 ) -> Result<Vec<String>, HostError> {
     let listing = run(program, &["-w", "10", "-t", "filter", "-S"]).await?;
-    let mut ensured = Ensured::default();
-    carry_out(program, "filter", &ingress_steps(&listing, prefix, wanted), &mut ensured).await?;
-    Ok(ensured.changes)
+    let mut outcome = Ensured::default();
+    carry_out(program, "filter", &ingress_steps(&listing, prefix, wanted), &mut outcome).await?;
+    Ok(outcome.changes)
 }
 
 fn ingress_steps(
@@ -106,19 +106,19 @@ fn ingress_steps(
 ) -> Vec<Vec<String>> {
     const INPUT: &str = "INPUT";
     let rules: Vec<Listed> = listing.lines().filter_map(read).collect();
-    let is_entered = |chain: &str| chain != FORWARD && chain != "OUTPUT";
+    let is_jump_target = |chain: &str| chain != FORWARD && chain != "OUTPUT";
     let refuses = listing.lines().any(|line| line == "-P INPUT DROP")
-        || rules.iter().any(|it| is_entered(&it.chain) && it.refuses() && it.rule[0] == "-j");
+        || rules.iter().any(|it| is_jump_target(&it.chain) && it.refuses() && it.rule[0] == "-j");
     let wanted = if refuses { wanted } else { &[] };
     let text = |rule: &Listed| Some(rule.comment.as_ref()?.strip_prefix(prefix)?.to_owned());
-    let (mut right, mut steps) = (BTreeSet::new(), Vec::new());
-    let ours = rules.iter().filter(|rule| rule.chain == INPUT);
-    for (rule, text) in ours.filter_map(|rule| Some((rule, text(rule)?))) {
-        if !(wanted.iter().any(|(_, it)| *it == text) && right.insert(text)) {
+    let (mut kept, mut steps) = (BTreeSet::new(), Vec::new());
+    let input_rules = rules.iter().filter(|rule| rule.chain == INPUT);
+    for (rule, text) in input_rules.filter_map(|rule| Some((rule, text(rule)?))) {
+        if !(wanted.iter().any(|(_, it)| *it == text) && kept.insert(text)) {
             steps.push([vec!["-D".to_owned(), INPUT.to_owned()], rule.rule.clone()].concat());
         }
     }
-    for (words, text) in wanted.iter().filter(|(_, text)| !right.contains(text)) {
+    for (words, text) in wanted.iter().filter(|(_, text)| !kept.contains(text)) {
         let comment = format!("{prefix}{text}");
         let rest = ["-m", "comment", "--comment", &comment, "-j", "ACCEPT"].map(str::to_owned);
         steps.push([vec!["-I".to_owned(), INPUT.to_owned()], words.clone(), rest.into()].concat());
@@ -129,21 +129,21 @@ fn ingress_steps(
 async fn ensure_raw(
     program: &str,
     tag: &str,
-    ways: &[raw::InboundPath<'_>],
-    ensured: &mut Ensured,
+    paths: &[raw::InboundPath<'_>],
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     let listing = run(program, &["-w", "10", "-t", raw::TABLE, "-S", raw::CHAIN]).await?;
     let rules: Vec<Listed> = listing.lines().filter_map(read).collect();
     let plain: Vec<_> =
         rules.iter().map(|rule| (rule.comment.as_deref(), rule.refuses())).collect();
-    let (outdated, missing) = raw::compare(&plain, tag, ways);
+    let (outdated, missing) = raw::compare(&plain, tag, paths);
     let delete = outdated.iter().map(|index| {
         let rule = &rules[*index];
         [vec!["-D".to_owned(), rule.chain.clone()], rule.rule.clone()].concat()
     });
-    let add = missing.iter().map(|way| {
-        let subnet = way.subnet.to_string();
-        let from = way.from.words(Side::From);
+    let add = missing.iter().map(|path| {
+        let subnet = path.subnet.to_string();
+        let from = path.from.words(Side::From);
         let words = [
             "-I",
             raw::CHAIN,
@@ -154,14 +154,14 @@ async fn ensure_raw(
             "-m",
             "comment",
             "--comment",
-            &way.comment,
+            &path.comment,
             "-j",
             "ACCEPT",
         ];
         words.map(str::to_owned).to_vec()
     });
     let steps: Vec<Vec<String>> = delete.chain(add).collect();
-    carry_out(program, raw::TABLE, &steps, ensured).await
+    carry_out(program, raw::TABLE, &steps, outcome).await
 }
 
 /// Returns the name of the legacy binary on this host.
@@ -199,23 +199,23 @@ async fn ensure_pairs(
     program: &str,
     tag: &str,
     pairs: &[Pair<'_>],
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     let listing = run(program, &["-w", "10", "-t", "filter", "-S"]).await?;
-    carry_out(program, "filter", &steps(&listing, tag, pairs), ensured).await
+    carry_out(program, "filter", &steps(&listing, tag, pairs), outcome).await
 }
 
 async fn carry_out(
     program: &str,
     table: &str,
     steps: &[Vec<String>],
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     for step in steps {
         let mut arguments = vec!["-w", "10", "-t", table];
         arguments.extend(step.iter().map(String::as_str));
         run(program, &arguments).await?;
-        ensured.changes.push(format!("{program} -t {table} {}", step.join(" ")));
+        outcome.changes.push(format!("{program} -t {table} {}", step.join(" ")));
     }
     Ok(())
 }
@@ -223,51 +223,51 @@ async fn carry_out(
 /// Returns the commands that bring the table to the desired state; empty if it already is.
 fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
     let rules: Vec<Listed> = listing.lines().filter_map(read).collect();
-    let ours = |rule: &Listed| {
+    let is_ours = |rule: &Listed| {
         rule.comment.as_deref().is_some_and(|text| text.starts_with(&foreign::prefix(tag)))
     };
     let has_user = listing.lines().any(|line| line == format!("-N {USER}"));
     let drops =
         listing.lines().any(|line| line.starts_with("-P FORWARD") && !line.ends_with("ACCEPT"));
-    let used = rules.iter().any(|rule| rule.chain == FORWARD && !ours(rule));
-    let home = match has_user {
+    let used = rules.iter().any(|rule| rule.chain == FORWARD && !is_ours(rule));
+    let target = match has_user {
         true => Some(USER),
         false if drops || used => Some(FORWARD),
         false => None,
     };
     let comments: Vec<String> = pairs.iter().map(|pair| foreign::comment(tag, *pair)).collect();
-    let (mut right, mut steps) = (BTreeSet::new(), Vec::new());
-    let (mut place, mut index, mut decided) = (None, 0, false);
+    let (mut kept, mut steps) = (BTreeSet::new(), Vec::new());
+    let (mut position, mut index, mut past_terminal) = (None, 0, false);
     for rule in &rules {
-        let at_home = home == Some(rule.chain.as_str());
-        index += usize::from(at_home);
-        if at_home && rule.decides() && !decided {
-            (decided, place) = (true, Some(index));
+        let in_target = target == Some(rule.chain.as_str());
+        index += usize::from(in_target);
+        if in_target && rule.decides() && !past_terminal {
+            (past_terminal, position) = (true, Some(index));
         }
-        if !ours(rule) {
+        if !is_ours(rule) {
             continue;
         }
         let text = rule.comment.clone().unwrap_or_default();
-        if !(at_home && !decided && comments.contains(&text) && right.insert(text)) {
+        if !(in_target && !past_terminal && comments.contains(&text) && kept.insert(text)) {
             let mut step = vec!["-D".to_owned(), rule.chain.clone()];
             step.extend(rule.rule.iter().cloned());
             steps.push(step);
             // Deletions run first, so later rules move up.
-            if at_home && !decided {
+            if in_target && !past_terminal {
                 index -= 1;
             }
         }
     }
-    let Some(home) = home else { return steps };
-    let place = place.unwrap_or(if home == FORWARD { 1 } else { index + 1 });
+    let Some(target) = target else { return steps };
+    let position = position.unwrap_or(if target == FORWARD { 1 } else { index + 1 });
     for (pair, comment) in
-        pairs.iter().zip(&comments).filter(|(_, comment)| !right.contains(*comment))
+        pairs.iter().zip(&comments).filter(|(_, comment)| !kept.contains(*comment))
     {
         let (from, to) = (pair.0.words(Side::From), pair.1.words(Side::To));
         let step = [
             "-I",
-            home,
-            &place.to_string(),
+            target,
+            &position.to_string(),
             &from[0],
             &from[1],
             &to[0],
@@ -300,22 +300,22 @@ fn read(line: &str) -> Option<Listed> {
 
 /// Splits a line of the listing: words may be in double quotes, with a backslash before quotes inside.
 fn words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quoted, mut any) = (Vec::new(), String::new(), false, false);
-    let mut letters = line.chars();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '"' => (quoted, any) = (!quoted, true),
-            '\\' if quoted => word.extend(letters.next()),
+    let (mut words, mut word, mut quoted, mut had_quotes) = (Vec::new(), String::new(), false, false);
+    let mut characters = line.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' => (quoted, had_quotes) = (!quoted, true),
+            '\\' if quoted => word.extend(characters.next()),
             ' ' if !quoted => {
-                if any || !word.is_empty() {
+                if had_quotes || !word.is_empty() {
                     words.push(std::mem::take(&mut word));
                 }
-                any = false;
+                had_quotes = false;
             }
-            letter => word.push(letter),
+            character => word.push(character),
         }
     }
-    if any || !word.is_empty() {
+    if had_quotes || !word.is_empty() {
         words.push(word);
     }
     words

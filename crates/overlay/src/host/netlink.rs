@@ -154,7 +154,7 @@ impl Netlink {
             message.write(self.sequence, &mut out);
         }
         self.socket.send(&out, 0).map_err(|error| (0, error))?;
-        let mut refused = None;
+        let mut first_error = None;
         loop {
             let mut buffer = Vec::with_capacity(1 << 16);
             match self.socket.recv(&mut buffer, DONT_WAIT) {
@@ -166,21 +166,21 @@ impl Netlink {
                 let code = body
                     .get(..4)
                     .map_or(0, |bytes| i32::from_ne_bytes(bytes.try_into().expect("4 bytes")));
-                if header.kind == ERROR && code != 0 && refused.is_none() {
+                if header.kind == ERROR && code != 0 && first_error.is_none() {
                     let index = header.sequence.wrapping_sub(first) as usize;
-                    refused = Some((index, io::Error::from_raw_os_error(-code)));
+                    first_error = Some((index, io::Error::from_raw_os_error(-code)));
                 }
             }
         }
-        refused.map_or(Ok(()), Err)
+        first_error.map_or(Ok(()), Err)
     }
 
     /// Returns all responses to a request, without their headers. Retries a dump that a concurrent
     /// change interrupted.
     pub(super) fn dump(&mut self, message: &Message) -> io::Result<Vec<Vec<u8>>> {
         for _ in 0..16 {
-            if let Some(answers) = self.dump_once(message)? {
-                return Ok(answers);
+            if let Some(responses) = self.dump_once(message)? {
+                return Ok(responses);
             }
         }
         Err(io::Error::from(io::ErrorKind::Interrupted))
@@ -191,23 +191,23 @@ impl Netlink {
         let mut out = Vec::new();
         message.write(self.sequence, &mut out);
         self.socket.send(&out, 0)?;
-        let (mut answers, mut disturbed) = (Vec::new(), false);
+        let (mut responses, mut interrupted) = (Vec::new(), false);
         loop {
             let mut buffer = Vec::with_capacity(1 << 16);
             self.socket.recv(&mut buffer, 0)?;
             for (header, body) in
                 split(&buffer).filter(|(header, _)| header.sequence == self.sequence)
             {
-                disturbed |= header.flags & DUMP_INTERRUPTED != 0;
+                interrupted |= header.flags & DUMP_INTERRUPTED != 0;
                 let code = || {
                     body.get(..4)
                         .map_or(0, |bytes| i32::from_ne_bytes(bytes.try_into().expect("4 bytes")))
                 };
                 match header.kind {
-                    DONE => return Ok((!disturbed).then_some(answers)),
-                    ERROR if code() == 0 => return Ok(Some(answers)),
+                    DONE => return Ok((!interrupted).then_some(responses)),
+                    ERROR if code() == 0 => return Ok(Some(responses)),
                     ERROR => return Err(io::Error::from_raw_os_error(-code())),
-                    _ => answers.push(body.to_vec()),
+                    _ => responses.push(body.to_vec()),
                 }
             }
         }

@@ -277,9 +277,9 @@ fn send(
 
 /// Returns the names of all tables of a family.
 pub(super) fn tables(socket: &mut Netlink, family: Family) -> io::Result<Vec<String>> {
-    let answers =
+    let responses =
         socket.dump(&Message { kind: GET_TABLE, flags: REQUEST | DUMP, body: header(family) })?;
-    Ok(answers.iter().filter_map(|body| attribute(body.get(4..)?, 1).map(text)).collect())
+    Ok(responses.iter().filter_map(|body| attribute(body.get(4..)?, 1).map(text)).collect())
 }
 
 /// Returns the names of all sets and maps of a table.
@@ -287,8 +287,8 @@ pub(super) fn sets(socket: &mut Netlink, family: Family, table: &str) -> io::Res
     let mut body = header(family);
     body.extend(Attributes::new().text(1, table).as_slice());
     match socket.dump(&Message { kind: GET_SET, flags: REQUEST | DUMP, body }) {
-        Ok(answers) => {
-            Ok(answers.iter().filter_map(|body| attribute(body.get(4..)?, 2).map(text)).collect())
+        Ok(responses) => {
+            Ok(responses.iter().filter_map(|body| attribute(body.get(4..)?, 2).map(text)).collect())
         }
         Err(error) if error.raw_os_error() == Some(2) => Ok(Vec::new()),
         Err(error) => Err(error),
@@ -317,7 +317,7 @@ pub(super) fn load_bridge_filter(socket: &mut Netlink) {
 
 /// Returns all chains of a family.
 pub(super) fn chains(socket: &mut Netlink, family: Family) -> io::Result<Vec<ChainSeen>> {
-    let answers =
+    let responses =
         socket.dump(&Message { kind: GET_CHAIN, flags: REQUEST | DUMP, body: header(family) })?;
     let read = |body: &Vec<u8>| {
         let body = body.get(4..)?;
@@ -333,7 +333,7 @@ pub(super) fn chains(socket: &mut Netlink, family: Family) -> io::Result<Vec<Cha
             drops,
         })
     };
-    Ok(answers.iter().filter_map(read).collect())
+    Ok(responses.iter().filter_map(read).collect())
 }
 
 /// Returns the rules of a table, or of one of its chains, in order.
@@ -349,12 +349,12 @@ pub(super) fn rules(
         filter = filter.text(2, chain);
     }
     body.extend(filter.as_slice());
-    let answers = match socket.dump(&Message { kind: GET_RULE, flags: REQUEST | DUMP, body }) {
-        Ok(answers) => answers,
+    let responses = match socket.dump(&Message { kind: GET_RULE, flags: REQUEST | DUMP, body }) {
+        Ok(responses) => responses,
         Err(error) if error.raw_os_error() == Some(2) => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    let rules = answers.iter().filter_map(|body| read_rule(body.get(4..)?));
+    let rules = responses.iter().filter_map(|body| read_rule(body.get(4..)?));
     Ok(rules
         .filter(|rule| rule.table == table && chain.is_none_or(|chain| rule.chain == chain))
         .collect())

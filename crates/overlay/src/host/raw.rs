@@ -46,15 +46,15 @@ pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<InboundPa
         .filter(|net| net.addr().is_ipv4() == v4);
     let device = (!plan.device.is_empty()).then_some(RuleMatch::Interface(plan.device.as_str()));
     let cidrs = plan.cidrs.iter().filter(|cidr| device.is_none() && cidr.addr().is_ipv4() == v4);
-    let ends: Vec<RuleMatch<'a>> =
+    let sources: Vec<RuleMatch<'a>> =
         device.into_iter().chain(cidrs.map(|cidr| RuleMatch::Network(*cidr))).collect();
-    let ways = subnets.flat_map(|subnet| ends.iter().map(move |from| (*subnet, *from)));
-    let way = |(subnet, from): (IpNet, RuleMatch<'a>)| InboundPath {
+    let pairs = subnets.flat_map(|subnet| sources.iter().map(move |from| (*subnet, *from)));
+    let path = |(subnet, from): (IpNet, RuleMatch<'a>)| InboundPath {
         from,
         subnet,
         comment: format!("{}{from} to {subnet}", prefix(tag)),
     };
-    ways.map(way).collect()
+    pairs.map(path).collect()
 }
 
 /// Returns the indexes of outdated rules in the chain, and the paths that lack a rule.
@@ -64,41 +64,41 @@ pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<InboundPa
 pub(super) fn compare<'a, 'b>(
     rules: &[(Option<&str>, bool)],
     tag: &str,
-    ways: &'b [InboundPath<'a>],
+    paths: &'b [InboundPath<'a>],
 ) -> (Vec<usize>, Vec<&'b InboundPath<'a>>) {
-    let ours = |comment: Option<&str>| comment.is_some_and(|text| text.starts_with(&prefix(tag)));
-    let refusal = rules.iter().position(|(comment, refuses)| *refuses && !ours(*comment));
-    let right = |index: usize, way: &InboundPath<'_>| {
-        let place = rules.iter().position(|(comment, _)| *comment == Some(way.comment.as_str()));
-        place == Some(index) && refusal.is_some_and(|refusal| index < refusal)
+    let is_ours = |comment: Option<&str>| comment.is_some_and(|text| text.starts_with(&prefix(tag)));
+    let first_deny = rules.iter().position(|(comment, refuses)| *refuses && !is_ours(*comment));
+    let is_valid = |index: usize, path: &InboundPath<'_>| {
+        let found_at = rules.iter().position(|(comment, _)| *comment == Some(path.comment.as_str()));
+        found_at == Some(index) && first_deny.is_some_and(|first_deny| index < first_deny)
     };
     let outdated =
-        |index: &usize| ours(rules[*index].0) && !ways.iter().any(|way| right(*index, way));
-    let missing = ways
+        |index: &usize| is_ours(rules[*index].0) && !paths.iter().any(|path| is_valid(*index, path));
+    let missing = paths
         .iter()
-        .filter(|way| refusal.is_some() && !(0..rules.len()).any(|index| right(index, way)));
+        .filter(|path| first_deny.is_some() && !(0..rules.len()).any(|index| is_valid(index, path)));
     ((0..rules.len()).filter(outdated).collect(), missing.collect())
 }
 
 /// Returns the chains that may deny packets to containers, each with the plan for the bridges it
 /// covers.
 fn places(plan: Option<&HostPlan>) -> Vec<(&'static str, String, Option<HostPlan>)> {
-    let mut places = vec![
+    let mut chains = vec![
         (TABLE, CHAIN.to_owned(), plan.cloned()),
         (BRIDGES, BRIDGES_RAW.to_owned(), plan.cloned()),
     ];
     for bridge in plan.map(|plan| plan.bridges.as_slice()).unwrap_or_default() {
-        let only = plan.map(|plan| HostPlan { bridges: vec![bridge.clone()], ..plan.clone() });
-        places.push((BRIDGES, format!("{BRIDGES_IN}{}", bridge.name), only));
+        let bridge_plan = plan.map(|plan| HostPlan { bridges: vec![bridge.clone()], ..plan.clone() });
+        chains.push((BRIDGES, format!("{BRIDGES_IN}{}", bridge.name), bridge_plan));
     }
-    places
+    chains
 }
 
 pub(super) fn ensure(
     socket: &mut Netlink,
     tag: &str,
     plan: Option<&HostPlan>,
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     for family in [Family::V4, Family::V6] {
         let mut places = places(plan);
@@ -111,7 +111,7 @@ pub(super) fn ensure(
         let others: Vec<String> = others.map(|chain| chain.name).collect();
         places.extend(others.into_iter().map(|chain| (BRIDGES, chain, None)));
         for (table, chain, plan) in places {
-            ensure_chain(socket, tag, family, (table, &chain), plan.as_ref(), ensured)?;
+            ensure_chain(socket, tag, family, (table, &chain), plan.as_ref(), outcome)?;
         }
     }
     Ok(())
@@ -123,23 +123,23 @@ fn ensure_chain(
     family: Family,
     (table, chain): (&str, &str),
     plan: Option<&HostPlan>,
-    ensured: &mut Ensured,
+    outcome: &mut Ensured,
 ) -> Result<(), HostError> {
     let ways = plan.map(|plan| ways(tag, plan, family == Family::V4)).unwrap_or_default();
     let read = |source| refused("list the rules in Docker's tables", source);
     let rules: Vec<RuleSeen> = nft::rules(socket, family, table, Some(chain)).map_err(read)?;
     let plain: Vec<_> = rules.iter().map(|rule| (rule.comment.as_deref(), rule.refuses)).collect();
     let (outdated, missing) = compare(&plain, tag, &ways);
-    let add = missing.iter().map(|way| {
-        let rule = way.from.condition(Side::From, Expressions::new());
-        let rule = rule.within_as_iptables(Side::To, way.subnet).counter().accept();
-        nft::insert_rule(family, table, chain, rule, None, &way.comment)
+    let add = missing.iter().map(|path| {
+        let rule = path.from.condition(Side::From, Expressions::new());
+        let rule = rule.within_as_iptables(Side::To, path.subnet).counter().accept();
+        nft::insert_rule(family, table, chain, rule, None, &path.comment)
     });
     let delete =
         outdated.iter().map(|index| nft::delete_rule(family, table, chain, rules[*index].handle));
     let changes: Vec<Change> = add.chain(delete).collect();
     if !changes.is_empty() {
-        ensured.changes.push(format!("{} rules changed in chain `{table} {chain}`", changes.len()));
+        outcome.changes.push(format!("{} rules changed in chain `{table} {chain}`", changes.len()));
         commit(socket, &format!("allow overlay traffic in chain `{table} {chain}`"), changes)?;
     }
     Ok(())

@@ -39,8 +39,8 @@ pub struct Redirect {
 
 impl fmt::Display for Redirect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { to, protocol, port, served } = self;
-        write!(f, "{to} {} {port} is answered at {served}", protocol.name())
+        let Self { to, protocol, port, served: target_port } = self;
+        write!(f, "{to} {} {port} is answered at {target_port}", protocol.name())
     }
 }
 
@@ -101,9 +101,9 @@ impl Redirects {
         let mut socket = Netlink::netfilter()
             .map_err(|source| HostError::Open { family: "netfilter", source })?;
         // Table ownership requires Linux 5.12.
-        let made = nft::commit(&mut socket, self.changes(wanted, true))
+        let result = nft::commit(&mut socket, self.changes(wanted, true))
             .or_else(|_| nft::commit(&mut socket, self.changes(wanted, false)));
-        made.map_err(|(step, source)| {
+        result.map_err(|(step, source)| {
             refused(&format!("create table `inet {}` (step {step})", self.table), source)
         })?;
         self.socket = Some(socket);

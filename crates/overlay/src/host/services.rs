@@ -118,23 +118,23 @@ impl ServiceRules {
             self.ip.ensure_service_routes(std::iter::empty()).await?;
             return Ok(BTreeSet::new());
         }
-        let hiding = self.prepare_bridges(plan).await?;
-        let frame = TableLayout::new(plan, &hiding);
+        let masqueraded = self.prepare_bridges(plan).await?;
+        let layout = TableLayout::new(plan, &masqueraded);
         let before = self.made.take();
         let known =
-            before.as_ref().filter(|(made, _)| *made == frame).map(|(_, services)| services);
-        let changed = match known {
+            before.as_ref().filter(|(installed, _)| *installed == layout).map(|(_, services)| services);
+        let updated = match known {
             Some(services) => {
-                let changes = self.table.changes(&frame, services, &plan.services);
+                let changes = self.table.changes(&layout, services, &plan.services);
                 changes.is_empty() || nft::commit(&mut self.socket, changes).is_ok()
             }
             None => false,
         };
         // Rewrite the whole table, also if the update failed because another program deleted part
         // of it.
-        if !changed {
-            let whole = self.table.whole(&frame, &plan.services);
-            nft::commit(&mut self.socket, whole).map_err(|(step, source)| {
+        if !updated {
+            let replacement = self.table.whole(&layout, &plan.services);
+            nft::commit(&mut self.socket, replacement).map_err(|(step, source)| {
                 refused(&format!("create table `inet {}` (step {step})", self.table.name), source)
             })?;
         }
@@ -149,8 +149,8 @@ impl ServiceRules {
                 Self::forget(before.as_ref(), plan, &pending);
             }
         }
-        self.made = Some((frame, plan.services.clone()));
-        Ok(hiding)
+        self.made = Some((layout, plan.services.clone()));
+        Ok(masqueraded)
     }
 
     /// Deletes the conntrack entries for removed replicas that would otherwise reach nothing.
@@ -160,31 +160,31 @@ impl ServiceRules {
         plan: &ServiceRouting,
         overdue: &Handshakes,
     ) -> Handshakes {
-        let now = &plan.services;
+        let current = &plan.services;
         let is_local = |replica: &Ipv4Addr| {
             let mut subnets = plan.bridges.values().flat_map(|bridge| &bridge.subnets);
             subnets.any(|subnet| subnet.contains(replica))
         };
         let serves = |address: &Ipv4Addr, replica: &Ipv4Addr| {
-            now.get(address).is_some_and(|service| service.replicas.contains(replica))
+            current.get(address).is_some_and(|service| service.replicas.contains(replica))
         };
-        let left: Option<BTreeSet<Ipv4Addr>> = before.map(|before| {
-            let changed = before.iter().filter(|(address, old)| now.get(address) != Some(old));
+        let removed: Option<BTreeSet<Ipv4Addr>> = before.map(|before| {
+            let changed = before.iter().filter(|(address, old)| current.get(address) != Some(old));
             let pairs = changed.flat_map(|(address, service)| {
                 service.replicas.iter().filter(move |replica| !serves(address, replica))
             });
             pairs.copied().collect()
         });
         let is_service = |address: &Ipv4Addr| {
-            now.contains_key(address) || before.is_some_and(|before| before.contains_key(address))
+            current.contains_key(address) || before.is_some_and(|before| before.contains_key(address))
         };
-        let forgotten = Connections::open().and_then(|mut connections| {
-            let has_left = |address: &Ipv4Addr, replica: &Ipv4Addr| {
+        let result = Connections::open().and_then(|mut connections| {
+            let is_removed = |address: &Ipv4Addr, replica: &Ipv4Addr| {
                 is_service(address) && !serves(address, replica)
             };
-            connections.forget(left.as_ref(), has_left, is_local, overdue)
+            connections.forget(removed.as_ref(), is_removed, is_local, overdue)
         });
-        forgotten.unwrap_or_else(|error| {
+        result.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot delete conntrack entries for removed replicas");
             Handshakes::default()
         })
@@ -208,13 +208,13 @@ impl ServiceRules {
         };
         let can_filter = sysctl::filters_bridges().is_some();
         let links = self.ip.links().await?;
-        let mut hiding = BTreeSet::new();
+        let mut masqueraded = BTreeSet::new();
         for (name, bridge) in &plan.bridges {
             let Some(link) = links.iter().find(|link| link.name == *name) else { continue };
             let is_filtered = filters_all
                 || (can_filter && bridge.is_ours && self.ip.filter_bridge(name).await.is_ok());
             if !is_filtered {
-                hiding.insert(name.clone());
+                masqueraded.insert(name.clone());
                 continue;
             }
             // The bridge now forwards a translated packet directly to the replica's port, but never
@@ -231,7 +231,7 @@ impl ServiceRules {
             }
         }
         self.reflecting.retain(|port| links.iter().any(|link| link.index == *port));
-        Ok(hiding)
+        Ok(masqueraded)
     }
 
     /// Waits until another program has changed our rules. The next [`ensure`](Self::ensure)
@@ -246,9 +246,9 @@ impl ServiceRules {
             let end = Instant::now() + SETTLE;
             while tokio::time::timeout_at(end, heard(&mut self.notices)).await.is_ok() {}
             self.is_suspicious = false;
-            let Some((frame, services)) = &self.made else { continue };
-            let is_whole = self.table.is_whole(&mut self.socket, frame, services);
-            if !is_whole.map_err(|source| refused("list service rules", source))? {
+            let Some((layout, services)) = &self.made else { continue };
+            let is_intact = self.table.is_whole(&mut self.socket, layout, services);
+            if !is_intact.map_err(|source| refused("list service rules", source))? {
                 self.made = None;
                 return Ok(());
             }

@@ -5,7 +5,7 @@ use std::fs;
 use super::{Ensured, firewall::Warning};
 
 /// Enables IPv4 forwarding on these interfaces only.
-pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, ensured: &mut Ensured) {
+pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, outcome: &mut Ensured) {
     for interface in interfaces {
         let path = format!("/proc/sys/net/ipv4/conf/{interface}/forwarding");
         let Ok(value) = fs::read_to_string(&path) else { continue };
@@ -13,27 +13,27 @@ pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, ensured:
             continue;
         }
         match fs::write(&path, "1") {
-            Ok(()) => ensured.changes.push(format!("forwarding enabled on `{interface}`")),
-            Err(_) => ensured.warnings.push(Warning::NotForwarding(interface.clone())),
+            Ok(()) => outcome.changes.push(format!("forwarding enabled on `{interface}`")),
+            Err(_) => outcome.warnings.push(Warning::NotForwarding(interface.clone())),
         }
     }
 }
 
 /// Warns if forwarding is disabled on an ordinary interface. That setting belongs to the
 /// administrator, or to Docker, which sets it globally.
-pub(super) fn warn_forwarding(interface: &str, ensured: &mut Ensured) {
+pub(super) fn warn_forwarding(interface: &str, outcome: &mut Ensured) {
     let path = format!("/proc/sys/net/ipv4/conf/{interface}/forwarding");
     if fs::read_to_string(path).is_ok_and(|value| value.trim() == "0") {
-        ensured.warnings.push(Warning::NotForwarding(interface.to_owned()));
+        outcome.warnings.push(Warning::NotForwarding(interface.to_owned()));
     }
 }
 
 /// Warns if IPv6 forwarding is disabled. The setting is global and belongs to the administrator.
-pub(super) fn warn_ipv6(ensured: &mut Ensured) {
+pub(super) fn warn_ipv6(outcome: &mut Ensured) {
     if fs::read_to_string("/proc/sys/net/ipv6/conf/all/forwarding")
         .is_ok_and(|value| value.trim() == "0")
     {
-        ensured.warnings.push(Warning::NotForwardingIpv6);
+        outcome.warnings.push(Warning::NotForwardingIpv6);
     }
 }
 

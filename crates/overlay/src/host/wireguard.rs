@@ -96,8 +96,8 @@ pub fn kernel_wireguard() -> Result<u16, HostError> {
     let mut body = vec![GET_FAMILY, 1, 0, 0];
     body.extend(Attributes::new().text(2, "wireguard").as_slice());
     match socket.dump(&Message { kind: CONTROL_FAMILY, flags: REQUEST | ACK, body }) {
-        Ok(answers) => {
-            let id = answers.iter().find_map(|body| {
+        Ok(responses) => {
+            let id = responses.iter().find_map(|body| {
                 attribute(body.get(4..)?, 1)?.try_into().ok().map(u16::from_ne_bytes)
             });
             id.ok_or(HostError::Answer { request: "wireguard family lookup" })
@@ -150,10 +150,10 @@ impl KernelWireGuard {
 
     /// Updates the peers to match the plan.
     pub fn apply(&mut self, plan: &Plan) -> Result<(), HostError> {
-        let present = self.status()?;
-        let changes = changes(&present, plan, &self.told);
-        for some in changes.chunks(PEERS_A_MESSAGE) {
-            let peers = some.iter().map(encoded).collect();
+        let current = self.status()?;
+        let changes = changes(&current, plan, &self.told);
+        for chunk in changes.chunks(PEERS_A_MESSAGE) {
+            let peers = chunk.iter().map(encoded).collect();
             self.set(vec![WireguardAttribute::Peers(peers)], "set peers")?;
         }
         self.told = plan.peers.clone();
@@ -164,14 +164,14 @@ impl KernelWireGuard {
     pub fn status(&mut self) -> Result<Vec<KernelPeerStatus>, HostError> {
         let body = body(WireguardCmd::GetDevice, &[WireguardAttribute::IfName(self.name.clone())]);
         let request = Message { kind: self.family, flags: REQUEST | DUMP, body };
-        let answers = self.socket.dump(&request).map_err(|source| refused("list peers", source))?;
-        let mut peers = read_peers(answers.iter().filter_map(|body| body.get(4..)));
+        let responses = self.socket.dump(&request).map_err(|source| refused("list peers", source))?;
+        let mut peers = read_peers(responses.iter().filter_map(|body| body.get(4..)));
         let now = Instant::now();
         self.heard.retain(|key, _| peers.iter().any(|peer| peer.key == *key));
         for peer in &mut peers {
             let first = Heard { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
-            let heard = self.heard.entry(peer.key).or_insert(first);
-            peer.alive = alive(heard, peer, self.told.get(&peer.key), now);
+            let last_seen = self.heard.entry(peer.key).or_insert(first);
+            peer.alive = alive(last_seen, peer, self.told.get(&peer.key), now);
         }
         Ok(peers)
     }
@@ -212,23 +212,23 @@ fn wipe(attribute: &mut WireguardAttribute) {
     }
 }
 
-/// Updates `heard` and returns whether the peer is alive, if that is known. Cluster nodes are
+/// Updates `last_seen` and returns whether the peer is alive, if that is known. Cluster nodes are
 /// expected to send keepalives; other peers are only expected to reply.
 fn alive(
-    heard: &mut Heard,
+    last_seen: &mut Heard,
     peer: &KernelPeerStatus,
-    told: Option<&Peer>,
+    configured: Option<&Peer>,
     now: Instant,
 ) -> Option<bool> {
-    if heard.rx != peer.rx_bytes {
-        *heard = Heard { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
+    if last_seen.rx != peer.rx_bytes {
+        *last_seen = Heard { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
     }
-    let every = told.and_then(|peer| peer.keepalive).filter(|it| *it > 0).unwrap_or(KEEPALIVE);
-    let silence = now.duration_since(heard.at);
-    let speaks = told.is_some_and(|peer| peer.node.is_some());
-    let unasked = EMPTY * (silence.as_secs() / u64::from(every) + 1);
-    let owes = speaks || peer.tx_bytes.saturating_sub(heard.tx) > unasked;
-    if owes && silence >= Duration::from_secs(every.into()) + PATIENCE {
+    let interval = configured.and_then(|peer| peer.keepalive).filter(|it| *it > 0).unwrap_or(KEEPALIVE);
+    let silence = now.duration_since(last_seen.at);
+    let sends_keepalives = configured.is_some_and(|peer| peer.node.is_some());
+    let keepalive_bytes = EMPTY * (silence.as_secs() / u64::from(interval) + 1);
+    let expects_traffic = sends_keepalives || peer.tx_bytes.saturating_sub(last_seen.tx) > keepalive_bytes;
+    if expects_traffic && silence >= Duration::from_secs(interval.into()) + PATIENCE {
         return Some(false);
     }
     (peer.rx_bytes > 0).then_some(true)
@@ -236,28 +236,28 @@ fn alive(
 
 /// Returns the changes to send to the kernel: removals, then updates in key order.
 fn changes(
-    present: &[KernelPeerStatus],
+    current: &[KernelPeerStatus],
     plan: &Plan,
-    told: &BTreeMap<PublicKey, Peer>,
+    configured: &BTreeMap<PublicKey, Peer>,
 ) -> Vec<Change> {
-    let gone = present
+    let removed = current
         .iter()
         .filter(|peer| !plan.peers.contains_key(&peer.key))
         .map(|peer| Change::Remove(peer.key));
     let set = plan.peers.iter().filter_map(|(key, peer)| {
-        let there = present.iter().find(|status| status.key == *key);
-        let before = told.get(key).filter(|_| there.is_some());
+        let existing = current.iter().find(|status| status.key == *key);
+        let before = configured.get(key).filter(|_| existing.is_some());
         let moved =
             peer.endpoint.is_some() && before.and_then(|before| before.endpoint) != peer.endpoint;
-        let same = there.is_some_and(|status| status.allowed_ips == peer.allowed_ips)
+        let is_unchanged = existing.is_some_and(|status| status.allowed_ips == peer.allowed_ips)
             && before == Some(peer);
         let wipe = peer.preshared.is_none()
-            && there.is_some()
+            && existing.is_some()
             && before.is_none_or(|before| before.preshared.is_some());
-        (!same).then(|| Change::Set(*key, peer.clone(), moved, wipe))
+        (!is_unchanged).then(|| Change::Set(*key, peer.clone(), moved, wipe))
     });
     // Removals first: an allowed network moves to the peer that is set last.
-    gone.chain(set).collect()
+    removed.chain(set).collect()
 }
 
 /// Encodes a change for the kernel.
@@ -270,17 +270,17 @@ fn encoded(change: &Change) -> WireguardPeer {
         }
         Change::Set(key, peer, moved, wipe) => (key, peer, *moved, *wipe),
     };
-    let mut said = vec![Said::PublicKey(key.0)];
+    let mut attributes = vec![Said::PublicKey(key.0)];
     if let Some(secret) = &peer.preshared {
-        said.push(Said::PresharedKey(*secret.expose()));
+        attributes.push(Said::PresharedKey(*secret.expose()));
     } else if wipe {
-        said.push(Said::PresharedKey([0; 32]));
+        attributes.push(Said::PresharedKey([0; 32]));
     }
-    said.push(Said::Flags(WireguardPeerFlags::ReplaceAllowedIps));
-    said.extend(peer.endpoint.filter(|_| moved).map(Said::Endpoint));
-    said.push(Said::PersistentKeepalive(peer.keepalive.unwrap_or(0)));
-    said.push(Said::AllowedIps(peer.allowed_ips.iter().map(allowed).collect()));
-    WireguardPeer(said)
+    attributes.push(Said::Flags(WireguardPeerFlags::ReplaceAllowedIps));
+    attributes.extend(peer.endpoint.filter(|_| moved).map(Said::Endpoint));
+    attributes.push(Said::PersistentKeepalive(peer.keepalive.unwrap_or(0)));
+    attributes.push(Said::AllowedIps(peer.allowed_ips.iter().map(allowed).collect()));
+    WireguardPeer(attributes)
 }
 
 fn allowed(network: &IpNet) -> WireguardAllowedIp {

@@ -53,12 +53,12 @@ pub(super) struct PeerClient {
 /// Handles one request.
 pub(super) async fn answer(
     shared: &Shared,
-    guest: &PeerClient,
+    client: &PeerClient,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let answered = match admit(shared, &guest.caller, &request) {
+    let result = match admit(shared, &client.caller, &request) {
         Ok(caller) => {
-            if guest.is_known.swap(true, Relaxed) {
+            if client.is_known.swap(true, Relaxed) {
                 shared.peers.contact(caller.id);
             } else {
                 shared.peers.heard_from(caller.id);
@@ -67,14 +67,14 @@ pub(super) async fn answer(
         }
         Err(refused) => Err(refused.into()),
     };
-    match answered {
+    match result {
         Ok(response) => response,
         Err(Failure::Refused(Refused(refusal, text))) => {
             tracing::debug!(refusal = refusal.as_str(), %text, "rejected a peer request");
             let mut response = Response::new(body::full(text));
             *response.status_mut() = refusal.status();
-            let word = HeaderValue::from_static(refusal.as_str());
-            response.headers_mut().insert(protocol::REFUSAL, word);
+            let value = HeaderValue::from_static(refusal.as_str());
+            response.headers_mut().insert(protocol::REFUSAL, value);
             response
         }
         Err(Failure::Failed(error)) => {
@@ -95,7 +95,7 @@ fn admit<'a>(
     let headers = request.headers();
     let (major, minor) = protocol::PROTOCOL;
     let version = text(headers, &protocol::VERSION);
-    if protocol::version(version).is_none_or(|(theirs, _)| theirs != major) {
+    if protocol::version(version).is_none_or(|(peer_major, _)| peer_major != major) {
         let text = format!(
             "node `{}` uses peer protocol version {major}.{minor} and does not support version `{version}`; upgrade \
              the older node",
@@ -164,8 +164,8 @@ async fn route(
     let path = request.uri().path();
     if let Some(kind) = protocol::kind(path) {
         let body = read(request, limits.message_bytes, limits.message_timeout).await?;
-        let answer = shared.service.raft(caller.id, Rpc { kind, body }).await?;
-        return Ok(Response::new(body::full(answer)));
+        let response = shared.service.raft(caller.id, Rpc { kind, body }).await?;
+        return Ok(Response::new(body::full(response)));
     }
     if let Some(target) = path.strip_prefix(protocol::PROBE) {
         let target = target
@@ -185,13 +185,13 @@ async fn route(
             json(&shared.service.ping(caller.id, ping).await)
         }
         protocol::IMAGES => {
-            let question = parse(request, limits.message_timeout).await?;
-            json(&shared.service.images(caller.id, question).await?)
+            let query = parse(request, limits.message_timeout).await?;
+            json(&shared.service.images(caller.id, query).await?)
         }
         protocol::IMAGE => {
-            let wanted = parse(request, limits.message_timeout).await?;
-            let pieces = shared.service.image(caller.id, wanted).await?;
-            Ok(Response::new(body::from_stream(pieces)))
+            let image = parse(request, limits.message_timeout).await?;
+            let chunks = shared.service.image(caller.id, image).await?;
+            Ok(Response::new(body::from_stream(chunks)))
         }
         protocol::ALIVE => Ok(Response::new(body::empty())),
         protocol::REGISTER => {

@@ -49,7 +49,7 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
     let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
     let _ = SockRef::from(connection.socket()).set_tcp_keepalive(&keep_alive);
     let caller = caller::read(connection.certificate());
-    let ending = match &caller {
+    let shutdown = match &caller {
         Ok(caller) => shared.ending_of(caller.id, &connection.ending),
         Err(reason) => {
             tracing::warn!(peer.address = %connection.address, %reason, "the certificate is not valid for peer \
@@ -58,18 +58,18 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
         }
     };
     let is_h1 = connection.tls().and_then(|tls| tls.alpn_protocol()) == Some(H1);
-    let outcast = caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_excluded());
-    let guest = Arc::new(PeerClient { caller, is_known: AtomicBool::new(false) });
-    if outcast {
+    let is_rejected = caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_excluded());
+    let client = Arc::new(PeerClient { caller, is_known: AtomicBool::new(false) });
+    if is_rejected {
         // Serve it briefly, so that it learns why it is rejected, under the limits for
         // unauthenticated clients.
         let limit = shared.limits.handshake_timeout;
         let (stream, _stranger) = connection.unadmitted();
-        let _ = tokio::time::timeout(limit, serve_http(stream, is_h1, guest, ending, shared)).await;
+        let _ = tokio::time::timeout(limit, serve_http(stream, is_h1, client, shutdown, shared)).await;
         return;
     }
     let Some(_place) = connection.admit().await else { return };
-    serve_http(connection.stream, is_h1, guest, ending, shared).await;
+    serve_http(connection.stream, is_h1, client, shutdown, shared).await;
 }
 
 /// Serves HTTP on the stream. Not an `async fn`: the compiler cannot prove that a connection held
@@ -77,23 +77,23 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
 fn serve_http(
     stream: Stream,
     is_h1: bool,
-    guest: Arc<PeerClient>,
-    ending: ShutdownSignals,
+    client: Arc<PeerClient>,
+    shutdown: ShutdownSignals,
     shared: Arc<Shared>,
 ) -> BoxFuture<'static, ()> {
     let limits = shared.limits;
     let service = service_fn(move |request: Request<Incoming>| {
-        let (shared, guest) = (shared.clone(), guest.clone());
-        let answered: BoxFuture<'static, Result<Response<Body>, Infallible>> =
-            Box::pin(async move { Ok(answer(&shared, &guest, request).await) });
-        answered
+        let (shared, client) = (shared.clone(), client.clone());
+        let response: BoxFuture<'static, Result<Response<Body>, Infallible>> =
+            Box::pin(async move { Ok(answer(&shared, &client, request).await) });
+        response
     });
     if is_h1 {
         let mut http = auto::Builder::new(TokioExecutor::new()).http1_only();
         http.http1().timer(TokioTimer::new()).header_read_timeout(limits.handshake_timeout);
-        let stream = TokioIo::new(Abortable::new(stream, ending.abort.clone()));
+        let stream = TokioIo::new(Abortable::new(stream, shutdown.abort.clone()));
         let served = http.serve_connection_with_upgrades(stream, service).into_owned();
-        return Box::pin(run(served, ending));
+        return Box::pin(run(served, shutdown));
     }
     let mut http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
@@ -104,5 +104,5 @@ fn serve_http(
         .auto_date_header(false)
         .keep_alive_interval(ALIVE)
         .keep_alive_timeout(ALIVE);
-    Box::pin(run(http.serve_connection(TokioIo::new(stream), service), ending))
+    Box::pin(run(http.serve_connection(TokioIo::new(stream), service), shutdown))
 }

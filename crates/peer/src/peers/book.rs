@@ -62,12 +62,12 @@ impl AddressBook {
         let mut old = std::mem::take(&mut *peers);
         for (id, address) in members {
             let known = old.remove(&id);
-            let is_news =
+            let changed =
                 known.as_ref().is_none_or(|it| it.recorded_address.as_ref() != Some(&address));
-            let given = known.as_ref().and_then(|it| it.store_address.clone());
+            let from_store = known.as_ref().and_then(|it| it.store_address.clone());
             let peer = match known {
-                Some(known) if !is_news => known,
-                known => self.peer(id, address.clone(), Some(address), given, known.as_deref()),
+                Some(known) if !changed => known,
+                known => self.peer(id, address.clone(), Some(address), from_store, known.as_deref()),
             };
             peers.insert(id, peer);
         }
@@ -84,14 +84,14 @@ impl AddressBook {
         }
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
         let known = peers.get(&id).cloned();
-        let booked = known.as_ref().and_then(|known| known.recorded_address.clone());
+        let recorded = known.as_ref().and_then(|known| known.recorded_address.clone());
         let current = match &known {
-            Some(known) if known.store_address.is_none() && booked.is_some() => {
+            Some(known) if known.store_address.is_none() && recorded.is_some() => {
                 known.target.address.clone()
             }
             _ => address.clone(),
         };
-        let peer = self.peer(id, current, booked, Some(address), known.as_deref());
+        let peer = self.peer(id, current, recorded, Some(address), known.as_deref());
         peers.insert(id, peer.clone());
         peer
     }
@@ -102,8 +102,8 @@ impl AddressBook {
         &self,
         id: u64,
         address: String,
-        booked: Option<String>,
-        given: Option<String>,
+        recorded: Option<String>,
+        from_store: Option<String>,
         known: Option<&Peer>,
     ) -> Arc<Peer> {
         let (counters, traffic) = match known {
@@ -124,8 +124,8 @@ impl AddressBook {
         let target = Target { id, address, timeout, tls, traffic, revoked };
         Arc::new(Peer {
             target,
-            recorded_address: booked,
-            store_address: given,
+            recorded_address: recorded,
+            store_address: from_store,
             counters,
             raft,
             snapshot,

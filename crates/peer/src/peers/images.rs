@@ -25,10 +25,10 @@ impl Peers {
     pub async fn images(
         &self,
         target: u64,
-        question: &ImageQuery,
+        query: &ImageQuery,
     ) -> Result<Vec<ImageOffer>, PeerError> {
         let peer = self.inner.book.find(target)?;
-        let (path, body) = (uri(protocol::IMAGES), encode(question));
+        let (path, body) = (uri(protocol::IMAGES), encode(query));
         let bytes = self.inner.exchange(&peer, &peer.api, path, body, LOOK, false).await?;
         decode(target, &bytes, "a list of images")
     }
@@ -42,20 +42,20 @@ impl Peers {
     ) -> Result<ImageStream, PeerError> {
         let peer = self.inner.book.find(target)?;
         let request = self.inner.request(target, uri(protocol::IMAGE), body::full(encode(request)));
-        let begun = tokio::time::timeout(FIRST_BYTE, peer.api.send(&peer.target, request)).await;
-        let answer = match begun {
-            Ok(answer) => answer,
+        let sent = tokio::time::timeout(FIRST_BYTE, peer.api.send(&peer.target, request)).await;
+        let response = match sent {
+            Ok(response) => response,
             Err(_) => Err(PeerError::TimedOut { target, after: FIRST_BYTE }),
         };
-        match &answer {
+        match &response {
             Ok(_) => peer.counters.answered(None),
             Err(error) => peer.counters.failed(error),
         }
-        let answer = answer?;
-        if answer.status() != StatusCode::OK {
-            self.inner.receive(target, answer).await?;
+        let response = response?;
+        if response.status() != StatusCode::OK {
+            self.inner.receive(target, response).await?;
             return Err(PeerError::BadAnswer { target, expected: "an image" });
         }
-        Ok(BodyDataStream::new(answer.into_body()).map_err(io::Error::other).boxed())
+        Ok(BodyDataStream::new(response.into_body()).map_err(io::Error::other).boxed())
     }
 }

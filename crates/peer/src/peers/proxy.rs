@@ -35,16 +35,16 @@ impl Peers {
         request: Request<Body>,
     ) -> Result<Response<Body>, PeerError> {
         let peer = self.inner.book.find(target)?;
-        let answer = if request.headers().contains_key(header::UPGRADE) {
+        let result = if request.headers().contains_key(header::UPGRADE) {
             self.proxy_upgrade(&peer, user, request).await
         } else {
             self.pass_on(&peer, user, request).await
         };
-        match &answer {
+        match &result {
             Ok(_) => peer.counters.answered(None),
             Err(error) => peer.counters.failed(error),
         }
-        answer
+        result
     }
 
     async fn pass_on(
@@ -77,7 +77,7 @@ impl Peers {
     ) -> Result<Response<Body>, PeerError> {
         let target = peer.target.id;
         let (mut parts, body) = request.into_parts();
-        let near = parts.extensions.remove::<OnUpgrade>();
+        let downstream = parts.extensions.remove::<OnUpgrade>();
         parts.headers.insert(header::HOST, HeaderValue::from_static("node"));
         self.add_user_headers(peer, user, &mut parts.headers);
         parts.extensions.clear();
@@ -86,19 +86,19 @@ impl Peers {
         (uri.scheme, uri.authority) = (None, None);
         parts.uri = Uri::from_parts(uri).unwrap_or_default();
 
-        let (stream, gauge) = peer.target.dial(protocol::H1).await?;
-        let broken = |error| crate::connection::failure(&gauge, target, error);
+        let (stream, info) = peer.target.dial(protocol::H1).await?;
+        let to_peer_error = |error| crate::connection::failure(&info, target, error);
         let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(to_peer_error)?;
         tokio::spawn(connection.with_upgrades());
         let response = sender.send_request(Request::from_parts(parts, body)).await;
-        let mut response = response.map_err(broken)?;
+        let mut response = response.map_err(to_peer_error)?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return self.hand_back(peer, response).await;
         }
-        if let Some(near) = near {
-            let far = hyper::upgrade::on(&mut response);
-            tokio::spawn(splice(near, far));
+        if let Some(downstream) = downstream {
+            let upstream = hyper::upgrade::on(&mut response);
+            tokio::spawn(splice(downstream, upstream));
         }
         Ok(response.map(|_| body::empty()))
     }
@@ -137,16 +137,16 @@ impl Peers {
 }
 
 /// Copies bytes in both directions until one side closes.
-async fn splice(near: OnUpgrade, far: OnUpgrade) {
-    let (near, far) = match futures_util::future::try_join(near, far).await {
+async fn splice(downstream: OnUpgrade, upstream: OnUpgrade) {
+    let (downstream, upstream) = match futures_util::future::try_join(downstream, upstream).await {
         Ok(both) => both,
         Err(error) => {
             tracing::debug!(%error, "connection upgrade failed");
             return;
         }
     };
-    let (mut near, mut far) = (TokioIo::new(near), TokioIo::new(far));
-    if let Err(error) = copy_bidirectional(&mut near, &mut far).await {
+    let (mut downstream, mut upstream) = (TokioIo::new(downstream), TokioIo::new(upstream));
+    if let Err(error) = copy_bidirectional(&mut downstream, &mut upstream).await {
         tracing::debug!(%error, "an upgraded connection closed early");
     }
 }

@@ -143,11 +143,11 @@ impl ContextStore {
     /// for the user who started it.
     fn chown_to_dir_owner(&self, path: &Path) -> Result<(), PkiError> {
         let owner = |path: &Path| fs::metadata(path).map(|found| (found.uid(), found.gid()));
-        let given = || match (owner(&self.dir)?, owner(path)?) {
+        let change_owner = || match (owner(&self.dir)?, owner(path)?) {
             ((user, group), (0, _)) if user != 0 => chown(path, Some(user), Some(group)),
             _ => Ok(()),
         };
-        given().map_err(|source| PkiError::Write { path: path.to_owned(), source })
+        change_owner().map_err(|source| PkiError::Write { path: path.to_owned(), source })
     }
 
     /// Removes a context. If it was the active one, none is active afterwards.

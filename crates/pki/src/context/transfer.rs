@@ -47,9 +47,9 @@ impl ExportedContext {
             [text, key] => Ok(Self { text: text.to_owned(), key: key.into() }),
             // A wrapped line: join the pieces and take the key from the end.
             _ => {
-                let whole = Zeroizing::new(words.concat());
-                let at = whole.len().checked_sub(KEY_DIGITS).filter(|_| whole.is_ascii());
-                let (text, key) = whole.split_at(at.ok_or(parts)?);
+                let joined = Zeroizing::new(words.concat());
+                let at = joined.len().checked_sub(KEY_DIGITS).filter(|_| joined.is_ascii());
+                let (text, key) = joined.split_at(at.ok_or(parts)?);
                 Ok(Self { text: text.to_owned(), key: key.into() })
             }
         }
@@ -74,10 +74,10 @@ impl ExportedContext {
     pub fn open(&self) -> Result<Context, ContextError> {
         let mut text = Zeroizing::new(decode_text(&self.text)?);
         let key = decode_key(self.key.expose_secret())?;
-        let (nonce, sealed) = text.split_at_mut(NONCE_LEN);
+        let (nonce, ciphertext) = text.split_at_mut(NONCE_LEN);
         let nonce = Nonce::try_assume_unique_for_key(nonce).expect("split at the nonce's length");
         let deflated = cipher(&key)
-            .open_in_place(nonce, Aad::empty(), sealed)
+            .open_in_place(nonce, Aad::empty(), ciphertext)
             .map_err(|_| ContextError::DecryptionFailed)?;
         let mut json = Zeroizing::new(Vec::new());
         DeflateDecoder::new(&*deflated)

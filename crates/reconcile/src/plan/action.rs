@@ -197,20 +197,20 @@ impl Action {
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let short = |id: &str| id.chars().take(12).collect::<String>();
+        let short_id = |id: &str| id.chars().take(12).collect::<String>();
         match self {
             Self::Pull { image, .. } => write!(f, "pull image `{image}`"),
             Self::Create { spec, .. } => write!(f, "create container `{}`", spec.name),
-            Self::Start { id, .. } => write!(f, "start container {}", short(id)),
-            Self::Stop { id, .. } => write!(f, "stop container {}", short(id)),
+            Self::Start { id, .. } => write!(f, "start container {}", short_id(id)),
+            Self::Stop { id, .. } => write!(f, "stop container {}", short_id(id)),
             Self::RenameOld { id, .. } => {
-                write!(f, "keep container {} as the previous container", short(id))
+                write!(f, "keep container {} as the previous container", short_id(id))
             }
-            Self::RestoreName { id, .. } => write!(f, "restore previous container {}", short(id)),
-            Self::RestartOld { id } => write!(f, "start previous container {}", short(id)),
-            Self::RemoveOld { id, .. } => write!(f, "remove previous container {}", short(id)),
+            Self::RestoreName { id, .. } => write!(f, "restore previous container {}", short_id(id)),
+            Self::RestartOld { id } => write!(f, "start previous container {}", short_id(id)),
+            Self::RemoveOld { id, .. } => write!(f, "remove previous container {}", short_id(id)),
             Self::Remove { ids, .. } => {
-                let ids: Vec<_> = ids.iter().map(|id| short(id)).collect();
+                let ids: Vec<_> = ids.iter().map(|id| short_id(id)).collect();
                 write!(f, "remove container {}", ids.join(", "))
             }
             Self::Claim { claims } => {
@@ -218,8 +218,8 @@ impl fmt::Display for Action {
                 write!(f, "record that the data of {} is on this node", names.join(", "))
             }
             Self::RemoveVolumes { volumes } => write!(f, "remove volume {}", volumes.join(", ")),
-            Self::Readiness { id, .. } => write!(f, "check readiness of {}", short(id)),
-            Self::Liveness { id, .. } => write!(f, "check liveness of {}", short(id)),
+            Self::Readiness { id, .. } => write!(f, "check readiness of {}", short_id(id)),
+            Self::Liveness { id, .. } => write!(f, "check liveness of {}", short_id(id)),
         }
     }
 }

@@ -68,8 +68,8 @@ impl Replica {
     }
 
     /// Returns one of the replica's containers.
-    pub fn part(&self, which: ContainerSlot) -> Option<&ObservedContainer> {
-        match which {
+    pub fn part(&self, slot: ContainerSlot) -> Option<&ObservedContainer> {
+        match slot {
             ContainerSlot::Main => self.main.as_ref(),
             ContainerSlot::Init => self.init.as_ref(),
             ContainerSlot::Previous => self.previous.as_ref(),
@@ -77,8 +77,8 @@ impl Replica {
     }
 
     /// Returns a mutable reference to one of the replica's containers.
-    pub fn part_mut(&mut self, which: ContainerSlot) -> &mut Option<ObservedContainer> {
-        match which {
+    pub fn part_mut(&mut self, slot: ContainerSlot) -> &mut Option<ObservedContainer> {
+        match slot {
             ContainerSlot::Main => &mut self.main,
             ContainerSlot::Init => &mut self.init,
             ContainerSlot::Previous => &mut self.previous,
@@ -110,23 +110,23 @@ impl Replica {
     /// count as a crash.
     pub fn apply_listed(
         &mut self,
-        which: ContainerSlot,
+        slot: ContainerSlot,
         found: Option<ObservedContainer>,
         was_down: bool,
     ) -> bool {
         let has_ended = found.as_ref().is_some_and(ObservedContainer::ended);
-        if which == ContainerSlot::Main && was_down && has_ended {
+        if slot == ContainerSlot::Main && was_down && has_ended {
             self.memory.excuse_next_exit();
         }
         // After a power cut, the first list has only exited containers. One that really crashed
         // will crash again.
-        if which == ContainerSlot::Main && has_ended && (was_down || !self.memory.looked) {
+        if slot == ContainerSlot::Main && has_ended && (was_down || !self.memory.looked) {
             self.memory.interrupted = found.as_ref().map(|main| main.id.clone());
         }
-        let part = self.part_mut(which);
-        let is_news = *part != found;
-        *part = found;
-        is_news
+        let current = self.part_mut(slot);
+        let changed = *current != found;
+        *current = found;
+        changed
     }
 }
 

@@ -34,17 +34,17 @@ impl Replica {
     /// Returns the id of the container that serves the replica's traffic: the ready one, or the
     /// previous one until its replacement is ready.
     pub fn serving(&self) -> Option<&str> {
-        let runs = |seen: &&ObservedContainer| seen.runs();
+        let running = |container: &&ObservedContainer| container.runs();
         if self.status.ready {
-            return self.main.as_ref().filter(runs).map(|seen| seen.id.as_str());
+            return self.main.as_ref().filter(running).map(|container| container.id.as_str());
         }
-        let wanted = self.wanted.as_ref().filter(|it| it.order == UpdateOrder::StartFirst)?;
-        let former = |seen: &&ObservedContainer| {
-            self.memory.serves.as_ref() == Some(&seen.id)
-                && wanted.target.as_ref().is_ok_and(|target| target.main_hash != seen.spec_hash)
+        let desired = self.wanted.as_ref().filter(|it| it.order == UpdateOrder::StartFirst)?;
+        let is_outdated = |container: &&ObservedContainer| {
+            self.memory.serves.as_ref() == Some(&container.id)
+                && desired.target.as_ref().is_ok_and(|target| target.main_hash != container.spec_hash)
         };
-        let main = self.main.as_ref().filter(runs).filter(former);
-        main.or(self.previous.as_ref().filter(runs)).map(|seen| seen.id.as_str())
+        let main = self.main.as_ref().filter(running).filter(is_outdated);
+        main.or(self.previous.as_ref().filter(running)).map(|container| container.id.as_str())
     }
 }
 
@@ -52,11 +52,11 @@ impl Planner<'_> {
     /// Marks the replica as not ready if its container is outdated, and remembers whether that
     /// container was serving.
     pub(super) fn mark_outdated(&mut self) {
-        let Replica { wanted, main, status, memory, engine_down, .. } = &mut *self.replica;
+        let Replica { wanted: desired, main, status, memory, engine_down, .. } = &mut *self.replica;
         if engine_down.is_some() {
             return;
         }
-        if let Some(Ok(target)) = wanted.as_ref().map(|wanted| &wanted.target)
+        if let Some(Ok(target)) = desired.as_ref().map(|desired| &desired.target)
             && let Some(main) = main
             && main.spec_hash != target.main_hash
         {
@@ -71,9 +71,9 @@ impl Planner<'_> {
     }
 
     /// Returns whether the replacement must be ready before this container is removed.
-    pub(super) fn starts_first(&self, wanted: &DesiredReplica, main: &ObservedContainer) -> bool {
+    pub(super) fn starts_first(&self, desired: &DesiredReplica, main: &ObservedContainer) -> bool {
         let memory = &self.replica.memory;
-        wanted.order == UpdateOrder::StartFirst
+        desired.order == UpdateOrder::StartFirst
             && main.state == EngineState::Running
             && memory.serves.as_ref() == Some(&main.id)
             && memory.kill.is_none()
@@ -81,17 +81,17 @@ impl Planner<'_> {
     }
 
     /// Starts the replacement while the running container keeps serving.
-    pub(super) fn replace_later(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) {
+    pub(super) fn replace_later(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
         self.expect_replacement(target);
-        self.create(wanted, target);
+        self.create(desired, target);
     }
 
     /// Resets the status once per replacement, so that the outdated container is not mistaken for
     /// the desired one.
     pub(super) fn expect_replacement(&mut self, target: &Arc<RenderedTarget>) {
-        let is_former = |main: &ObservedContainer| main.spec_hash != target.main_hash;
+        let is_outdated = |main: &ObservedContainer| main.spec_hash != target.main_hash;
         if self.replica.memory.replacing != target.main_hash
-            && self.replica.main.as_ref().is_some_and(is_former)
+            && self.replica.main.as_ref().is_some_and(is_outdated)
         {
             self.replica.memory.replacing.clone_from(&target.main_hash);
             self.replica.status.quick_deaths = 0;
@@ -101,8 +101,8 @@ impl Planner<'_> {
 
     /// Returns whether the previous container stays when the others are removed.
     pub(super) fn keeps_previous(&self) -> bool {
-        let first = |wanted: &DesiredReplica| wanted.order == UpdateOrder::StartFirst;
-        self.replica.wanted.as_ref().is_some_and(first)
+        let is_start_first = |desired: &DesiredReplica| desired.order == UpdateOrder::StartFirst;
+        self.replica.wanted.as_ref().is_some_and(is_start_first)
             && self.replica.previous.as_ref().is_some_and(ObservedContainer::runs)
     }
 
@@ -110,12 +110,12 @@ impl Planner<'_> {
     /// planning ends here.
     pub(super) fn settles_previous(
         &mut self,
-        wanted: &DesiredReplica,
+        desired: &DesiredReplica,
         target: &Arc<RenderedTarget>,
     ) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
         let has_main = self.replica.main.is_some();
-        let is_target = |seen: &ObservedContainer| seen.spec_hash == target.main_hash;
+        let is_target = |container: &ObservedContainer| container.spec_hash == target.main_hash;
         let wanted_again = is_target(&previous)
             && previous.state == EngineState::Running
             && !self.replica.main.as_ref().is_some_and(is_target);
@@ -124,7 +124,7 @@ impl Planner<'_> {
             return true;
         }
         let completed = self.replica.status.state == ReplicaState::Completed;
-        let stops_first = wanted.order == UpdateOrder::StopFirst;
+        let stops_first = desired.order == UpdateOrder::StopFirst;
         if !stops_first && !completed && self.can_revive(&previous, target) {
             return self.revives(&previous, target);
         }
@@ -165,7 +165,7 @@ impl Planner<'_> {
             return;
         }
         let others = [&self.replica.main, &self.replica.init].into_iter().flatten();
-        let ids: Vec<String> = others.map(|seen| seen.id.clone()).collect();
+        let ids: Vec<String> = others.map(|container| container.id.clone()).collect();
         let init = self.replica.init.as_ref().map(|init| init.id.clone());
         if ids.is_empty() {
             let name = target.rendered.main.name.clone();
@@ -196,28 +196,28 @@ impl Planner<'_> {
     /// Notes in the status reason whether the previous container is still serving.
     pub(super) fn note_previous_serving(&mut self) {
         let replica = &mut *self.replica;
-        let former = |seen: &ObservedContainer| {
-            seen.runs() && replica.memory.serves.as_ref() == Some(&seen.id)
+        let was_serving = |container: &ObservedContainer| {
+            container.runs() && replica.memory.serves.as_ref() == Some(&container.id)
         };
-        let target = replica.wanted.as_ref().and_then(|wanted| wanted.target.as_ref().ok());
-        let stays = replica.main.as_ref().is_some_and(|main| {
-            target.is_some_and(|target| target.main_hash != main.spec_hash) && former(main)
+        let target = replica.wanted.as_ref().and_then(|desired| desired.target.as_ref().ok());
+        let main_serves = replica.main.as_ref().is_some_and(|main| {
+            target.is_some_and(|target| target.main_hash != main.spec_hash) && was_serving(main)
         });
-        let set_aside = replica.previous.as_ref().is_some_and(ObservedContainer::runs);
-        let serves = (stays || set_aside)
+        let previous_runs = replica.previous.as_ref().is_some_and(ObservedContainer::runs);
+        let is_serving = (main_serves || previous_runs)
             && !replica.status.ready
             && replica.wanted.as_ref().is_some_and(|w| w.order == UpdateOrder::StartFirst)
             && replica.engine_down.is_none();
         let reason = &mut replica.status.reason;
         match reason {
-            None if serves => *reason = Some(Reason::new(SERVES, TOLD)),
-            Some(it) if it.code == SERVES && !serves => *reason = None,
+            None if is_serving => *reason = Some(Reason::new(SERVES, TOLD)),
+            Some(it) if it.code == SERVES && !is_serving => *reason = None,
             Some(it) if it.code == SERVES => {}
             Some(it) => {
-                let told = it.message.strip_suffix(TOLD).and_then(|rest| rest.strip_suffix("; "));
-                match told.map(str::to_owned) {
-                    None if serves => it.message = format!("{}; {TOLD}", it.message),
-                    Some(rest) if !serves => it.message = rest,
+                let prefix = it.message.strip_suffix(TOLD).and_then(|rest| rest.strip_suffix("; "));
+                match prefix.map(str::to_owned) {
+                    None if is_serving => it.message = format!("{}; {TOLD}", it.message),
+                    Some(rest) if !is_serving => it.message = rest,
                     _ => {}
                 }
             }

@@ -46,11 +46,11 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
     replica.busy = None;
     match outcome {
         Outcome::Failed(problem) => failed(now, replica, kind, problem),
-        Outcome::Created(seen) => {
+        Outcome::Created(container) => {
             replica.memory.image_missing = false;
             match kind {
                 ActionKind::Create(Role::Init) => {
-                    replica.init = Some(seen);
+                    replica.init = Some(container);
                     // The flag referred to the init image, not the main image.
                     replica.memory.pulled = false;
                 }
@@ -59,14 +59,14 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                     // Both fields referred to the container that this one replaces.
                     replica.memory.forgiven = false;
                     replica.memory.kill = None;
-                    replica.main = Some(seen);
+                    replica.main = Some(container);
                 }
             }
         }
         Outcome::Started if kind == ActionKind::RestartOld => {
-            if let Some(seen) = replica.previous.as_mut() {
-                seen.state = EngineState::Running;
-                seen.started_at = Some(now);
+            if let Some(container) = replica.previous.as_mut() {
+                container.state = EngineState::Running;
+                container.started_at = Some(now);
             }
         }
         Outcome::Started => {
@@ -75,15 +75,15 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                 _ => &mut replica.main,
             };
             // An event may already have reported a later state, even an exit.
-            if let Some(seen) = slot.as_mut().filter(|seen| seen.state == EngineState::Created) {
-                seen.state = EngineState::Running;
-                seen.started_at = Some(now);
+            if let Some(container) = slot.as_mut().filter(|container| container.state == EngineState::Created) {
+                container.state = EngineState::Running;
+                container.started_at = Some(now);
             }
         }
-        Outcome::Stopped(seen) => replica.main = seen,
+        Outcome::Stopped(container) => replica.main = container,
         Outcome::Removed(ids) => {
             for slot in [&mut replica.main, &mut replica.init, &mut replica.previous] {
-                if slot.as_ref().is_some_and(|seen| ids.contains(&seen.id)) {
+                if slot.as_ref().is_some_and(|container| ids.contains(&container.id)) {
                     *slot = None;
                 }
             }
@@ -151,7 +151,7 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
             replica.memory.claim_at = Some(now + CLAIM_AGAIN);
         }
         (_, ActionKind::RestartOld) => {
-            replica.memory.revive_failed = replica.previous.as_ref().map(|seen| seen.id.clone());
+            replica.memory.revive_failed = replica.previous.as_ref().map(|observed| observed.id.clone());
         }
         // Failing to remove the previous container is not a failure of the current one.
         (_, ActionKind::RemoveOld) => {
@@ -180,7 +180,7 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
                         Role::Main => &replica.main,
                         Role::Init => &replica.init,
                     };
-                    replica.memory.start_failed = container.as_ref().map(|seen| seen.id.clone());
+                    replica.memory.start_failed = container.as_ref().map(|observed| observed.id.clone());
                 }
                 _ => {}
             }

@@ -54,12 +54,12 @@ impl<'a> Planner<'a> {
 
     /// Transitions to a state. If the replica is already in it, only the reason is updated.
     pub(super) fn enter(&mut self, state: ReplicaState, reason: Option<Reason>) {
-        let Replica { status, wanted, .. } = &mut *self.replica;
+        let Replica { status, wanted: desired, .. } = &mut *self.replica;
         if status.state != state {
             status.state = state;
             status.since = self.now;
-            if let Some(wanted) = wanted.as_ref().filter(|wanted| wanted.target.is_ok()) {
-                status.generation = wanted.generation;
+            if let Some(desired) = desired.as_ref().filter(|desired| desired.target.is_ok()) {
+                status.generation = desired.generation;
             }
             self.plan.passed.push((state, reason.clone()));
         }
@@ -73,14 +73,14 @@ impl<'a> Planner<'a> {
 
     /// Advances through the startup states up to `target`, recording each transition.
     pub(super) fn advance_to(&mut self, target: ReplicaState) {
-        let rung = |state| STARTUP_STATES.iter().position(|&s| s == state);
-        let top = rung(target).expect("the target is a startup state");
-        let next = match rung(self.replica.status.state) {
-            Some(here) if here >= top => return,
-            Some(here) => (here + 1).max(PREPARE),
+        let index_of = |state| STARTUP_STATES.iter().position(|&s| s == state);
+        let last = index_of(target).expect("the target is a startup state");
+        let next = match index_of(self.replica.status.state) {
+            Some(current) if current >= last => return,
+            Some(current) => (current + 1).max(PREPARE),
             None => PREPARE,
         };
-        for &state in STARTUP_STATES.get(next..=top).unwrap_or_default() {
+        for &state in STARTUP_STATES.get(next..=last).unwrap_or_default() {
             if state != ReplicaState::Init || target == ReplicaState::Init {
                 self.enter(state, None);
             }
@@ -112,9 +112,9 @@ impl<'a> Planner<'a> {
     }
 
     /// Resets the backoff once per user request, so that earlier failures do not delay the request.
-    pub(super) fn forget_delays_once(&mut self, wish: &str) {
-        if self.replica.memory.last_backoff_reset != wish {
-            wish.clone_into(&mut self.replica.memory.last_backoff_reset);
+    pub(super) fn forget_delays_once(&mut self, request: &str) {
+        if self.replica.memory.last_backoff_reset != request {
+            request.clone_into(&mut self.replica.memory.last_backoff_reset);
             self.replica.memory.failures = 0;
             self.replica.memory.problem = None;
             self.replica.status.retry_at = None;
@@ -138,7 +138,7 @@ impl<'a> Planner<'a> {
         let previous = self.replica.previous.as_ref().filter(|_| !self.keeps_previous());
         let containers = [self.replica.main.as_ref(), self.replica.init.as_ref(), previous];
         let init = self.replica.init.as_ref().map(|init| init.id.clone());
-        let ids = containers.into_iter().flatten().map(|seen| seen.id.clone()).collect();
+        let ids = containers.into_iter().flatten().map(|container| container.id.clone()).collect();
         let target = self.replica.wanted.as_ref().and_then(|w| w.target.as_ref().ok()).cloned();
         // A deleted replica has no rendered spec. Use the last known timeout and the container's
         // own stop signal.
@@ -174,25 +174,25 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans the next step towards creating the main container.
-    pub(super) fn create(&mut self, wanted: &DesiredReplica, target: &Arc<RenderedTarget>) {
-        let rests =
+    pub(super) fn create(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
+        let is_finished =
             matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed);
-        if rests && self.replica.status.spec_hash == target.main_hash {
+        if is_finished && self.replica.status.spec_hash == target.main_hash {
             return;
         }
         if self.waits_for_retry() {
             return;
         }
-        if let Some(transfer) = &wanted.transfer {
+        if let Some(transfer) = &desired.transfer {
             return self.wait_in(ReplicaState::Transfering, transfer);
         }
         if let Some(elsewhere) = self.replica.located.elsewhere.clone() {
             return self.pend(&elsewhere);
         }
-        if let Some(missing) = &wanted.missing {
+        if let Some(missing) = &desired.missing {
             return self.pend(missing);
         }
-        match &wanted.dependencies {
+        match &desired.dependencies {
             DependencyState::Solved => {}
             DependencyState::Waiting { message, timeout } => {
                 return self.wait_for_dependencies(message, *timeout);
@@ -203,7 +203,7 @@ impl<'a> Planner<'a> {
         }
         self.replica.memory.depends_since = None;
         if let Some(init) = &target.rendered.init
-            && !self.init_is_done(target, init, wanted.generation)
+            && !self.init_is_done(target, init, desired.generation)
         {
             return;
         }
@@ -216,13 +216,13 @@ impl<'a> Planner<'a> {
             let pull = Action::Pull { role: Role::Main, image, auth, from_registry };
             return self.act(pull, &target.main_hash);
         }
-        if let Some(former) = &self.replica.main {
-            let aside = Action::RenameOld {
-                id: former.id.clone(),
+        if let Some(outdated) = &self.replica.main {
+            let rename = Action::RenameOld {
+                id: outdated.id.clone(),
                 name: format!("{}{PREVIOUS}", rendered.main.name),
                 image: image.clone(),
             };
-            return self.act(aside, &target.main_hash);
+            return self.act(rename, &target.main_hash);
         }
         let mut spec = Box::new(rendered.main.clone());
         self.replica.located.prepare(Role::Main, &mut spec);
@@ -230,7 +230,7 @@ impl<'a> Planner<'a> {
             role: Role::Main,
             spec,
             hash: target.main_hash.clone(),
-            generation: wanted.generation,
+            generation: desired.generation,
         };
         self.act(create, &target.main_hash);
     }
@@ -254,11 +254,11 @@ impl<'a> Planner<'a> {
             // The init container's image-declared volumes are removed with it.
             claims.retain(|claim| claim.volume.kind != VolumeOrigin::Image);
         }
-        let has = !claims.is_empty();
-        if has {
+        let has_claims = !claims.is_empty();
+        if has_claims {
             self.act(Action::Claim { claims }, main_hash);
         }
-        has
+        has_claims
     }
 
     /// Claims the volumes of a running container that an older smr version started without a claim.
@@ -288,11 +288,11 @@ impl<'a> Planner<'a> {
 
     fn wait_for_dependencies(&mut self, message: &str, timeout: std::time::Duration) {
         let since = *self.replica.memory.depends_since.get_or_insert(self.now);
-        let late = since + span(timeout);
-        if late > self.now {
+        let deadline = since + span(timeout);
+        if deadline > self.now {
             self.advance_to(ReplicaState::DependsChecking);
             self.replica.status.reason = Some(Reason::new("DependencyNotReady", message));
-            self.wake_at(late);
+            self.wake_at(deadline);
         } else {
             let message = format!("{message}; still waiting after {} s", timeout.as_secs());
             self.depends_failed(Reason::new("DependencyTimeout", message));
@@ -389,14 +389,14 @@ impl<'a> Planner<'a> {
     /// Handles the exit of the main process.
     pub(super) fn ended(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let state = self.replica.status.state;
-        let accounted = matches!(
+        let is_recorded = matches!(
             state,
             ReplicaState::Dead
                 | ReplicaState::Backoff
                 | ReplicaState::Completed
                 | ReplicaState::Failed
         );
-        if !accounted {
+        if !is_recorded {
             self.account_death(target, main);
         }
         if matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed) {
@@ -431,10 +431,10 @@ impl<'a> Planner<'a> {
             killed.is_none() && interrupted.as_ref() == Some(&main.id);
         let text = format!("the main process {}", exit_text(main));
         let policy = target.rendered.restart;
-        let well = main.exit_code == Some(0) && killed.is_none();
+        let succeeded = main.exit_code == Some(0) && killed.is_none();
         // A daemon also exits with 0 when its host shuts down, and has to come back.
         let is_one_off = target.rendered.complete_on_success && !self.replica.status.interrupted;
-        if (policy != RestartPolicy::Always || is_one_off) && well {
+        if (policy != RestartPolicy::Always || is_one_off) && succeeded {
             return self.enter(ReplicaState::Completed, Some(Reason::new("Completed", text)));
         }
         let reason = match killed {
@@ -477,16 +477,16 @@ impl Replica {
     }
 }
 
-fn exit_text(seen: &ObservedContainer) -> String {
-    let text = match seen.exit_code {
-        Some(KILLED) | None if seen.oom_killed => {
+fn exit_text(container: &ObservedContainer) -> String {
+    let text = match container.exit_code {
+        Some(KILLED) | None if container.oom_killed => {
             return "was killed (out of memory)".to_owned();
         }
         Some(code) => format!("terminated with exit code {code}"),
         None => "terminated".to_owned(),
     };
     // The OOM killer may have hit any process in the container, not just the main one.
-    if seen.oom_killed {
+    if container.oom_killed {
         format!("{text} after a process was killed (out of memory)")
     } else {
         text

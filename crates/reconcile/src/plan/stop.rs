@@ -10,8 +10,8 @@ const STOPPING: &str = "Stopping";
 
 impl Planner<'_> {
     /// Stops all running containers of the replica.
-    pub(super) fn stop(&mut self, wanted: &DesiredReplica) {
-        let target = wanted.target.as_ref().ok();
+    pub(super) fn stop(&mut self, desired: &DesiredReplica) {
+        let target = desired.target.as_ref().ok();
         let status = &self.replica.status;
         // A finished job keeps its state, so that a later start does not run it again.
         let has_ended = matches!(status.state, ReplicaState::Completed | ReplicaState::Failed)
@@ -29,7 +29,7 @@ impl Planner<'_> {
         let ids: Vec<String> = others.map(|container| container.id.clone()).collect();
         let action = match main {
             Some(main) => Action::Stop { id: main.id.clone(), signal, timeout },
-            None if ids.is_empty() => return self.enter_stopped(wanted),
+            None if ids.is_empty() => return self.enter_stopped(desired),
             None => Action::Remove { ids, init: init.map(|it| it.id.clone()), signal, timeout },
         };
         self.replica.status.ready = false;
@@ -42,10 +42,10 @@ impl Planner<'_> {
         }
     }
 
-    fn enter_stopped(&mut self, wanted: &DesiredReplica) {
+    fn enter_stopped(&mut self, desired: &DesiredReplica) {
         self.enter(ReplicaState::Stopped, None);
         let status = &mut self.replica.status;
-        status.generation = wanted.generation;
+        status.generation = desired.generation;
         (status.quick_deaths, status.retry_at) = (0, None);
     }
 

@@ -46,23 +46,23 @@ fn directory(
     scope: &Scope<'_>,
 ) -> Result<FileDirectory, Reason> {
     let object = ObjectKey::new(Kind::Resource, &key.group, resource);
-    let shown = object.short();
+    let label = object.short();
     let Some(Spec::Resource(data)) = scope.object(object).map(|definition| &definition.spec) else {
-        let message = format!("{field}: object `{shown}` does not exist");
+        let message = format!("{field}: object `{label}` does not exist");
         return Err(Reason::new("MissingObject", message));
     };
     let info = volume.file_info.clone().unwrap_or_default();
     let texts = data.data.iter().map(|(path, text)| (path, text, false));
-    let others = data.binary_data.iter().map(|(path, text)| (path, text, true));
+    let binaries = data.binary_data.iter().map(|(path, text)| (path, text, true));
     let file = |(path, text, base64): (&String, &String, bool)| {
-        let leaves = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
-        if path.split('/').any(leaves) {
-            let message = format!("{field}: `{path}` in `{shown}` is not a valid file path");
+        let is_invalid = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
+        if path.split('/').any(is_invalid) {
+            let message = format!("{field}: `{path}` in `{label}` is not a valid file path");
             return Err(Reason::new("InvalidDefinition", message));
         }
         if base64 && text.contains("((") {
             let message = format!(
-                "{field}: `{path}` in `{shown}` is a template; templates are rendered only in `resources`"
+                "{field}: `{path}` in `{label}` is a template; templates are rendered only in `resources`"
             );
             return Err(Reason::new("InvalidDefinition", message));
         }
@@ -75,6 +75,6 @@ fn directory(
             base64,
         })
     };
-    let files = texts.chain(others).map(file).collect::<Result<_, _>>()?;
+    let files = texts.chain(binaries).map(file).collect::<Result<_, _>>()?;
     Ok(FileDirectory { target: volume.mount_point.clone(), files, is_synced: volume.sync_seed })
 }

@@ -25,54 +25,54 @@ pub(super) enum Verdict {
 /// or was resumed; earlier events were already evaluated.
 pub(super) fn judge(
     now: Timestamp,
-    it: &RolloutInput<'_>,
+    input: &RolloutInput<'_>,
     replica: &RolloutReplica,
     changed: Timestamp,
     since: Timestamp,
 ) -> Verdict {
-    let begin = changed.max(since);
+    let start = changed.max(since);
     if !replica.reachable {
         return Verdict::Away;
     }
-    let monitor = it.policy.monitor_time();
+    let monitor = input.policy.monitor_time();
     // Failures after this window, or after a later move, are not attributed to the rollout.
-    let end = after(begin, it.ready_within.saturating_add(monitor));
-    let was_judged = replica.assigned > end;
-    let deadline = after(begin.max(replica.assigned).max(replica.available_since), it.ready_within);
-    let late = || {
+    let end = after(start, input.ready_within.saturating_add(monitor));
+    let moved_later = replica.assigned > end;
+    let deadline = after(start.max(replica.assigned).max(replica.available_since), input.ready_within);
+    let timed_out = || {
         // Do not wait for a moved replica either: it may never become ready, and moves are the
         // scheduler's concern.
-        if was_judged {
+        if moved_later {
             return Verdict::Away;
         }
-        let seconds = it.ready_within.as_secs();
+        let seconds = input.ready_within.as_secs();
         Verdict::Failed(format!("was not ready within {seconds} s"))
     };
-    let Some(status) = it.status(replica, replica.generation) else {
-        return if now < deadline { Verdict::Waiting(Some(deadline)) } else { late() };
+    let Some(status) = input.status(replica, replica.generation) else {
+        return if now < deadline { Verdict::Waiting(Some(deadline)) } else { timed_out() };
     };
     if matches!(status.state, ReplicaState::Completed | ReplicaState::Stopped) {
         return Verdict::Good(status.since.max(changed));
     }
     if status.ready {
         let ready = status.since.max(changed);
-        let good = after(ready, monitor);
-        return match it.policy.monitor {
-            _ if now >= good => Verdict::Good(good),
+        let healthy_at = after(ready, monitor);
+        return match input.policy.monitor {
+            _ if now >= healthy_at => Verdict::Good(healthy_at),
             // An explicit monitor time blocks the next batch.
-            Some(_) => Verdict::Waiting(Some(good)),
-            None => Verdict::Watched(ready, good),
+            Some(_) => Verdict::Waiting(Some(healthy_at)),
+            None => Verdict::Watched(ready, healthy_at),
         };
     }
-    if is_failure(status.state) && status.since >= begin && status.since <= end {
-        let reason = status.reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+    if is_failure(status.state) && status.since >= start && status.since <= end {
+        let reason = status.reason.as_ref().map(|input| format!(": {input}")).unwrap_or_default();
         return Verdict::Failed(format!("is in state `{}`{reason}", status.state));
     }
     if now < deadline {
         Verdict::Waiting(Some(deadline))
     } else if status.since <= deadline || status.state.needs_attention() {
         // A replica that is being retried keeps changing state, even after the deadline.
-        late()
+        timed_out()
     } else {
         Verdict::Waiting(None)
     }

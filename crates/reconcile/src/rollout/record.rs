@@ -10,10 +10,10 @@ use super::RolloutInput;
 /// Returns the record for the current generation, or `None` if there is nothing to roll out.
 pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> {
     let stored = it.record.filter(|record| record.uid == it.uid);
-    let behind = |generation: u64| {
+    let is_outdated = |generation: u64| {
         generation != it.generation && !it.equivalent_generations.contains(&generation)
     };
-    let oldest_known = it.replicas.values().map(|it| it.generation).filter(|it| behind(*it)).max();
+    let newest_outdated = it.replicas.values().map(|it| it.generation).filter(|it| is_outdated(*it)).max();
     let mut record = match stored {
         Some(stored) if stored.to == it.generation => stored.clone(),
         // The object was scaled: this is the same rollout with a new generation number.
@@ -21,10 +21,10 @@ pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> 
             Rollout { to: it.generation, ..stored.clone() }
         }
         Some(stored) if !stored.state.is_terminal() => newer(now, it, stored),
-        _ => begin(now, it, oldest_known?),
+        _ => begin(now, it, newest_outdated?),
     };
     if record.state == RolloutState::Completed
-        && let Some(from) = oldest_known
+        && let Some(from) = newest_outdated
     {
         record = begin(now, it, from);
     }
@@ -39,11 +39,11 @@ pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> 
 }
 
 /// Creates the record of a new rollout.
-fn begin(now: Timestamp, it: &RolloutInput<'_>, from: u64) -> Rollout {
+fn begin(now: Timestamp, input: &RolloutInput<'_>, from: u64) -> Rollout {
     Rollout {
-        uid: it.uid.to_owned(),
+        uid: input.uid.to_owned(),
         from,
-        to: it.generation,
+        to: input.generation,
         state: RolloutState::Updating,
         message: String::new(),
         promoted: false,
@@ -56,9 +56,9 @@ fn begin(now: Timestamp, it: &RolloutInput<'_>, from: u64) -> Rollout {
 
 /// Replaces an unfinished rollout with one to a newer definition. The rollback target stays the
 /// last generation that all replicas had. Failures are reset, but a manual pause remains in effect.
-fn newer(now: Timestamp, it: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
-    let mut record = begin(now, it, stored.from);
-    if stored.state == RolloutState::Paused && !is_over_limit(stored, it) {
+fn newer(now: Timestamp, input: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
+    let mut record = begin(now, input, stored.from);
+    if stored.state == RolloutState::Paused && !is_over_limit(stored, input) {
         record.state = RolloutState::Paused;
         record.message.clone_from(&stored.message);
         record.since = stored.since;
@@ -67,7 +67,7 @@ fn newer(now: Timestamp, it: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
 }
 
 /// Returns whether the failures exceed the allowed ratio.
-pub(super) fn is_over_limit(record: &Rollout, it: &RolloutInput<'_>) -> bool {
-    let limit = it.policy.max_failure_ratio.unwrap_or(0.0) * it.replicas.len() as f64;
+pub(super) fn is_over_limit(record: &Rollout, input: &RolloutInput<'_>) -> bool {
+    let limit = input.policy.max_failure_ratio.unwrap_or(0.0) * input.replicas.len() as f64;
     record.failed.len() as f64 > limit
 }

@@ -111,12 +111,12 @@ impl Access {
 /// Fails if the archive is invalid, contains links or escaping paths, or exceeds the pack limits.
 pub fn unpack(archive: &[u8], dir: &Path) -> Result<(), Error> {
     let access = Access::Owner;
-    let each = |path: &Path, contents: Option<(bool, &[u8])>| write(dir, access, path, contents);
+    let visit = |path: &Path, contents: Option<(bool, &[u8])>| write(dir, access, path, contents);
     if zip::is_zip(archive) {
-        return zip::walk(archive, &LIMITS, each);
+        return zip::walk(archive, &LIMITS, visit);
     }
     if is_tar(archive) {
-        return walk_tar(archive, &LIMITS, each);
+        return walk_tar(archive, &LIMITS, visit);
     }
     unpack_layer(archive, dir, access)
 }
@@ -178,21 +178,21 @@ pub(crate) fn list(compressed: &[u8]) -> Result<Vec<PackedFile>, Error> {
     Ok(files)
 }
 
-/// Calls `each` for every entry: with `None` for a directory, and with the executable flag and
+/// Calls `visit` for every entry: with `None` for a directory, and with the executable flag and
 /// contents for a file.
 pub(super) fn walk(
     compressed: &[u8],
     limits: &Limits,
-    each: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
+    visit: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    walk_tar(MultiGzDecoder::new(compressed), limits, each)
+    walk_tar(MultiGzDecoder::new(compressed), limits, visit)
 }
 
 /// Like `walk`, for an uncompressed tar stream.
 fn walk_tar(
     archive: impl Read,
     limits: &Limits,
-    mut each: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
+    mut visit: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let damaged = |source| BadArchive::Damaged { source };
     // Limit the whole stream, so that headers are bounded too.
@@ -201,23 +201,23 @@ fn walk_tar(
     let mut seen = EntryTracker::new(limits);
     for entry in archive.entries().map_err(damaged)? {
         let mut entry = entry.map_err(too_large_or_damaged)?;
-        let shown = String::from_utf8_lossy(&entry.path_bytes()).escape_debug().to_string();
-        let path = seen.entry(&entry.path().map_err(damaged)?, &shown)?;
+        let display_path = String::from_utf8_lossy(&entry.path_bytes()).escape_debug().to_string();
+        let path = seen.entry(&entry.path().map_err(damaged)?, &display_path)?;
         match entry.header().entry_type() {
             EntryType::XGlobalHeader => continue,
             EntryType::Directory => {
                 if !path.as_os_str().is_empty() {
-                    each(&path, None)?;
+                    visit(&path, None)?;
                 }
                 continue;
             }
             EntryType::Regular | EntryType::Continuous if !path.as_os_str().is_empty() => {}
-            _ => return Err(BadArchive::NotAFile { path: shown }.into()),
+            _ => return Err(BadArchive::NotAFile { path: display_path }.into()),
         }
         let is_program = entry.header().mode().is_ok_and(|mode| mode & 0o100 != 0);
         let size = entry.size();
-        let contents = seen.file(&path, &shown, size, &mut entry)?;
-        each(&path, Some((is_program, &contents)))?;
+        let contents = seen.file(&path, &display_path, size, &mut entry)?;
+        visit(&path, Some((is_program, &contents)))?;
     }
     Ok(())
 }
@@ -236,20 +236,20 @@ impl<'l> EntryTracker<'l> {
     }
 
     /// Counts an entry and returns its sanitized relative path, which is empty for the root.
-    pub(super) fn entry(&mut self, path: &Path, shown: &str) -> Result<PathBuf, BadArchive> {
+    pub(super) fn entry(&mut self, path: &Path, display_path: &str) -> Result<PathBuf, BadArchive> {
         self.entries += 1;
         // Directories count as entries too.
         if self.entries > 2 * self.limits.files {
             return Err(BadArchive::TooMany);
         }
-        inside(path).ok_or_else(|| BadArchive::Outside { path: shown.to_owned() })
+        inside(path).ok_or_else(|| BadArchive::Outside { path: display_path.to_owned() })
     }
 
     /// Reads the contents of a file, which must have its declared size.
     pub(super) fn file(
         &mut self,
         path: &Path,
-        shown: &str,
+        display_path: &str,
         size: u64,
         contents: &mut impl Read,
     ) -> Result<Vec<u8>, BadArchive> {
@@ -257,7 +257,7 @@ impl<'l> EntryTracker<'l> {
             return Err(BadArchive::TooMany);
         }
         if !self.files.insert(path.to_owned()) {
-            return Err(BadArchive::Twice { path: shown.to_owned() });
+            return Err(BadArchive::Twice { path: display_path.to_owned() });
         }
         let mut bytes = Vec::new();
         let rest = self.limits.bytes - self.bytes;

@@ -18,12 +18,12 @@ pub(super) fn is_zip(archive: &[u8]) -> bool {
     archive.starts_with(b"PK\x03\x04") || archive.starts_with(b"PK\x05\x06")
 }
 
-/// Calls `each` for every entry: with `None` for a directory, and with the executable flag and
+/// Calls `visit` for every entry: with `None` for a directory, and with the executable flag and
 /// contents for a file.
 pub(super) fn walk(
     archive: &[u8],
     limits: &Limits,
-    mut each: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
+    mut visit: impl FnMut(&Path, Option<(bool, &[u8])>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(damaged)?;
     let mut seen = EntryTracker::new(limits);
@@ -34,19 +34,19 @@ pub(super) fn walk(
         if name.starts_with(RESOURCE_FORKS) {
             continue;
         }
-        let shown = name.escape_debug().to_string();
-        let path = seen.entry(Path::new(&name), &shown)?;
+        let display_path = name.escape_debug().to_string();
+        let path = seen.entry(Path::new(&name), &display_path)?;
         if name.ends_with('/') {
-            each(&path, None)?;
+            visit(&path, None)?;
             continue;
         }
         if entry.is_symlink() || path.as_os_str().is_empty() {
-            return Err(BadArchive::NotAFile { path: shown }.into());
+            return Err(BadArchive::NotAFile { path: display_path }.into());
         }
         let is_program = entry.unix_mode().is_some_and(|mode| mode & 0o100 != 0);
         let size = entry.size();
-        let contents = seen.file(&path, &shown, size, &mut entry)?;
-        each(&path, Some((is_program, &contents)))?;
+        let contents = seen.file(&path, &display_path, size, &mut entry)?;
+        visit(&path, Some((is_program, &contents)))?;
     }
     Ok(())
 }

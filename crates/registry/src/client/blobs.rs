@@ -17,9 +17,9 @@ impl Client {
         if *size > self.pack_limit {
             return Err(Error::TooLarge { what: format!("`{digest}`"), limit: self.pack_limit });
         }
-        let mut ask = self.ask(Method::GET, self.url(repository, &format!("blobs/{digest}"))?);
-        ask.timeout = self.transfer_timeout;
-        let response = self.send(&ask).await?;
+        let mut request = self.ask(Method::GET, self.url(repository, &format!("blobs/{digest}"))?);
+        request.timeout = self.transfer_timeout;
+        let response = self.send(&request).await?;
         match response.status() {
             StatusCode::OK => {}
             StatusCode::NOT_FOUND => {
@@ -29,7 +29,7 @@ impl Client {
         }
         let mut hasher = Sha256::new();
         let altered = || Error::Altered { registry: self.registry.clone(), digest: digest.clone() };
-        let read = self.body(response, *size, "the blob", |part| hasher.update(part)).await;
+        let read = self.body(response, *size, "the blob", |chunk| hasher.update(chunk)).await;
         // A blob that exceeds its declared size cannot match.
         let bytes = read.map_err(|err| match err {
             Error::TooLarge { .. } => altered(),
@@ -61,18 +61,18 @@ impl Client {
         if self.has_blob(repository, &digest).await? {
             return Ok(false);
         }
-        let begin = self.ask(Method::POST, self.url(repository, "blobs/uploads/")?);
-        let response = self.send(&begin).await?;
+        let start_request = self.ask(Method::POST, self.url(repository, "blobs/uploads/")?);
+        let response = self.send(&start_request).await?;
         if response.status() != StatusCode::ACCEPTED {
             return Err(self.refusal(response).await);
         }
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
         let location = location.ok_or_else(|| self.protocol("it returned no upload location"))?;
-        let mut ask = self.ask(Method::PUT, self.upload_url(&begin.url, location)?);
-        ask.url.query_pairs_mut().append_pair("digest", digest.as_str());
-        ask.timeout = self.transfer_timeout;
-        ask.body = Some(("application/octet-stream".to_owned(), bytes));
-        let response = self.send(&ask).await?;
+        let mut request = self.ask(Method::PUT, self.upload_url(&start_request.url, location)?);
+        request.url.query_pairs_mut().append_pair("digest", digest.as_str());
+        request.timeout = self.transfer_timeout;
+        request.body = Some(("application/octet-stream".to_owned(), bytes));
+        let response = self.send(&request).await?;
         match response.status() {
             StatusCode::CREATED => Ok(true),
             _ => Err(self.refusal(response).await),
@@ -80,8 +80,8 @@ impl Client {
     }
 
     /// Resolves the upload URL from a `Location` header.
-    fn upload_url(&self, asked: &Url, location: &str) -> Result<Url, Error> {
-        let mut url = self.join(asked, location)?;
+    fn upload_url(&self, request_url: &Url, location: &str) -> Result<Url, Error> {
+        let mut url = self.join(request_url, location)?;
         // Registries behind a TLS-terminating proxy often return `http` URLs.
         if url.host() == self.base.host() && url.port() == self.base.port() {
             let _ = url.set_scheme(self.base.scheme());

@@ -103,13 +103,13 @@ impl Client {
     ) -> Result<bool, Error> {
         let digest = Digest::compute(&bytes);
         let url = self.url(repository, &format!("manifests/{version}"))?;
-        let mut ask = self.ask(Method::PUT, url);
-        ask.body = Some((media_type.to_owned(), Bytes::from(bytes)));
-        let response = self.send(&ask).await?;
+        let mut request = self.ask(Method::PUT, url);
+        request.body = Some((media_type.to_owned(), Bytes::from(bytes)));
+        let response = self.send(&request).await?;
         if response.status() != StatusCode::CREATED {
             return Err(self.refusal(response).await);
         }
-        if digest_header(&response).is_some_and(|said| said != digest) {
+        if digest_header(&response).is_some_and(|reported| reported != digest) {
             return Err(self.protocol("the stored manifest differs from the uploaded one"));
         }
         Ok(response.headers().contains_key("oci-subject"))
@@ -121,9 +121,9 @@ impl Client {
         repository: &str,
         version: &Version,
     ) -> Result<Response, Error> {
-        let mut ask = self.ask(method, self.url(repository, &format!("manifests/{version}"))?);
-        ask.accept = Some(ACCEPT);
-        self.send(&ask).await
+        let mut request = self.ask(method, self.url(repository, &format!("manifests/{version}"))?);
+        request.accept = Some(ACCEPT);
+        self.send(&request).await
     }
 
     async fn not_found(&self, response: Response, repository: &str, version: &Version) -> Error {

@@ -58,7 +58,7 @@ impl Client {
     /// Fails if the directory is not a pack or the registry rejects it.
     pub async fn push(&self, reference: &Reference, dir: &Path) -> Result<Pushed, Error> {
         let dir = dir.to_owned();
-        let (description, layer) =
+        let (metadata, layer) =
             run_blocking(move || Ok::<_, Error>((PackMetadata::read(&dir)?, archive::pack(&dir)?)))
                 .await?;
         let tag = match &reference.version {
@@ -66,18 +66,18 @@ impl Client {
             Some(Version::Digest(_)) => {
                 return Err(Error::PushToDigest { reference: reference.to_string() });
             }
-            None => check_tag(&description.version)?,
+            None => check_tag(&metadata.version)?,
         };
         let repository = self.repository(reference);
         let Layer { compressed, uncompressed } = layer;
-        let config = layout::config(&description, &uncompressed);
-        let manifest = layout::manifest(&description, &config, &compressed);
+        let config = layout::config(&metadata, &uncompressed);
+        let manifest = layout::manifest(&metadata, &config, &compressed);
         let digest = Digest::compute(&manifest);
         let version = Version::Tag(tag);
         self.push_blob(repository, compressed.into()).await?;
         self.push_blob(repository, config.into()).await?;
         self.put_manifest(repository, &version, IMAGE_MANIFEST, manifest).await?;
-        Ok(Pushed { description, reference: reference.at(version), digest })
+        Ok(Pushed { description: metadata, reference: reference.at(version), digest })
     }
 
     /// Pulls a pack into `target`, which must be absent, empty, or hold the same files.
@@ -94,20 +94,20 @@ impl Client {
         let (raw, layer) = self.pack(reference).await?;
         let bytes = self.blob(self.repository(reference), &layer).await?;
         let (target, name) = (target.to_owned(), reference.to_string());
-        let description = run_blocking(move || {
-            let place = StagingDir::beside(&target, access)?;
-            archive::unpack_layer(&bytes, place.path(), access)?;
-            let description = PackMetadata::read(place.path()).map_err(|err| match err {
+        let metadata = run_blocking(move || {
+            let staging = StagingDir::beside(&target, access)?;
+            archive::unpack_layer(&bytes, staging.path(), access)?;
+            let metadata = PackMetadata::read(staging.path()).map_err(|err| match err {
                 Error::NoPackFile { .. } => {
                     Error::NotAPack { reference: name, why: "it has no `Pack.yaml`" }
                 }
                 err => err,
             })?;
-            place.put(&target)?;
-            Ok::<_, Error>(description)
+            staging.put(&target)?;
+            Ok::<_, Error>(metadata)
         })
         .await?;
-        Ok(Pulled { description, digest: raw.digest })
+        Ok(Pulled { description: metadata, digest: raw.digest })
     }
 
     /// Downloads a pack and its signatures, for the receiver to verify and unpack.

@@ -69,9 +69,9 @@ impl Client {
 
     /// Fetches a page from the referrers API. Returns `None` if the registry does not support it.
     async fn referrers_page(&self, url: Url) -> Result<Option<Page>, Error> {
-        let mut ask = self.ask(Method::GET, url);
-        ask.accept = Some(IMAGE_INDEX);
-        let response = self.send(&ask).await?;
+        let mut request = self.ask(Method::GET, url);
+        request.accept = Some(IMAGE_INDEX);
+        let response = self.send(&request).await?;
         let status = response.status();
         let media_type = response.headers().get(CONTENT_TYPE);
         let is_index =
@@ -80,7 +80,7 @@ impl Client {
             StatusCode::OK if is_index => {
                 let what = "the list of signatures";
                 let link = next_link(response.headers());
-                let next = link.and_then(|link| ask.url.join(&link).ok()).map(|link| {
+                let next = link.and_then(|link| request.url.join(&link).ok()).map(|link| {
                     // Behind a proxy, a registry may not know its public scheme and host.
                     let mut next = self.base.clone();
                     next.set_path(link.path());

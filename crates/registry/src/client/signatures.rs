@@ -121,8 +121,8 @@ impl Client {
 
     /// Returns whether all blobs of a manifest match their digests.
     async fn is_whole(&self, repository: &str, raw: &RawManifest) -> Result<bool, Error> {
-        let wrong = || self.protocol("invalid manifest");
-        let manifest = raw.parse().ok_or_else(wrong)?;
+        let invalid = || self.protocol("invalid manifest");
+        let manifest = raw.parse().ok_or_else(invalid)?;
         for blob in manifest.layers.iter().chain([&manifest.config]) {
             match self.blob(repository, blob).await {
                 Ok(_) => {}

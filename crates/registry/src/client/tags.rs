@@ -31,8 +31,8 @@ impl Client {
         let mut next = Some(self.url(repository, &format!("tags/list?n={PAGE}"))?);
         for _ in 0..PAGES {
             let Some(url) = next.take() else { break };
-            let ask = self.ask(Method::GET, url);
-            let response = self.send(&ask).await?;
+            let request = self.ask(Method::GET, url);
+            let response = self.send(&request).await?;
             match response.status() {
                 StatusCode::OK => {}
                 StatusCode::NOT_FOUND => {
@@ -43,7 +43,7 @@ impl Client {
                 _ => return Err(self.refusal(response).await),
             }
             if let Some(link) = next_link(response.headers()) {
-                let url = self.join(&ask.url, &link)?;
+                let url = self.join(&request.url, &link)?;
                 if url.origin() != self.base.origin() {
                     return Err(self.protocol("the next page of the tag list is on another server"));
                 }

@@ -6,7 +6,7 @@ impl Credential {
     /// Returns a warning with the lifetime and an alternative if the password is a short-lived
     /// token.
     pub fn expiry_warning(&self) -> Option<String> {
-        let (issuer, lifetime, remedy) = match self.username.as_str() {
+        let (issuer, lifetime, hint) = match self.username.as_str() {
             "AWS" => ("Amazon ECR", "12 hours", "schedule this login to repeat every 6 hours"),
             "oauth2accesstoken" | "_dcgcloud_token" => (
                 "Google Cloud",
@@ -21,7 +21,7 @@ impl Credential {
             _ => return None,
         };
         Some(format!(
-            "this {issuer} token expires within {lifetime}, after which pulls will fail; {remedy}"
+            "this {issuer} token expires within {lifetime}, after which pulls will fail; {hint}"
         ))
     }
 }

@@ -55,13 +55,13 @@ async fn run(program: &str, server: &str) -> Result<Option<Credential>, HelperFa
     let output = tokio::time::timeout(HELPER_TIMEOUT, talk).await;
     let output =
         output.map_err(|_| HelperFailure::Timeout(HELPER_TIMEOUT))?.map_err(HelperFailure::Run)?;
-    let said = Zeroizing::new(output.stdout);
+    let stdout = Zeroizing::new(output.stdout);
     if !output.status.success() {
-        let has_nothing = String::from_utf8_lossy(&said).contains(NOTHING);
-        return if has_nothing { Ok(None) } else { Err(HelperFailure::Ended(output.status)) };
+        let is_not_found = String::from_utf8_lossy(&stdout).contains(NOTHING);
+        return if is_not_found { Ok(None) } else { Err(HelperFailure::Ended(output.status)) };
     }
     let Answer { username, secret: password } =
-        serde_json::from_slice(&said).map_err(|_| HelperFailure::Answer)?;
+        serde_json::from_slice(&stdout).map_err(|_| HelperFailure::Answer)?;
     match username.as_str() {
         "" => Ok(None),
         "<token>" => Err(HelperFailure::IdentityToken),

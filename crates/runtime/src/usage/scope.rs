@@ -47,9 +47,9 @@ impl Scope {
             Self::Nodes => list.replicas.clear(),
             Self::Workload(key) => {
                 list.nodes.clear();
-                let begin = format!("containers/{}/{}-{}-", key.group, key.group, key.name);
+                let prefix = format!("containers/{}/{}-{}-", key.group, key.group, key.name);
                 list.replicas.retain(|it| {
-                    let index = it.replica.strip_prefix(&begin);
+                    let index = it.replica.strip_prefix(&prefix);
                     index.is_some_and(|index| index.bytes().all(|byte| byte.is_ascii_digit()))
                 });
             }

@@ -35,9 +35,9 @@ impl Series {
     pub(super) fn add(&mut self, reading: Reading) {
         if let Some(last) = self.last.as_ref().filter(|last| last.source == reading.source)
             && let Some(used) = reading.cpu.checked_sub(last.cpu)
-            && let Some(passed) = reading.clock.checked_sub(last.clock).filter(|it| !it.is_zero())
+            && let Some(elapsed) = reading.clock.checked_sub(last.clock).filter(|it| !it.is_zero())
         {
-            let cpu_millis = (used.as_secs_f64() / passed.as_secs_f64() * 1000.0).round() as u64;
+            let cpu_millis = (used.as_secs_f64() / elapsed.as_secs_f64() * 1000.0).round() as u64;
             if self.samples.len() == KEPT {
                 self.samples.pop_front();
             }

@@ -13,41 +13,41 @@ impl Scheduler {
     /// Explains a replica's placement based on the last decisions. Returns `None` for an unknown
     /// replica.
     pub fn explain(&self, key: &ReplicaKey) -> Option<Explanation> {
-        let mut there = self.clone_without(key)?;
-        let at = there.jobs.find(&key.group, &key.name)?;
-        let job = there.jobs.get(at)?;
-        let position = job.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
-        let item = &job.items[position];
-        let view = NodeEvaluator::new(&there.nodes, &there.jobs, at, job, &mut there.cache);
+        let mut copy = self.clone_without(key)?;
+        let at = copy.jobs.find(&key.group, &key.name)?;
+        let entry = copy.jobs.get(at)?;
+        let position = entry.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
+        let item = &entry.items[position];
+        let evaluator = NodeEvaluator::new(&copy.nodes, &copy.jobs, at, entry, &mut copy.cache);
         let decision = item.decision.as_ref();
         let chosen = decision.and_then(|it| it.node());
-        let rules = &job.workload.rules;
+        let rules = &entry.workload.rules;
         let mut rule = rules.mode_text();
-        if let Some(desired) = view.desired(&there.nodes, rules, item.index) {
-            rule.push_str(&format!(": node {}", there.nodes.id(desired)));
+        if let Some(desired) = evaluator.desired(&copy.nodes, rules, item.index) {
+            rule.push_str(&format!(": node {}", copy.nodes.id(desired)));
         }
-        let words = words(&self.nodes, job, Some(item));
+        let formatter = words(&self.nodes, entry, Some(item));
         let mut nodes: Vec<(Option<Score>, NodeVerdict)> = Vec::new();
-        for node in there.nodes.members() {
-            let Some(info) = there.nodes.info(node) else { continue };
+        for node in copy.nodes.members() {
+            let Some(info) = copy.nodes.info(node) else { continue };
             let staying = chosen == Some(info.id);
-            let refusals = view.refusals(&there.nodes, job, item, node, staying);
+            let refusals = evaluator.refusals(&copy.nodes, entry, item, node, staying);
             let fits = refusals.is_empty();
-            let score = fits.then(|| view.score(&there.nodes, job, item, node));
-            let load = &there.nodes.loads[node as usize];
+            let score = fits.then(|| evaluator.score(&copy.nodes, entry, item, node));
+            let load = &copy.nodes.loads[node as usize];
             let verdict = NodeVerdict {
                 id: info.id,
                 name: info.name.clone(),
                 chosen: staying,
-                refused: refusals.into_iter().map(|it| words.refused(it)).collect(),
+                refused: refusals.into_iter().map(|it| formatter.refused(it)).collect(),
                 score: score.map_or_else(String::new, |score| {
-                    let share = load.reserved_with(job.request(item)) / 20_000;
+                    let share = load.reserved_with(entry.request(item)) / 20_000;
                     let preferences = match score.broken {
                         0 => String::new(),
                         1 => "1 preference not met, ".to_owned(),
                         n => format!("{n} preferences not met, "),
                     };
-                    let own = view.own[node as usize];
+                    let own = evaluator.own[node as usize];
                     format!(
                         "{preferences}{own} of this workload's other replicas, {} replicas in total, {share} % \
                          reserved",

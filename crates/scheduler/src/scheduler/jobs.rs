@@ -172,8 +172,8 @@ impl Jobs {
     }
 
     pub(super) fn remove(&mut self, at: u32) -> Option<WorkloadEntry> {
-        let job = self.slots.get_mut(at as usize)?.take()?;
-        let workload = &job.workload;
+        let entry = self.slots.get_mut(at as usize)?.take()?;
+        let workload = &entry.workload;
         self.free.insert(at);
         self.global.remove(&at);
         self.guards_of_all.remove(&at);
@@ -198,14 +198,14 @@ impl Jobs {
                 Lookup::All | Lookup::Nothing => {}
             }
         }
-        Some(job)
+        Some(entry)
     }
 
     /// Returns the positions of the objects that match a target.
     pub(super) fn matching(&self, target: &AffinityMatcher) -> Vec<u32> {
         let matches = |at: &u32| {
-            self.get(*at).is_some_and(|job| {
-                let it = &job.workload;
+            self.get(*at).is_some_and(|entry| {
+                let it = &entry.workload;
                 target.matches(&it.group, &it.name, &it.labels)
             })
         };
@@ -222,8 +222,8 @@ impl Jobs {
 
     /// Returns the positions of other objects with a hard anti-affinity to this one.
     pub(super) fn anti_affine_to(&self, at: u32) -> BTreeSet<u32> {
-        let Some(job) = self.get(at) else { return BTreeSet::new() };
-        let it = &job.workload;
+        let Some(entry) = self.get(at) else { return BTreeSet::new() };
+        let it = &entry.workload;
         if self.guards_of_object.is_empty()
             && self.guards_of_label.is_empty()
             && self.guards_of_all.is_empty()
@@ -232,15 +232,15 @@ impl Jobs {
         }
         let by_object = self.guards_of_object.get(&(it.group.clone(), it.name.clone()));
         let by_label = it.labels.keys().filter_map(|label| self.guards_of_label.get(label));
-        let maybe = by_object.into_iter().chain(by_label).chain([&self.guards_of_all]).flatten();
-        let is_guard = |other: &u32| {
+        let candidates = by_object.into_iter().chain(by_label).chain([&self.guards_of_all]).flatten();
+        let is_anti_affine = |other: &u32| {
             *other != at
                 && self.get(*other).is_some_and(|other| {
                     guards(&other.workload)
                         .any(|target| target.matches(&it.group, &it.name, &it.labels))
                 })
         };
-        maybe.copied().filter(is_guard).collect()
+        candidates.copied().filter(is_anti_affine).collect()
     }
 }
 

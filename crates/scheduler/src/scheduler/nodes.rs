@@ -99,9 +99,9 @@ impl Nodes {
         self.slots[at as usize].info = info;
     }
 
-    pub(super) fn add(&mut self, at: u32, seat: ReplicaRef, request: &Request) {
-        let (load, slot) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
-        if !slot.replicas.insert(seat) {
+    pub(super) fn add(&mut self, at: u32, replica: ReplicaRef, request: &Request) {
+        let (load, state) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
+        if !state.replicas.insert(replica) {
             return;
         }
         let before = *load;
@@ -112,13 +112,13 @@ impl Nodes {
             self.order.change(at, &before, load);
         }
         for port in &request.ports {
-            slot.ports.entry((port.protocol, port.port)).or_default().push(port.address);
+            state.ports.entry((port.protocol, port.port)).or_default().push(port.address);
         }
     }
 
-    pub(super) fn remove(&mut self, at: u32, seat: ReplicaRef, request: &Request) {
-        let (load, slot) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
-        if !slot.replicas.remove(&seat) {
+    pub(super) fn remove(&mut self, at: u32, replica: ReplicaRef, request: &Request) {
+        let (load, state) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
+        if !state.replicas.remove(&replica) {
             return;
         }
         let before = *load;
@@ -130,12 +130,12 @@ impl Nodes {
         }
         for port in &request.ports {
             let key = (port.protocol, port.port);
-            if let Some(taken) = slot.ports.get_mut(&key) {
+            if let Some(taken) = state.ports.get_mut(&key) {
                 if let Some(found) = taken.iter().position(|it| *it == port.address) {
                     taken.swap_remove(found);
                 }
                 if taken.is_empty() {
-                    slot.ports.remove(&key);
+                    state.ports.remove(&key);
                 }
             }
         }
@@ -172,9 +172,9 @@ impl Nodes {
 
     /// Returns the first of these ports that is taken.
     pub(super) fn port_taken(&self, at: u32, ports: &[HostPort]) -> Option<HostPort> {
-        let slot = &self.slots[at as usize];
+        let state = &self.slots[at as usize];
         ports.iter().copied().find(|port| {
-            let taken = slot.ports.get(&(port.protocol, port.port));
+            let taken = state.ports.get(&(port.protocol, port.port));
             taken.is_some_and(|taken| {
                 taken.iter().any(|&address| HostPort { address, ..*port }.overlaps(port))
             })

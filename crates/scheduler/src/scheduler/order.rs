@@ -33,19 +33,19 @@ impl LoadIndex {
         let bounds = self
             .bounds
             .get_or_insert(Bounds { cpu: (per_cpu, per_cpu), memory: (per_memory, per_memory) });
-        let widen = |(least, most): (f64, f64), value: f64| (least.min(value), most.max(value));
+        let widen = |(low, high): (f64, f64), value: f64| (low.min(value), high.max(value));
         bounds.cpu = widen(bounds.cpu, per_cpu);
         bounds.memory = widen(bounds.memory, per_memory);
         let entry = (reserved(load), at);
-        if let Err(place) = self.nodes.binary_search(&entry) {
-            self.nodes.insert(place, entry);
+        if let Err(index) = self.nodes.binary_search(&entry) {
+            self.nodes.insert(index, entry);
         }
     }
 
     /// Removes a node. `load` must match the indexed value.
     pub(super) fn remove(&mut self, at: u32, load: &Load) {
-        if let Ok(place) = self.nodes.binary_search(&(reserved(load), at)) {
-            self.nodes.remove(place);
+        if let Ok(index) = self.nodes.binary_search(&(reserved(load), at)) {
+            self.nodes.remove(index);
         }
     }
 
@@ -66,16 +66,16 @@ impl LoadIndex {
     /// Iterates from the emptiest node. Each comes with a lower bound on the reserved share,
     /// including `request`, of it and all later nodes.
     pub(super) fn emptiest(&self, request: &Request) -> impl Iterator<Item = (i64, u32)> {
-        let least = self.added(request, |(least, _)| least).saturating_sub(ROUNDING);
-        let bound = move |reserved: i64| reserved.saturating_add(least).clamp(0, MOST_RESERVED);
+        let min_added = self.added(request, |(min_added, _)| min_added).saturating_sub(ROUNDING);
+        let bound = move |reserved: i64| reserved.saturating_add(min_added).clamp(0, MOST_RESERVED);
         self.nodes.iter().map(move |(reserved, at)| (bound(*reserved), *at))
     }
 
     /// Iterates from the fullest node. Each comes with an upper bound on the reserved share,
     /// including `request`, of it and all later nodes.
     pub(super) fn fullest(&self, request: &Request) -> impl Iterator<Item = (i64, u32)> {
-        let most = self.added(request, |(_, most)| most).saturating_add(ROUNDING);
-        let bound = move |reserved: i64| reserved.saturating_add(most).clamp(0, MOST_RESERVED);
+        let max_added = self.added(request, |(_, max_added)| max_added).saturating_add(ROUNDING);
+        let bound = move |reserved: i64| reserved.saturating_add(max_added).clamp(0, MOST_RESERVED);
         self.nodes.iter().rev().map(move |(reserved, at)| (bound(*reserved), *at))
     }
 

@@ -16,25 +16,25 @@ const WORTH: i64 = 200_000;
 
 impl Scheduler {
     /// Returns at most `budget` moves that balance the cluster, and applies them to the scheduler's
-    /// state. `onto` limits the destinations, for example to nodes that just joined.
+    /// state. `targets` limits the destinations, for example to nodes that just joined.
     ///
     /// Only replicas that should be spread are moved: `spread: uniform`, the `spread` strategy, and
     /// `binpack` with `spreadOver`. Replicas that are pinned by volumes, still on their old
     /// definition, pending or not reschedulable are never moved. A move must even out the object's
     /// replicas over nodes or `spreadOver` branches, or else leave a much fuller node.
-    pub fn rebalance(&mut self, onto: Option<&BTreeSet<u64>>, budget: usize) -> Vec<Move> {
+    pub fn rebalance(&mut self, targets: Option<&BTreeSet<u64>>, budget: usize) -> Vec<Move> {
         let mut moves = Vec::new();
         let order: Vec<u32> = self.jobs.positions().collect();
         for at in order {
             while moves.len() < budget {
-                let Some((position, from, to)) = self.improvement(at, onto) else { break };
+                let Some((position, from, to)) = self.improvement(at, targets) else { break };
                 self.uncount((at, position));
                 self.count((at, position), to);
                 let id = self.nodes.id(to);
-                let Some(job) = self.jobs.get_mut(at) else { break };
-                let item = &mut job.items[position as usize];
+                let Some(entry) = self.jobs.get_mut(at) else { break };
+                let item = &mut entry.items[position as usize];
                 item.decision = Some(Decision::Node(id));
-                let key = job.key(&job.items[position as usize]);
+                let key = entry.key(&entry.items[position as usize]);
                 moves.push(Move { key, from: self.nodes.id(from), to: id });
             }
         }
@@ -42,14 +42,14 @@ impl Scheduler {
     }
 
     /// Returns the best move for one of an object's replicas: its position, source and destination.
-    fn improvement(&mut self, at: u32, onto: Option<&BTreeSet<u64>>) -> Option<(u32, u32, u32)> {
-        let job = self.jobs.get(at)?;
-        if !is_even(job) {
+    fn improvement(&mut self, at: u32, targets: Option<&BTreeSet<u64>>) -> Option<(u32, u32, u32)> {
+        let entry = self.jobs.get(at)?;
+        if !is_even(entry) {
             return None;
         }
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
         // Prefer the node with most of its replicas, then the fullest node, then the highest index.
-        let mut candidates: Vec<(u32, u32)> = job
+        let mut candidates: Vec<(u32, u32)> = entry
             .items
             .iter()
             .enumerate()
@@ -75,27 +75,27 @@ impl Scheduler {
         // One replica per node represents all replicas there.
         candidates.dedup_by_key(|(_, node)| *node);
         for (position, from) in candidates {
-            let item = &job.items[position as usize];
+            let item = &entry.items[position as usize];
             view.remove(from);
-            let old = view.score(&self.nodes, job, item, from);
-            let here = self.nodes.loads[from as usize];
+            let old = view.score(&self.nodes, entry, item, from);
+            let source = self.nodes.loads[from as usize];
             let own = view.own[from as usize];
             let fits = |to: &u32| {
                 *to != from
-                    && onto.is_none_or(|onto| onto.contains(&self.nodes.id(*to)))
-                    && view.refusal(&self.nodes, job, item, *to, false).is_none()
+                    && targets.is_none_or(|targets| targets.contains(&self.nodes.id(*to)))
+                    && view.refusal(&self.nodes, entry, item, *to, false).is_none()
             };
             let to = (0..self.nodes.loads.len() as u32)
                 .filter(fits)
-                .min_by_key(|to| view.score(&self.nodes, job, item, *to))
+                .min_by_key(|to| view.score(&self.nodes, entry, item, *to))
                 .filter(|to| {
-                    let new = view.score(&self.nodes, job, item, *to);
-                    let there = &self.nodes.loads[*to as usize];
-                    let request = job.request(item);
+                    let new = view.score(&self.nodes, entry, item, *to);
+                    let dest = &self.nodes.loads[*to as usize];
+                    let request = entry.request(item);
                     let evener = view.own[*to as usize] < own;
                     let lighter = view.own[*to as usize] == own
-                        && there.reserved_with(request) + WORTH
-                            <= here.reserved_with(&crate::Request::default());
+                        && dest.reserved_with(request) + WORTH
+                            <= source.reserved_with(&crate::Request::default());
                     new.broken <= old.broken
                         && new.branches <= old.branches
                         && (evener || lighter || new.branches < old.branches)
@@ -110,8 +110,8 @@ impl Scheduler {
 }
 
 /// Returns whether an object's replicas should be spread evenly.
-fn is_even(job: &WorkloadEntry) -> bool {
-    let rules = &job.workload.rules;
+fn is_even(entry: &WorkloadEntry) -> bool {
+    let rules = &entry.workload.rules;
     let spread = matches!(rules.mode, Mode::Uniform | Mode::Ranked(Strategy::Spread));
     let levelled =
         !rules.spread_over.is_empty() && matches!(rules.mode, Mode::Ranked(Strategy::Binpack));

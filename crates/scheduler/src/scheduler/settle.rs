@@ -47,10 +47,10 @@ impl Scheduler {
     /// Schedules everything affected by the changes since the last call. Returns the decisions that
     /// changed, sorted by replica.
     pub fn settle(&mut self, now: Timestamp) -> Vec<Change> {
-        while let Some((time, job)) = self.timers.first().copied().filter(|(time, _)| *time <= now)
+        while let Some((time, entry)) = self.timers.first().copied().filter(|(time, _)| *time <= now)
         {
-            self.timers.remove(&(time, job));
-            self.dirty.insert(job);
+            self.timers.remove(&(time, entry));
+            self.dirty.insert(entry);
         }
         let mut pass =
             Pass { now, changes: Vec::new(), queue: BTreeSet::new(), left: BTreeMap::new() };
@@ -86,8 +86,8 @@ impl Scheduler {
             self.retry(&order, &mut pass);
         }
         for at in order {
-            let unsettled = self.jobs.get(at).is_some_and(|job| {
-                job.items.iter().any(|item| !matches!(item.decision, Some(Decision::Node(_))))
+            let unsettled = self.jobs.get(at).is_some_and(|entry| {
+                entry.items.iter().any(|item| !matches!(item.decision, Some(Decision::Node(_))))
             });
             if unsettled {
                 self.unsettled.insert(at);
@@ -108,13 +108,13 @@ impl Scheduler {
     /// for [`Verdict::Improve`].
     fn classify(&mut self, at: u32, pass: &mut Pass) -> Vec<(u32, bool)> {
         if !self.timers.is_empty() {
-            self.timers.retain(|(_, job)| *job != at);
+            self.timers.retain(|(_, entry)| *entry != at);
         }
         self.fill(at, pass);
-        let Some(job) = self.jobs.get(at) else { return Vec::new() };
-        let mut verdicts = Vec::with_capacity(job.items.len());
-        for item in &job.items {
-            let (verdict, timer) = verdict(&self.nodes, job, item, pass.now);
+        let Some(entry) = self.jobs.get(at) else { return Vec::new() };
+        let mut verdicts = Vec::with_capacity(entry.items.len());
+        for item in &entry.items {
+            let (verdict, timer) = verdict(&self.nodes, entry, item, pass.now);
             if let Some(timer) = timer {
                 self.timers.insert((timer, at));
             }
@@ -128,11 +128,11 @@ impl Scheduler {
                 Verdict::Check => checks.push((position, false)),
                 Verdict::Improve => checks.push((position, true)),
                 Verdict::Place => {
-                    let seat = (at, position);
-                    let node = self.uncount(seat);
+                    let replica = (at, position);
+                    let node = self.uncount(replica);
                     let runs_on = node.filter(|node| self.nodes.may_keep_running(*node));
-                    pass.left.extend(runs_on.map(|node| (seat, node)));
-                    pass.queue.insert(seat);
+                    pass.left.extend(runs_on.map(|node| (replica, node)));
+                    pass.queue.insert(replica);
                 }
             }
         }
@@ -141,41 +141,41 @@ impl Scheduler {
 
     /// Adds replicas that are missing and removes those beyond the count.
     fn fill(&mut self, at: u32, pass: &mut Pass) {
-        let Some(job) = self.jobs.get(at) else { return };
-        let wanted: Vec<u32> = if job.workload.rules.is_global() {
-            let view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
+        let Some(entry) = self.jobs.get(at) else { return };
+        let wanted: Vec<u32> = if entry.workload.rules.is_global() {
+            let view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
             let wanted = self.nodes.members().filter(|&node| {
                 let index = self.nodes.id(node) as u32;
-                let there = job.items.iter().find(|item| item.index == index);
-                let stays = there.is_some_and(|item| {
+                let existing = entry.items.iter().find(|item| item.index == index);
+                let stays = existing.is_some_and(|item| {
                     let fixed = item.held.is_some()
-                        || (!item.changed && job.workload.rules.reschedule != Reschedule::Always);
+                        || (!item.changed && entry.workload.rules.reschedule != Reschedule::Always);
                     // A node that is down keeps its replica until the node is removed or drained.
-                    let open = item.done
+                    let may_stay = item.done
                         || self
                             .nodes
                             .info(node)
                             .is_some_and(|info| info.availability != Availability::Drain);
-                    item.node == Some(node) && open && (fixed || view.suits(node))
+                    item.node == Some(node) && may_stay && (fixed || view.suits(node))
                 });
                 stays || (self.nodes.loads[node as usize].accepts && view.suits(node))
             });
             wanted.map(|node| self.nodes.id(node) as u32).collect()
         } else {
-            (1..=job.workload.rules.replicas).collect()
+            (1..=entry.workload.rules.replicas).collect()
         };
-        if job.items.iter().map(|item| item.index).eq(wanted.iter().copied()) {
+        if entry.items.iter().map(|item| item.index).eq(wanted.iter().copied()) {
             return;
         }
         // Positions change, so recount all replicas.
-        let old = job.items.len() as u32;
-        let nodes: Vec<Option<u32>> = job.items.iter().map(|item| item.node).collect();
+        let old = entry.items.len() as u32;
+        let nodes: Vec<Option<u32>> = entry.items.iter().map(|item| item.node).collect();
         for position in 0..old {
             self.uncount((at, position));
         }
-        let Some(job) = self.jobs.get_mut(at) else { return };
+        let Some(entry) = self.jobs.get_mut(at) else { return };
         let mut items = Vec::with_capacity(wanted.len());
-        let mut before = std::mem::take(&mut job.items).into_iter().zip(nodes).peekable();
+        let mut before = std::mem::take(&mut entry.items).into_iter().zip(nodes).peekable();
         let mut dropped = Vec::new();
         for index in wanted {
             while let Some((item, _)) = before.next_if(|(item, _)| item.index < index) {
@@ -184,18 +184,18 @@ impl Scheduler {
             match before.next_if(|(item, _)| item.index == index) {
                 Some(kept) => items.push(kept),
                 None => {
-                    let data_on = job.data.remove(&index);
+                    let data_on = entry.data.remove(&index);
                     items.push((ReplicaEntry { index, data_on, ..ReplicaEntry::default() }, None));
                 }
             }
         }
         dropped.extend(before.map(|(item, _)| item));
         for item in dropped {
-            job.data.extend(item.data_on.map(|node| (item.index, node)));
-            pass.changes.push(Change { key: job.key(&item), decision: None });
+            entry.data.extend(item.data_on.map(|node| (item.index, node)));
+            pass.changes.push(Change { key: entry.key(&item), decision: None });
         }
         let nodes: Vec<Option<u32>> = items.iter().map(|(_, node)| *node).collect();
-        job.items = items.into_iter().map(|(item, _)| item).collect();
+        entry.items = items.into_iter().map(|(item, _)| item).collect();
         for (position, node) in nodes.into_iter().enumerate() {
             if let Some(node) = node {
                 self.count((at, position as u32), node);
@@ -204,43 +204,43 @@ impl Scheduler {
     }
 
     /// Re-evaluates the nodes of replicas that were classified for a check.
-    fn check(&mut self, at: u32, found: &[(u32, bool)], pass: &mut Pass) {
-        let Some(job) = self.jobs.get(at) else { return };
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
-        for &(position, improve) in found {
-            let seat = (at, position);
-            let Some(node) = self.uncount(seat) else { continue };
+    fn check(&mut self, at: u32, checks: &[(u32, bool)], pass: &mut Pass) {
+        let Some(entry) = self.jobs.get(at) else { return };
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+        for &(position, improve) in checks {
+            let replica = (at, position);
+            let Some(node) = self.uncount(replica) else { continue };
             view.remove(node);
-            let Some(job) = self.jobs.get(at) else { return };
-            let item = &*self.bound(&job.items[position as usize]);
-            let chunked = matches!(job.workload.rules.mode, Mode::Specific(_) | Mode::Uniform);
-            let chunked = chunked || job.workload.rules.mode == Mode::Home;
+            let Some(entry) = self.jobs.get(at) else { return };
+            let item = &*self.bound(&entry.items[position as usize]);
+            let chunked = matches!(entry.workload.rules.mode, Mode::Specific(_) | Mode::Uniform);
+            let chunked = chunked || entry.workload.rules.mode == Mode::Home;
             // Applying a definition restores exact chunks: a replica moves to its chunk's node if
             // that fits.
-            let elsewhere = !improve
+            let should_move = !improve
                 && chunked
-                && view.desired(&self.nodes, &job.workload.rules, item.index).is_some_and(|it| {
-                    it != node && view.refusal(&self.nodes, job, item, it, false).is_none()
+                && view.desired(&self.nodes, &entry.workload.rules, item.index).is_some_and(|it| {
+                    it != node && view.refusal(&self.nodes, entry, item, it, false).is_none()
                 });
-            let refusal = view.refusal(&self.nodes, job, item, node, true);
-            let stays = match (elsewhere, refusal) {
+            let refusal = view.refusal(&self.nodes, entry, item, node, true);
+            let outcome = match (should_move, refusal) {
                 (false, None) => Some((node, Decision::Node(self.nodes.id(node)))),
-                (_, Some(refusal)) if improve => Some(match view.best(&self.nodes, job, item) {
+                (_, Some(refusal)) if improve => Some(match view.best(&self.nodes, entry, item) {
                     Some(better) => (better, Decision::Node(self.nodes.id(better))),
                     // A node that no longer fits is better than none.
-                    None => (node, self.unfit(job, node, refusal)),
+                    None => (node, self.unfit(entry, node, refusal)),
                 }),
                 _ => None,
             };
-            match stays {
+            match outcome {
                 Some((node, decision)) => {
-                    self.count(seat, node);
+                    self.count(replica, node);
                     view.add(node);
-                    self.record_decision(seat, decision, pass);
+                    self.record_decision(replica, decision, pass);
                 }
                 None => {
-                    pass.queue.insert(seat);
-                    pass.left.insert(seat, node);
+                    pass.queue.insert(replica);
+                    pass.left.insert(replica, node);
                 }
             }
         }
@@ -250,16 +250,16 @@ impl Scheduler {
     /// they share.
     fn bound<'a>(&self, item: &'a ReplicaEntry) -> Cow<'a, ReplicaEntry> {
         match self.nodes.maker(&item.makes) {
-            maker @ Some(_) if item.data_on.is_none() => {
-                Cow::Owned(ReplicaEntry { data_on: maker, ..item.clone() })
+            creator @ Some(_) if item.data_on.is_none() => {
+                Cow::Owned(ReplicaEntry { data_on: creator, ..item.clone() })
             }
             _ => Cow::Borrowed(item),
         }
     }
 
-    fn unfit(&self, job: &WorkloadEntry, node: u32, refusal: Refusal) -> Decision {
-        let words = words(&self.nodes, job, None);
-        let why = words.refused(refusal).message;
+    fn unfit(&self, entry: &WorkloadEntry, node: u32, refusal: Refusal) -> Decision {
+        let formatter = words(&self.nodes, entry, None);
+        let why = formatter.refused(refusal).message;
         let text = format!("node {} no longer fits: it {why}; no other node fits", self.name(node));
         let reason = Reason::new(UNSCHEDULABLE, text);
         Decision::Waiting { node: self.nodes.id(node), reason }
@@ -269,75 +269,75 @@ impl Scheduler {
     fn place(&mut self, at: u32, pass: &mut Pass) -> bool {
         let positions: Vec<u32> =
             pass.queue.range((at, 0)..=(at, u32::MAX)).map(|(_, position)| *position).collect();
-        let Some(job) = self.jobs.get(at).filter(|_| !positions.is_empty()) else { return false };
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
-        let mut items = positions.iter().map(|position| &job.items[*position as usize]);
+        let Some(entry) = self.jobs.get(at).filter(|_| !positions.is_empty()) else { return false };
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+        let mut items = positions.iter().map(|position| &entry.items[*position as usize]);
         let first = items.next();
-        let equal = first
+        let identical = first
             .into_iter()
             .chain(items)
             .all(|item| item.held.is_none() && item.data_on.is_none() && item.makes.is_empty());
         let mut ranking = first
-            .filter(|_| equal && positions.len() > 2)
-            .and_then(|item| Ranking::new(&view, &self.nodes, job, item));
+            .filter(|_| identical && positions.len() > 2)
+            .and_then(|item| Ranking::new(&view, &self.nodes, entry, item));
         // Replicas of one object are rejected for the same reasons until one is placed, so cache
         // the message.
-        let mut refused: Option<(Option<u64>, String)> = None;
+        let mut last_refusal: Option<(Option<u64>, String)> = None;
         let mut placed = false;
         for position in positions {
-            let seat = (at, position);
-            let Some(job) = self.jobs.get(at) else { break };
-            let item = &job.items[position as usize];
+            let replica = (at, position);
+            let Some(entry) = self.jobs.get(at) else { break };
+            let item = &entry.items[position as usize];
             // `keep` decides later whether such a replica becomes pending or stays where it runs.
-            let may_stay = pass.left.contains_key(&seat);
+            let may_stay = pass.left.contains_key(&replica);
             if let Some(reason) = item.hold.clone() {
                 if !may_stay {
-                    self.record_decision(seat, Decision::Pending(reason), pass);
+                    self.record_decision(replica, Decision::Pending(reason), pass);
                 }
                 continue;
             }
-            let rules = &job.workload.rules;
+            let rules = &entry.workload.rules;
             let item = self.bound(item);
             let (item, data_on) = (&*item, item.data_on);
-            let alike = item.held.is_none() && !rules.is_global();
-            if let Some((_, text)) = refused.as_ref().filter(|(data, _)| alike && *data == data_on)
+            let cacheable = item.held.is_none() && !rules.is_global();
+            if let Some((_, text)) = last_refusal.as_ref().filter(|(data, _)| cacheable && *data == data_on)
             {
                 if may_stay {
                     continue;
                 }
                 let decision = Decision::Pending(Reason::new(UNSCHEDULABLE, text));
-                self.record_decision(seat, decision, pass);
+                self.record_decision(replica, decision, pass);
                 continue;
             }
             let desired = view
                 .desired(&self.nodes, rules, item.index)
-                .filter(|it| view.refusal(&self.nodes, job, item, *it, false).is_none());
+                .filter(|it| view.refusal(&self.nodes, entry, item, *it, false).is_none());
             let found = desired.or_else(|| match &mut ranking {
-                Some(ranking) => ranking.take(&view, &self.nodes, job, item),
-                None => view.best(&self.nodes, job, item),
+                Some(ranking) => ranking.take(&view, &self.nodes, entry, item),
+                None => view.best(&self.nodes, entry, item),
             });
             match found {
                 Some(node) => {
                     let id = self.nodes.id(node);
-                    self.count(seat, node);
+                    self.count(replica, node);
                     view.add(node);
-                    if let (Some(ranking), Some(job)) = (&mut ranking, self.jobs.get(at)) {
-                        let item = &job.items[position as usize];
-                        ranking.update(&view, &self.nodes, job, item, node);
+                    if let (Some(ranking), Some(entry)) = (&mut ranking, self.jobs.get(at)) {
+                        let item = &entry.items[position as usize];
+                        ranking.update(&view, &self.nodes, entry, item, node);
                     }
-                    self.record_decision(seat, Decision::Node(id), pass);
-                    pass.queue.remove(&seat);
-                    refused = None;
+                    self.record_decision(replica, Decision::Node(id), pass);
+                    pass.queue.remove(&replica);
+                    last_refusal = None;
                     placed = true;
                 }
                 None => {
-                    let text = self.refused(&view, job, item);
-                    if alike {
-                        refused = Some((data_on, text.clone()));
+                    let text = self.refused(&view, entry, item);
+                    if cacheable {
+                        last_refusal = Some((data_on, text.clone()));
                     }
                     if !may_stay {
                         self.record_decision(
-                            seat,
+                            replica,
                             Decision::Pending(Reason::new(UNSCHEDULABLE, text)),
                             pass,
                         );
@@ -352,31 +352,31 @@ impl Scheduler {
     /// unsatisfiable rule must not stop a workload such as a database.
     fn keep(&mut self, at: u32, pass: &mut Pass) {
         let queue = pass.queue.range((at, 0)..=(at, u32::MAX));
-        let seats: Vec<(ReplicaRef, u32)> =
-            queue.filter_map(|seat| Some((*seat, *pass.left.get(seat)?))).collect();
-        let Some(job) = self.jobs.get(at).filter(|_| !seats.is_empty()) else { return };
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, job, &mut self.cache);
-        for (seat, node) in seats {
-            let Some(job) = self.jobs.get(at) else { return };
-            let item = self.bound(&job.items[seat.1 as usize]).into_owned();
-            let stays = view.can_run(&self.nodes, job, &item, node);
+        let replicas: Vec<(ReplicaRef, u32)> =
+            queue.filter_map(|replica| Some((*replica, *pass.left.get(replica)?))).collect();
+        let Some(entry) = self.jobs.get(at).filter(|_| !replicas.is_empty()) else { return };
+        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+        for (replica, node) in replicas {
+            let Some(entry) = self.jobs.get(at) else { return };
+            let item = self.bound(&entry.items[replica.1 as usize]).into_owned();
+            let stays = view.can_run(&self.nodes, entry, &item, node);
             let decision = match item.hold.clone() {
-                Some(hold) if stays => {
-                    Decision::Waiting { node: self.nodes.id(node), reason: hold }
+                Some(blocked) if stays => {
+                    Decision::Waiting { node: self.nodes.id(node), reason: blocked }
                 }
-                Some(hold) => Decision::Pending(hold),
-                None if stays => self.misplaced(&view, job, &item, node),
+                Some(blocked) => Decision::Pending(blocked),
+                None if stays => self.misplaced(&view, entry, &item, node),
                 None => {
-                    let text = self.refused(&view, job, &item);
+                    let text = self.refused(&view, entry, &item);
                     Decision::Pending(Reason::new(UNSCHEDULABLE, text))
                 }
             };
             if stays {
-                self.count(seat, node);
+                self.count(replica, node);
                 view.add(node);
-                pass.queue.remove(&seat);
+                pass.queue.remove(&replica);
             }
-            self.record_decision(seat, decision, pass);
+            self.record_decision(replica, decision, pass);
         }
     }
 
@@ -384,7 +384,7 @@ impl Scheduler {
     fn misplaced(
         &self,
         view: &NodeEvaluator,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
         node: u32,
     ) -> Decision {
@@ -392,15 +392,15 @@ impl Scheduler {
         if availability == Some(Availability::Drain) {
             let others = match self.nodes.members().count() {
                 1 => "the cluster has no other node".to_owned(),
-                _ => format!("no other node fits: {}", self.refused(view, job, item)),
+                _ => format!("no other node fits: {}", self.refused(view, entry, item)),
             };
             let text = format!("node {} is drained, and {others}", self.name(node));
             let reason = Reason::new(Assignment::STAYS_ON_DRAINED, text);
             return Decision::Waiting { node: self.nodes.id(node), reason };
         }
-        match view.refusal(&self.nodes, job, item, node, true) {
+        match view.refusal(&self.nodes, entry, item, node, true) {
             None => Decision::Node(self.nodes.id(node)),
-            Some(refusal) => self.unfit(job, node, refusal),
+            Some(refusal) => self.unfit(entry, node, refusal),
         }
     }
 
@@ -408,16 +408,16 @@ impl Scheduler {
     pub(super) fn refused(
         &self,
         view: &NodeEvaluator,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
     ) -> String {
         let mut refusals: Vec<Refusal> = self
             .nodes
             .members()
-            .filter_map(|node| view.refusal(&self.nodes, job, item, node, false))
+            .filter_map(|node| view.refusal(&self.nodes, entry, item, node, false))
             .collect();
         refusals.sort_unstable();
-        words(&self.nodes, job, Some(item)).counted(&refusals)
+        words(&self.nodes, entry, Some(item)).counted(&refusals)
     }
 
     /// Retries queued replicas with affinities, which newly placed replicas may satisfy.
@@ -425,11 +425,11 @@ impl Scheduler {
         loop {
             let mut placed = false;
             for &at in order {
-                let waits = pass.queue.range((at, 0)..=(at, u32::MAX)).next().is_some();
-                let hopeful = self.jobs.get(at).is_some_and(|job| {
-                    job.workload.rules.affinity.iter().any(|it| !it.anti && !it.soft)
+                let is_queued = pass.queue.range((at, 0)..=(at, u32::MAX)).next().is_some();
+                let has_affinity = self.jobs.get(at).is_some_and(|entry| {
+                    entry.workload.rules.affinity.iter().any(|it| !it.anti && !it.soft)
                 });
-                placed |= waits && hopeful && self.place(at, pass);
+                placed |= is_queued && has_affinity && self.place(at, pass);
             }
             if !placed {
                 return;
@@ -437,33 +437,33 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn count(&mut self, seat: ReplicaRef, node: u32) {
-        let Some(job) = self.jobs.get_mut(seat.0) else { return };
-        let item = &mut job.items[seat.1 as usize];
+    pub(super) fn count(&mut self, replica: ReplicaRef, node: u32) {
+        let Some(entry) = self.jobs.get_mut(replica.0) else { return };
+        let item = &mut entry.items[replica.1 as usize];
         item.node = Some(node);
         self.nodes.begin_making(node, &item.makes);
-        self.nodes.add(node, seat, job.request(&job.items[seat.1 as usize]));
+        self.nodes.add(node, replica, entry.request(&entry.items[replica.1 as usize]));
     }
 
     /// Releases a replica's reservations and returns the node it was counted on.
-    pub(super) fn uncount(&mut self, seat: ReplicaRef) -> Option<u32> {
-        let job = self.jobs.get_mut(seat.0)?;
-        let node = job.items[seat.1 as usize].node.take()?;
-        let item = &job.items[seat.1 as usize];
-        self.nodes.remove(node, seat, job.request(item));
+    pub(super) fn uncount(&mut self, replica: ReplicaRef) -> Option<u32> {
+        let entry = self.jobs.get_mut(replica.0)?;
+        let node = entry.items[replica.1 as usize].node.take()?;
+        let item = &entry.items[replica.1 as usize];
+        self.nodes.remove(node, replica, entry.request(item));
         self.nodes.end_making(node, &item.makes);
         Some(node)
     }
 
-    fn record_decision(&mut self, seat: ReplicaRef, decision: Decision, pass: &mut Pass) {
-        let Some(job) = self.jobs.get_mut(seat.0) else { return };
-        let item = &mut job.items[seat.1 as usize];
+    fn record_decision(&mut self, replica: ReplicaRef, decision: Decision, pass: &mut Pass) {
+        let Some(entry) = self.jobs.get_mut(replica.0) else { return };
+        let item = &mut entry.items[replica.1 as usize];
         item.changed = false;
         item.misplaced = decision.node().is_some()
             && decision.reason().is_some_and(|reason| reason.code == UNSCHEDULABLE);
         if item.decision.as_ref() != Some(&decision) {
             item.decision = Some(decision.clone());
-            let key = job.key(&job.items[seat.1 as usize]);
+            let key = entry.key(&entry.items[replica.1 as usize]);
             pass.changes.push(Change { key, decision: Some(decision) });
         }
     }
@@ -482,15 +482,15 @@ fn name(nodes: &Nodes, node: u32) -> String {
 
 pub(super) fn words<'a>(
     nodes: &Nodes,
-    job: &'a WorkloadEntry,
+    entry: &'a WorkloadEntry,
     item: Option<&'a ReplicaEntry>,
 ) -> RefusalFormatter<'a> {
-    let request = item.map_or(&job.workload.rules.request, |item| job.request(item));
+    let request = item.map_or(&entry.workload.rules.request, |item| entry.request(item));
     RefusalFormatter {
-        rules: &job.workload.rules,
-        origin: match nodes.find(job.workload.home) {
+        rules: &entry.workload.rules,
+        origin: match nodes.find(entry.workload.home) {
             Some(node) => name(nodes, node),
-            None => format!("node {}", job.workload.home),
+            None => format!("node {}", entry.workload.home),
         },
         cpu_millis: request.cpu_millis,
         memory: request.memory,
@@ -500,33 +500,33 @@ pub(super) fn words<'a>(
 /// Classifies a replica and returns when its grace period ends, if one is running.
 fn verdict(
     nodes: &Nodes,
-    job: &WorkloadEntry,
+    entry: &WorkloadEntry,
     item: &ReplicaEntry,
     now: Timestamp,
 ) -> (Verdict, Option<Timestamp>) {
     let Some(node) = item.node else { return (Verdict::Place, None) };
-    let rules = &job.workload.rules;
+    let rules = &entry.workload.rules;
     let id = nodes.id(node);
     // A finished replica does not run again, even if its node is lost, drained or removed.
     if item.done {
         return (Verdict::Stay(Decision::Node(id)), None);
     }
     let Some(info) = nodes.info(node) else { return (Verdict::Place, None) };
-    let waits_with = |code: &str, why: String| {
+    let wait_with = |code: &str, why: String| {
         let reason = Reason::new(code, format!("node {} {why}", name(nodes, node)));
         Verdict::Stay(Decision::Waiting { node: id, reason })
     };
-    let waits = |why: String| waits_with(NODE_UNAVAILABLE, why);
-    let never = rules.reschedule == Reschedule::Never && (!item.changed || item.held.is_some());
+    let wait = |why: String| wait_with(NODE_UNAVAILABLE, why);
+    let never_moves = rules.reschedule == Reschedule::Never && (!item.changed || item.held.is_some());
     if info.health == Health::Down {
         if rules.is_global() {
-            return (waits("is down".to_owned()), None);
+            return (wait("is down".to_owned()), None);
         }
         if item.data_on == Some(id) {
-            return (waits("is down and holds the replica's volume data".to_owned()), None);
+            return (wait("is down and holds the replica's volume data".to_owned()), None);
         }
-        if never {
-            return (waits("is down, and `reschedule` is `never`".to_owned()), None);
+        if never_moves {
+            return (wait("is down, and `reschedule` is `never`".to_owned()), None);
         }
         let grace = SignedDuration::try_from(rules.grace).unwrap_or(SignedDuration::MAX);
         let until = info.down_since.unwrap_or(now).saturating_add(grace);
@@ -536,18 +536,18 @@ fn verdict(
                 "is down; the replica is rescheduled after {} of downtime",
                 GoDuration(rules.grace)
             );
-            return (waits(text), Some(until));
+            return (wait(text), Some(until));
         }
         return (Verdict::Place, None);
     }
     if info.availability == Availability::Drain {
-        let verdict = if never {
+        let verdict = if never_moves {
             let code = if info.stops_all {
                 Assignment::STAYS_ON_STOPPED
             } else {
                 Assignment::STAYS_ON_DRAINED
             };
-            waits_with(code, "is drained, and `reschedule` is `never`".to_owned())
+            wait_with(code, "is drained, and `reschedule` is `never`".to_owned())
         } else {
             Verdict::Place
         };
@@ -562,7 +562,7 @@ fn verdict(
         Verdict::Check
     } else if rules.reschedule == Reschedule::Always
         || item.misplaced
-        || (job.workload.blocked.contains(&id) && !never)
+        || (entry.workload.blocked.contains(&id) && !never_moves)
     {
         Verdict::Improve
     } else {

@@ -68,13 +68,13 @@ impl Cache {
         if self.open.len() >= MOST_CACHED {
             self.open.clear();
         }
-        let open = nodes.members().filter(|at| {
+        let active = nodes.members().filter(|at| {
             statics[*at as usize].refused.is_none()
                 && nodes.info(*at).is_some_and(crate::Node::is_active)
         });
-        let made: Arc<[u64]> = open.map(|at| nodes.id(at)).collect();
-        self.open.insert(rules.tests_key.clone(), Arc::clone(&made));
-        made
+        let computed: Arc<[u64]> = active.map(|at| nodes.id(at)).collect();
+        self.open.insert(rules.tests_key.clone(), Arc::clone(&computed));
+        computed
     }
 
     fn statics(&mut self, nodes: &Nodes, rules: &Rules) -> Arc<Vec<ConstraintResult>> {
@@ -86,9 +86,9 @@ impl Cache {
         if self.statics.len() >= MOST_CACHED {
             self.statics.clear();
         }
-        let made = Arc::new(statics(nodes, rules));
-        self.statics.insert(rules.tests_key.clone(), Arc::clone(&made));
-        made
+        let computed = Arc::new(statics(nodes, rules));
+        self.statics.insert(rules.tests_key.clone(), Arc::clone(&computed));
+        computed
     }
 
     fn branches(&mut self, nodes: &Nodes, rules: &Rules) -> Arc<Vec<Branches>> {
@@ -100,9 +100,9 @@ impl Cache {
         if self.branches.len() >= MOST_CACHED {
             self.branches.clear();
         }
-        let made = Arc::new(branches(nodes, rules));
-        self.branches.insert(rules.spread_over.clone(), Arc::clone(&made));
-        made
+        let computed = Arc::new(branches(nodes, rules));
+        self.branches.insert(rules.spread_over.clone(), Arc::clone(&computed));
+        computed
     }
 }
 
@@ -147,12 +147,12 @@ struct Term {
 impl NodeEvaluator {
     pub(super) fn new(
         nodes: &Nodes,
-        jobs: &Jobs,
+        workloads: &Jobs,
         at: u32,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         cache: &mut Cache,
     ) -> Self {
-        let rules = &job.workload.rules;
+        let rules = &entry.workload.rules;
         let count = nodes.loads.len();
         let statics = cache.statics(nodes, rules);
         let branches = cache.branches(nodes, rules);
@@ -174,11 +174,11 @@ impl NodeEvaluator {
                 counts: vec![0; count],
                 total: 0,
             };
-            for meant in jobs.matching(target) {
-                if meant == at {
+            for matched in workloads.matching(target) {
+                if matched == at {
                     // Counted by `add`, together with `own`.
                     term.own = true;
-                } else if let Some(other) = jobs.get(meant) {
+                } else if let Some(other) = workloads.get(matched) {
                     for node in other.items.iter().filter_map(|item| item.node) {
                         term.counts[node as usize] += 1;
                         term.total += 1;
@@ -187,25 +187,25 @@ impl NodeEvaluator {
             }
             view.terms.push(term);
         }
-        let guards = jobs.anti_affine_to(at);
+        let guards = workloads.anti_affine_to(at);
         if !guards.is_empty() {
             view.guarded = vec![false; count];
-            for guard in guards.iter().filter_map(|it| jobs.get(*it)) {
+            for guard in guards.iter().filter_map(|it| workloads.get(*it)) {
                 for node in guard.items.iter().filter_map(|item| item.node) {
                     view.guarded[node as usize] = true;
                 }
             }
         }
-        for node in job.items.iter().filter_map(|item| item.node) {
+        for node in entry.items.iter().filter_map(|item| item.node) {
             view.add(node);
         }
         match &rules.mode {
             Mode::Home => {
                 view.home = nodes
-                    .find(job.workload.home)
+                    .find(entry.workload.home)
                     .filter(|home| nodes.info(*home).is_some_and(crate::Node::is_active))
-                    .filter(|_| !job.workload.blocked.contains(&job.workload.home));
-                view.targets = [job.workload.home].into();
+                    .filter(|_| !entry.workload.blocked.contains(&entry.workload.home));
+                view.targets = [entry.workload.home].into();
             }
             Mode::Specific(agents) => view.targets = agents.as_slice().into(),
             Mode::Uniform => view.targets = cache.open(nodes, rules, &view.statics),
@@ -253,12 +253,12 @@ impl NodeEvaluator {
     pub(super) fn refusal(
         &self,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
         node: u32,
         staying: bool,
     ) -> Option<Refusal> {
-        let test = self.test(nodes, job, item, node, staying, ControlFlow::Break);
+        let test = self.test(nodes, entry, item, node, staying, ControlFlow::Break);
         match test {
             ControlFlow::Break(refusal) => Some(refusal),
             ControlFlow::Continue(()) => None,
@@ -270,11 +270,11 @@ impl NodeEvaluator {
     pub(super) fn can_run(
         &self,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
         node: u32,
     ) -> bool {
-        let test = self.test(nodes, job, item, node, true, |refusal| match refusal {
+        let test = self.test(nodes, entry, item, node, true, |refusal| match refusal {
             Refusal::Removed | Refusal::Down | Refusal::Data(_) | Refusal::Port(..) => {
                 ControlFlow::Break(refusal)
             }
@@ -287,19 +287,19 @@ impl NodeEvaluator {
     pub(super) fn refusals(
         &self,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
         node: u32,
         staying: bool,
     ) -> Vec<Refusal> {
         let mut found = Vec::new();
-        let _all = self.test(nodes, job, item, node, staying, |refusal| {
+        let _all = self.test(nodes, entry, item, node, staying, |refusal| {
             found.push(refusal);
             ControlFlow::Continue(())
         });
         // The cached result has only the first failed constraint.
         if let Some(info) = nodes.info(node) {
-            let rules = &job.workload.rules;
+            let rules = &entry.workload.rules;
             for (position, test) in rules.tests.iter().enumerate() {
                 let refusal = Refusal::Constraint(position as u16);
                 if !test.soft && !test.holds(info) && !found.contains(&refusal) {
@@ -318,7 +318,7 @@ impl NodeEvaluator {
     fn test(
         &self,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
         node: u32,
         staying: bool,
@@ -326,9 +326,9 @@ impl NodeEvaluator {
     ) -> ControlFlow<Refusal> {
         let at = node as usize;
         let load = &nodes.loads[at];
-        let rules = &*job.workload.rules;
-        let request = job.request(item);
-        if !self.allowed(job, item, node, load) {
+        let rules = &*entry.workload.rules;
+        let request = entry.request(item);
+        if !self.allowed(entry, item, node, load) {
             refuse(Refusal::Elsewhere)?;
         }
         if !load.accepts
@@ -350,10 +350,10 @@ impl NodeEvaluator {
         if self.guarded.get(at).copied().unwrap_or_default() {
             refuse(Refusal::Guarded)?;
         }
-        if job.workload.blocked.contains(&load.id) {
+        if entry.workload.blocked.contains(&load.id) {
             refuse(Refusal::Foreign)?;
         }
-        if rules.max_per_node.is_some_and(|most| self.own[at] >= most) {
+        if rules.max_per_node.is_some_and(|limit| self.own[at] >= limit) {
             refuse(Refusal::MaxPerNode)?;
         }
         if !request.ports.is_empty()
@@ -371,8 +371,8 @@ impl NodeEvaluator {
     }
 
     /// Returns whether the placement mode allows the replica on this node.
-    fn allowed(&self, job: &WorkloadEntry, item: &ReplicaEntry, node: u32, load: &Load) -> bool {
-        match &job.workload.rules.mode {
+    fn allowed(&self, entry: &WorkloadEntry, item: &ReplicaEntry, node: u32, load: &Load) -> bool {
+        match &entry.workload.rules.mode {
             // The data location, which has its own filter, overrides the home node.
             Mode::Home => item.data_on.is_some() || self.home.is_none_or(|home| home == node),
             Mode::Specific(agents) => agents.binary_search(&load.id).is_ok(),
@@ -386,62 +386,62 @@ impl NodeEvaluator {
     pub(super) fn score(
         &self,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
         node: u32,
     ) -> Score {
         let at = node as usize;
         let load = &nodes.loads[at];
-        let mut broken = self.statics[at].broken;
+        let mut violations = self.statics[at].broken;
         for term in self.terms.iter().filter(|term| term.soft) {
-            broken += u32::from(!term.holds(at));
+            violations += u32::from(!term.holds(at));
         }
         let mut branches = 0;
         for (counts, level) in self.counts.iter().zip(self.branches.iter()) {
             let count = counts[level.of[at] as usize];
             branches = branches << 16 | u64::from(count.min(0xffff));
         }
-        let request: &Request = job.request(item);
-        let rank = match job.workload.rules.mode {
+        let request: &Request = entry.request(item);
+        let rank = match entry.workload.rules.mode {
             Mode::Ranked(Strategy::Binpack) => !fullness(load, request),
-            Mode::Ranked(Strategy::Random) => mix(job.seed, item.index, load.id),
+            Mode::Ranked(Strategy::Random) => mix(entry.seed, item.index, load.id),
             _ => u64::from(self.own[at].min(0x7fff)) << 48 | fullness(load, request),
         };
-        Score { broken, branches, rank, id: load.id }
+        Score { broken: violations, branches, rank, id: load.id }
     }
 
     /// Returns the best node that fits.
     pub(super) fn best(
         &self,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
     ) -> Option<u32> {
-        let fits = |node: &u32| self.refusal(nodes, job, item, *node, false).is_none();
-        if let Some(only) = item.data_on {
-            return nodes.find(only).filter(fits);
+        let fits = |node: &u32| self.refusal(nodes, entry, item, *node, false).is_none();
+        if let Some(data_node) = item.data_on {
+            return nodes.find(data_node).filter(fits);
         }
         if let Some(home) = self.home {
             return Some(home).filter(fits);
         }
-        let mut best = Best { view: self, nodes, job, item, found: None };
-        let request = job.request(item);
-        match job.workload.rules.mode {
+        let mut best = Best { view: self, nodes, job: entry, item, found: None };
+        let request = entry.request(item);
+        match entry.workload.rules.mode {
             Mode::Ranked(Strategy::Random | Strategy::Global) => best.try_all(),
             // Branch counts take priority over rank, so the ordered index cannot prune.
             _ if self.counts.iter().flatten().any(|count| *count > 0) => best.try_all(),
             Mode::Ranked(Strategy::Binpack) => {
-                for (most, node) in nodes.order.fullest(request) {
+                for (upper, node) in nodes.order.fullest(request) {
                     // Fuller is better, and the replica count occupies the low bits.
-                    if best.is_beyond(!((most as u64 + 1) << RESERVED_SHIFT)) {
+                    if best.is_beyond(!((upper as u64 + 1) << RESERVED_SHIFT)) {
                         break;
                     }
                     best.try_one(node);
                 }
             }
             _ => {
-                for (least, node) in nodes.order.emptiest(request) {
-                    if best.is_beyond((least as u64) << RESERVED_SHIFT) {
+                for (lower, node) in nodes.order.emptiest(request) {
+                    if best.is_beyond((lower as u64) << RESERVED_SHIFT) {
                         break;
                     }
                     best.try_one(node);
@@ -469,16 +469,16 @@ impl Best<'_> {
     /// Evaluates a node. Cheap filters run first, and expensive ones only if the node would win.
     #[inline]
     fn try_one(&mut self, node: u32) {
-        let Self { view, nodes, job, item, .. } = *self;
+        let Self { view, nodes, job: entry, item, .. } = *self;
         let load = &nodes.loads[node as usize];
-        let request = job.request(item);
-        let room = load.free_cpu() >= request.cpu_millis && load.free_memory() >= request.memory;
-        if !load.accepts || !room || !view.suits(node) {
+        let request = entry.request(item);
+        let has_capacity = load.free_cpu() >= request.cpu_millis && load.free_memory() >= request.memory;
+        if !load.accepts || !has_capacity || !view.suits(node) {
             return;
         }
-        let score = view.score(nodes, job, item, node);
+        let score = view.score(nodes, entry, item, node);
         if self.found.as_ref().is_none_or(|(best, _)| score < *best)
-            && view.refusal(nodes, job, item, node, false).is_none()
+            && view.refusal(nodes, entry, item, node, false).is_none()
         {
             self.found = Some((score, node));
         }
@@ -502,21 +502,21 @@ impl Ranking {
     pub(super) fn new(
         view: &NodeEvaluator,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
     ) -> Option<Self> {
-        let mode = &job.workload.rules.mode;
-        let local = view.branches.is_empty()
+        let mode = &entry.workload.rules.mode;
+        let independent = view.branches.is_empty()
             && view.home.is_none()
             && view.terms.iter().all(|term| !term.own)
             && !matches!(mode, Mode::Ranked(Strategy::Random | Strategy::Global));
-        let open = |node: &u32| {
+        let is_eligible = |node: &u32| {
             let load = &nodes.loads[*node as usize];
             load.accepts && view.suits(*node)
         };
-        local.then(|| {
-            let all = (0..nodes.loads.len() as u32).filter(open);
-            Self(all.map(|node| Reverse((view.score(nodes, job, item, node), node))).collect())
+        independent.then(|| {
+            let all = (0..nodes.loads.len() as u32).filter(is_eligible);
+            Self(all.map(|node| Reverse((view.score(nodes, entry, item, node), node))).collect())
         })
     }
 
@@ -525,14 +525,14 @@ impl Ranking {
         &mut self,
         view: &NodeEvaluator,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
     ) -> Option<u32> {
         while let Some(Reverse((score, node))) = self.0.pop() {
             // Drop rejected nodes, since they only get fuller. Drop stale entries too: the heap has
             // a current one for that node.
-            if view.score(nodes, job, item, node) == score
-                && view.refusal(nodes, job, item, node, false).is_none()
+            if view.score(nodes, entry, item, node) == score
+                && view.refusal(nodes, entry, item, node, false).is_none()
             {
                 return Some(node);
             }
@@ -545,11 +545,11 @@ impl Ranking {
         &mut self,
         view: &NodeEvaluator,
         nodes: &Nodes,
-        job: &WorkloadEntry,
+        entry: &WorkloadEntry,
         item: &ReplicaEntry,
         node: u32,
     ) {
-        self.0.push(Reverse((view.score(nodes, job, item, node), node)));
+        self.0.push(Reverse((view.score(nodes, entry, item, node), node)));
     }
 }
 
@@ -589,19 +589,19 @@ fn statics(nodes: &Nodes, rules: &Rules) -> Vec<ConstraintResult> {
     let infos = || nodes.slots.iter().filter_map(|slot| slot.info.as_ref());
     let is_on_some_node = |name: &&String| infos().any(|it| it.external_networks.contains(*name));
     let networks: Vec<&String> = rules.external_networks.iter().filter(is_on_some_node).collect();
-    let one = |at: usize| {
+    let evaluate = |at: usize| {
         let Some(info) = &nodes.slots[at].info else {
             return ConstraintResult { refused: Some(Refusal::Removed), broken: 0 };
         };
         let missing = networks.iter().filter(|name| !info.external_networks.contains(**name));
-        let mut broken = missing.count() as u32;
+        let mut violations = missing.count() as u32;
         let mut refused = None;
         for (position, test) in rules.tests.iter().enumerate() {
             if test.holds(info) {
                 continue;
             }
             if test.soft {
-                broken += 1;
+                violations += 1;
             } else if refused.is_none() {
                 refused = Some(Refusal::Constraint(position as u16));
             }
@@ -609,9 +609,9 @@ fn statics(nodes: &Nodes, rules: &Rules) -> Vec<ConstraintResult> {
         if refused.is_none() && !platform_fits(rules, info) {
             refused = Some(Refusal::Platform);
         }
-        ConstraintResult { refused, broken }
+        ConstraintResult { refused, broken: violations }
     };
-    (0..nodes.loads.len()).map(one).collect()
+    (0..nodes.loads.len()).map(evaluate).collect()
 }
 
 fn platform_fits(rules: &Rules, info: &crate::Node) -> bool {
@@ -623,17 +623,17 @@ fn platform_fits(rules: &Rules, info: &crate::Node) -> bool {
 fn branches(nodes: &Nodes, rules: &Rules) -> Vec<Branches> {
     let mut paths: Vec<String> = vec![String::new(); nodes.loads.len()];
     let mut levels = Vec::new();
-    for over in &rules.spread_over {
+    for level in &rules.spread_over {
         let mut known: BTreeMap<String, u32> = BTreeMap::new();
-        let mut of = Vec::with_capacity(paths.len());
-        for (path, slot) in paths.iter_mut().zip(&nodes.slots) {
-            let value = slot.info.as_ref().map(|it| attribute(it, over)).unwrap_or_default();
+        let mut by_node = Vec::with_capacity(paths.len());
+        for (path, node) in paths.iter_mut().zip(&nodes.slots) {
+            let value = node.info.as_ref().map(|it| attribute(it, level)).unwrap_or_default();
             path.push('\0');
             path.push_str(&value);
             let next = known.len() as u32;
-            of.push(*known.entry(path.clone()).or_insert(next));
+            by_node.push(*known.entry(path.clone()).or_insert(next));
         }
-        levels.push(Branches { of, count: known.len() });
+        levels.push(Branches { of: by_node, count: known.len() });
     }
     levels
 }

@@ -32,9 +32,9 @@ pub(super) async fn tokens(Reading(control): Reading) -> Result<Response, Failur
 pub(super) async fn create_token(
     State(api): State<Api>,
     caller: Caller,
-    Json(wanted): Json<TokenCreate>,
+    Json(request): Json<TokenCreate>,
 ) -> Result<Response, Failure> {
-    let created = api.control.create_token(&wanted, &caller.actor(), Timestamp::now()).await?;
+    let created = api.control.create_token(&request, &caller.actor(), Timestamp::now()).await?;
     Ok(json(StatusCode::OK, &created))
 }
 
@@ -50,11 +50,11 @@ pub(super) async fn delete_token(
 pub(super) async fn create_user(
     State(api): State<Api>,
     caller: Caller,
-    Json(wanted): Json<UserCreate>,
+    Json(request): Json<UserCreate>,
 ) -> Result<Response, Failure> {
     let (lifetime, actor) = (api.config.user_lifetime, caller.actor());
-    let made = api.control.create_user(&wanted, lifetime, &actor, Timestamp::now()).await?;
-    Ok(json(StatusCode::OK, &made))
+    let created = api.control.create_user(&request, lifetime, &actor, Timestamp::now()).await?;
+    Ok(json(StatusCode::OK, &created))
 }
 
 pub(super) async fn list(Reading(control): Reading) -> Result<Response, Failure> {

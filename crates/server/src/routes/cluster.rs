@@ -29,8 +29,8 @@ pub(super) async fn status(
     Reading(control): Reading,
 ) -> Result<Response, Failure> {
     let mut status = control.cluster_status().await?;
-    if let Some(reached) = Reachability::now(&api, &control).await {
-        reached.judge_members(&mut status);
+    if let Some(reachability) = Reachability::now(&api, &control).await {
+        reachability.judge_members(&mut status);
     }
     Ok(json(StatusCode::OK, &status))
 }
@@ -87,8 +87,8 @@ pub(super) async fn nodes(
     Reading(control): Reading,
 ) -> Result<Response, Failure> {
     let mut nodes = control.nodes().await?;
-    if let Some(reached) = Reachability::now(&api, &control).await {
-        reached.judge_nodes(&mut nodes.items);
+    if let Some(reachability) = Reachability::now(&api, &control).await {
+        reachability.judge_nodes(&mut nodes.items);
     }
     Ok(json(StatusCode::OK, &nodes))
 }
@@ -99,8 +99,8 @@ pub(super) async fn node(
     Path(path): Path<NodePath>,
 ) -> Result<Response, Failure> {
     let mut node = control.node(&path.node).await?;
-    if let Some(reached) = Reachability::now(&api, &control).await {
-        reached.judge_nodes(std::slice::from_mut(&mut node));
+    if let Some(reachability) = Reachability::now(&api, &control).await {
+        reachability.judge_nodes(std::slice::from_mut(&mut node));
     }
     Ok(json(StatusCode::OK, &node))
 }
@@ -122,8 +122,8 @@ pub(super) async fn remove_node(
 ) -> Result<Response, Failure> {
     let node = api.control.node(&path.node).await?;
     let (actor, now) = (caller.actor(), Timestamp::now());
-    let spared = Some(caller.identity().serial.as_str());
+    let keep_serial = Some(caller.identity().serial.as_str());
     let RemovedNode { revoked, kept, .. } =
-        api.control.remove_node(&path.node, query.force, &actor, now, spared).await?;
+        api.control.remove_node(&path.node, query.force, &actor, now, keep_serial).await?;
     Ok(json(StatusCode::OK, &NodeRemoved { node, revoked, kept }))
 }

@@ -15,8 +15,8 @@ use crate::{
 pub(super) async fn create_link(
     State(api): State<Api>,
     caller: Caller,
-    Json(wanted): Json<DashboardLinkCreate>,
+    Json(request): Json<DashboardLinkCreate>,
 ) -> Result<Response, Failure> {
-    let link = api.control.create_dashboard_link(&wanted, caller.identity(), Timestamp::now());
+    let link = api.control.create_dashboard_link(&request, caller.identity(), Timestamp::now());
     Ok(json(StatusCode::OK, &link.await?))
 }

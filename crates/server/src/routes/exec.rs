@@ -75,14 +75,14 @@ async fn open(
     let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
     let (mut parts, _) = request.into_parts();
     let upgrade =
-        WebSocketUpgrade::from_request_parts(&mut parts, &api).await.map_err(|refused| {
-            let message = format!("not a websocket request: {}", refused.body_text());
+        WebSocketUpgrade::from_request_parts(&mut parts, &api).await.map_err(|rejection| {
+            let message = format!("not a websocket request: {}", rejection.body_text());
             Failure::new(Code::BadRequest, message).hint("connect with a websocket over HTTP/1.1")
         })?;
-    let (replicas, handed_on) = (&api.runtime.replicas, caller.role().is_node());
+    let (replicas, is_forwarded) = (&api.runtime.replicas, caller.role().is_node());
     let session = match container {
-        Container::Running => replicas.exec(&replica, query, handed_on).await?,
-        Container::New => replicas.run(&replica, query, handed_on).await?,
+        Container::Running => replicas.exec(&replica, query, is_forwarded).await?,
+        Container::New => replicas.run(&replica, query, is_forwarded).await?,
     };
     let end = api.end(caller);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE).max_frame_size(MAX_MESSAGE);

@@ -35,14 +35,14 @@ pub(super) async fn push(
 ) -> Result<Response, Failure> {
     let actor = caller.actor();
     // Truncate the upload if the caller loses access; a partial archive is rejected.
-    let shut_out = Box::pin(async move { caller.invalidated().await });
-    let pieces = Body::into_data_stream(request.into_body());
-    let pieces = pieces.take_until(shut_out).map(|piece| {
-        piece.map_err(|error| {
+    let access_lost = Box::pin(async move { caller.invalidated().await });
+    let chunks = Body::into_data_stream(request.into_body());
+    let chunks = chunks.take_until(access_lost).map(|chunk| {
+        chunk.map_err(|error| {
             ApiError::new(Code::BadRequest, format!("failed to receive the image: {error}"))
         })
     });
-    Ok(json(StatusCode::OK, &api.runtime.images.push(&query, &actor, pieces.boxed()).await?))
+    Ok(json(StatusCode::OK, &api.runtime.images.push(&query, &actor, chunks.boxed()).await?))
 }
 
 pub(super) async fn forget(

@@ -40,9 +40,9 @@ pub(super) async fn backup(
     let size = file.metadata().await.map(|metadata| metadata.len());
     // Truncate the download if the caller loses access; the client detects this from
     // `Content-Length`.
-    let shut_out = async move { caller.invalidated().await };
-    let pieces = ReaderStream::with_capacity(file, 64 * 1024).take_until(Box::pin(shut_out));
-    let body = Body::from_stream(pieces);
+    let access_lost = async move { caller.invalidated().await };
+    let chunks = ReaderStream::with_capacity(file, 64 * 1024).take_until(Box::pin(access_lost));
+    let body = Body::from_stream(chunks);
     let mut response = typed(StatusCode::OK, "application/octet-stream", body);
     if let Ok(size) = size {
         response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(size));

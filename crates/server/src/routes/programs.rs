@@ -56,14 +56,14 @@ pub(super) async fn put(
     let actor = caller.actor();
     tracing::info!(node = %path.node, by = %actor.name, sha256 = %query.sha256, "receiving a new binary for a node");
     // Truncate the upload if the caller loses access.
-    let shut_out = Box::pin(async move { caller.invalidated().await });
-    let pieces = Body::into_data_stream(request.into_body());
-    let pieces = pieces.take_until(shut_out).map(|piece| {
-        piece.map_err(|error| {
+    let access_lost = Box::pin(async move { caller.invalidated().await });
+    let chunks = Body::into_data_stream(request.into_body());
+    let chunks = chunks.take_until(access_lost).map(|chunk| {
+        chunk.map_err(|error| {
             ApiError::new(Code::BadRequest, format!("failed to receive the binary: {error}"))
         })
     });
-    Ok(json(StatusCode::OK, &api.runtime.programs.put_program(id, &query, pieces.boxed()).await?))
+    Ok(json(StatusCode::OK, &api.runtime.programs.put_program(id, &query, chunks.boxed()).await?))
 }
 
 pub(super) async fn end(

@@ -26,10 +26,10 @@ pub(super) async fn list(Reading(control): Reading) -> Result<Response, Failure>
 pub(super) async fn place(
     State(api): State<Api>,
     caller: Caller,
-    Json(place): Json<VolumePlace>,
+    Json(request): Json<VolumePlace>,
 ) -> Result<Response, Failure> {
     let actor = caller.actor();
-    let done = api.control.place_volume(&place.volume, &place.node, &actor);
+    let done = api.control.place_volume(&request.volume, &request.node, &actor);
     Ok(json(StatusCode::OK, &done.await?))
 }
 

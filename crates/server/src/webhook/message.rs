@@ -15,11 +15,11 @@ pub(super) struct PayloadBuffer {
 
 impl PayloadBuffer {
     /// Appends a chunk, or discards the payload if it exceeds the limit.
-    pub(super) fn add(&mut self, part: &[u8]) {
-        if self.is_cut || self.bytes.len() + part.len() > KEPT {
+    pub(super) fn add(&mut self, chunk: &[u8]) {
+        if self.is_cut || self.bytes.len() + chunk.len() > KEPT {
             *self = Self { bytes: Vec::new(), is_cut: true };
         } else {
-            self.bytes.extend_from_slice(part);
+            self.bytes.extend_from_slice(chunk);
         }
     }
 
@@ -41,8 +41,8 @@ pub(super) fn addresses(message: &Value) -> Vec<String> {
         "web_url",
         "url",
     ];
-    let places = ["repository", "project"].map(|place| &message[place]);
-    let found = places.into_iter().flat_map(|place| FIELDS.map(|field| &place[field]));
+    let objects = ["repository", "project"].map(|object| &message[object]);
+    let found = objects.into_iter().flat_map(|object| FIELDS.map(|field| &object[field]));
     // Bitbucket Cloud has a link to its page, Bitbucket Data Center a list of clone addresses.
     let links = &message["repository"]["links"];
     let links = links["clone"].as_array().into_iter().flatten().chain([&links["html"]]);
@@ -57,12 +57,12 @@ pub(super) fn addresses(message: &Value) -> Vec<String> {
 pub(super) fn normalize_url(address: &str) -> String {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let is_url = rest.len() != address.len();
-    let (place, path) = match rest.split_once(if is_url { '/' } else { ':' }) {
-        Some((place, path)) => (place, path),
+    let (authority, path) = match rest.split_once(if is_url { '/' } else { ':' }) {
+        Some((authority, path)) => (authority, path),
         None => (rest, ""),
     };
-    let place = place.rsplit('@').next().unwrap_or(place);
-    let host = place.split(':').next().unwrap_or(place).to_lowercase();
+    let authority = authority.rsplit('@').next().unwrap_or(authority);
+    let host = authority.split(':').next().unwrap_or(authority).to_lowercase();
     // Git hosts offer SSH on port 443 under separate host names.
     let host = match host.as_str() {
         "ssh.github.com" => "github.com",

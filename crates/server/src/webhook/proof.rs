@@ -64,9 +64,9 @@ impl Verifier {
         }
         let decode = |it: &str| BASE64_STANDARD.decode(it.strip_prefix("v1,")?).ok();
         let expected = signatures.filter_map(decode).collect();
-        let mut proof = Self::signed(hmac::Key::new(hmac::HMAC_SHA256, &key), expected);
-        proof.update(format!("{id}.{time}.").as_bytes());
-        Ok(proof)
+        let mut verifier = Self::signed(hmac::Key::new(hmac::HMAC_SHA256, &key), expected);
+        verifier.update(format!("{id}.{time}.").as_bytes());
+        Ok(verifier)
     }
 
     fn signed(key: hmac::Key, expected: Vec<Vec<u8>>) -> Self {
@@ -75,9 +75,9 @@ impl Verifier {
     }
 
     /// Adds the next chunk of the payload.
-    pub(super) fn update(&mut self, part: &[u8]) {
+    pub(super) fn update(&mut self, chunk: &[u8]) {
         if let Self::Signature(signature) = self {
-            signature.found.update(part);
+            signature.found.update(chunk);
         }
     }
 
@@ -95,8 +95,8 @@ impl Verifier {
 }
 
 /// Compares two values without leaking through timing where they differ.
-fn is_equal(key: &hmac::Key, one: &[u8], other: &[u8]) -> bool {
-    hmac::verify(key, one, hmac::sign(key, other).as_ref()).is_ok()
+fn is_equal(key: &hmac::Key, left: &[u8], right: &[u8]) -> bool {
+    hmac::verify(key, left, hmac::sign(key, right).as_ref()).is_ok()
 }
 
 #[cfg(test)]

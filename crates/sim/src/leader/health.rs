@@ -51,9 +51,9 @@ impl Leader {
     ) -> Vec<(WriteKind, Command)> {
         let now = Duration::from_millis(cx.now);
         self.detector.set_members(now, &self.placement.nodes().standings());
-        let late = self.open.iter().filter(|(_, it)| it.until <= cx.now);
-        let late: Vec<u64> = late.map(|(id, _)| *id).collect();
-        for id in late {
+        let expired = self.open.iter().filter(|(_, it)| it.until <= cx.now);
+        let expired: Vec<u64> = expired.map(|(id, _)| *id).collect();
+        for id in expired {
             self.answered_question(id, CheckResult::None, cx);
         }
         if cx.now >= self.ping_at {
@@ -109,11 +109,11 @@ impl Leader {
     }
 
     /// Handles the reply to a request, or its timeout.
-    fn answered_question(&mut self, id: u64, answer: CheckResult, cx: &mut Context<'_>) {
+    fn answered_question(&mut self, id: u64, result: CheckResult, cx: &mut Context<'_>) {
         let Some(PendingQuestion { question, .. }) = self.open.remove(&id) else { return };
-        let mut answer = answer;
+        let mut result = result;
         match question {
-            Check::Ping(node) if answer == CheckResult::None => {
+            Check::Ping(node) if result == CheckResult::None => {
                 self.heard.remove(&node);
                 self.full.remove(&node);
             }
@@ -123,11 +123,11 @@ impl Leader {
                 if cx.bug == Some(Bug::AnyRival)
                     && (target == self.me || self.heard.contains(&target)) =>
             {
-                answer = CheckResult::Probed(ProbeResult::Reached);
+                result = CheckResult::Probed(ProbeResult::Reached);
             }
             Check::IndirectPing { .. } | Check::Reach(_) => {}
         }
-        for step in self.detector.answered(Duration::from_millis(cx.now), id, answer) {
+        for step in self.detector.answered(Duration::from_millis(cx.now), id, result) {
             match step {
                 Step::Ask(request) => self.ask(request, cx),
                 Step::TransferLeadership { to } => self.begin_transfer(to, cx),
@@ -194,21 +194,21 @@ impl Leader {
             return None;
         }
         if raft.config.is_joint() {
-            let everybody = raft.config.electors();
-            if std::mem::replace(&mut self.exchanging, true) || everybody == raft.config.voters {
+            let all_voters = raft.config.electors();
+            if std::mem::replace(&mut self.exchanging, true) || all_voters == raft.config.voters {
                 return Some(raft.config.completed());
             }
-            cx.log(self.me, || format!("takes over a change of voters, all of {everybody:?}"));
-            return Some(raft.config.towards(everybody));
+            cx.log(self.me, || format!("takes over a change of voters, all of {all_voters:?}"));
+            return Some(raft.config.towards(all_voters));
         }
         let last = raft.last().0;
-        let close = |id: &u64| raft.peers.get(id).is_some_and(|it| it.matched + CLOSE >= last);
-        let copies = RaftMembers {
+        let is_caught_up = |id: &u64| raft.peers.get(id).is_some_and(|it| it.matched + CLOSE >= last);
+        let members = RaftMembers {
             voters: raft.config.voters.clone(),
             learners: raft.config.learners.clone(),
-            caught_up: raft.config.all().filter(close).collect::<BTreeSet<_>>(),
+            caught_up: raft.config.all().filter(is_caught_up).collect::<BTreeSet<_>>(),
         };
-        let electorate = self.placement.nodes().electorate(self.me, copies)?;
+        let electorate = self.placement.nodes().electorate(self.me, members)?;
         let mut config = raft.config.clone();
         match voters(clock, &Settings::default(), &electorate)? {
             Change::AddLearner(id) => {
@@ -242,7 +242,7 @@ impl Leader {
         let read = |query: &_| smr_state::range(view, query);
         let has_ended = |replica: &_, node| {
             let assigned = mirror.assignments.get(replica).and_then(|(it, _)| it.node);
-            let status = mirror.statuses.get(replica).and_then(|by| by.get(&node));
+            let status = mirror.statuses.get(replica).and_then(|by_node| by_node.get(&node));
             assigned == Some(node)
                 && status.is_some_and(|(it, _)| {
                     matches!(it.state, ReplicaState::Completed | ReplicaState::Failed)

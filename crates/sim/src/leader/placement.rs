@@ -70,8 +70,8 @@ impl Leader {
         }
         for (key, generation) in self.placement.missing_generations() {
             let uid = mirror.objects.get(&key).map(|it| it.uid.as_str()).unwrap_or_default();
-            let former = mirror.at(&key, uid, generation).map(applied);
-            self.placement.set_previous_generation(&key, generation, former);
+            let previous = mirror.at(&key, uid, generation).map(applied);
+            self.placement.set_previous_generation(&key, generation, previous);
         }
         let packs = self.placement.decide(clock).into_txn_groups().into_iter().flatten();
         let full = packs.filter(|pack| !pack.txn.then.is_empty());

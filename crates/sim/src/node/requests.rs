@@ -187,9 +187,9 @@ impl Node {
             self.answer(from, request, answer, cx);
         }
         let applied = self.state.applied;
-        let there: Vec<_> =
+        let ready: Vec<_> =
             self.requests.arriving.extract_if(.., |(index, ..)| *index <= applied).collect();
-        for (index, request, purpose) in there {
+        for (index, request, purpose) in ready {
             self.read_at(index, request, purpose, cx);
         }
     }
@@ -286,8 +286,8 @@ impl Node {
     pub(super) fn time_out(&mut self, cx: &mut Context<'_>) {
         let open = self.requests.open.iter().filter(|(_, (_, at))| *at <= cx.now);
         for request in open.map(|(request, _)| *request).collect::<Vec<_>>() {
-            let again = matches!(self.requests.open.get(&request), Some((Purpose::Barrier, _)));
-            if again {
+            let is_barrier = matches!(self.requests.open.get(&request), Some((Purpose::Barrier, _)));
+            if is_barrier {
                 self.requests.open.remove(&request);
                 if self.agent.behind.is_some_and(|until| cx.now < until) {
                     self.ask(Purpose::Barrier, LeaderRequest::ReadIndex, cx);

@@ -22,10 +22,10 @@ impl Raft {
     }
 
     fn count_pre_vote(&mut self, from: u64, cx: &mut Context<'_>) {
-        let Role::PreCandidate(yes) = &mut self.role else { return };
-        yes.insert(from);
-        let yes = yes.clone();
-        if self.config.majority(|id| yes.contains(&id)) {
+        let Role::PreCandidate(votes) = &mut self.role else { return };
+        votes.insert(from);
+        let votes = votes.clone();
+        if self.config.majority(|id| votes.contains(&id)) {
             self.start_election(false, cx);
         }
     }
@@ -37,24 +37,24 @@ impl Raft {
         self.vote = Some(self.id);
         self.leader = None;
         self.role = Role::Candidate(BTreeSet::new());
-        let place = self.save_vote();
+        let position = self.save_vote();
         let (id, term, last) = (self.id, self.term, self.last());
         cx.log(id, || format!("stands for term {term}"));
         for voter in self.config.electors() {
-            let what = if voter == id {
+            let action = if voter == id {
                 Deferred::OwnVote(term)
             } else {
                 Deferred::Send(voter, Message::Vote { term, last, by_transfer })
             };
-            self.after_sync(place, what, cx);
+            self.after_sync(position, action, cx);
         }
     }
 
     pub(super) fn count_vote(&mut self, from: u64, cx: &mut Context<'_>) {
-        let Role::Candidate(yes) = &mut self.role else { return };
-        yes.insert(from);
-        let yes = yes.clone();
-        if self.config.majority(|id| yes.contains(&id)) {
+        let Role::Candidate(votes) = &mut self.role else { return };
+        votes.insert(from);
+        let votes = votes.clone();
+        if self.config.majority(|id| votes.contains(&id)) {
             self.lead(cx);
         }
     }
@@ -102,8 +102,8 @@ impl Raft {
 
     /// Returns whether a candidate's log is at least as up to date as ours.
     fn is_as_new(&self, last: (u64, u64)) -> bool {
-        let mine = self.last();
-        (last.1, last.0) >= (mine.1, mine.0)
+        let own = self.last();
+        (last.1, last.0) >= (own.1, own.0)
     }
 
     fn has_heard_leader(&self, cx: &Context<'_>) -> bool {
@@ -152,9 +152,9 @@ impl Raft {
             self.save_vote();
             self.defer_election(cx);
         }
-        let place = self.disk.written();
-        let answer = Message::Voted { term: self.term, granted };
-        self.after_sync(place, Deferred::Send(from, answer), cx);
+        let position = self.disk.written();
+        let response = Message::Voted { term: self.term, granted };
+        self.after_sync(position, Deferred::Send(from, response), cx);
     }
 
     pub(super) fn voted(&mut self, from: u64, term: u64, granted: bool, cx: &mut Context<'_>) {

@@ -54,8 +54,8 @@ impl Raft {
     /// term.
     fn accepts(&mut self, from: u64, term: u64, round: u64, cx: &mut Context<'_>) -> bool {
         if term < self.term {
-            let answer = Message::Appended { term: self.term, matched: None, hint: 0, round };
-            cx.send(self.id, from, answer);
+            let response = Message::Appended { term: self.term, matched: None, hint: 0, round };
+            cx.send(self.id, from, response);
             return false;
         }
         if term > self.term || self.role != Role::Follower {
@@ -76,13 +76,13 @@ impl Raft {
         round: u64,
         cx: &mut Context<'_>,
     ) {
-        let fits = before.0 < self.base.0
+        let log_matches = before.0 < self.base.0
             || self.term_at(before.0) == Some(before.1)
             || (cx.bug == Some(Bug::NoLogMatching) && before.0 <= self.last().0);
-        if !fits {
+        if !log_matches {
             let hint = self.last().0.min(before.0.saturating_sub(1));
-            let answer = Message::Appended { term: self.term, matched: None, hint, round };
-            return cx.send(self.id, from, answer);
+            let response = Message::Appended { term: self.term, matched: None, hint, round };
+            return cx.send(self.id, from, response);
         }
         let mut matched = before.0 + entries.len() as u64;
         for entry in entries {
@@ -104,9 +104,9 @@ impl Raft {
             }
         }
         self.commit_upto(commit.min(matched), cx);
-        let place = self.disk.written();
-        let answer = Message::Appended { term: self.term, matched: Some(matched), hint: 0, round };
-        self.after_sync(place, Deferred::Send(from, answer), cx);
+        let position = self.disk.written();
+        let response = Message::Appended { term: self.term, matched: Some(matched), hint: 0, round };
+        self.after_sync(position, Deferred::Send(from, response), cx);
     }
 
     fn install(&mut self, from: u64, snapshot: Rc<Snapshot>, round: u64, cx: &mut Context<'_>) {
@@ -114,9 +114,9 @@ impl Raft {
         if index > self.commit {
             self.disk.write(Record::Snapshot(Rc::clone(&snapshot)));
             if self.term_at(index) == Some(snapshot.term) {
-                let gone = (index - self.base.0) as usize;
-                self.log.drain(..gone);
-                self.places.drain(..gone);
+                let covered = (index - self.base.0) as usize;
+                self.log.drain(..covered);
+                self.places.drain(..covered);
             } else {
                 self.log.clear();
                 self.places.clear();
@@ -126,9 +126,9 @@ impl Raft {
             self.commit = index;
             self.find_config();
         }
-        let place = self.disk.written();
-        let answer = Message::Appended { term: self.term, matched: Some(index), hint: 0, round };
-        self.after_sync(place, Deferred::Send(from, answer), cx);
+        let position = self.disk.written();
+        let response = Message::Appended { term: self.term, matched: Some(index), hint: 0, round };
+        self.after_sync(position, Deferred::Send(from, response), cx);
     }
 
     /// Sends a heartbeat to all members.
@@ -157,8 +157,8 @@ impl Raft {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.next <= base {
             let Some(snapshot) = self.snapshot.clone() else { return };
-            let resting = cx.now < peer.installing + INSTALL_AGAIN && peer.installing > 0;
-            if resting {
+            let is_installing = cx.now < peer.installing + INSTALL_AGAIN && peer.installing > 0;
+            if is_installing {
                 // Keep sending heartbeats, so that the member knows the leader.
                 let before = (snapshot.index, snapshot.term);
                 let message =
@@ -228,14 +228,14 @@ impl Raft {
         let own = self.synced_index(cx.bug);
         let mut index = self.commit;
         for candidate in self.commit + 1..=self.last().0 {
-            let has = |id: u64| {
+            let has_entry = |id: u64| {
                 if id == self.id {
                     own >= candidate
                 } else {
                     self.peers.get(&id).is_some_and(|it| it.matched >= candidate)
                 }
             };
-            if !self.config.majority(has) {
+            if !self.config.majority(has_entry) {
                 break;
             }
             if self.term_at(candidate) == Some(self.term) {

@@ -189,10 +189,10 @@ impl Change {
                     return None;
                 }
                 let former = stored(from)?;
-                let gone = delete(from, former.revision);
+                let deletion = delete(from, former.revision);
                 let mut txn = apply(node, now, to, former.spec()?, StoreReason::Apply)?;
-                txn.compares.extend(gone.compares);
-                txn.then.extend(gone.then);
+                txn.compares.extend(deletion.compares);
+                txn.then.extend(deletion.then);
                 Some(txn)
             }
             Self::Availability(id, availability) => {
@@ -211,10 +211,10 @@ impl Change {
                 let (_, seen) = mirror.members.get(id)?;
                 // A removed node is ignored at once, so the remaining voters must form a quorum
                 // without it.
-                let stays = |voter: u64| {
+                let remains_up = |voter: u64| {
                     voter != *id && mirror.members.contains_key(&voter) && !mirror.is_down(voter)
                 };
-                if !node.raft.config.majority(stays) {
+                if !node.raft.config.majority(remains_up) {
                     return None;
                 }
                 let path = keyspace::member(*id);

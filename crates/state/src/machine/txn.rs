@@ -28,7 +28,7 @@ fn set_revision(outcome: &mut TxnOutcome, revision: Revision) {
     for response in &mut outcome.responses {
         match response {
             OpResponse::Range(range) => range.revision = revision,
-            OpResponse::Txn(inside) => set_revision(inside, revision),
+            OpResponse::Txn(nested) => set_revision(nested, revision),
             OpResponse::Put { .. } | OpResponse::DeleteRange { .. } => {}
         }
     }
@@ -56,8 +56,8 @@ impl<V: View> Machine<'_, V> {
         }
         let mut path = BranchPath { succeeded, nested: Vec::new() };
         for op in path.ops(txn) {
-            if let Op::Txn(inside) = op {
-                path.nested.push(self.path(inside)?);
+            if let Op::Txn(inner) = op {
+                path.nested.push(self.path(inner)?);
             }
         }
         Ok(path)
@@ -65,7 +65,7 @@ impl<V: View> Machine<'_, V> {
 
     /// Rejects puts that require a missing key or lease.
     fn check_puts(&self, txn: &Txn, path: &BranchPath) -> Result<(), Error<V::Error>> {
-        let mut inside = path.nested.iter();
+        let mut nested_paths = path.nested.iter();
         for op in path.ops(txn) {
             match op {
                 Op::Put(put) => {
@@ -80,7 +80,7 @@ impl<V: View> Machine<'_, V> {
                     }
                 }
                 Op::Txn(txn) => {
-                    if let Some(path) = inside.next() {
+                    if let Some(path) = nested_paths.next() {
                         self.check_puts(txn, path)?;
                     }
                 }
@@ -92,12 +92,12 @@ impl<V: View> Machine<'_, V> {
 
     /// Rejects reads at compacted or future revisions.
     fn check_reads(&self, txn: &Txn, path: &BranchPath) -> Result<(), Error<V::Error>> {
-        let mut inside = path.nested.iter();
+        let mut nested_paths = path.nested.iter();
         for op in path.ops(txn) {
             match op {
                 Op::Range(query) => check_revision(query.revision, &self.meta)?,
                 Op::Txn(txn) => {
-                    if let Some(path) = inside.next() {
+                    if let Some(path) = nested_paths.next() {
                         self.check_reads(txn, path)?;
                     }
                 }
@@ -109,14 +109,14 @@ impl<V: View> Machine<'_, V> {
 
     fn run(&mut self, txn: &Txn, path: &BranchPath) -> Result<TxnOutcome, Error<V::Error>> {
         let ops = path.ops(txn);
-        let mut inside = path.nested.iter();
+        let mut nested_paths = path.nested.iter();
         let mut responses = Vec::with_capacity(ops.len());
         for op in ops {
             responses.push(match op {
                 Op::Put(put) => self.put(put)?,
                 Op::DeleteRange { range, prev_kv } => self.delete_range(range, *prev_kv)?,
                 Op::Range(query) => self.read(query)?,
-                Op::Txn(txn) => match inside.next() {
+                Op::Txn(txn) => match nested_paths.next() {
                     Some(path) => OpResponse::Txn(self.run(txn, path)?),
                     None => continue,
                 },

@@ -89,11 +89,11 @@ pub(super) struct Writer {
 }
 
 impl HistoryIndex {
-    /// Loads the index from `dir`, creating the directory if needed. `wanted` selects the live
+    /// Loads the index from `dir`, creating the directory if needed. `is_live` selects the live
     /// storage keys: newer ones will be rewritten on replay, and older ones are compacted.
     pub(super) fn open(
         dir: PathBuf,
-        wanted: impl Fn(&[u8]) -> bool,
+        is_live: impl Fn(&[u8]) -> bool,
     ) -> Result<(Self, Writer), Fault> {
         create_dir(&dir).map_err(fault)?;
         let mut sequences = Vec::new();
@@ -102,16 +102,16 @@ impl HistoryIndex {
             sequences.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
         }
         sequences.sort_unstable();
-        let mut past = Self { dir: dir.clone(), ..Self::default() };
+        let mut index = Self { dir: dir.clone(), ..Self::default() };
         for &sequence in &sequences {
-            past.read_back(sequence, &wanted)?;
+            index.read_back(sequence, &is_live)?;
         }
         let writer = Writer::start(dir, sequences.last().map_or(1, |last| last + 1))?;
-        past.tidy(&writer).remove();
-        Ok((past, writer))
+        index.tidy(&writer).remove();
+        Ok((index, writer))
     }
 
-    fn read_back(&mut self, sequence: u64, wanted: &impl Fn(&[u8]) -> bool) -> Result<(), Fault> {
+    fn read_back(&mut self, sequence: u64, is_live: &impl Fn(&[u8]) -> bool) -> Result<(), Fault> {
         let path = path(&self.dir, sequence);
         let bytes = fs::read(&path).map_err(fault)?;
         self.pieces.entry(sequence).or_default();
@@ -120,10 +120,10 @@ impl HistoryIndex {
         }
         let mut at = MAGIC.len();
         // An incomplete record was being written when the process died.
-        while let Some((key, place)) = read_record(&bytes, at, sequence) {
-            at = place.offset as usize + place.length as usize;
-            if wanted(&key) {
-                self.insert(key, place);
+        while let Some((key, location)) = read_record(&bytes, at, sequence) {
+            at = location.offset as usize + location.length as usize;
+            if is_live(&key) {
+                self.insert(key, location);
             }
         }
         Ok(())
@@ -131,14 +131,14 @@ impl HistoryIndex {
 
     /// Makes appended entries visible to readers.
     pub(super) fn insert_all(&mut self, appended: Appended) {
-        for (key, place) in appended {
-            self.insert(key, place);
+        for (key, location) in appended {
+            self.insert(key, location);
         }
     }
 
-    fn insert(&mut self, key: Key, place: ValueLocation) {
-        self.pieces.entry(place.sequence).or_default().live += 1;
-        if let Some(old) = self.places.insert(key, place) {
+    fn insert(&mut self, key: Key, location: ValueLocation) {
+        self.pieces.entry(location.sequence).or_default().live += 1;
+        if let Some(old) = self.places.insert(key, location) {
             self.release(old);
         }
     }
@@ -150,9 +150,9 @@ impl HistoryIndex {
         }
     }
 
-    fn release(&mut self, place: ValueLocation) {
-        if let Some(piece) = self.pieces.get_mut(&place.sequence) {
-            piece.live -= 1;
+    fn release(&mut self, location: ValueLocation) {
+        if let Some(file) = self.pieces.get_mut(&location.sequence) {
+            file.live -= 1;
         }
     }
 
@@ -160,18 +160,18 @@ impl HistoryIndex {
     pub(super) fn tidy(&mut self, writer: &Writer) -> ObsoleteFiles {
         self.pieces.entry(writer.sequence).or_default();
         let dir = &self.dir;
-        let mut unwanted = ObsoleteFiles::default();
+        let mut obsolete = ObsoleteFiles::default();
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        self.pieces.retain(|sequence, piece| {
-            let wanted = piece.live > 0 || *sequence == writer.sequence;
-            if !wanted {
+        self.pieces.retain(|sequence, file| {
+            let keep = file.live > 0 || *sequence == writer.sequence;
+            if !keep {
                 // An open file would keep its disk space.
                 open.take_if(|(open, _)| open == sequence);
-                unwanted.0.push(path(dir, *sequence));
+                obsolete.0.push(path(dir, *sequence));
             }
-            wanted
+            keep
         });
-        unwanted
+        obsolete
     }
 
     /// Returns whether history covers every revision after `compacted` up to `newest`. Revision 1
@@ -207,11 +207,11 @@ impl HistoryIndex {
         })
     }
 
-    fn read(&self, key: &[u8], place: ValueLocation) -> Result<Vec<u8>, Fault> {
-        let mut value = vec![0; place.length as usize];
-        let file = self.file(place.sequence).map_err(fault)?;
-        file.read_exact_at(&mut value, place.offset).map_err(fault)?;
-        if checksum(key, &value) == place.checksum { Ok(value) } else { Err(damaged(key)) }
+    fn read(&self, key: &[u8], location: ValueLocation) -> Result<Vec<u8>, Fault> {
+        let mut value = vec![0; location.length as usize];
+        let file = self.file(location.sequence).map_err(fault)?;
+        file.read_exact_at(&mut value, location.offset).map_err(fault)?;
+        if checksum(key, &value) == location.checksum { Ok(value) } else { Err(damaged(key)) }
     }
 
     fn file(&self, sequence: u64) -> io::Result<Arc<File>> {
@@ -229,14 +229,14 @@ impl View for HistoryIndex {
     type Error = Fault;
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        self.places.get(key).map(|place| self.read(key, *place)).transpose()
+        self.places.get(key).map(|location| self.read(key, *location)).transpose()
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visitor<'_>) -> Result<(), Fault> {
         if start < end {
             let range = (Bound::Included(start), Bound::Excluded(end));
-            for (key, place) in self.places.range::<[u8], _>(range) {
-                if visit(key, &self.read(key, *place)?).is_break() {
+            for (key, location) in self.places.range::<[u8], _>(range) {
+                if visit(key, &self.read(key, *location)?).is_break() {
                     break;
                 }
             }
@@ -283,8 +283,8 @@ impl Writer {
             let offset = self.bytes + records.len() as u64;
             records.extend_from_slice(value);
             let length = value.len() as u32;
-            let place = ValueLocation { sequence: self.sequence, offset, length, checksum };
-            appended.push((name, place));
+            let location = ValueLocation { sequence: self.sequence, offset, length, checksum };
+            appended.push((name, location));
         }
         self.file.write_all_at(&records, self.bytes).map_err(fault)?;
         self.bytes += records.len() as u64;
@@ -299,9 +299,9 @@ fn read_record(bytes: &[u8], at: usize, sequence: u64) -> Option<(Key, ValueLoca
     let sum = u32::from_le_bytes(head[5..9].try_into().ok()?);
     let key = bytes.get(at + HEAD_BYTES..key_end)?;
     let value = bytes.get(key_end..key_end.checked_add(length as usize)?)?;
-    let place = ValueLocation { sequence, offset: key_end as u64, length, checksum: sum };
-    let is_whole = is_history_key(key) && checksum(key, value) == sum;
-    Some((key.try_into().ok().filter(|_| is_whole)?, place))
+    let location = ValueLocation { sequence, offset: key_end as u64, length, checksum: sum };
+    let is_valid = is_history_key(key) && checksum(key, value) == sum;
+    Some((key.try_into().ok().filter(|_| is_valid)?, location))
 }
 
 /// Returns the revision in a history storage key.

@@ -155,21 +155,21 @@ impl Memtable {
         Ok(if is_due { Spill::Soon } else { Spill::Later })
     }
 
-    /// Returns whether any buffer has reached `hundredths` percent of its threshold.
-    fn is_due(&self, hundredths: usize) -> bool {
+    /// Returns whether any buffer has reached `percent` percent of its threshold.
+    fn is_due(&self, percent: usize) -> bool {
         let history = self.many_bytes / HISTORY_OF_MANY;
-        self.has_much(hundredths) || self.history.bytes >= history / 100 * hundredths
+        self.has_much(percent) || self.history.bytes >= history / 100 * percent
     }
 
-    /// Returns whether the changes for sled have reached `hundredths` percent of a threshold.
-    fn has_much(&self, hundredths: usize) -> bool {
+    /// Returns whether the changes for sled have reached `percent` percent of a threshold.
+    fn has_much(&self, percent: usize) -> bool {
         let count = self.others.changes.len() + self.dropped.changes.len();
         let bytes = self.others.bytes + self.dropped.bytes;
-        count >= FLUSH_CHANGES * hundredths / 100 || bytes >= self.many_bytes / 100 * hundredths
+        count >= FLUSH_CHANGES * percent / 100 || bytes >= self.many_bytes / 100 * percent
     }
 
     fn is_idle(&self) -> bool {
-        [&self.others, &self.history, &self.dropped].iter().all(|part| part.leaving.is_empty())
+        [&self.others, &self.history, &self.dropped].iter().all(|buffer| buffer.leaving.is_empty())
     }
 
     /// Starts a flush of all changes, or of those that are due. Returns `None` if there is nothing
@@ -180,12 +180,12 @@ impl Memtable {
         }
         self.asked = false;
         let all = all || self.has_much(self.share);
-        let parts = [&self.others, &self.history, &self.dropped];
-        let parts = if all { &parts[..] } else { &parts[1..2] };
-        if parts.iter().all(|part| part.changes.is_empty()) {
+        let buffers = [&self.others, &self.history, &self.dropped];
+        let buffers = if all { &buffers[..] } else { &buffers[1..2] };
+        if buffers.iter().all(|buffer| buffer.changes.is_empty()) {
             return Ok(None);
         }
-        let bytes: usize = parts.iter().map(|part| part.bytes).sum();
+        let bytes: usize = buffers.iter().map(|buffer| buffer.bytes).sum();
         let written = bytes as u64;
         let written = (FREE_TIMES * written).min(FREE_BYTES + FREE_TIMES_OF_MANY * written);
         if free < FREE_BYTES + written {
@@ -202,8 +202,8 @@ impl Memtable {
     pub(super) fn end(&mut self, written: &Result<(), Fault>) {
         match written {
             Ok(()) => {
-                for part in [&mut self.others, &mut self.history, &mut self.dropped] {
-                    part.leaving = Arc::default();
+                for buffer in [&mut self.others, &mut self.history, &mut self.dropped] {
+                    buffer.leaving = Arc::default();
                 }
             }
             Err(fault) => self.failure = Some(fault.clone()),
@@ -216,8 +216,8 @@ impl Memtable {
     }
 
     /// Returns a view of the stored state with the buffered changes on top.
-    pub(super) fn over<'a>(&'a self, sled: SledView<'a>, past: &'a HistoryIndex) -> StateView<'a> {
-        StateView { sled, past, recent: self }
+    pub(super) fn over<'a>(&'a self, sled: SledView<'a>, history_index: &'a HistoryIndex) -> StateView<'a> {
+        StateView { sled, past: history_index, recent: self }
     }
 }
 
@@ -255,18 +255,18 @@ impl View for StateView<'_> {
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visitor<'_>) -> Result<(), Fault> {
         let mut flow = ControlFlow::Continue(());
-        let mut noted = |key: &[u8], value: &[u8]| {
+        let mut tracking_visit = |key: &[u8], value: &[u8]| {
             flow = visit(key, value);
             flow
         };
-        self.others(|view| view.scan(start, end.min(HISTORY_START), &mut noted))?;
+        self.others(|view| view.scan(start, end.min(HISTORY_START), &mut tracking_visit))?;
         if flow.is_continue() {
             let (start, end) = (start.max(HISTORY_START), end.min(HISTORY_END));
-            let mut noted = |key: &[u8], value: &[u8]| {
+            let mut tracking_visit = |key: &[u8], value: &[u8]| {
                 flow = visit(key, value);
                 flow
             };
-            self.history(|view| view.scan(start, end, &mut noted))?;
+            self.history(|view| view.scan(start, end, &mut tracking_visit))?;
         }
         if flow.is_continue() {
             self.others(|view| view.scan(start.max(HISTORY_END), end, visit))?;

@@ -58,9 +58,9 @@ impl Commits {
     pub(super) fn answered(
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
-        answer: &AppendEntriesResponse<u64>,
+        response: &AppendEntriesResponse<u64>,
     ) {
-        if let (Some(last), AppendEntriesResponse::Success) = (rpc.entries.last(), answer) {
+        if let (Some(last), AppendEntriesResponse::Success) = (rpc.entries.last(), response) {
             self.lock().acknowledged = Some(last.log_id);
         }
     }

@@ -66,8 +66,8 @@ impl LongAppends {
             return sender.append(&rpc).await;
         };
         let is_same = |it: &InFlightAppend| it.vote == rpc.vote && it.prev == rpc.prev_log_id;
-        let under_way = match self.under_way.take().filter(is_same) {
-            Some(under_way) => under_way,
+        let in_flight = match self.under_way.take().filter(is_same) {
+            Some(in_flight) => in_flight,
             None => {
                 let (vote, prev) = (rpc.vote, rpc.prev_log_id);
                 let mut task = JoinSet::new();
@@ -76,17 +76,17 @@ impl LongAppends {
                 InFlightAppend { vote, prev, last, task }
             }
         };
-        let sent = under_way.last;
-        let task = &mut self.under_way.insert(under_way).task;
-        let answer = task.join_next().await;
+        let sent = in_flight.last;
+        let task = &mut self.under_way.insert(in_flight).task;
+        let response = task.join_next().await;
         self.under_way = None;
-        self.failures = if matches!(answer, Some(Ok(Ok(_)))) { 0 } else { self.failures + 1 };
-        match answer {
+        self.failures = if matches!(response, Some(Ok(Ok(_)))) { 0 } else { self.failures + 1 };
+        match response {
             // The retry may contain more entries than the original transfer.
             Some(Ok(Ok(AppendEntriesResponse::Success))) if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))
             }
-            Some(Ok(answer)) => answer,
+            Some(Ok(response)) => response,
             Some(Err(error)) => Err(RPCError::Unreachable(Unreachable::new(&error))),
             None => unreachable!("there is one task, and its end was not seen before"),
         }
@@ -95,32 +95,32 @@ impl LongAppends {
 
 /// Sends entries. Gives up after `limit`, or when the member stops answering heartbeats.
 async fn send(sender: Sender, rpc: Request, limit: Duration) -> Answer {
-    let sign = Request { entries: Vec::new(), ..rpc.clone() };
-    let silent = async {
-        let patience = sender.cluster.leader_timeout();
-        let mut answered = Instant::now();
+    let empty_append = Request { entries: Vec::new(), ..rpc.clone() };
+    let unresponsive = async {
+        let max_silence = sender.cluster.leader_timeout();
+        let mut last_ack = Instant::now();
         let mut beat = interval(sender.cluster.heartbeat);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Skip the immediate first tick: the message itself serves as a heartbeat.
         beat.tick().await;
-        while answered.elapsed() <= patience {
+        while last_ack.elapsed() <= max_silence {
             beat.tick().await;
-            let begun = Instant::now();
-            if let Ok(Ok(_)) = timeout(patience, sender.append(&sign)).await {
-                answered = begun;
+            let sent_at = Instant::now();
+            if let Ok(Ok(_)) = timeout(max_silence, sender.append(&empty_append)).await {
+                last_ack = sent_at;
             }
         }
-        patience
+        max_silence
     };
-    let given_up = tokio::select! {
+    let waited = tokio::select! {
         answer = sender.append(&rpc) => return answer,
-        patience = silent => patience,
+        max_silence = unresponsive => max_silence,
         () = sleep(limit) => limit,
     };
     Err(RPCError::Timeout(Timeout {
         action: RPCTypes::AppendEntries,
         id: sender.cluster.node_id,
         target: sender.target.id,
-        timeout: given_up,
+        timeout: waited,
     }))
 }

@@ -125,9 +125,9 @@ pub(crate) fn seal_frame(frame: &mut [u8], salt: u64, offset: u64) {
 /// file with `salt`.
 pub(crate) fn frame_head(head: &[u8], salt: u64, offset: u64) -> Option<(u32, u32)> {
     let length = read_u32(head, 4)?;
-    let whole =
+    let is_valid =
         head.get(..4)? == FRAME_MAGIC && read_u32(head, 8)? == checksum(salt, offset, length, &[]);
-    Some((length, read_u32(head, 12)?)).filter(|_| whole)
+    Some((length, read_u32(head, 12)?)).filter(|_| is_valid)
 }
 
 /// The header of a log file.

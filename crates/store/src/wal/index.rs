@@ -69,18 +69,18 @@ impl Index {
     }
 
     /// Adds an entry found in a file.
-    pub(crate) fn insert_stored(&mut self, log_id: LogId, place: EntryLocation) {
+    pub(crate) fn insert_stored(&mut self, log_id: LogId, location: EntryLocation) {
         self.cached_from = self.cached_from.max(log_id.index + 1);
-        let bytes = place.length as usize;
-        self.slots.insert(log_id.index, Slot { log_id, place: Some(place), entry: None, bytes });
+        let bytes = location.length as usize;
+        self.slots.insert(log_id.index, Slot { log_id, place: Some(location), entry: None, bytes });
     }
 
     /// Records the location of an entry and evicts bodies that exceed the cache size.
-    pub(crate) fn placed(&mut self, log_id: LogId, place: EntryLocation) {
+    pub(crate) fn placed(&mut self, log_id: LogId, location: EntryLocation) {
         if let Some(slot) = self.slots.get_mut(&log_id.index)
             && slot.log_id == log_id
         {
-            slot.place = Some(place);
+            slot.place = Some(location);
         }
         while self.cached_bytes > CACHE_BYTES {
             let Some((&index, slot)) = self.slots.range_mut(self.cached_from..).next() else {
@@ -132,24 +132,24 @@ impl Index {
         self.range_within(range, usize::MAX)
     }
 
-    /// Returns the leading entries of a range that fit in `most` bytes, but at least one.
+    /// Returns the leading entries of a range that fit in `max_bytes` bytes, but at least one.
     pub(crate) fn range_within(
         &self,
         range: impl RangeBounds<u64>,
-        most: usize,
+        max_bytes: usize,
     ) -> Vec<EntryLookup> {
         let mut bytes = 0_usize;
         let fits = |(_, slot): &(&u64, &Slot)| {
             let is_first = bytes == 0;
             bytes = bytes.saturating_add(slot.bytes.max(1));
-            is_first || bytes <= most
+            is_first || bytes <= max_bytes
         };
         let slots = self.slots.range(range);
         slots
             .take_while(fits)
             .map_while(|(_, slot)| match (&slot.entry, slot.place) {
                 (Some(entry), _) => Some(EntryLookup::Cached(entry.clone())),
-                (None, Some(place)) => Some(EntryLookup::At(slot.log_id, place)),
+                (None, Some(location)) => Some(EntryLookup::At(slot.log_id, location)),
                 (None, None) => None,
             })
             .collect()

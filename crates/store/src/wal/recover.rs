@@ -217,11 +217,11 @@ impl LogReader {
 
     /// Returns whether a valid frame begins at or after `from`.
     fn has_frame_after(&self, salt: u64, from: u64) -> io::Result<bool> {
-        let (mut piece, mut payload) = (Vec::new(), Vec::new());
+        let (mut chunk, mut payload) = (Vec::new(), Vec::new());
         let mut at = from;
         while at < self.size {
-            self.read(at, SEARCH_BYTES, &mut piece)?;
-            for offset in memchr::memmem::find_iter(&piece, FRAME_MAGIC) {
+            self.read(at, SEARCH_BYTES, &mut chunk)?;
+            for offset in memchr::memmem::find_iter(&chunk, FRAME_MAGIC) {
                 if self.frame(salt, at + offset as u64, &mut payload)? {
                     return Ok(true);
                 }

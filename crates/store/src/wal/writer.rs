@@ -161,12 +161,12 @@ impl Writer {
         let mut frame = Vec::with_capacity(needed as usize);
         frame.resize(FRAME_HEADER_BYTES, 0);
         let offset = self.segment.offset;
-        let mut placed = Vec::new();
+        let mut locations = Vec::new();
         for request in group {
             let base = offset + frame.len() as u64;
             for &(id, at, length, checksum) in &request.entries {
                 let sequence = self.segment.header.sequence;
-                placed.push((
+                locations.push((
                     id,
                     EntryLocation { sequence, offset: base + at as u64, length, checksum },
                 ));
@@ -180,13 +180,13 @@ impl Writer {
 
         let counters = &self.shared.counters;
         counters.syncs.fetch_add(1, Ordering::Relaxed);
-        counters.appended.fetch_add(placed.len() as u64, Ordering::Relaxed);
+        counters.appended.fetch_add(locations.len() as u64, Ordering::Relaxed);
         counters.bytes.fetch_add(needed, Ordering::Relaxed);
         counters.room.store(self.segment.size - self.segment.offset, Ordering::Release);
         let mut index = self.shared.index();
-        for (id, place) in placed {
+        for (id, location) in locations {
             self.max_index = self.max_index.max(Some(id.index));
-            index.placed(id, place);
+            index.placed(id, location);
         }
         Ok(())
     }
@@ -206,8 +206,8 @@ impl Writer {
         seal_frame(&mut first, header.salt, HEADER_BYTES);
         // A single record may be larger than a usual file.
         let start = HEADER_BYTES + first.len() as u64;
-        let usual = start + needed <= self.segment_bytes;
-        let (file, size) = if usual {
+        let fits_standard = start + needed <= self.segment_bytes;
+        let (file, size) = if fits_standard {
             (self.spare.take()?, self.segment_bytes)
         } else {
             (self.spare.allocate(start + needed)?, start + needed)

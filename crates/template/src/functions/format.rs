@@ -25,8 +25,8 @@ fn printf(_: &Environment, arguments: &[Value]) -> Outcome {
         .map(|value| size(value, u64::MAX).map_or(usize::MAX, |size| size as usize))
         .max()
         .unwrap_or_default();
-    let each = largest.saturating_mul(4).saturating_add(width(format, arguments) + NUMBER);
-    if verbs.saturating_mul(each).saturating_add(format.len()) > MAX_VALUE * 8 {
+    let bytes_per_verb = largest.saturating_mul(4).saturating_add(width(format, arguments) + NUMBER);
+    if verbs.saturating_mul(bytes_per_verb).saturating_add(format.len()) > MAX_VALUE * 8 {
         return Err(Failure::TooLarge);
     }
     let mut source = String::from("{{printf");

@@ -129,8 +129,8 @@ fn element(rest: &str) -> Option<(Element, usize)> {
 fn fraction(rest: &str, element: Element) -> Option<(Element, usize)> {
     let digits = &rest.as_bytes()[1..];
     let length = digits.iter().take_while(|byte| **byte == digits[0]).count();
-    let ends = digits.get(length).is_none_or(|byte| !byte.is_ascii_digit());
-    ends.then_some((element, length + 1))
+    let is_complete = digits.get(length).is_none_or(|byte| !byte.is_ascii_digit());
+    is_complete.then_some((element, length + 1))
 }
 
 fn write(result: &mut String, element: Element, length: usize, time: &Zoned) {
@@ -140,26 +140,26 @@ fn write(result: &mut String, element: Element, length: usize, time: &Zoned) {
         0 => 12,
         hour => hour,
     };
-    let two = |padded: bool, number: i8| {
+    let two_digits = |padded: bool, number: i8| {
         if padded { format!("{number:02}") } else { number.to_string() }
     };
     let part = match element {
         Element::LongMonth => month.to_owned(),
         Element::Month => month[..3].to_owned(),
-        Element::MonthNumber(padded) => two(padded, time.month()),
+        Element::MonthNumber(padded) => two_digits(padded, time.month()),
         Element::LongWeekday => weekday.to_owned(),
         Element::Weekday => weekday[..3].to_owned(),
         Element::Day(None) => time.day().to_string(),
         Element::Day(Some(' ')) => format!("{:2}", time.day()),
-        Element::Day(Some(_)) => two(true, time.day()),
+        Element::Day(Some(_)) => two_digits(true, time.day()),
         Element::YearDay(' ') => format!("{:3}", time.day_of_year()),
         Element::YearDay(_) => format!("{:03}", time.day_of_year()),
         Element::Year => format!("{:04}", time.year()),
         Element::ShortYear => format!("{:02}", time.year().rem_euclid(100)),
-        Element::Hour => two(true, time.hour()),
-        Element::Hour12(padded) => two(padded, hour12),
-        Element::Minute(padded) => two(padded, time.minute()),
-        Element::Second(padded) => two(padded, time.second()),
+        Element::Hour => two_digits(true, time.hour()),
+        Element::Hour12(padded) => two_digits(padded, hour12),
+        Element::Minute(padded) => two_digits(padded, time.minute()),
+        Element::Second(padded) => two_digits(padded, time.second()),
         Element::HalfDay(before_noon, after_noon) => {
             if time.hour() < 12 { before_noon } else { after_noon }.to_owned()
         }

@@ -74,7 +74,7 @@ fn split(_: &Environment, arguments: &[Value]) -> Outcome {
         return Ok(Value::List(vec![Value::from("")].into()));
     }
     let mut parts: Vec<&str> = Vec::new();
-    let (mut begin, mut end) = (0, 0);
+    let (mut start, mut end) = (0, 0);
     for found in pattern.find_iter(subject) {
         if parts.len() > MAX_ITEMS {
             return Err(Failure::TooLarge);
@@ -84,12 +84,12 @@ fn split(_: &Environment, arguments: &[Value]) -> Outcome {
         }
         end = found.start();
         if found.end() != 0 {
-            parts.push(&subject[begin..end]);
+            parts.push(&subject[start..end]);
         }
-        begin = found.end();
+        start = found.end();
     }
     if end != subject.len() {
-        parts.push(&subject[begin..]);
+        parts.push(&subject[start..]);
     }
     strings(parts.into_iter())
 }

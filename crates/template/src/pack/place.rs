@@ -63,14 +63,14 @@ type ScalarPart<'a> = (Option<char>, &'a str);
 impl<'a> Placer<'a> {
     fn run(&mut self) {
         while let Some(character) = self.raw[self.at..].chars().next() {
-            let begins = self.at == 0 || self.raw[..self.at].ends_with('\n');
+            let is_line_start = self.at == 0 || self.raw[..self.at].ends_with('\n');
             let rest = &self.raw[self.at..];
             match character {
-                '-' | '.' if begins && (rest.starts_with("---") || rest.starts_with("...")) => {
+                '-' | '.' if is_line_start && (rest.starts_with("---") || rest.starts_with("...")) => {
                     self.parent = -1;
                     self.copy(3);
                 }
-                '#' if begins || self.raw[..self.at].ends_with([' ', '\t']) => self.comment(),
+                '#' if is_line_start || self.raw[..self.at].ends_with([' ', '\t']) => self.comment(),
                 '"' | '\'' => self.quoted(character),
                 '[' | '{' => {
                     self.flow += 1;
@@ -95,8 +95,8 @@ impl<'a> Placer<'a> {
                 }
                 '|' | '>' if self.flow == 0 => self.block(),
                 '&' | '*' | '!' => {
-                    let ends = |c: char| c.is_whitespace() || (self.flow > 0 && is_flow(c));
-                    self.copy(rest.find(ends).unwrap_or(rest.len()));
+                    let is_terminator = |c: char| c.is_whitespace() || (self.flow > 0 && is_flow(c));
+                    self.copy(rest.find(is_terminator).unwrap_or(rest.len()));
                 }
                 _ if character.is_whitespace() => self.copy(character.len_utf8()),
                 _ => self.plain(),
@@ -136,19 +136,19 @@ impl<'a> Placer<'a> {
     /// Returns the marker, text and end offset of the marked value at an offset.
     fn marked(&self, at: usize) -> Option<(char, &'a str, usize)> {
         let rest = &self.raw[at..];
-        let mark = rest.chars().next().filter(|character| is_mark(*character))?;
-        let inner = &rest[mark.len_utf8()..];
+        let marker = rest.chars().next().filter(|character| is_mark(*character))?;
+        let inner = &rest[marker.len_utf8()..];
         let length = inner.find(END).unwrap_or(inner.len());
-        let end = at + mark.len_utf8() + length + END.len_utf8();
-        Some((mark, &inner[..length], end.min(self.raw.len())))
+        let end = at + marker.len_utf8() + length + END.len_utf8();
+        Some((marker, &inner[..length], end.min(self.raw.len())))
     }
 
     /// Splits the range between two offsets into parts.
     fn parts(&self, mut from: usize, to: usize) -> Vec<ScalarPart<'a>> {
         let mut parts = Vec::new();
         while from < to {
-            if let Some((mark, text, end)) = self.marked(from) {
-                parts.push((Some(mark), inside(text)));
+            if let Some((marker, text, end)) = self.marked(from) {
+                parts.push((Some(marker), inside(text)));
                 from = end;
             } else {
                 let length = self.raw[from..to].find(is_mark).unwrap_or(to - from);
@@ -196,7 +196,7 @@ impl<'a> Placer<'a> {
             _ => {
                 let text: String = parts.iter().map(|(_, text)| *text).collect();
                 let is_text = matches!(parts.as_slice(), [(Some(TEXT), _)]);
-                let breaks = |(mark, text): &ScalarPart<'_>| mark.is_some() && text.contains('\n');
+                let breaks = |(marker, text): &ScalarPart<'_>| marker.is_some() && text.contains('\n');
                 if !parts.iter().any(breaks) && is_plain(&text, self.flow > 0, is_text) {
                     self.push(&text, None);
                 } else {
@@ -240,15 +240,15 @@ impl<'a> Placer<'a> {
         };
         let parts = self.parts(start, end);
         let closed = (end + 1).min(self.raw.len());
-        if parts.iter().all(|(mark, _)| mark.is_none()) {
+        if parts.iter().all(|(marker, _)| marker.is_none()) {
             return self.copy(closed - self.at);
         }
-        let fits =
-            |(mark, text): &ScalarPart<'_>| mark.is_none() || !text.contains(char::is_control);
+        let is_printable =
+            |(marker, text): &ScalarPart<'_>| marker.is_none() || !text.contains(char::is_control);
         if quote == '"' {
             self.write_quoted(&parts, str::to_owned);
-        } else if parts.iter().all(fits) {
-            let text = parts.iter().map(|(mark, text)| match mark {
+        } else if parts.iter().all(is_printable) {
+            let text = parts.iter().map(|(marker, text)| match marker {
                 Some(_) => text.replace('\'', "''"),
                 None => (*text).to_owned(),
             });
@@ -262,7 +262,7 @@ impl<'a> Placer<'a> {
 
     /// Writes the parts in double quotes, which can represent any string.
     fn write_quoted(&mut self, parts: &[ScalarPart<'_>], own: impl Fn(&str) -> String) {
-        let text = parts.iter().map(|(mark, text)| match mark {
+        let text = parts.iter().map(|(marker, text)| match marker {
             Some(_) => escaped(text, false),
             None => own(text),
         });
@@ -278,8 +278,8 @@ impl<'a> Placer<'a> {
             let rest = &self.raw[next..];
             end = next + rest.find('\n').unwrap_or(rest.len());
         }
-        for (mark, text) in self.parts(self.at, end) {
-            match mark {
+        for (marker, text) in self.parts(self.at, end) {
+            match marker {
                 Some(_) => self.push(&text.replace('\n', " "), None),
                 None => self.push(text, None),
             }
@@ -352,7 +352,7 @@ fn is_flow(character: char) -> bool {
 fn is_plain(text: &str, in_flow: bool, is_text: bool) -> bool {
     const FIRST: [char; 16] =
         ['#', '&', '*', '!', '|', '>', '\'', '"', '%', '@', '`', '[', ']', '{', '}', ','];
-    let nothing = is_text && matches!(text, "~" | "null" | "Null" | "NULL" | "<<");
+    let is_reserved = is_text && matches!(text, "~" | "null" | "Null" | "NULL" | "<<");
     let structure = [": ", ":\t", " #", "\t#"].iter().any(|inner| text.contains(inner))
         || text.ends_with(':')
         || text.starts_with(FIRST)
@@ -363,7 +363,7 @@ fn is_plain(text: &str, in_flow: bool, is_text: bool) -> bool {
     let invisible = text.trim() != text
         || text.contains(|c: char| (c.is_control() && c != '\n') || c == '\u{feff}')
         || text.contains(['\u{2028}', '\u{2029}']);
-    !nothing && !structure && !invisible
+    !is_reserved && !structure && !invisible
 }
 
 /// Escapes text for double quotes. With `folds`, newlines stay literal so that they fold as in a

@@ -71,19 +71,19 @@ impl MemberQuery {
     }
 }
 
-/// Queries all other members and the addresses in `more` concurrently.
+/// Queries all other members and the addresses in `extra_urls` concurrently.
 pub(in crate::backup) async fn query_members(
     settings: &Settings,
     config: &Config,
-    survey: &StoredNodeState,
-    more: &[String],
+    stored: &StoredNodeState,
+    extra_urls: &[String],
 ) -> Result<Vec<MemberQuery>, Error> {
-    let context = context(settings, config, survey);
+    let context = context(settings, config, stored);
     let port = config.api.listen.first().map_or(1443, std::net::SocketAddr::port);
-    let members = survey.members.iter().filter(|member| member.id != survey.id);
+    let members = stored.members.iter().filter(|member| member.id != stored.id);
     let members = members.map(|member| (Some(member.id), api(&member.address, port)));
-    let named = more.iter().map(|url| (None, url.clone()));
-    let asking = members.chain(named).map(|(id, url)| {
+    let extra = extra_urls.iter().map(|url| (None, url.clone()));
+    let queries = members.chain(extra).map(|(id, url)| {
         let context = context.as_ref();
         async move {
             let answer = match context {
@@ -99,19 +99,19 @@ pub(in crate::backup) async fn query_members(
             }
         }
     });
-    let mut asked = join_all(asking).await;
+    let mut responses = join_all(queries).await;
     // Do not list a member as unreachable at its old address if it responded at another one.
-    let found: Vec<u64> = asked
+    let responded: Vec<u64> = responses
         .iter()
         .filter(|it| matches!(it.answer, Answer::Has { .. }))
         .filter_map(|it| it.id)
         .collect();
-    asked.retain(|it| {
-        matches!(it.answer, Answer::Has { .. }) || it.id.is_none_or(|id| !found.contains(&id))
+    responses.retain(|it| {
+        matches!(it.answer, Answer::Has { .. }) || it.id.is_none_or(|id| !responded.contains(&id))
     });
-    asked.sort_by_key(|it| it.id);
-    asked.dedup_by_key(|it| (it.id, it.id.is_none().then(|| it.address.clone())));
-    Ok(asked)
+    responses.sort_by_key(|it| it.id);
+    responses.dedup_by_key(|it| (it.id, it.id.is_none().then(|| it.address.clone())));
+    Ok(responses)
 }
 
 /// Guesses a member's control API URL, assuming that it uses the same port as this node.
@@ -126,11 +126,11 @@ fn api(peer: &str, port: u16) -> String {
 fn context(
     settings: &Settings,
     config: &Config,
-    survey: &StoredNodeState,
+    stored: &StoredNodeState,
 ) -> Result<Context, String> {
     if settings.context.is_none() {
         let contexts = ContextStore::open(&config.contexts.dir);
-        if let Ok(context) = contexts.get(&survey.name) {
+        if let Ok(context) = contexts.get(&stored.name) {
             return Ok(context);
         }
     }

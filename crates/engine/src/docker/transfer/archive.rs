@@ -27,19 +27,19 @@ pub(super) fn without(
     failed: impl Fn(String) -> Error + Send + Sync + 'static,
 ) -> Archive<Error> {
     let (sender, receiver) = mpsc::channel(WAITING);
-    let pieces = StreamReader::from_archive(archive);
+    let chunks = StreamReader::from_archive(archive);
     let end = sender.clone();
     tokio::task::spawn_blocking(move || {
         let output = BufWriter::with_capacity(PIECE, StreamWriter(sender));
-        if let Err(error) = copy(pieces, output, &names) {
+        if let Err(error) = copy(chunks, output, &names) {
             // Pass the error on. If the receiver is gone, it no longer matters.
             let _ = end.blocking_send(Err(error));
         }
     });
-    let pieces = stream::unfold(receiver, |mut receiver| async move {
-        receiver.recv().await.map(|piece| (piece, receiver))
+    let chunks = stream::unfold(receiver, |mut receiver| async move {
+        receiver.recv().await.map(|chunk| (chunk, receiver))
     });
-    pieces.map(move |piece| piece.map_err(|error| failed(error.to_string()))).boxed()
+    chunks.map(move |chunk| chunk.map_err(|error| failed(error.to_string()))).boxed()
 }
 
 /// Copies an archive, skipping the named entries.
@@ -61,8 +61,8 @@ fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::R
 
 /// Returns the layer paths of the single image in an archive, or none if they cannot be determined.
 pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
-    let pieces = StreamReader::from_archive(archive);
-    let read = tokio::task::spawn_blocking(move || listed(pieces));
+    let chunks = StreamReader::from_archive(archive);
+    let read = tokio::task::spawn_blocking(move || listed(chunks));
     match read.await {
         Ok(Ok(layers)) => layers,
         Ok(Err(error)) => {
@@ -100,10 +100,10 @@ impl StreamReader {
     fn from_archive(mut archive: Archive<Error>) -> Self {
         let (sender, receiver) = mpsc::channel(WAITING);
         tokio::spawn(async move {
-            while let Some(piece) = archive.next().await {
-                let piece = piece.map_err(|error| io::Error::other(error.full_message()));
+            while let Some(chunk) = archive.next().await {
+                let chunk = chunk.map_err(|error| io::Error::other(error.full_message()));
                 // The reader was dropped.
-                if sender.send(piece).await.is_err() {
+                if sender.send(chunk).await.is_err() {
                     return;
                 }
             }
@@ -116,7 +116,7 @@ impl Read for StreamReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             match self.receiver.blocking_recv() {
-                Some(piece) => self.piece = piece?,
+                Some(chunk) => self.piece = chunk?,
                 None => return Ok(0),
             }
         }
@@ -170,16 +170,16 @@ mod tests {
         ];
         let whole = packed(&files);
         let archive = || -> Archive<Error> {
-            let pieces: Vec<_> =
+            let chunks: Vec<_> =
                 whole.chunks(1000).map(|it| Ok(Bytes::copy_from_slice(it))).collect();
-            stream::iter(pieces).boxed()
+            stream::iter(chunks).boxed()
         };
         let found = layers(archive()).await;
         assert_eq!(found, ["a/layer.tar", "b/layer.tar"]);
         let fail = |why| Error::Other { operation: "save".into(), source: String::into(why) };
-        let pieces = without(archive(), [found[0].clone()].into(), fail);
-        let pieces: Vec<Bytes> = pieces.map(|piece| piece.unwrap()).collect().await;
-        assert_eq!(pieces.concat(), packed(&files[1..]));
+        let chunks = without(archive(), [found[0].clone()].into(), fail);
+        let chunks: Vec<Bytes> = chunks.map(|chunk| chunk.unwrap()).collect().await;
+        assert_eq!(chunks.concat(), packed(&files[1..]));
     }
 
     #[tokio::test]
@@ -188,7 +188,7 @@ mod tests {
         let broken: Archive<Error> =
             stream::iter([Ok(Bytes::from(whole[..2000].to_vec()))]).boxed();
         let fail = |why| Error::Other { operation: "save".into(), source: String::into(why) };
-        let pieces: Vec<_> = without(broken, BTreeSet::new(), fail).collect().await;
-        assert!(pieces.last().unwrap().is_err());
+        let chunks: Vec<_> = without(broken, BTreeSet::new(), fail).collect().await;
+        assert!(chunks.last().unwrap().is_err());
     }
 }

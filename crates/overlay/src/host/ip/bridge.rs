@@ -28,13 +28,13 @@ struct BridgeSnapshot {
 /// Returns the addresses to restore on a bridge that has none: its previous ones, or the gateway
 /// addresses if containers are attached. Returns nothing for a bridge that the engine is still
 /// setting up.
-fn lacking(now: &BridgeSnapshot, before: Option<&BridgeSnapshot>, bridge: &Bridge) -> Vec<IpNet> {
-    if !now.addresses.is_empty() {
+fn lacking(current: &BridgeSnapshot, previous: Option<&BridgeSnapshot>, bridge: &Bridge) -> Vec<IpNet> {
+    if !current.addresses.is_empty() {
         return Vec::new();
     }
-    match before.filter(|before| before.index == now.index && !before.addresses.is_empty()) {
-        Some(before) => before.addresses.clone(),
-        None if now.ports.is_empty() => Vec::new(),
+    match previous.filter(|previous| previous.index == current.index && !previous.addresses.is_empty()) {
+        Some(previous) => previous.addresses.clone(),
+        None if current.ports.is_empty() => Vec::new(),
         None => bridge.subnets.iter().filter_map(gateway).collect(),
     }
 }
@@ -52,15 +52,15 @@ impl RouteNetlink {
         link: &Link,
         bridge: &Bridge,
         mtu: u16,
-        remembered: &mut BridgeSnapshots,
-        ensured: &mut Ensured,
+        snapshots: &mut BridgeSnapshots,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         if link.mtu != u32::from(mtu) || !link.up {
-            self.ensure_link(link, mtu, ensured).await?;
+            self.ensure_link(link, mtu, outcome).await?;
         }
         let is_v4 = |address: &IpNet| address.addr().is_ipv4();
         let addresses = self.addresses().await?.into_iter();
-        let mut now = BridgeSnapshot {
+        let mut current = BridgeSnapshot {
             index: link.index,
             mac: link.mac.clone(),
             addresses: addresses
@@ -74,13 +74,13 @@ impl RouteNetlink {
                 .map(|port| port.index)
                 .collect(),
         };
-        let lacking = lacking(&now, remembered.0.get(&bridge.name), bridge);
+        let lacking = lacking(&current, snapshots.0.get(&bridge.name), bridge);
         for address in &lacking {
             self.add_address(link, *address).await?;
-            ensured.changes.push(format!("address `{address}` added to `{}`", link.name));
+            outcome.changes.push(format!("address `{address}` added to `{}`", link.name));
         }
-        now.addresses.extend(lacking);
-        remembered.0.insert(bridge.name.clone(), now);
+        current.addresses.extend(lacking);
+        snapshots.0.insert(bridge.name.clone(), current);
         Ok(())
     }
 
@@ -113,22 +113,22 @@ impl RouteNetlink {
         &self,
         name: &str,
         gateway: IpNet,
-        remembered: &BridgeSnapshots,
+        snapshots: &BridgeSnapshots,
     ) -> Result<Option<usize>, HostError> {
         if self.link(name).await?.is_some() {
             return Ok(None);
         }
-        let before = remembered.0.get(name).cloned().unwrap_or_default();
+        let previous = snapshots.0.get(name).cloned().unwrap_or_default();
         let mut message = LinkBridge::new(name);
-        if !before.mac.is_empty() {
-            message = message.address(before.mac);
+        if !previous.mac.is_empty() {
+            message = message.address(previous.mac);
         }
-        let made = self.handle.link().add(message.build()).execute().await;
-        made.map_err(|error| refused(format!("create bridge `{name}`"), error))?;
+        let created = self.handle.link().add(message.build()).execute().await;
+        created.map_err(|error| refused(format!("create bridge `{name}`"), error))?;
         let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
         self.add_address(&link, gateway).await?;
         let mut ports = 0;
-        for port in before.ports {
+        for port in previous.ports {
             let message = LinkUnspec::new_with_index(port).controller(link.index).up().build();
             // The port is gone if its container has exited.
             if self.handle.link().change(message).execute().await.is_ok() {

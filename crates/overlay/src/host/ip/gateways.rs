@@ -11,7 +11,7 @@ impl RouteNetlink {
         &self,
         links: &[Link],
         plan: &HostPlan,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         let addresses = self.addresses().await?;
         let others: Vec<Route> = self
@@ -27,24 +27,24 @@ impl RouteNetlink {
             if others.iter().any(|route| route.network == *subnet) {
                 continue;
             }
-            let near = addresses
+            let on_link = addresses
                 .iter()
                 .filter(|(_, own)| own.contains(gateway) && own.addr() != *gateway)
                 .max_by_key(|(_, own)| own.prefix_len());
-            if let Some((message, _)) = near {
+            if let Some((message, _)) = on_link {
                 wanted.insert((*subnet, Some(*gateway), message.header.index));
                 continue;
             }
-            let leads =
+            let covers_subnet =
                 |route: &Route| route.network.prefix_len() > 0 && route.network.contains(subnet);
-            if !others.iter().any(leads) {
-                ensured.warnings.push(Warning::NoRoute { subnet: *subnet, gateway: *gateway });
+            if !others.iter().any(covers_subnet) {
+                outcome.warnings.push(Warning::NoRoute { subnet: *subnet, gateway: *gateway });
             }
         }
         let used: BTreeSet<u32> = wanted.iter().map(|(_, _, interface)| *interface).collect();
         for link in links.iter().filter(|link| used.contains(&link.index)) {
-            sysctl::warn_forwarding(&link.name, ensured);
+            sysctl::warn_forwarding(&link.name, outcome);
         }
-        self.ensure_routes(wanted, &[], ensured).await
+        self.ensure_routes(wanted, &[], outcome).await
     }
 }

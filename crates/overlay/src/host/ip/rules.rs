@@ -24,39 +24,39 @@ impl RouteNetlink {
     pub(in super::super) async fn ensure_rules(
         &self,
         cidrs: &[IpNet],
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         for version in [IpVersion::V4, IpVersion::V6] {
             let is_v4 = matches!(version, IpVersion::V4);
             // A kernel without policy routing needs no rules and rejects them.
-            let Some(present) = self.our_rules(version).await? else { continue };
+            let Some(existing) = self.our_rules(version).await? else { continue };
             let wanted = cidrs.iter().filter(|range| range.addr().is_ipv4() == is_v4);
-            self.change_rules(present, wanted.copied().collect(), ensured).await?;
+            self.change_rules(existing, wanted.copied().collect(), outcome).await?;
         }
         Ok(())
     }
 
     async fn change_rules(
         &self,
-        present: Vec<RuleMessage>,
+        existing: Vec<RuleMessage>,
         mut missing: BTreeSet<IpNet>,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
-        for message in present {
+        for message in existing {
             let range = destination(&message);
             if range.is_some_and(|range| missing.remove(&range)) {
                 continue;
             }
             self.delete_rule(message).await?;
             let range = range.map(|range| range.to_string()).unwrap_or_default();
-            ensured.changes.push(format!("routing rule for `{range}` deleted"));
+            outcome.changes.push(format!("routing rule for `{range}` deleted"));
         }
         for range in missing {
             let mut request = self.handle.rule().add();
             *request.message_mut() = rule(range);
-            let made = request.execute().await;
-            made.map_err(|error| refused(format!("add a routing rule for `{range}`"), error))?;
-            ensured.changes.push(format!("routing rule for `{range}` added"));
+            let added = request.execute().await;
+            added.map_err(|error| refused(format!("add a routing rule for `{range}`"), error))?;
+            outcome.changes.push(format!("routing rule for `{range}` added"));
         }
         Ok(())
     }
@@ -111,8 +111,8 @@ fn rule(range: IpNet) -> RuleMessage {
 }
 
 fn is_ours(message: &RuleMessage) -> bool {
-    let ours = RuleAttribute::Protocol(RouteProtocol::from(PROTOCOL));
-    message.attributes.contains(&ours)
+    let marker = RuleAttribute::Protocol(RouteProtocol::from(PROTOCOL));
+    message.attributes.contains(&marker)
 }
 
 fn destination(message: &RuleMessage) -> Option<IpNet> {

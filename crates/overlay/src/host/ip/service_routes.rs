@@ -18,8 +18,8 @@ const LOOPBACK: u32 = 1;
 
 /// Returns whether this is one of our service routes.
 pub(super) fn is_of_services(message: &RouteMessage) -> bool {
-    let leads_back = || read_route(message).is_some_and(|it| it.interface == Some(LOOPBACK));
-    is_ours(message) && leads_back()
+    let is_via_loopback = || read_route(message).is_some_and(|it| it.interface == Some(LOOPBACK));
+    is_ours(message) && is_via_loopback()
 }
 
 impl RouteNetlink {

@@ -22,7 +22,7 @@ impl RouteNetlink {
         name: &str,
         mtu: u16,
         vxlan: &Vxlan,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         let wanted = alias(tag, &vxlan.description());
         if let Some(link) = self.link(name).await? {
@@ -44,8 +44,8 @@ impl RouteNetlink {
         }
         let message = message.address(vxlan.mac.to_vec()).mtu(mtu.into()).build();
         let action = || format!("create VXLAN interface `{name}`");
-        let made = self.handle.link().add(message).execute().await;
-        made.map_err(|error| match refused(action(), error) {
+        let created = self.handle.link().add(message).execute().await;
+        created.map_err(|error| match refused(action(), error) {
             // EEXIST: the name was checked above, so the VNI and port are in use.
             HostError::Route { source, .. } if source.raw_os_error() == Some(17) => {
                 HostError::VxlanTaken { vni: vxlan.vni, port: vxlan.port }
@@ -54,7 +54,7 @@ impl RouteNetlink {
         })?;
         let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
         self.set_alias(&link, &wanted).await?;
-        ensured.changes.push(format!("VXLAN interface `{name}` created"));
+        outcome.changes.push(format!("VXLAN interface `{name}` created"));
         Ok(())
     }
 
@@ -63,7 +63,7 @@ impl RouteNetlink {
         &self,
         link: &Link,
         vxlan: &Vxlan,
-        ensured: &mut Ensured,
+        outcome: &mut Ensured,
     ) -> Result<(), HostError> {
         let mut neighbours: BTreeSet<(IpAddr, Vec<u8>)> =
             vxlan.peers.iter().map(|peer| (peer.gateway, peer.mac.to_vec())).collect();
@@ -91,7 +91,7 @@ impl RouteNetlink {
                     .execute()
                     .await
                     .map_err(|error| refused(action(), error))?;
-                ensured.changes.push(format!("neighbour `{address}` deleted"));
+                outcome.changes.push(format!("neighbour `{address}` deleted"));
             }
         }
         for (gateway, mac) in neighbours {
@@ -105,7 +105,7 @@ impl RouteNetlink {
                 .execute()
                 .await
                 .map_err(|error| refused(format!("add neighbour `{gateway}`"), error))?;
-            ensured.changes.push(format!("neighbour `{gateway}` added"));
+            outcome.changes.push(format!("neighbour `{gateway}` added"));
         }
         for (remote, mac) in forwards {
             let request = self
@@ -119,7 +119,7 @@ impl RouteNetlink {
                 .execute()
                 .await
                 .map_err(|error| refused(format!("add forwarding entry to `{remote}`"), error))?;
-            ensured.changes.push(format!("forwarding entry to `{remote}` added"));
+            outcome.changes.push(format!("forwarding entry to `{remote}` added"));
         }
         Ok(())
     }

@@ -88,9 +88,9 @@ impl Expressions {
         self.nat(TO)
     }
 
-    fn nat(self, side: u32) -> Self {
+    fn nat(self, nat_type: u32) -> Self {
         const V4: u32 = 2;
-        self.push("nat", Attributes::new().number(1, side).number(2, V4).number(3, REGISTER))
+        self.push("nat", Attributes::new().number(1, nat_type).number(2, V4).number(3, REGISTER))
     }
 
     /// Rejects a TCP connection with a reset.

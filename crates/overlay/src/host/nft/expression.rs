@@ -188,11 +188,11 @@ impl Expressions {
         };
         // Like `nft`: compare whole-byte prefixes directly, and mask the full address for others.
         let len = usize::from(network.prefix_len());
-        let whole = len > 0 && len.is_multiple_of(8);
-        let bytes = if whole { &bytes[..len / 8] } else { &bytes[..] };
+        let is_byte_aligned = len > 0 && len.is_multiple_of(8);
+        let bytes = if is_byte_aligned { &bytes[..len / 8] } else { &bytes[..] };
         let loaded =
             self.payload(NETWORK_HEADER, offset, u32::try_from(bytes.len()).expect("at most 16"));
-        if whole {
+        if is_byte_aligned {
             return loaded.compare(operation, bytes);
         }
         let mask: Vec<u8> = (0..bytes.len()).map(|index| mask_byte(len, index)).collect();

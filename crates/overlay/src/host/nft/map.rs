@@ -61,10 +61,10 @@ pub(in super::super) fn make_members(family: Family, table: &str, set: &Members)
         Kind::Pairs => (0, KIND_PAIR, 8),
         Kind::Chains => (MAP, KIND_V4, 4),
     };
-    let made = Attributes::new().text(1, table).text(2, &set.name).number(3, flags);
-    let made = made.number(4, kind).number(5, len);
-    let made = if set.kind == Kind::Chains { made.number(6, KIND_VERDICT) } else { made };
-    change(NEW_SET, CREATE, family, &made.number(10, set.id))
+    let definition = Attributes::new().text(1, table).text(2, &set.name).number(3, flags);
+    let definition = definition.number(4, kind).number(5, len);
+    let definition = if set.kind == Kind::Chains { definition.number(6, KIND_VERDICT) } else { definition };
+    change(NEW_SET, CREATE, family, &definition.number(10, set.id))
 }
 
 fn in_parts(
@@ -73,26 +73,26 @@ fn in_parts(
     (family, table, set): (Family, &str, &Members),
     elements: &[Attributes],
 ) -> Vec<Change> {
-    let part = |elements: &[Attributes]| {
-        let list = elements.iter().fold(Attributes::new(), |list, one| list.nested(1, one.clone()));
-        let named = Attributes::new().text(1, table).text(2, &set.name);
-        change(kind, flags, family, &named.nested(3, list).number(4, set.id))
+    let chunk_change = |elements: &[Attributes]| {
+        let list = elements.iter().fold(Attributes::new(), |list, element| list.nested(1, element.clone()));
+        let set_ref = Attributes::new().text(1, table).text(2, &set.name);
+        change(kind, flags, family, &set_ref.nested(3, list).number(4, set.id))
     };
-    elements.chunks(AT_ONCE).map(part).collect()
+    elements.chunks(AT_ONCE).map(chunk_change).collect()
 }
 
 fn key(bytes: &[u8]) -> Attributes {
     Attributes::new().nested(1, Attributes::new().bytes(1, bytes))
 }
 
-/// Adds elements, each a key and, for a map, its chain. `lasting` is the timeout for a set whose
+/// Adds elements, each a key and, for a map, its chain. `timeout` is the timeout for a set whose
 /// elements expire.
 pub(in super::super) fn add_members<'a>(
     family: Family,
     table: &str,
     set: &Members,
     members: impl IntoIterator<Item = (Vec<u8>, Option<&'a str>)>,
-    lasting: Option<Duration>,
+    timeout: Option<Duration>,
 ) -> Vec<Change> {
     let element = |(bytes, chain): (Vec<u8>, Option<&str>)| {
         let element = key(&bytes);
@@ -103,7 +103,7 @@ pub(in super::super) fn add_members<'a>(
             }
             None => element,
         };
-        match lasting {
+        match timeout {
             Some(time) => {
                 let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
                 element.bytes(4, &millis.to_be_bytes())
@@ -135,12 +135,12 @@ pub(in super::super) fn members(
 ) -> io::Result<BTreeSet<Vec<u8>>> {
     let mut body = header(family);
     body.extend(Attributes::new().text(1, table).text(2, set).as_slice());
-    let answers = match socket.dump(&Message { kind: GET_ELEMENTS, flags: REQUEST | DUMP, body }) {
-        Ok(answers) => answers,
+    let responses = match socket.dump(&Message { kind: GET_ELEMENTS, flags: REQUEST | DUMP, body }) {
+        Ok(responses) => responses,
         Err(error) if error.raw_os_error() == Some(2) => return Ok(BTreeSet::new()),
         Err(error) => return Err(error),
     };
-    let lists = answers.iter().filter_map(|body| attribute(body.get(4..)?, 3));
+    let lists = responses.iter().filter_map(|body| attribute(body.get(4..)?, 3));
     let keys = lists.flat_map(attributes).filter_map(|(_, element)| {
         let key = attribute(element, 1)?;
         attribute(key, 1).map(<[u8]>::to_vec)
@@ -162,8 +162,8 @@ impl Slots {
 }
 
 /// Creates the map. Its rule must be added in the same commit.
-pub(in super::super) fn add_slots(family: Family, table: &str, slots: &Slots) -> Vec<Change> {
-    let made = Attributes::new()
+pub(in super::super) fn add_slots(family: Family, table: &str, map: &Slots) -> Vec<Change> {
+    let definition = Attributes::new()
         .text(1, table)
         .text(2, Slots::NAME)
         .number(3, ANONYMOUS | CONSTANT | MAP)
@@ -171,14 +171,14 @@ pub(in super::super) fn add_slots(family: Family, table: &str, slots: &Slots) ->
         .number(5, 4)
         .number(6, KIND_V4)
         .number(7, 4)
-        .number(10, slots.id)
+        .number(10, map.id)
         .bytes(13, &LETTERS_IN_ORDER);
-    let slot = |(number, address): (u32, &Ipv4Addr)| {
+    let element = |(number, address): (u32, &Ipv4Addr)| {
         key(&number.to_ne_bytes()).nested(2, Attributes::new().bytes(1, &address.octets()))
     };
-    let elements: Vec<Attributes> = (0..).zip(&slots.addresses).map(slot).collect();
-    let set = Members { name: Cow::Borrowed(Slots::NAME), id: slots.id, kind: Kind::Addresses };
-    let mut changes = vec![change(NEW_SET, CREATE, family, &made)];
+    let elements: Vec<Attributes> = (0..).zip(&map.addresses).map(element).collect();
+    let set = Members { name: Cow::Borrowed(Slots::NAME), id: map.id, kind: Kind::Addresses };
+    let mut changes = vec![change(NEW_SET, CREATE, family, &definition)];
     changes.extend(in_parts(NEW_ELEMENTS, CREATE, (family, table, &set), &elements));
     changes
 }

@@ -97,9 +97,9 @@ fn behind(network: IpNet) -> Option<IpAddr> {
 /// Creates a set with its networks.
 pub(in super::super) fn add_set(family: Family, table: &str, set: &Set) -> [Change; 2] {
     let (kind, len) = if set.v4 { (KIND_V4, 4) } else { (KIND_V6, 16) };
-    let named = Attributes::new().text(1, table).text(2, &set.name);
-    let made = named.clone().number(3, INTERVAL).number(4, kind).number(5, len).number(10, set.id);
-    make(family, &made, named, &set.edges())
+    let set_ref = Attributes::new().text(1, table).text(2, &set.name);
+    let definition = set_ref.clone().number(3, INTERVAL).number(4, kind).number(5, len).number(10, set.id);
+    make(family, &definition, set_ref, &set.edges())
 }
 
 /// Creates a set with its interfaces.
@@ -108,31 +108,31 @@ pub(in super::super) fn add_interfaces(
     table: &str,
     set: &Interfaces,
 ) -> [Change; 2] {
-    let named = Attributes::new().text(1, table).text(2, set.name);
-    let made = named.clone().number(3, 0).number(4, KIND_INTERFACE).number(5, 16);
-    let made = made.number(10, set.id).bytes(13, &LETTERS_IN_ORDER);
+    let set_ref = Attributes::new().text(1, table).text(2, set.name);
+    let definition = set_ref.clone().number(3, 0).number(4, KIND_INTERFACE).number(5, 16);
+    let definition = definition.number(10, set.id).bytes(13, &LETTERS_IN_ORDER);
     let padded = |name: &String| {
         let mut bytes = name.as_bytes().to_vec();
         bytes.resize(16, 0);
         (bytes, false)
     };
-    make(family, &made, named, &set.members.iter().map(padded).collect::<Vec<_>>())
+    make(family, &definition, set_ref, &set.members.iter().map(padded).collect::<Vec<_>>())
 }
 
 /// Creates and fills a set. Each member is a value and whether it is the exclusive end of an
 /// interval.
 fn make(
     family: Family,
-    made: &Attributes,
-    named: Attributes,
+    definition: &Attributes,
+    set_ref: Attributes,
     members: &[(Vec<u8>, bool)],
 ) -> [Change; 2] {
     let list = members.iter().fold(Attributes::new(), |list, (value, end)| {
         let element = Attributes::new().nested(1, Attributes::new().bytes(1, value));
         list.nested(1, if *end { element.number(3, INTERVAL_END) } else { element })
     });
-    let filled = named.nested(3, list);
-    [change(NEW_SET, CREATE, family, made), change(NEW_ELEMENTS, CREATE, family, &filled)]
+    let filled = set_ref.nested(3, list);
+    [change(NEW_SET, CREATE, family, definition), change(NEW_ELEMENTS, CREATE, family, &filled)]
 }
 
 /// Returns the raw elements of a set; empty if the set does not exist.
@@ -145,8 +145,8 @@ pub(in super::super) fn elements(
     let mut body = header(family);
     body.extend(Attributes::new().text(1, table).text(2, set).as_slice());
     match socket.dump(&Message { kind: GET_ELEMENTS, flags: REQUEST | DUMP, body }) {
-        Ok(answers) => {
-            let lists = answers.iter().filter_map(|body| attribute(body.get(4..)?, 3));
+        Ok(responses) => {
+            let lists = responses.iter().filter_map(|body| attribute(body.get(4..)?, 3));
             // The kernel lists interfaces in an unstable order.
             let mut found: Vec<&[u8]> =
                 lists.flat_map(attributes).map(|(_, element)| element).collect();

@@ -64,18 +64,18 @@ struct FrameBridge {
 }
 
 impl TableLayout {
-    pub(super) fn new(plan: &ServiceRouting, hiding: &BTreeSet<String>) -> Self {
+    pub(super) fn new(plan: &ServiceRouting, masqueraded: &BTreeSet<String>) -> Self {
         let bridge = |(name, bridge): (&String, &super::ServiceBridge)| {
-            let hides_callers = hiding.contains(name);
-            (name.clone(), FrameBridge { subnets: bridge.subnets.clone(), hides_callers })
+            let masquerades = masqueraded.contains(name);
+            (name.clone(), FrameBridge { subnets: bridge.subnets.clone(), hides_callers: masquerades })
         };
         Self { bridges: plan.bridges.iter().map(bridge).collect(), device: plan.device.clone() }
     }
 
     /// Returns the map of the services reachable from a bridge.
     fn via(&self, bridge: &str) -> Option<Members> {
-        let place = (FIRST_BRIDGE..).zip(self.bridges.keys()).find(|(_, name)| *name == bridge);
-        let (id, name) = place?;
+        let entry = (FIRST_BRIDGE..).zip(self.bridges.keys()).find(|(_, name)| *name == bridge);
+        let (id, name) = entry?;
         Some(Members { name: Cow::Owned(format!("{VIA}{name}")), id, kind: MembersKind::Chains })
     }
 
@@ -105,8 +105,8 @@ impl TableLayout {
         }
         let own = Expressions::new().chain_of_destination(&FROM_HOST);
         rules.push(("output", own, "this host connects to services"));
-        let itself = Expressions::new().between_one_of(&THEMSELVES).masquerade();
-        rules.push(("postrouting", itself, "a replica that gets itself sees the gateway"));
+        let hairpin = Expressions::new().between_one_of(&THEMSELVES).masquerade();
+        rules.push(("postrouting", hairpin, "a replica that gets itself sees the gateway"));
         if let Some((device, address)) = &self.device {
             let subnets = self.bridges.values().flat_map(|bridge| &bridge.subnets);
             let rule = Expressions::new().interface(Side::To, device);
@@ -133,18 +133,18 @@ impl TableLayout {
                 let rule = rule.begun_to_one_of(&ADDRESSES).masquerade();
                 rules.push(("postrouting", rule, "containers here see each other as the gateway"));
             }
-            let advice = Expressions::new().interface(Side::To, name).icmp_redirect().drop();
-            rules.push(("own", advice, "advice to go around this host"));
+            let redirect = Expressions::new().interface(Side::To, name).icmp_redirect().drop();
+            rules.push(("own", redirect, "advice to go around this host"));
         }
         for chain in ["forward", "own"] {
-            let waits = Expressions::new().destined_to_one_of(&WAITING).drop();
-            rules.push((chain, waits, "no replica is ready yet: clients try again"));
-            let refused = "no replica is ready";
-            rules.push((chain, Expressions::new().destined_to_one_of(&ADDRESSES).reset(), refused));
+            let drop_waiting = Expressions::new().destined_to_one_of(&WAITING).drop();
+            rules.push((chain, drop_waiting, "no replica is ready yet: clients try again"));
+            let reject_comment = "no replica is ready";
+            rules.push((chain, Expressions::new().destined_to_one_of(&ADDRESSES).reset(), reject_comment));
             rules.push((
                 chain,
                 Expressions::new().destined_to_one_of(&ADDRESSES).unreachable(),
-                refused,
+                reject_comment,
             ));
         }
         rules
@@ -200,7 +200,7 @@ impl Table {
     /// Returns the changes that replace the whole table.
     pub(super) fn whole(
         &self,
-        frame: &TableLayout,
+        layout: &TableLayout,
         services: &BTreeMap<Ipv4Addr, Service>,
     ) -> Vec<Change> {
         let table = self.name.as_str();
@@ -211,40 +211,40 @@ impl Table {
             nft::add_table(INET, table),
         ];
         changes.extend(CHAINS.iter().map(|chain| nft::add_chain(INET, table, chain)));
-        changes.extend(frame.sets().iter().map(|set| nft::make_members(INET, table, set)));
-        let rules = frame.rules().into_iter();
+        changes.extend(layout.sets().iter().map(|set| nft::make_members(INET, table, set)));
+        let rules = layout.rules().into_iter();
         changes.extend(
             rules.map(|(chain, rule, text)| nft::append_rule(INET, table, chain, rule, text)),
         );
-        changes.extend(self.changes(frame, &BTreeMap::new(), services));
+        changes.extend(self.changes(layout, &BTreeMap::new(), services));
         changes
     }
 
     /// Returns the changes that update the table from `before` to `after`.
     pub(super) fn changes(
         &self,
-        frame: &TableLayout,
+        layout: &TableLayout,
         before: &BTreeMap<Ipv4Addr, Service>,
         after: &BTreeMap<Ipv4Addr, Service>,
     ) -> Vec<Change> {
         let table = self.name.as_str();
         // A replica can belong to several services, so this set is computed from all of them.
-        let (local_before, local_after) = (frame.themselves(before), frame.themselves(after));
+        let (local_before, local_after) = (layout.themselves(before), layout.themselves(after));
         // Most updates affect one service among many: build names and comments only for those that
         // differ.
         let (before, after) = (&differing(before, after), &differing(after, before));
         let new: Vec<&Ipv4Addr> = after.keys().filter(|it| !before.contains_key(it)).collect();
-        let gone: Vec<&Ipv4Addr> = before.keys().filter(|it| !after.contains_key(it)).collect();
+        let removed: Vec<&Ipv4Addr> = before.keys().filter(|it| !after.contains_key(it)).collect();
         let mut changes = Vec::new();
         let chains = new.iter().map(|it| nft::add_inner_chain(INET, table, &chain(it)));
         changes.extend(chains);
-        for (slots, (address, service)) in (FIRST_SLOTS..).zip(after) {
+        for (map_id, (address, service)) in (FIRST_SLOTS..).zip(after) {
             let known = before.get(address);
             if known.is_none_or(|known| {
                 comment(known) != comment(service) || known.replicas != service.replicas
             }) {
                 let is_empty = known.is_none_or(|known| known.replicas.is_empty());
-                changes.extend(self.lead(slots, address, service, is_empty));
+                changes.extend(self.lead(map_id, address, service, is_empty));
             }
         }
         changes.extend(self.exchange(
@@ -252,8 +252,8 @@ impl Table {
             &chains_of(before, |_| true),
             &chains_of(after, |_| true),
         ));
-        for map in frame.sets().iter().filter(|set| set.name.starts_with(VIA)) {
-            let is_in = |service: &Service| frame.via_of(service).is_some_and(|via| via == *map);
+        for map in layout.sets().iter().filter(|set| set.name.starts_with(VIA)) {
+            let is_in = |service: &Service| layout.via_of(service).is_some_and(|via| via == *map);
             changes.extend(self.exchange(map, &chains_of(before, is_in), &chains_of(after, is_in)));
         }
         let plain = |services: &BTreeMap<Ipv4Addr, Service>| -> BTreeMap<Vec<u8>, Option<String>> {
@@ -273,7 +273,7 @@ impl Table {
             .map(|(address, _)| (octets(address), None))
             .collect();
         changes.extend(nft::add_members(INET, table, &WAITING, waiting, Some(PATIENCE)));
-        for address in gone {
+        for address in removed {
             changes.push(nft::flush_chain(INET, table, &chain(address)));
             changes.push(nft::delete_chain(INET, table, &chain(address)));
         }
@@ -290,11 +290,11 @@ impl Table {
         let mut replicas = service.replicas.iter();
         let rule = match (replicas.next(), replicas.next()) {
             (None, _) => return changes,
-            (Some(only), None) => Expressions::new().dnat_to(*only),
+            (Some(replica), None) => Expressions::new().dnat_to(*replica),
             _ => {
-                let slots = Slots { id, addresses: service.replicas.iter().copied().collect() };
-                changes.extend(nft::add_slots(INET, table, &slots));
-                Expressions::new().dnat_round_robin(&slots)
+                let map = Slots { id, addresses: service.replicas.iter().copied().collect() };
+                changes.extend(nft::add_slots(INET, table, &map));
+                Expressions::new().dnat_round_robin(&map)
             }
         };
         changes.push(nft::append_rule(INET, table, &chain, rule, &comment(service)));
@@ -309,10 +309,10 @@ impl Table {
         after: &BTreeMap<Vec<u8>, Option<String>>,
     ) -> Vec<Change> {
         let table = self.name.as_str();
-        let gone = before.keys().filter(|key| !after.contains_key(*key)).cloned();
+        let removed = before.keys().filter(|key| !after.contains_key(*key)).cloned();
         let new = after.iter().filter(|(key, _)| !before.contains_key(*key));
         let new = new.map(|(key, chain)| (key.clone(), chain.as_deref()));
-        let mut changes = nft::remove_members(INET, table, set, gone);
+        let mut changes = nft::remove_members(INET, table, set, removed);
         changes.extend(nft::add_members(INET, table, set, new, None));
         changes
     }
@@ -321,11 +321,11 @@ impl Table {
     pub(super) fn is_whole(
         &self,
         socket: &mut Netlink,
-        frame: &TableLayout,
+        layout: &TableLayout,
         services: &BTreeMap<Ipv4Addr, Service>,
     ) -> io::Result<bool> {
         let table = self.name.as_str();
-        let fixed = frame.rules().into_iter();
+        let fixed = layout.rules().into_iter();
         let mut wanted: Vec<(String, String)> =
             fixed.map(|(chain, _, text)| (chain.to_owned(), text.to_owned())).collect();
         let ready = services.iter().filter(|(_, service)| !service.replicas.is_empty());
@@ -334,8 +334,8 @@ impl Table {
         let mut found: Vec<(String, String)> =
             rules.map(|rule| (rule.chain, rule.comment.unwrap_or_default())).collect();
         // Order matters within a chain, but not between chains.
-        wanted.sort_by(|one, two| one.0.cmp(&two.0));
-        found.sort_by(|one, two| one.0.cmp(&two.0));
+        wanted.sort_by(|a, b| a.0.cmp(&b.0));
+        found.sort_by(|a, b| a.0.cmp(&b.0));
         if wanted != found {
             return Ok(false);
         }
@@ -343,11 +343,11 @@ impl Table {
             let services = services.iter().filter(|(_, service)| is_in(service));
             services.map(|(address, _)| octets(address)).collect()
         };
-        for set in frame.sets().iter().filter(|set| **set != WAITING) {
+        for set in layout.sets().iter().filter(|set| **set != WAITING) {
             let wanted = match set {
-                set if *set == THEMSELVES => frame.themselves(services).iter().map(pair).collect(),
+                set if *set == THEMSELVES => layout.themselves(services).iter().map(pair).collect(),
                 set if set.name.starts_with(VIA) => {
-                    addresses(&|service| frame.via_of(service).is_some_and(|via| via == *set))
+                    addresses(&|service| layout.via_of(service).is_some_and(|via| via == *set))
                 }
                 _ => addresses(&|_| true),
             };
