@@ -95,6 +95,8 @@ fn build(source: &Path, target: &Path) -> Result<()> {
     let mut command = cargo();
     command
         .args(what)
+        .arg("--config")
+        .arg(paths::root().join(".cargo/config.toml"))
         .current_dir(source)
         .env("CARGO_TARGET_DIR", target)
         .env("CARGO_INCREMENTAL", "0")
