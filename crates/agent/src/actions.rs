@@ -25,10 +25,10 @@ use crate::{
 };
 
 /// Minimum interval between pull progress reports.
-pub(crate) const PROGRESS_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long container creation waits for the node's DNS resolver.
-const RESOLVER_PATIENCE: Duration = Duration::from_secs(3);
+const RESOLVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The action executor, with the dependencies and concurrency limits that all actions share.
 pub(crate) struct Executor {
@@ -39,13 +39,13 @@ pub(crate) struct Executor {
     /// The node's network settings for containers.
     network: watch::Receiver<NodeNetwork>,
     /// Limits short operations that are CPU-bound in the engine.
-    work: Semaphore,
+    operations: Semaphore,
     /// Limits pulls; a few are enough to saturate the link.
     pulls: Semaphore,
     /// Limits stops, which mostly wait for the process to exit.
     stops: Semaphore,
     /// Limits probes.
-    checks: Semaphore,
+    probes: Semaphore,
     /// Storage for the logs of removed containers.
     past_logs: PastLogs,
     /// Records of the files seeded into volumes.
@@ -67,10 +67,10 @@ impl Executor {
             engine,
             images,
             network,
-            work: Semaphore::new(parallelism),
+            operations: Semaphore::new(parallelism),
             pulls: Semaphore::new(3),
             stops: Semaphore::new(256),
-            checks: Semaphore::new(32),
+            probes: Semaphore::new(32),
             past_logs,
             volume_seeds,
         }
@@ -78,7 +78,7 @@ impl Executor {
 
     /// Rejects new actions. Actions in progress continue.
     pub(crate) fn close(&self) {
-        for semaphore in [&self.work, &self.pulls, &self.stops, &self.checks] {
+        for semaphore in [&self.operations, &self.pulls, &self.stops, &self.probes] {
             semaphore.close();
         }
     }
@@ -91,7 +91,7 @@ impl Executor {
         action: Action,
         on_progress: Progress<'_>,
     ) -> Outcome {
-        self.carry_out(key, action, on_progress).await.unwrap_or_else(Outcome::Failed)
+        self.execute(key, action, on_progress).await.unwrap_or_else(Outcome::Failed)
     }
 
     /// Inspects a container. Returns `None` if it is missing or the engine fails.
@@ -118,8 +118,8 @@ impl Executor {
         let stopping = acquire_permit(&self.stops).await?;
         self.engine.stop(id, signal, timeout).await.map_err(|error| problem(&error))?;
         drop(stopping);
-        let _turn = acquire_permit(&self.work).await?;
-        self.past_logs.keep(self.engine.as_ref(), key, id).await;
+        let _turn = acquire_permit(&self.operations).await?;
+        self.past_logs.save(self.engine.as_ref(), key, id).await;
         let removed = if with_volumes {
             self.engine.remove_with_volumes(id).await
         } else {
@@ -139,7 +139,7 @@ impl Executor {
     ) -> Result<ObservedContainer, ActionError> {
         let engine = self.engine.as_ref();
         let failed = |error| problem(&error);
-        let _turn = acquire_permit(&self.work).await?;
+        let _turn = acquire_permit(&self.operations).await?;
         let owner = engine.owner();
         let ownership = Ownership {
             cluster: owner.cluster.clone(),
@@ -150,8 +150,8 @@ impl Executor {
             generation,
         };
         let mut network = self.network.clone();
-        let resolver_ready = network.wait_for(|network| network.resolves(&spec));
-        let _ = tokio::time::timeout(RESOLVER_PATIENCE, resolver_ready).await;
+        let resolver_ready = network.wait_for(|network| network.is_resolver_ready(&spec));
+        let _ = tokio::time::timeout(RESOLVER_TIMEOUT, resolver_ready).await;
         network.borrow().configure(key, &mut spec);
         if spec.image.contains('@')
             && let Some(name) = local_name(engine, &spec.image).await.map_err(failed)?
@@ -163,7 +163,7 @@ impl Executor {
         }
         volumes::check_known(engine, key, &spec).await?;
         self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
-        let id = engine.create(&spec, &ownership).await.map_err(|it| volumes::missing(key, &spec, it))?;
+        let id = engine.create(&spec, &ownership).await.map_err(|it| volumes::creation_error(key, &spec, it))?;
         Ok(ObservedContainer {
             id,
             state: smr_model::EngineState::Created,
@@ -172,11 +172,11 @@ impl Executor {
             started_at: None,
             finished_at: None,
             spec_hash: hash,
-            mounts: volumes::with_data(spec.mounts),
+            mounts: volumes::data_mounts(spec.mounts),
         })
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         key: &ReplicaKey,
         action: Action,
@@ -190,7 +190,7 @@ impl Executor {
                 let last = Mutex::new(None::<Instant>);
                 let throttled = |progress: PullProgress| {
                     let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
-                    if last.is_none_or(|at| at.elapsed() >= PROGRESS_PAUSE) {
+                    if last.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                         *last = Some(Instant::now());
                         pulling(progress);
                     }
@@ -207,7 +207,7 @@ impl Executor {
                 self.create(key, role, *spec, hash, generation).await.map(Outcome::Created)
             }
             Action::Start { id, .. } | Action::RestartOld { id } => {
-                let _turn = acquire_permit(&self.work).await?;
+                let _turn = acquire_permit(&self.operations).await?;
                 engine.start(&id).await.map_err(failed)?;
                 Ok(Outcome::Started)
             }
@@ -219,7 +219,7 @@ impl Executor {
                 Ok(Outcome::Stopped(container.as_ref().map(observed_container)))
             }
             Action::RenameOld { id, name, image } => {
-                let _turn = acquire_permit(&self.work).await?;
+                let _turn = acquire_permit(&self.operations).await?;
                 if local_name(engine, &image).await.map_err(failed)?.is_none() {
                     return Err(problem(&smr_engine::Error::ImageMissing { image, source: None }));
                 }
@@ -227,7 +227,7 @@ impl Executor {
                 Ok(Outcome::Done)
             }
             Action::RestoreName { id, name } => {
-                let _turn = acquire_permit(&self.work).await?;
+                let _turn = acquire_permit(&self.operations).await?;
                 engine.rename(&id, &name).await.map_err(failed)?;
                 Ok(Outcome::Done)
             }
@@ -249,7 +249,7 @@ impl Executor {
                 Ok(probes::readiness(engine, &id, &target.rendered).await)
             }
             Action::Liveness { id, target } => {
-                let _turn = acquire_permit(&self.checks).await?;
+                let _turn = acquire_permit(&self.probes).await?;
                 Ok(probes::liveness(engine, &id, &target.rendered.liveness).await)
             }
         }

@@ -47,7 +47,7 @@ pub struct Options {
     /// Awaited before a serving container is stopped.
     pub drain_barrier: Option<Arc<dyn DrainBarrier>>,
     /// Installs routes inside containers.
-    pub interior: Option<Arc<dyn RouteInstaller>>,
+    pub route_installer: Option<Arc<dyn RouteInstaller>>,
     /// Detects network ranges that conflict with the host's.
     pub host: Option<Arc<dyn Host>>,
     /// Storage for the logs of removed containers.
@@ -79,7 +79,7 @@ pub struct Agent {
     one_offs: OneOffs,
     engine: watch::Receiver<EngineStatus>,
     settled: watch::Receiver<u64>,
-    own: watch::Receiver<Arc<LocalEndpoints>>,
+    local_endpoints: watch::Receiver<Arc<LocalEndpoints>>,
     networks: watch::Receiver<Networks>,
     network_changes: watch::Receiver<()>,
     needed_networks: watch::Receiver<BTreeSet<String>>,
@@ -103,7 +103,7 @@ impl Agent {
             parallelism,
             network,
             drain_barrier,
-            interior: route_installer,
+            route_installer,
             host,
             past_logs,
             volume_seeds,
@@ -130,7 +130,7 @@ impl Agent {
         let (volumes, queries) = watch::channel(VolumeQuery::default());
         let lister = VolumeLister { engine: Arc::clone(&engine), control: control.clone() };
         let publisher = EndpointPublisher::new(controller.statuses(), drain_barrier, stored);
-        let local_endpoints = publisher.own();
+        let local_endpoints = publisher.subscribe();
         let published_ports = PublishedPorts::new(controller.statuses());
         let host_ports = published_ports.subscribe();
         let reconciler = Reconciler {
@@ -151,8 +151,8 @@ impl Agent {
             desired,
             status,
             network_changes: network_changed,
-            needed,
-            volumes,
+            needed_networks: needed,
+            volume_query: volumes,
             debug: debug.clone(),
             network: network.clone(),
             routes: Arc::new(ContainerRoutes::new(route_installer, network)),
@@ -177,7 +177,7 @@ impl Agent {
             one_offs,
             engine: engine_status,
             settled,
-            own: local_endpoints,
+            local_endpoints,
             networks,
             network_changes,
             needed_networks,
@@ -208,7 +208,7 @@ impl Agent {
 
     /// Subscribes to the endpoints of this node's replicas.
     pub fn local_endpoints(&self) -> watch::Receiver<Arc<LocalEndpoints>> {
-        self.own.clone()
+        self.local_endpoints.clone()
     }
 
     /// Subscribes to the engine's networks as last listed.

@@ -18,7 +18,7 @@ use crate::network::{CLUSTER, NodeNetwork};
 
 /// A route that a container needs because its default route may use another network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Way {
+pub struct RequiredRoute {
     /// Name of the container.
     pub container: String,
     /// PID of its init process.
@@ -35,10 +35,10 @@ pub struct Way {
 #[async_trait::async_trait]
 pub trait RouteInstaller: Send + Sync {
     /// Installs routes idempotently. Returns one result per route, in order.
-    async fn ensure(&self, routes: Vec<Way>) -> Vec<Result<(), String>>;
+    async fn ensure(&self, routes: Vec<RequiredRoute>) -> Vec<Result<(), String>>;
 
     /// Replaces the list of current route problems, one message each.
-    fn problems(&self, problems: Vec<String>);
+    fn set_problems(&self, problems: Vec<String>);
 }
 
 /// The tracker of routes installed in containers.
@@ -51,11 +51,11 @@ pub(crate) struct ContainerRoutes {
 #[derive(Default)]
 struct State {
     /// Installed routes, by container id.
-    done: BTreeMap<String, Vec<Way>>,
+    installed: BTreeMap<String, Vec<RequiredRoute>>,
     failed: BTreeMap<String, String>,
     /// The latest call in progress, by container id. If a container is invalidated during a call,
     /// that call's routes may be stale and are not recorded.
-    under_way: BTreeMap<String, u64>,
+    in_progress: BTreeMap<String, u64>,
     calls: u64,
 }
 
@@ -99,7 +99,7 @@ impl ContainerRoutes {
             containers.iter().filter(|it| !self.missing(it).is_empty()).cloned().collect();
         {
             let mut state = self.state();
-            state.done.retain(|id, _| running.contains(id));
+            state.installed.retain(|id, _| running.contains(id));
             let failed = state.failed.len();
             state.failed.retain(|id, _| incomplete.iter().any(|it| it.id == *id));
             if state.failed.len() != failed {
@@ -115,26 +115,26 @@ impl ContainerRoutes {
     /// Invalidates a container's recorded routes.
     pub(crate) fn forget(&self, id: &str) {
         let mut state = self.state();
-        state.done.remove(id);
-        state.under_way.remove(id);
+        state.installed.remove(id);
+        state.in_progress.remove(id);
     }
 
     /// Invalidates all recorded routes.
     pub(crate) fn forget_all(&self) {
         let mut state = self.state();
-        state.done.clear();
-        state.under_way.clear();
+        state.installed.clear();
+        state.in_progress.clear();
     }
 
     /// Returns the routes that a container needs, or none if they are already installed.
-    fn missing(&self, container: &Container) -> Vec<Way> {
+    fn missing(&self, container: &Container) -> Vec<RequiredRoute> {
         let routes = ways(container, &self.network.borrow());
-        if self.state().done.get(&container.id) == Some(&routes) { Vec::new() } else { routes }
+        if self.state().installed.get(&container.id) == Some(&routes) { Vec::new() } else { routes }
     }
 
     async fn ensure(&self, containers: &[Container]) {
         let Some(installer) = &self.interior else { return };
-        let wanted: Vec<(&Container, Vec<Way>)> = containers
+        let wanted: Vec<(&Container, Vec<RequiredRoute>)> = containers
             .iter()
             .map(|container| (container, self.missing(container)))
             .filter(|(_, routes)| !routes.is_empty())
@@ -146,7 +146,7 @@ impl ContainerRoutes {
             let mut state = self.state();
             state.calls += 1;
             let call = state.calls;
-            state.under_way.extend(wanted.iter().map(|(it, _)| (it.id.clone(), call)));
+            state.in_progress.extend(wanted.iter().map(|(it, _)| (it.id.clone(), call)));
             call
         };
         let all = wanted.iter().flat_map(|(_, routes)| routes.iter().cloned()).collect();
@@ -154,16 +154,16 @@ impl ContainerRoutes {
         let mut state = self.state();
         let before = state.failed.clone();
         for (container, routes) in wanted {
-            let is_latest = state.under_way.get(&container.id) == Some(&call);
+            let is_latest = state.in_progress.get(&container.id) == Some(&call);
             if is_latest {
-                state.under_way.remove(&container.id);
+                state.in_progress.remove(&container.id);
             }
             let errors: Vec<String> =
                 outcomes.by_ref().take(routes.len()).filter_map(Result::err).collect();
             if errors.is_empty() {
                 state.failed.remove(&container.id);
                 if is_latest {
-                    state.done.insert(container.id.clone(), routes);
+                    state.installed.insert(container.id.clone(), routes);
                 }
             } else {
                 let text = format!(
@@ -181,7 +181,7 @@ impl ContainerRoutes {
 
     fn report_problems(&self, state: &State) {
         if let Some(installer) = &self.interior {
-            installer.problems(state.failed.values().cloned().collect());
+            installer.set_problems(state.failed.values().cloned().collect());
         }
     }
 
@@ -191,7 +191,7 @@ impl ContainerRoutes {
 }
 
 /// Returns the routes that a running container needs. A container on a single network needs none.
-fn ways(container: &Container, node: &NodeNetwork) -> Vec<Way> {
+fn ways(container: &Container, node: &NodeNetwork) -> Vec<RequiredRoute> {
     let is_running = matches!(container.state, EngineState::Running | EngineState::Paused);
     let Some(pid) = container.pid.filter(|_| is_running && container.addresses.len() > 1) else {
         return Vec::new();
@@ -209,7 +209,7 @@ fn ways(container: &Container, node: &NodeNetwork) -> Vec<Way> {
         let same_family = ranges.iter().filter(|range| {
             range.addr().is_ipv4() == address.is_ipv4() && gateway.is_ipv4() == address.is_ipv4()
         });
-        routes.extend(same_family.map(|range| Way {
+        routes.extend(same_family.map(|range| RequiredRoute {
             container: container.name.clone(),
             process: pid,
             address,
@@ -285,14 +285,14 @@ mod tests {
 
     #[derive(Default)]
     struct Recorder {
-        made: Mutex<Vec<Way>>,
+        made: Mutex<Vec<RequiredRoute>>,
         refuses: std::sync::atomic::AtomicBool,
         told: Mutex<Vec<String>>,
     }
 
     #[async_trait::async_trait]
     impl RouteInstaller for Recorder {
-        async fn ensure(&self, routes: Vec<Way>) -> Vec<Result<(), String>> {
+        async fn ensure(&self, routes: Vec<RequiredRoute>) -> Vec<Result<(), String>> {
             if self.refuses.load(std::sync::atomic::Ordering::Relaxed) {
                 return routes.iter().map(|_| Err("not permitted".to_owned())).collect();
             }
@@ -301,7 +301,7 @@ mod tests {
             outcomes
         }
 
-        fn problems(&self, problems: Vec<String>) {
+        fn set_problems(&self, problems: Vec<String>) {
             *self.told.lock().unwrap() = problems;
         }
     }

@@ -53,30 +53,30 @@ pub(crate) enum Message {
     /// An engine event.
     Engine(Box<EngineEvent>),
     /// All containers of the node, listed when the change counter was `touched`.
-    Listed { touched: u64, containers: Result<Vec<Container>, EngineError> },
+    Listed { change_counter: u64, containers: Result<Vec<Container>, EngineError> },
     /// The current state of networks and volumes.
     Infrastructure(Infrastructure),
     /// The observed state of a newly started container.
     Started(Box<Container>),
     /// Warnings from the creation of a container.
-    Warned { key: ReplicaKey, warnings: Vec<String> },
+    Warnings { key: ReplicaKey, warnings: Vec<String> },
     /// A seed sync finished. `kept` holds warnings about skipped files, or is `None` if the sync
     /// failed.
     SeedsSynced { key: ReplicaKey, kept: Option<Vec<String>> },
     /// Pull progress.
-    Pulling { key: ReplicaKey, progress: String },
+    PullProgress { key: ReplicaKey, progress: String },
     /// A user's request for a one-off container.
     OneOff(Box<one_offs::Request>),
     /// The addresses of a one-off container; `None` once it is removed.
     OneOffAddresses { key: ReplicaKey, id: String, addresses: Option<BTreeMap<String, String>> },
     /// An action finished.
-    Ended { key: ReplicaKey, kind: ActionKind, outcome: Outcome },
+    ActionFinished { key: ReplicaKey, kind: ActionKind, outcome: Outcome },
 }
 
 /// Interval of the full resync, which covers lost events.
-const RESYNC: Duration = Duration::from_secs(300);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// Delay before retrying a failed read of the keyspace or the engine.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The control loop's dependencies and output channels.
 pub(crate) struct LoopDependencies {
@@ -93,9 +93,9 @@ pub(crate) struct LoopDependencies {
     /// Notified when the engine creates or removes a network.
     pub(crate) network_changes: watch::Sender<()>,
     /// Names of the overlay networks that local replicas have needed.
-    pub(crate) needed: watch::Sender<BTreeSet<String>>,
+    pub(crate) needed_networks: watch::Sender<BTreeSet<String>>,
     /// The current query for the volume lister.
-    pub(crate) volumes: watch::Sender<VolumeQuery>,
+    pub(crate) volume_query: watch::Sender<VolumeQuery>,
     pub(crate) debug: DebugLog,
     pub(crate) network: watch::Receiver<NodeNetwork>,
     pub(crate) routes: Arc<ContainerRoutes>,
@@ -109,7 +109,7 @@ pub(crate) struct LoopDependencies {
 pub(crate) struct ControlLoop {
     controller: Controller<Records>,
     records: Records,
-    parts: LoopDependencies,
+    deps: LoopDependencies,
     executor: Arc<Executor>,
     images: Arc<ImageDigestCache>,
     actions: JoinSet<()>,
@@ -135,7 +135,7 @@ impl ControlLoop {
         Self {
             controller,
             records: Records(deps.control.clone()),
-            parts: deps,
+            deps,
             executor: Arc::new(executor),
             images: Arc::default(),
             actions: JoinSet::new(),
@@ -152,8 +152,8 @@ impl ControlLoop {
         stop: CancellationToken,
     ) {
         let mut changes = self.watch();
-        let mut caught_up = std::pin::pin!(caught_up(self.parts.control.store().clone()));
-        let mut resync = tokio::time::interval_at(Instant::now() + RESYNC, RESYNC);
+        let mut caught_up = std::pin::pin!(caught_up(self.deps.control.store().clone()));
+        let mut resync = tokio::time::interval_at(Instant::now() + RESYNC_INTERVAL, RESYNC_INTERVAL);
         loop {
             // Apply all queued messages before planning.
             while let Ok(message) = inbox.try_recv() {
@@ -165,16 +165,16 @@ impl ControlLoop {
                 () = stop.cancelled() => break,
                 Some(message) = inbox.recv() => self.handle(message),
                 change = changes.next() => match change {
-                    Change::One(batch) => self.changed(&batch),
+                    Change::One(batch) => self.apply_events(&batch),
                     Change::Everything => self.reload(&mut changes),
                 },
                 revision = &mut caught_up, if self.controller.is_behind() => {
                     self.begin(revision, &mut changes);
                 }
                 // The sender lives as long as the node, and a closed channel needs no handling.
-                Ok(()) = self.parts.network.changed() => if !self.controller.is_behind() {
+                Ok(()) = self.deps.network.changed() => if !self.controller.is_behind() {
                     self.update_infrastructure();
-                    self.list_within(LIST_SOON);
+                    self.list_within(LIST_DEBOUNCE);
                 },
                 () = sleep_until(wake) => {}
                 () = sleep_until(list) => {
@@ -197,14 +197,14 @@ impl ControlLoop {
         loop {
             self.controller.reconcile(Timestamp::now(), &self.records);
             for (key, addresses) in self.controller.take_address_changes() {
-                self.parts.publisher.publish_containers(key, addresses);
+                self.deps.publisher.publish_containers(key, addresses);
             }
             let commands = self.controller.take_commands();
             if commands.is_empty() {
                 return;
             }
             for command in commands {
-                self.carry_out(command);
+                self.execute(command);
             }
         }
     }
@@ -225,7 +225,7 @@ impl ControlLoop {
         }
         while self.actions.join_next().await.is_some() {}
         while let Ok(message) = inbox.try_recv() {
-            if let Message::Ended { key, kind, outcome } = message {
+            if let Message::ActionFinished { key, kind, outcome } = message {
                 self.controller.action_finished(Timestamp::now(), &key, kind, outcome);
             }
         }
@@ -235,7 +235,7 @@ impl ControlLoop {
     }
 
     fn watch(&self) -> Reflector {
-        Reflector::since(self.parts.control.store(), watch_range(), self.controller.revision())
+        Reflector::since(self.deps.control.store(), watch_range(), self.controller.revision())
     }
 
     /// Catches the controller up to `revision` and lets it start planning. `None` means that the
@@ -255,7 +255,7 @@ impl ControlLoop {
 
     /// Reloads the controller's state from the local store.
     fn reload(&mut self, changes: &mut Reflector) {
-        match read_all(&self.parts.control) {
+        match read_all(&self.deps.control) {
             Ok((revision, kvs)) => self.controller.load(revision, &kvs, &self.records),
             Err(error) => {
                 tracing::warn!(%error, "failed to read objects, retrying");
@@ -265,32 +265,32 @@ impl ControlLoop {
     }
 
     /// Passes a batch of keyspace events to the controller.
-    fn changed(&mut self, batch: &WatchBatch) {
+    fn apply_events(&mut self, batch: &WatchBatch) {
         self.controller.apply_events(batch.revision, &batch.events, &self.records);
     }
 
     fn resync(&mut self) {
-        let statuses = self.parts.control.store().range(&RangeQuery::prefix(keyspace::STATUSES));
+        let statuses = self.deps.control.store().range(&RangeQuery::prefix(keyspace::STATUSES));
         let statuses = statuses.inspect_err(|error| {
             tracing::warn!(%error, "failed to read statuses");
         });
         self.controller.resync(&statuses.map(|found| found.kvs).unwrap_or_default());
-        self.parts.routes.forget_all();
+        self.deps.routes.forget_all();
         self.list();
     }
 
     fn handle(&mut self, message: Message) {
         match message {
-            Message::Ended { key, kind, outcome } => self.ended(&key, kind, outcome),
+            Message::ActionFinished { key, kind, outcome } => self.action_finished(&key, kind, outcome),
             Message::Started(container) => {
                 if let Some(container) = self.listed_container(&container) {
                     self.controller.container_started(&container);
                 }
             }
-            Message::Pulling { key, progress } => {
+            Message::PullProgress { key, progress } => {
                 self.controller.report_pull_progress(&key, progress)
             }
-            Message::Warned { key, warnings } => {
+            Message::Warnings { key, warnings } => {
                 self.controller.set_warnings(Timestamp::now(), &key, warnings);
             }
             Message::SeedsSynced { key, kept } => {
@@ -305,17 +305,17 @@ impl ControlLoop {
             Message::EngineUp => self.list(),
             Message::EngineDown(why) => self.engine_down(&why),
             Message::Engine(event) => self.engine_event(&event),
-            Message::Listed { touched: change_counter, containers } => self.listed(change_counter, containers),
+            Message::Listed { change_counter, containers } => self.apply_list(change_counter, containers),
         }
     }
 
-    fn ended(&mut self, key: &ReplicaKey, kind: ActionKind, outcome: Outcome) {
+    fn action_finished(&mut self, key: &ReplicaKey, kind: ActionKind, outcome: Outcome) {
         let now = Timestamp::now();
         self.cancels.remove(key);
-        self.parts.publisher.ended(key, kind);
+        self.deps.publisher.action_finished(key, kind);
         if let Outcome::Failed(problem) = &outcome {
             let text = format!("{kind:?} failed: {} ({})", problem.message, problem.code);
-            self.parts.debug.add(key, now, &text);
+            self.deps.debug.add(key, now, &text);
             if !matches!(problem.kind, ActionErrorKind::Cancelled | ActionErrorKind::ImageMissing) {
                 tracing::warn!(replica = %key, action = ?kind, error = %problem.message,
                     "{key}: {}", problem.message);
@@ -326,16 +326,16 @@ impl ControlLoop {
 
     /// Publishes a report locally and queues it for the reporter.
     fn report(&mut self, report: Report) {
-        self.parts.published_ports.update(&report.key, report.status.as_deref());
-        let sequence = self.parts.publisher.publish(&report.key, report.status.as_deref());
-        if self.parts.reports.send(Item::Report { report, number: sequence }).is_err() {
+        self.deps.published_ports.update(&report.key, report.status.as_deref());
+        let sequence = self.deps.publisher.publish(&report.key, report.status.as_deref());
+        if self.deps.reports.send(Item::Report { report, sequence }).is_err() {
             tracing::error!("the status reporter has exited; statuses are no longer stored");
         }
     }
 }
 
 /// Delay before listing containers, so that one list covers a burst of changes.
-const LIST_SOON: Duration = Duration::from_millis(200);
+const LIST_DEBOUNCE: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests;

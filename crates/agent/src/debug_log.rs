@@ -10,9 +10,9 @@ use smr_model::ReplicaKey;
 use tokio::sync::broadcast;
 
 /// Lines kept for each replica.
-const LINES: usize = 200;
+const MAX_LINES: usize = 200;
 /// Maximum number of replicas kept. The least recently updated is evicted first.
-const REPLICAS: usize = 4096;
+const MAX_REPLICAS: usize = 4096;
 
 /// Lines by replica. Clones share them.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ impl DebugLog {
         let text = text.replace(|c: char| c.is_control(), " ");
         let line = format!("{time:.3} {text}");
         let mut lines = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        if lines.len() >= REPLICAS && !lines.contains_key(key) {
+        if lines.len() >= MAX_REPLICAS && !lines.contains_key(key) {
             let oldest =
                 lines.iter().min_by(|a, b| a.1.back().cmp(&b.1.back())).map(|(k, _)| k.clone());
             if let Some(oldest) = oldest {
@@ -43,7 +43,7 @@ impl DebugLog {
             }
         }
         let buffer = lines.entry(key.clone()).or_default();
-        if buffer.len() == LINES {
+        if buffer.len() == MAX_LINES {
             buffer.pop_front();
         }
         buffer.push_back(line.clone());
@@ -71,11 +71,11 @@ mod tests {
     fn keeps_the_last_lines_and_feeds_new_ones() {
         let log = DebugLog::default();
         let key = ReplicaKey::new("a", "b", 1);
-        for i in 0..LINES + 5 {
+        for i in 0..MAX_LINES + 5 {
             log.add(&key, Timestamp::UNIX_EPOCH, &format!("line {i}"));
         }
         let (past, mut feed) = log.read(&key);
-        assert_eq!(past.len(), LINES);
+        assert_eq!(past.len(), MAX_LINES);
         assert!(past[0].ends_with("line 5"));
         log.add(&key, Timestamp::UNIX_EPOCH, "more");
         assert!(feed.try_recv().unwrap().1.ends_with("more"));

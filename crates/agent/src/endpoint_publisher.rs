@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::reporter::Stored;
 
 /// How long a stop waits for the withdrawal to be stored, which cannot happen without a quorum.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A container that is about to stop and has been removed from this node's endpoints.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ pub struct Withdrawn {
     /// The addresses it was serving on.
     pub addresses: Vec<IpAddr>,
     /// The number of the [`LocalEndpoints`] update that removed them.
-    pub number: u64,
+    pub sequence: u64,
     /// The keyspace revision at which other nodes see the withdrawal; `None` if it could not be
     /// stored.
     pub revision: Option<u64>,
@@ -39,10 +39,10 @@ pub trait DrainBarrier: Send + Sync {
 
 /// The publisher of this node's replica endpoints.
 pub(crate) struct EndpointPublisher {
-    own: watch::Sender<Arc<LocalEndpoints>>,
+    endpoints: watch::Sender<Arc<LocalEndpoints>>,
     drain_barrier: Option<Arc<dyn DrainBarrier>>,
     stored: watch::Sender<Stored>,
-    number: u64,
+    sequence: u64,
     /// By replica, the number of the last report that withdrew addresses, and those addresses.
     /// Clients may still be directed to them.
     withdrawn: BTreeMap<ReplicaKey, (u64, Vec<IpAddr>)>,
@@ -58,9 +58,9 @@ pub(crate) struct Drain {
 impl Drain {
     /// Waits until the container's addresses are no longer advertised.
     pub(crate) async fn wait(mut self) {
-        let sequence = self.withdrawn.number;
+        let sequence = self.withdrawn.sequence;
         let is_stored = self.stored.wait_for(|(stored, _)| *stored >= sequence);
-        self.withdrawn.revision = match tokio::time::timeout(PATIENCE, is_stored).await {
+        self.withdrawn.revision = match tokio::time::timeout(STORE_TIMEOUT, is_stored).await {
             Ok(Ok(stored)) => Some(stored.1),
             _ => None,
         };
@@ -85,21 +85,21 @@ impl EndpointPublisher {
             }
         }
         let (endpoints, _) = watch::channel(Arc::new(endpoints));
-        Self { own: endpoints, drain_barrier, stored, number: 0, withdrawn: BTreeMap::new() }
+        Self { endpoints, drain_barrier, stored, sequence: 0, withdrawn: BTreeMap::new() }
     }
 
-    pub(crate) fn own(&self) -> watch::Receiver<Arc<LocalEndpoints>> {
-        self.own.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<LocalEndpoints>> {
+        self.endpoints.subscribe()
     }
 
     /// Publishes the endpoints of a status before it is stored, and returns the report's sequence
     /// number.
     pub(crate) fn publish(&mut self, key: &ReplicaKey, status: Option<&ReplicaStatus>) -> u64 {
-        self.number += 1;
-        let sequence = self.number;
+        self.sequence += 1;
+        let sequence = self.sequence;
         let serving = status.map(|status| &status.serving).filter(|serving| !serving.is_empty());
         let mut removed = None;
-        self.own.send_if_modified(|endpoints| {
+        self.endpoints.send_if_modified(|endpoints| {
             let before = endpoints.replicas.get(key);
             if before == serving {
                 return false;
@@ -129,7 +129,7 @@ impl EndpointPublisher {
         key: ReplicaKey,
         addresses: Vec<BTreeMap<String, String>>,
     ) {
-        self.own.send_if_modified(|endpoints| {
+        self.endpoints.send_if_modified(|endpoints| {
             if endpoints.containers.get(&key).map_or(&[][..], Vec::as_slice) == addresses {
                 return false;
             }
@@ -146,21 +146,21 @@ impl EndpointPublisher {
     /// Returns the drain that must finish before this action starts, if the action stops
     /// containers.
     pub(crate) fn drain(&self, key: &ReplicaKey, action: &Action) -> Option<Drain> {
-        let found = self.withdrawn.get(key).filter(|_| ends_containers(action.kind()));
+        let found = self.withdrawn.get(key).filter(|_| stops_containers(action.kind()));
         let (sequence, addresses) = found?.clone();
         let drain_barrier = self.drain_barrier.clone()?;
-        let withdrawn = Withdrawn { replica: key.clone(), addresses, number: sequence, revision: None };
+        let withdrawn = Withdrawn { replica: key.clone(), addresses, sequence, revision: None };
         Some(Drain { drain_barrier, stored: self.stored.subscribe(), withdrawn })
     }
 
     /// Clears the withdrawal once an action that stops containers has finished.
-    pub(crate) fn ended(&mut self, key: &ReplicaKey, kind: ActionKind) {
-        if ends_containers(kind) {
+    pub(crate) fn action_finished(&mut self, key: &ReplicaKey, kind: ActionKind) {
+        if stops_containers(kind) {
             self.withdrawn.remove(key);
         }
     }
 }
 
-fn ends_containers(kind: ActionKind) -> bool {
+fn stops_containers(kind: ActionKind) -> bool {
     matches!(kind, ActionKind::Stop | ActionKind::RemoveOld | ActionKind::Remove)
 }

@@ -7,9 +7,9 @@
 use smr_model::EngineSpec;
 
 /// Maximum number of output characters shown.
-const LONGEST: usize = 200;
+const MAX_OUTPUT_CHARS: usize = 200;
 /// Minimum length of a masked value. Masking shorter ones would make the output unreadable.
-const SHORTEST_SECRET: usize = 4;
+const MIN_SECRET_LEN: usize = 4;
 const MASK: &str = "******";
 
 /// Returns a failure message with the last line of the health check's output.
@@ -18,8 +18,8 @@ pub(crate) fn describe(output: &str, spec: &EngineSpec) -> String {
         return "the health check failed with no output".to_owned();
     };
     let line = masked(line, spec);
-    let mut excerpt: String = line.chars().filter(|c| !c.is_control()).take(LONGEST).collect();
-    if line.chars().count() > LONGEST {
+    let mut excerpt: String = line.chars().filter(|c| !c.is_control()).take(MAX_OUTPUT_CHARS).collect();
+    if line.chars().count() > MAX_OUTPUT_CHARS {
         excerpt.push_str("...");
     }
     format!("the health check failed: {excerpt}")
@@ -32,7 +32,7 @@ fn masked(line: &str, spec: &EngineSpec) -> String {
     let arguments = spec.healthcheck.iter().flat_map(|check| &check.command).skip(1);
     let values = variables.chain(contents).chain(arguments.map(String::as_str));
     let mut secrets: Vec<&str> = values.flat_map(str::lines).map(str::trim).collect();
-    secrets.retain(|secret| secret.len() >= SHORTEST_SECRET && line.contains(secret));
+    secrets.retain(|secret| secret.len() >= MIN_SECRET_LEN && line.contains(secret));
     // Longest first: masking a part of another value would leave the rest of that one readable.
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     secrets.into_iter().fold(line.to_owned(), |line, secret| line.replace(secret, MASK))

@@ -60,7 +60,7 @@ pub(crate) struct ImageSource {
     engine: Arc<dyn ContainerEngine>,
     others: Option<Arc<dyn OtherNodesImages>>,
     /// Serializes copies, because the replicas of an object all need the same image.
-    turn: tokio::sync::Mutex<()>,
+    copy_lock: tokio::sync::Mutex<()>,
     /// Image warnings by replica, kept until the container is created.
     warnings: Mutex<BTreeMap<ReplicaKey, String>>,
 }
@@ -72,7 +72,7 @@ impl ImageSource {
         peers: Option<Arc<dyn OtherNodesImages>>,
     ) -> Self {
         let (copy_lock, warnings) = Default::default();
-        Self { control, engine, others: peers, turn: copy_lock, warnings }
+        Self { control, engine, others: peers, copy_lock, warnings }
     }
 
     /// Takes the pending image warning, if any.
@@ -98,7 +98,7 @@ impl ImageSource {
                 Ok(()) => return Ok(()),
                 // Do not try other nodes if this pull only checked for a newer version, or if the
                 // error rules it out.
-                Err(error) if existing.is_some() || !may_be_elsewhere(image, &error) => {
+                Err(error) if existing.is_some() || !may_copy_from_peers(image, &error) => {
                     return Err(problem(&error));
                 }
                 Err(error) => pull_error = Some(problem(&error)),
@@ -113,7 +113,7 @@ impl ImageSource {
             if needed.from_registry && self.pull(needed, progress).await.is_ok() {
                 return Ok(());
             }
-            return Err(missing(image, pushed.as_ref(), &why));
+            return Err(missing_image_error(image, pushed.as_ref(), &why));
         };
         pull_error.message.push_str(&why);
         Err(pull_error)
@@ -135,7 +135,7 @@ impl ImageSource {
         progress: Progress<'_>,
     ) -> Result<bool, String> {
         let Some(peers) = &self.others else { return Ok(false) };
-        let _turn = self.turn.lock().await;
+        let _turn = self.copy_lock.lock().await;
         let image = needed.image;
         if local_name(&*self.engine, image).await.map_err(|error| error_chain(&error))?.is_some() {
             return Ok(true);
@@ -152,7 +152,7 @@ impl ImageSource {
         for (holder, offer) in holders {
             let copied = async {
                 let id = self.copy_from(peers.as_ref(), &holder, &offer, progress).await?;
-                self.name(&id, image, pushed).await.map_err(|error| error_chain(&error))
+                self.tag(&id, image, pushed).await.map_err(|error| error_chain(&error))
             };
             match copied.await {
                 Ok(()) => {
@@ -227,7 +227,7 @@ impl ImageSource {
             });
         };
         let mut load = std::pin::pin!(self.engine.load_image(archive.boxed()));
-        let mut ticker = tokio::time::interval(super::actions::PROGRESS_PAUSE);
+        let mut ticker = tokio::time::interval(super::actions::PROGRESS_INTERVAL);
         let loaded = loop {
             tokio::select! {
                 loaded = &mut load => break loaded,
@@ -242,7 +242,7 @@ impl ImageSource {
     }
 
     /// Tags a copied image with the names it is looked up by.
-    async fn name(&self, id: &str, image: &str, pushed: Option<&str>) -> Result<(), Error> {
+    async fn tag(&self, id: &str, image: &str, pushed: Option<&str>) -> Result<(), Error> {
         let (name, digest) = match image.split_once('@') {
             Some((name, digest)) => (name, Some(digest)),
             None => (image, None),
@@ -286,7 +286,7 @@ pub(crate) async fn local_name(
 /// Returns whether other nodes may be asked for an image after this pull error. Copying must not
 /// bypass a registry's access denial, except for Docker Hub, which also denies access to images
 /// that do not exist.
-fn may_be_elsewhere(image: &str, error: &Error) -> bool {
+fn may_copy_from_peers(image: &str, error: &Error) -> bool {
     match error {
         Error::PullFailed { failure, .. } => match failure {
             PullFailure::NotFound | PullFailure::Network | PullFailure::Busy => true,
@@ -298,7 +298,7 @@ fn may_be_elsewhere(image: &str, error: &Error) -> bool {
 }
 
 /// Returns the error for an image that no node or registry provides.
-fn missing(image: &str, pushed: Option<&PushedImage>, why: &str) -> ActionError {
+fn missing_image_error(image: &str, pushed: Option<&PushedImage>, why: &str) -> ActionError {
     let message = match pushed {
         Some(pushed) => format!(
             "image `{image}` was pushed to node `{}`, but no reachable node has it; push it again, or run `smrctl \
@@ -319,7 +319,7 @@ mod tests {
     fn what_a_registry_refuses_is_not_taken_from_another_node() {
         let failed = |image: &str, failure| {
             let source = "no".into();
-            may_be_elsewhere(image, &Error::PullFailed { image: image.to_owned(), failure, source })
+            may_copy_from_peers(image, &Error::PullFailed { image: image.to_owned(), failure, source })
         };
         assert!(failed("r.io/app:1", PullFailure::NotFound));
         assert!(failed("r.io/app:1", PullFailure::Network));

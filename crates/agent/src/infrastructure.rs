@@ -26,14 +26,14 @@ pub(crate) struct Desired {
     /// The volumes that local replicas use. Only these are created.
     pub(crate) used_volumes: BTreeSet<ObjectKey>,
     /// The networks whose bridge has disappeared from the host.
-    pub(crate) lost: BTreeSet<ObjectKey>,
+    pub(crate) lost_bridges: BTreeSet<ObjectKey>,
     /// Networks that cannot be created yet, with the reason. Existing ones are kept.
     pub(crate) waiting: BTreeMap<ObjectKey, String>,
     /// The waiting networks that no local replica needs.
     pub(crate) unused: BTreeSet<ObjectKey>,
     /// Names of networks to neither create nor remove, because they are waiting or their objects
     /// are unreadable.
-    pub(crate) left_alone: BTreeSet<String>,
+    pub(crate) ignored: BTreeSet<String>,
     /// Unreadable volume objects. Their engine names are unknown, so no volume that might belong to
     /// one is removed.
     pub(crate) unreadable: BTreeSet<ObjectKey>,
@@ -44,7 +44,7 @@ pub(crate) struct Desired {
     /// Whether the engine is reachable.
     pub(crate) engine_up: bool,
     /// Whether the objects have been loaded. Until then nothing may be removed as obsolete.
-    pub(crate) known: bool,
+    pub(crate) is_loaded: bool,
 }
 
 /// Returns the default engine name of a volume object.
@@ -62,10 +62,10 @@ impl Desired {
     ) -> Self {
         let cluster = &network.cluster;
         let used_volumes = used_volumes.clone();
-        let mut desired = Self { known: true, used_volumes, ..Self::default() };
+        let mut desired = Self { is_loaded: true, used_volumes, ..Self::default() };
         for key in unreadable {
             match key.kind {
-                Kind::Network => drop(desired.left_alone.insert(key.name.clone())),
+                Kind::Network => drop(desired.ignored.insert(key.name.clone())),
                 // Its definition may set a custom engine name.
                 Kind::Volume => drop(desired.unreadable.insert(key.clone())),
                 _ => {}
@@ -77,16 +77,16 @@ impl Desired {
                 Spec::Network(_) if key == cluster_network() && *cluster != ClusterNetwork::Off => {
                     let labels = definition.meta.labels.clone();
                     match cluster {
-                        ClusterNetwork::Here { subnet, bridge, mtu } => {
+                        ClusterNetwork::Configured { subnet, bridge, mtu } => {
                             let request = ClusterNetwork::request(subnet, bridge, *mtu, labels);
                             desired.overlays.insert(key.clone());
                             if network.lost_bridges.contains(bridge) {
-                                desired.lost.insert(key.clone());
+                                desired.lost_bridges.insert(key.clone());
                             }
                             desired.networks.insert(key, request);
                         }
                         ClusterNetwork::Missing(why) => {
-                            desired.left_alone.insert(key.name.clone());
+                            desired.ignored.insert(key.name.clone());
                             desired.waiting.insert(key, why.clone());
                         }
                         ClusterNetwork::Off => {}

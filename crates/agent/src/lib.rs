@@ -34,7 +34,7 @@ mod volume_seeds;
 mod volumes;
 
 pub use agent::{Agent, EngineStatus, Networks, Options};
-pub use container_routes::{RouteInstaller, Way};
+pub use container_routes::{RouteInstaller, RequiredRoute};
 pub use debug_log::DebugLog;
 pub use endpoint_publisher::{DrainBarrier, Withdrawn};
 pub use host::Host;

@@ -7,16 +7,16 @@ use smr_engine::{Channel, Chunk, Error};
 use smr_wire::{ApiError, Code, Parameter};
 
 /// Memory limit for a compiled expression, in bytes.
-const EXPRESSION: usize = 1 << 20;
+const MAX_REGEX_BYTES: usize = 1 << 20;
 /// Maximum buffered line length. Longer lines are matched in parts.
-const LINE: usize = 1 << 20;
+const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// A line filter with separate buffers for stdout and stderr.
 pub(crate) struct LogFilter {
-    find: Regex,
+    regex: Regex,
     /// Whether each line starts with a timestamp, which is excluded from matching.
     timestamps: bool,
-    rest: [BytesMut; 2],
+    partial: [BytesMut; 2],
 }
 
 impl LogFilter {
@@ -26,15 +26,15 @@ impl LogFilter {
     /// Fails if `pattern` is not a valid regular expression or is too large.
     pub(crate) fn new(pattern: &str, timestamps: bool) -> Result<Self, ApiError> {
         let pattern = RegexBuilder::new(pattern)
-            .size_limit(EXPRESSION)
-            .dfa_size_limit(EXPRESSION)
+            .size_limit(MAX_REGEX_BYTES)
+            .dfa_size_limit(MAX_REGEX_BYTES)
             .build()
-            .map_err(|error| refusal(pattern, &error))?;
-        Ok(Self { find: pattern, timestamps, rest: Default::default() })
+            .map_err(|error| invalid_pattern(pattern, &error))?;
+        Ok(Self { regex: pattern, timestamps, partial: Default::default() })
     }
 
     /// Filters a log stream down to the matching lines.
-    pub(crate) fn choose(
+    pub(crate) fn apply(
         self,
         chunks: BoxStream<'static, Result<Chunk, Error>>,
     ) -> BoxStream<'static, Result<Chunk, Error>> {
@@ -54,28 +54,28 @@ impl LogFilter {
 
     /// Buffers a chunk and returns the matching lines that it completes.
     fn push(&mut self, Chunk { channel, bytes }: Chunk) -> Chunk {
-        let partial = &mut self.rest[usize::from(channel == Channel::Stderr)];
+        let partial = &mut self.partial[usize::from(channel == Channel::Stderr)];
         partial.extend_from_slice(&bytes);
         let end = match partial.iter().rposition(|byte| *byte == b'\n') {
             Some(last) => last + 1,
-            None if partial.len() > LINE => partial.len(),
+            None if partial.len() > MAX_LINE_BYTES => partial.len(),
             None => 0,
         };
         let lines = partial.split_to(end);
-        Chunk { channel, bytes: self.wanted(&lines) }
+        Chunk { channel, bytes: self.matching_lines(&lines) }
     }
 
     /// Returns the unterminated last line of each channel, if it matches.
     fn finish(&mut self) -> [Chunk; 2] {
-        let partial = std::mem::take(&mut self.rest);
-        let [out, err] = partial.map(|partial| self.wanted(&partial));
+        let partial = std::mem::take(&mut self.partial);
+        let [out, err] = partial.map(|partial| self.matching_lines(&partial));
         [
             Chunk { channel: Channel::Stdout, bytes: out },
             Chunk { channel: Channel::Stderr, bytes: err },
         ]
     }
 
-    fn wanted(&self, lines: &[u8]) -> Bytes {
+    fn matching_lines(&self, lines: &[u8]) -> Bytes {
         let mut matched = BytesMut::new();
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             let mut text = line.strip_suffix(b"\n").unwrap_or(line);
@@ -85,7 +85,7 @@ impl LogFilter {
             {
                 text = &text[end + 1..];
             }
-            if self.find.is_match(text) {
+            if self.regex.is_match(text) {
                 matched.extend_from_slice(line);
             }
         }
@@ -94,16 +94,16 @@ impl LogFilter {
 }
 
 /// Builds an API error that says what is wrong with an expression, and where.
-fn refusal(pattern: &str, error: &regex::Error) -> ApiError {
+fn invalid_pattern(pattern: &str, error: &regex::Error) -> ApiError {
     let describe = |what: String, column: usize| {
         format!("{what} at character {column}; escape a character with `\\` to match it literally")
     };
     let hint = match regex_syntax::parse(pattern) {
         Err(regex_syntax::Error::Parse(syntax)) => {
-            describe(syntax.kind().to_string(), character(pattern, syntax.span().start.offset))
+            describe(syntax.kind().to_string(), char_position(pattern, syntax.span().start.offset))
         }
         Err(regex_syntax::Error::Translate(syntax)) => {
-            describe(syntax.kind().to_string(), character(pattern, syntax.span().start.offset))
+            describe(syntax.kind().to_string(), char_position(pattern, syntax.span().start.offset))
         }
         _ if matches!(error, regex::Error::CompiledTooBig(_)) => {
             "the expression needs too much memory; use a shorter one, or smaller counts in `{}`"
@@ -120,7 +120,7 @@ fn refusal(pattern: &str, error: &regex::Error) -> ApiError {
 }
 
 /// Converts a byte offset to a 1-based character position.
-fn character(text: &str, offset: usize) -> usize {
+fn char_position(text: &str, offset: usize) -> usize {
     text.char_indices().take_while(|(at, _)| *at < offset).count() + 1
 }
 
@@ -135,7 +135,7 @@ mod tests {
     async fn found(find: &str, timestamps: bool, pieces: &[(Channel, &str)]) -> Vec<String> {
         let pieces: Vec<_> = pieces.iter().map(|(it, text)| Ok(chunk(*it, text))).collect();
         let filter = LogFilter::new(find, timestamps).ok().unwrap();
-        let chosen = filter.choose(stream::iter(pieces).boxed());
+        let chosen = filter.apply(stream::iter(pieces).boxed());
         let text = |chunk: Result<Chunk, Error>| {
             let chunk = chunk.unwrap();
             let sign = if chunk.channel == Channel::Stderr { "!" } else { "" };
@@ -168,9 +168,9 @@ mod tests {
     #[tokio::test]
     async fn a_line_without_end_takes_bounded_memory() {
         let mut filter = LogFilter::new("x$", false).ok().unwrap();
-        let long = "x".repeat(LINE + 1);
-        assert_eq!(filter.push(chunk(Channel::Stdout, &long)).bytes.len(), LINE + 1);
-        assert!(filter.rest.iter().all(BytesMut::is_empty));
+        let long = "x".repeat(MAX_LINE_BYTES + 1);
+        assert_eq!(filter.push(chunk(Channel::Stdout, &long)).bytes.len(), MAX_LINE_BYTES + 1);
+        assert!(filter.partial.iter().all(BytesMut::is_empty));
     }
 
     #[test]

@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{control_loop::Message, seen::error_chain};
 
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const LAST_RETRY: Duration = Duration::from_secs(2);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Keeps an event stream open and sends [`Message::EngineUp`] after each connect. The receiver then
 /// lists containers to cover earlier changes; later ones arrive as events.
@@ -19,7 +19,7 @@ pub(crate) async fn run(
     messages: UnboundedSender<Message>,
     stop: CancellationToken,
 ) {
-    let mut delay = FIRST_RETRY;
+    let mut delay = MIN_RETRY_DELAY;
     loop {
         let opened = tokio::select! {
             () = stop.cancelled() => return,
@@ -28,7 +28,7 @@ pub(crate) async fn run(
         let why = match opened {
             Err(error) => error_chain(&error),
             Ok(mut events) => {
-                delay = FIRST_RETRY;
+                delay = MIN_RETRY_DELAY;
                 let _ = messages.send(Message::EngineUp);
                 loop {
                     let event = tokio::select! {
@@ -50,6 +50,6 @@ pub(crate) async fn run(
             () = stop.cancelled() => return,
             () = tokio::time::sleep(delay) => {}
         }
-        delay = (delay * 2).min(LAST_RETRY);
+        delay = (delay * 2).min(MAX_RETRY_DELAY);
     }
 }

@@ -18,11 +18,11 @@ pub const CLUSTER_GROUP: &str = "internal";
 /// The engine's default network.
 pub(crate) const BRIDGE: &str = "bridge";
 /// Docker bridge option for the MTU.
-const MTU: &str = "com.docker.network.driver.mtu";
+const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// Docker bridge option for the interface name.
-pub(crate) const INTERFACE: &str = "com.docker.network.bridge.name";
+pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 /// Maximum number of name servers that most programs use.
-const SERVERS: usize = 3;
+const MAX_NAME_SERVERS: usize = 3;
 
 /// Returns the key of the `cluster` network's object.
 pub fn cluster_network() -> ObjectKey {
@@ -54,7 +54,7 @@ impl NodeNetwork {
     pub(crate) fn configure(&self, replica: &ReplicaKey, spec: &mut EngineSpec) {
         self.leave_default_bridge(spec);
         if spec.networks.iter().any(|it| it.network == CLUSTER)
-            && matches!(self.cluster, ClusterNetwork::Here { .. })
+            && matches!(self.cluster, ClusterNetwork::Configured { .. })
         {
             // Make `cluster` the default gateway. Otherwise, traffic sent to other nodes before the
             // container has its routes would carry this node's source address.
@@ -85,7 +85,7 @@ pub enum ClusterNetwork {
     /// The network cannot be created yet, for the given reason.
     Missing(String),
     /// The network exists, or should exist, with these settings.
-    Here {
+    Configured {
         /// The subnet of this node's containers, such as `10.10.3.0/24`.
         subnet: String,
         /// Name of the bridge.
@@ -108,8 +108,8 @@ impl ClusterNetwork {
             driver: BRIDGE.to_owned(),
             subnet: subnet.to_owned(),
             options: BTreeMap::from([
-                (MTU.to_owned(), mtu.to_string()),
-                (INTERFACE.to_owned(), bridge.to_owned()),
+                (MTU_OPTION.to_owned(), mtu.to_string()),
+                (BRIDGE_NAME_OPTION.to_owned(), bridge.to_owned()),
             ]),
             internal: false,
             labels,
@@ -121,7 +121,7 @@ impl ClusterNetwork {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolver {
     /// Its listen addresses, by network.
-    pub listens: BTreeMap<String, IpAddr>,
+    pub listen_addresses: BTreeMap<String, IpAddr>,
     /// The top-level domain of its names, such as `private`.
     pub domain: String,
     /// The host's search domains.
@@ -150,7 +150,7 @@ impl Resolver {
                 networks.push(attachment.network.clone());
             }
         }
-        let Some(listen_address) = networks.iter().find_map(|network| self.listens.get(network)) else {
+        let Some(listen_address) = networks.iter().find_map(|network| self.listen_addresses.get(network)) else {
             return;
         };
         // On user-defined networks, the engine's resolver tries the servers in order. Elsewhere
@@ -164,7 +164,7 @@ impl Resolver {
                 servers.push(server);
             }
         }
-        servers.truncate(SERVERS.max(spec.dns.len() + 1));
+        servers.truncate(MAX_NAME_SERVERS.max(spec.dns.len() + 1));
         spec.dns = servers;
         // Prefer networks that are reachable from other nodes.
         networks.sort_by_key(|network| (network != CLUSTER, network == BRIDGE));
@@ -188,11 +188,11 @@ pub fn bridge_address(network: &Network) -> Option<Ipv4Addr> {
         IpAddr::V4(ip) => Some(*ip),
         IpAddr::V6(_) => None,
     });
-    reported.or_else(|| network.subnets.iter().find_map(|subnet| first_of(subnet)))
+    reported.or_else(|| network.subnets.iter().find_map(|subnet| first_host(subnet)))
 }
 
 /// Returns the first host address of an IPv4 subnet.
-fn first_of(subnet: &str) -> Option<Ipv4Addr> {
+fn first_host(subnet: &str) -> Option<Ipv4Addr> {
     let (address, length) = subnet.split_once('/')?;
     let (address, length): (Ipv4Addr, u32) = (address.parse().ok()?, length.parse().ok()?);
     let mask = u32::MAX.checked_shl(32_u32.checked_sub(length)?).unwrap_or(0);
@@ -208,7 +208,7 @@ mod tests {
     fn resolver() -> Resolver {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         Resolver {
-            listens: [("bridge", "172.17.0.1"), ("cluster", "10.10.1.1"), ("inner", "172.20.0.1")]
+            listen_addresses: [("bridge", "172.17.0.1"), ("cluster", "10.10.1.1"), ("inner", "172.20.0.1")]
                 .map(|(network, address)| (network.to_owned(), ip(address)))
                 .into(),
             domain: "private".to_owned(),
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn the_cluster_network_has_the_default_route_where_that_can_be_chosen() {
-        let here = ClusterNetwork::Here {
+        let here = ClusterNetwork::Configured {
             subnet: "10.10.1.0/24".to_owned(),
             bridge: "br-smr0".to_owned(),
             mtu: 1420,

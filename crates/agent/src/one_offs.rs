@@ -29,12 +29,12 @@ use crate::{
 };
 
 /// Identifies this process's containers. Stored in the digest label.
-static PROCESS: LazyLock<String> =
+static PROCESS_TOKEN: LazyLock<String> =
     LazyLock::new(|| format!("{:x}", Timestamp::now().as_millisecond()));
-static COUNT: AtomicU64 = AtomicU64::new(1);
+static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// Grace period for stopping a leftover container.
-const LEFTOVER_STOP: Duration = Duration::from_secs(10);
+const LEFTOVER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A user's request for a one-off container.
 pub(crate) struct Request {
@@ -86,7 +86,7 @@ impl Runner {
         let session_closed = CancellationToken::new();
         let guard = session_closed.clone().drop_guard();
         let session = self.start(&one_off, &request, &container).await.map(|session| {
-            let control = Box::new(Guarded { control: session.control, _guard: guard });
+            let control = Box::new(StopOnDrop { control: session.control, _guard: guard });
             ExecSession { control, ..session }
         });
         drop(request.reply.send(session));
@@ -105,7 +105,7 @@ impl Runner {
         let Request { key, command, entrypoint, .. } = request;
         let mut spec = one_off.spec.clone();
         spec.name =
-            format!("{}.run-{}-{}", spec.name, *PROCESS, COUNT.fetch_add(1, Ordering::Relaxed));
+            format!("{}.run-{}-{}", spec.name, *PROCESS_TOKEN, NEXT_ID.fetch_add(1, Ordering::Relaxed));
         spec.command.clone_from(&command.command);
         if let Some(entrypoint) = entrypoint {
             spec.entrypoint = vec![entrypoint.clone()];
@@ -119,7 +119,7 @@ impl Runner {
                 key,
                 Role::OneOff,
                 spec.clone(),
-                PROCESS.clone(),
+                PROCESS_TOKEN.clone(),
                 one_off.generation,
             )
         };
@@ -132,7 +132,7 @@ impl Runner {
                     auth: rendered.auth.clone(),
                     from_registry: rendered.pull != PullPolicy::Never,
                 };
-                self.act(key, pull).await?;
+                self.run_action(key, pull).await?;
                 create().await
             }
             created => created,
@@ -148,7 +148,7 @@ impl Runner {
         let (key, id) = (&request.key, &container.id);
         let claims = one_off.claims(Timestamp::now(), container);
         if !claims.is_empty() {
-            self.act(key, Action::Claim { claims }).await?;
+            self.run_action(key, Action::Claim { claims }).await?;
         }
         let session =
             self.engine.attach(id, request.command.stdin).await.map_err(|it| problem(&it))?;
@@ -172,7 +172,7 @@ impl Runner {
         Ok(session)
     }
 
-    async fn act(&self, key: &ReplicaKey, action: Action) -> Result<(), ActionError> {
+    async fn run_action(&self, key: &ReplicaKey, action: Action) -> Result<(), ActionError> {
         match self.executor.run(key, action, &|_| {}).await {
             Outcome::Failed(problem) => Err(problem),
             _ => Ok(()),
@@ -186,11 +186,11 @@ pub(crate) fn remove_leftovers(engine: &Arc<dyn ContainerEngine>, containers: &[
     let is_leftover = |it: &&Container| {
         it.ownership
             .as_ref()
-            .is_some_and(|owner| owner.role == Role::OneOff && owner.spec_hash != *PROCESS)
+            .is_some_and(|owner| owner.role == Role::OneOff && owner.spec_hash != *PROCESS_TOKEN)
     };
     for container in containers.iter().filter(is_leftover) {
         let (engine, id) = (Arc::clone(engine), container.id.clone());
-        tokio::spawn(async move { remove(engine.as_ref(), &id, LEFTOVER_STOP).await });
+        tokio::spawn(async move { remove(engine.as_ref(), &id, LEFTOVER_STOP_TIMEOUT).await });
     }
 }
 
@@ -211,12 +211,12 @@ fn cancelled() -> ActionError {
 }
 
 /// A session control that stops the container when dropped.
-struct Guarded {
+struct StopOnDrop {
     control: Box<dyn ExecControl>,
     _guard: DropGuard,
 }
 
-impl ExecControl for Guarded {
+impl ExecControl for StopOnDrop {
     fn resize(&self, size: TerminalSize) -> BoxFuture<'_, Result<(), smr_engine::Error>> {
         self.control.resize(size)
     }

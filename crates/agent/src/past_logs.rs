@@ -14,10 +14,10 @@ use smr_model::{EngineState, ReplicaKey};
 use crate::{replica_files::ReplicaFiles, seen::error_chain};
 
 /// Maximum number of lines and bytes kept.
-const LINES: u64 = 5000;
-const SIZE: usize = 1 << 20;
+const MAX_LINES: u64 = 5000;
+const MAX_BYTES: usize = 1 << 20;
 /// How long a removal waits for the log.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The saved logs of a node's removed containers. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -36,14 +36,14 @@ impl PastLogs {
 
     /// Saves the log of a replica's main container if it has run. Errors are only logged, so that
     /// they do not block the removal.
-    pub(crate) async fn keep(&self, engine: &dyn ContainerEngine, replica: &ReplicaKey, id: &str) {
+    pub(crate) async fn save(&self, engine: &dyn ContainerEngine, replica: &ReplicaKey, id: &str) {
         let Some(path) = self.files.path(replica) else { return };
         let Ok(Some(container)) = engine.inspect(id).await else { return };
         let is_main = container.ownership.as_ref().is_some_and(|owner| owner.role == Role::Main);
         if !is_main || container.state == EngineState::Created {
             return;
         }
-        let request = LogRequest { tail: Some(LINES), timestamps: true, ..LogRequest::default() };
+        let request = LogRequest { tail: Some(MAX_LINES), timestamps: true, ..LogRequest::default() };
         let read = async {
             let mut chunks = engine.logs(id, request).await?;
             let (mut kept, mut size) = (VecDeque::new(), 0);
@@ -51,7 +51,7 @@ impl PastLogs {
                 let chunk = chunk?;
                 size += chunk.bytes.len();
                 kept.push_back(chunk);
-                while size > SIZE
+                while size > MAX_BYTES
                     && let Some(first) = kept.pop_front()
                 {
                     size -= first.bytes.len();
@@ -59,7 +59,7 @@ impl PastLogs {
             }
             Ok::<_, smr_engine::Error>(kept)
         };
-        let why = match tokio::time::timeout(PATIENCE, read).await {
+        let why = match tokio::time::timeout(READ_TIMEOUT, read).await {
             Ok(Ok(kept)) => match tokio::fs::write(&path, encode(&kept)).await {
                 Ok(()) => return,
                 Err(error) => error.to_string(),

@@ -13,12 +13,12 @@ use crate::{
 };
 
 /// Initial and maximum delay between attempts.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LAST_PAUSE: Duration = Duration::from_secs(5);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// An effectively infinite timeout that can be added to an instant without overflow.
-const LONGEST: Duration = Duration::from_hours(24 * 365);
+const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 /// Timeout of a single readiness attempt.
-const ATTEMPT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason that a probe attempt did not succeed.
 enum ProbeError {
@@ -40,15 +40,15 @@ pub(crate) async fn readiness(
 ) -> Outcome {
     for probe in &replica.readiness {
         // `Duration::MAX` means no timeout and would overflow.
-        let deadline = Instant::now() + probe.timeout.min(LONGEST);
-        let mut delay = FIRST_PAUSE;
+        let deadline = Instant::now() + probe.timeout.min(MAX_TIMEOUT);
+        let mut delay = MIN_RETRY_DELAY;
         let mut last_error = "no response".to_owned();
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
                 return failed(engine, "ReadinessFailed", "readiness", probe, last_error).await;
             }
-            match attempt(engine, id, probe, remaining.min(ATTEMPT)).await {
+            match attempt(engine, id, probe, remaining.min(ATTEMPT_TIMEOUT)).await {
                 Ok(()) => break,
                 Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
                 Err(ProbeError::Permanent(why)) => {
@@ -67,8 +67,8 @@ pub(crate) async fn readiness(
             let remaining = deadline.saturating_duration_since(Instant::now());
             tokio::time::sleep(delay.min(remaining)).await;
             delay = delay.mul_f64(1.5).min(match probe.check {
-                ProbeCheck::Healthcheck => FIRST_PAUSE * 5,
-                _ => LAST_PAUSE,
+                ProbeCheck::Healthcheck => MIN_RETRY_DELAY * 5,
+                _ => MAX_RETRY_DELAY,
             });
         }
     }
@@ -136,7 +136,7 @@ async fn attempt(
         ProbeCheck::Url { url, method, body } => {
             let url = url_of_container(engine, id, url).await?;
             // The URL may contain rendered secrets, so errors omit it.
-            ask(&url, *method, body, limit).await.map_err(ProbeError::Retry)
+            http_check(&url, *method, body, limit).await.map_err(ProbeError::Retry)
         }
     }
 }
@@ -170,7 +170,7 @@ async fn run_command(
 
 /// Checks the status of the engine's own health check.
 async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError> {
-    let container = running(engine, id).await?;
+    let container = running_container(engine, id).await?;
     match container.health {
         Health::Healthy => Ok(()),
         Health::Starting => Err(ProbeError::Retry(
@@ -183,7 +183,7 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError
     }
 }
 
-async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, ProbeError> {
+async fn running_container(engine: &dyn ContainerEngine, id: &str) -> Result<Container, ProbeError> {
     let gone = |message: String| {
         ProbeError::ContainerGone(ActionError {
             kind: ActionErrorKind::NotFound,
@@ -200,7 +200,7 @@ async fn running(engine: &dyn ContainerEngine, id: &str) -> Result<Container, Pr
 
 /// Returns the container's address as seen from the node, or loopback if it uses the host network.
 async fn address(engine: &dyn ContainerEngine, id: &str) -> Result<IpAddr, ProbeError> {
-    running(engine, id).await.map(|container| node_side_address(&container))
+    running_container(engine, id).await.map(|container| node_side_address(&container))
 }
 
 fn node_side_address(container: &Container) -> IpAddr {
@@ -231,7 +231,7 @@ async fn url_of_container(
     Ok(url)
 }
 
-async fn ask(
+async fn http_check(
     url: &reqwest::Url,
     method: HttpMethod,
     body: &std::collections::BTreeMap<String, String>,

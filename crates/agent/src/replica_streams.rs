@@ -127,7 +127,7 @@ impl ReplicaStreams for LocalReplicas {
             self.engine.logs(&id, request).await.map_err(|e| engine_error(&e))?
         };
         let chunks = match filter {
-            Some(filter) => filter.choose(chunks),
+            Some(filter) => filter.apply(chunks),
             None => chunks,
         };
         let chunk = |chunk: Result<smr_engine::Chunk, smr_engine::Error>| match chunk {
@@ -181,7 +181,7 @@ impl ReplicaStreams for LocalReplicas {
         let request = exec_request(query)?;
         let id = self.container(&replica.generated_name()).await?;
         let session = self.engine.exec(&id, request).await.map_err(|e| engine_error(&e))?;
-        Ok(bridge(session))
+        Ok(adapt_session(session))
     }
 
     async fn run(
@@ -191,7 +191,7 @@ impl ReplicaStreams for LocalReplicas {
         _: bool,
     ) -> Result<ExecSession, ApiError> {
         let started = self.one_offs.start(replica, exec_request(query)?, query.entrypoint.clone());
-        started.await.map(bridge).map_err(|problem| {
+        started.await.map(adapt_session).map_err(|problem| {
             let message =
                 format!("cannot start a one-off container for `{replica}`: {}", problem.message);
             ApiError::new(Code::Conflict, message)
@@ -214,7 +214,7 @@ fn exec_request(query: &ExecQuery) -> Result<ExecRequest, ApiError> {
 }
 
 /// Adapts an engine exec session to the API's channels.
-fn bridge(session: smr_engine::ExecSession) -> ExecSession {
+fn adapt_session(session: smr_engine::ExecSession) -> ExecSession {
     let smr_engine::ExecSession { input, output, control } = session;
     let (sender, mut inbox) = mpsc::channel::<ExecInput>(16);
     let control = Arc::from(control);

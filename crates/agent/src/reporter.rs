@@ -17,18 +17,18 @@ pub(crate) type Stored = (u64, u64);
 /// An input to the reporter.
 pub(crate) enum Item {
     /// A report to store, with an increasing sequence number.
-    Report { report: ReplicaReport, number: u64 },
+    Report { report: ReplicaReport, sequence: u64 },
     /// All changes up to this revision are processed, and the resulting reports precede this item.
     Settled(u64),
 }
 
 /// How long to collect a burst of reports, which saves most of its transactions.
-const LINGER: Duration = Duration::from_millis(15);
+const BATCH_DELAY: Duration = Duration::from_millis(15);
 /// Maximum number of statuses, and of events, per transaction. It is far below the store's limit,
 /// because an oversized transaction would be retried forever.
-const CHUNK: usize = 256;
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const LAST_RETRY: Duration = Duration::from_secs(5);
+const MAX_PER_TXN: usize = 256;
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct Batch {
@@ -37,14 +37,14 @@ struct Batch {
     /// The revision that is settled once the batch is stored.
     settled: u64,
     /// Sequence number of the last report in the batch.
-    number: u64,
+    sequence: u64,
 }
 
 impl Batch {
     fn add(&mut self, item: Item) {
         match item {
-            Item::Report { report, number: sequence } => {
-                self.number = self.number.max(sequence);
+            Item::Report { report, sequence } => {
+                self.sequence = self.sequence.max(sequence);
                 self.events.extend(report.events);
                 self.statuses.insert(report.key, report.status);
             }
@@ -55,8 +55,8 @@ impl Batch {
     /// Takes the contents of the next transaction, or returns `None` if the batch is empty.
     fn next(&mut self) -> Option<Report> {
         let mut report = Report::default();
-        report.events.extend(self.events.drain(..self.events.len().min(CHUNK)));
-        while report.put.len() + report.remove.len() < CHUNK
+        report.events.extend(self.events.drain(..self.events.len().min(MAX_PER_TXN)));
+        while report.put.len() + report.remove.len() < MAX_PER_TXN
             && let Some((key, status)) = self.statuses.pop_first()
         {
             match status {
@@ -85,7 +85,7 @@ impl Reporter {
                 let mut batch = Batch::default();
                 batch.add(first);
                 if !inbox.is_closed() {
-                    tokio::time::sleep(LINGER).await;
+                    tokio::time::sleep(BATCH_DELAY).await;
                 }
                 while let Ok(item) = inbox.try_recv() {
                     batch.add(item);
@@ -97,8 +97,8 @@ impl Reporter {
                         is_newer
                     });
                     stored.send_if_modified(|(sequence, last)| {
-                        let newer = batch.number > *sequence;
-                        (*sequence, *last) = (batch.number.max(*sequence), revision.max(*last));
+                        let newer = batch.sequence > *sequence;
+                        (*sequence, *last) = (batch.sequence.max(*sequence), revision.max(*last));
                         newer
                     });
                 }
@@ -118,7 +118,7 @@ async fn store(
     let mut last = 0;
     while let Some(report) = batch.next() {
         let has_statuses = !report.put.is_empty() || !report.remove.is_empty();
-        let mut delay = FIRST_RETRY;
+        let mut delay = MIN_RETRY_DELAY;
         loop {
             match control.report(report.clone()).await {
                 Ok(revision) => {
@@ -134,7 +134,7 @@ async fn store(
                 Err(error) => {
                     tracing::warn!(%error, "failed to store statuses, retrying");
                     tokio::time::sleep(delay).await;
-                    delay = (delay * 2).min(LAST_RETRY);
+                    delay = (delay * 2).min(MAX_RETRY_DELAY);
                 }
             }
         }
@@ -166,7 +166,7 @@ mod tests {
         };
         let status = status.then(|| Box::new(ReplicaStatus::new(key.clone(), "n", 1, now)));
         let report = ReplicaReport { key, status, events: vec![event] };
-        Item::Report { report, number: 0 }
+        Item::Report { report, sequence: 0 }
     }
 
     #[test]
@@ -177,8 +177,8 @@ mod tests {
         }
         let mut seen = (0, 0, Vec::new());
         while let Some(report) = batch.next() {
-            assert!(report.put.len() + report.remove.len() <= CHUNK);
-            assert!(report.events.len() <= CHUNK);
+            assert!(report.put.len() + report.remove.len() <= MAX_PER_TXN);
+            assert!(report.events.len() <= MAX_PER_TXN);
             seen.0 += report.put.len();
             seen.1 += report.remove.len();
             seen.2.extend(report.events.into_iter().map(|event| event.kind));

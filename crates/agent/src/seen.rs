@@ -5,7 +5,7 @@ use smr_listener::PortHolder;
 use smr_reconcile::{ActionError, ActionErrorKind, HOST_PORT_TAKEN, ObservedContainer};
 
 /// Docker's helper process that binds published ports.
-const PROXY: &str = "docker-proxy";
+const DOCKER_PROXY: &str = "docker-proxy";
 
 /// Converts a managed container, which always has ownership labels, to its observed state.
 pub(crate) fn observed_container(container: &Container) -> ObservedContainer {
@@ -38,7 +38,7 @@ pub(crate) fn problem(error: &Error) -> ActionError {
     let mut problem = ActionError { kind, code: code.to_owned(), message: error_chain(error) };
     if let Error::Conflict { conflict: Conflict::Port(port), .. } = error {
         HOST_PORT_TAKEN.clone_into(&mut problem.code);
-        if let Some(holder) = holder(port) {
+        if let Some(holder) = describe_port_holder(port) {
             problem.message =
                 format!("host port `{port}` is in use by {holder}: {}", problem.message);
         }
@@ -47,11 +47,11 @@ pub(crate) fn problem(error: &Error) -> ActionError {
 }
 
 /// Describes the process that holds a host port. `port` may be prefixed with an address.
-fn holder(port: &str) -> Option<String> {
+fn describe_port_holder(port: &str) -> Option<String> {
     let PortHolder { name, process } =
         PortHolder::find_any(port.rsplit(':').next()?.parse().ok()?)?;
     Some(match name.as_str() {
-        PROXY => "another container".to_owned(),
+        DOCKER_PROXY => "another container".to_owned(),
         name => format!("`{name}` (process {process})"),
     })
 }

@@ -16,15 +16,15 @@ use tokio_util::sync::CancellationToken;
 use crate::seen::error_chain;
 
 /// Maximum number of volumes in a list. Searched volumes come first, so that every search is answered.
-const MOST: usize = 2000;
+const MAX_VOLUMES: usize = 2000;
 /// Timeout for checking whether a volume is empty. After it, the volume counts as non-empty.
-const LOOK: Duration = Duration::from_secs(5);
+const EMPTY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent emptiness checks, each of which creates a container.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_CHECKS: usize = 4;
 /// Minimum interval between updates that no search is waiting for.
-const CALM: Duration = Duration::from_secs(2);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before retrying after an engine or store error.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The current query about the engine's volumes. Every new value triggers a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl VolumeQuery {
     }
 
     /// Requests a new listing because the engine's volumes may have changed.
-    pub(crate) fn look_again(&mut self, revision: u64) {
+    pub(crate) fn request_refresh(&mut self, revision: u64) {
         self.revision = self.revision.max(revision);
         self.changes += 1;
     }
@@ -85,47 +85,47 @@ impl VolumeLister {
             let is_search = query.searches != answered.searches;
             if let Err(why) = self.answer(&query, is_search).await {
                 tracing::debug!(error = %why, "failed to store the volume list, retrying");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
             answered = query;
             if !is_search {
                 // Coalesce a burst of changes, but answer a search immediately.
                 let search_started = queries.wait_for(|it| it.searches != answered.searches);
-                let _ = timeout(CALM, search_started).await;
+                let _ = timeout(MIN_UPDATE_INTERVAL, search_started).await;
             }
         }
     }
 
     /// Lists the volumes and stores the result.
     async fn answer(&self, query: &VolumeQuery, is_search: bool) -> Result<(), String> {
-        let found = self.look(query).await.map_err(|error| error_chain(&error))?;
+        let found = self.list(query).await.map_err(|error| error_chain(&error))?;
         let is_response = is_search && !query.searched.is_empty();
         self.control.put_node_volumes(found, is_response).await.map_err(|error| error_chain(&error))
     }
 
-    async fn look(&self, query: &VolumeQuery) -> Result<NodeVolumes, Error> {
+    async fn list(&self, query: &VolumeQuery) -> Result<NodeVolumes, Error> {
         let existing = self.engine.named_volumes().await?;
         let local = existing.into_iter().filter(|volume| {
             is_on_one_node(&volume.driver, &volume.options) && !is_directory(&volume.options)
         });
         let (searched, others): (Vec<String>, Vec<String>) =
             local.map(|volume| volume.name).partition(|name| query.searched.contains(name));
-        let checks: Vec<_> = searched.into_iter().map(|name| self.look_into(name)).collect();
+        let checks: Vec<_> = searched.into_iter().map(|name| self.check_for_data(name)).collect();
         let checks: Vec<(String, bool)> =
-            stream::iter(checks).buffer_unordered(AT_ONCE).collect().await;
+            stream::iter(checks).buffer_unordered(MAX_CONCURRENT_CHECKS).collect().await;
         let listed = |has_data| ListedVolume { has_data, is_forgotten: false };
         let mut volumes: BTreeMap<String, ListedVolume> =
             checks.into_iter().map(|(name, has_data)| (name, listed(Some(has_data)))).collect();
-        let capacity = MOST.saturating_sub(volumes.len());
+        let capacity = MAX_VOLUMES.saturating_sub(volumes.len());
         volumes.extend(others.into_iter().take(capacity).map(|name| (name, listed(None))));
         Ok(NodeVolumes { revision: query.revision, volumes })
     }
 
     /// Checks whether a volume contains data. If the check fails it assumes so, to keep a replica
     /// from starting empty while its data exists.
-    async fn look_into(&self, name: String) -> (String, bool) {
-        let has_data = match timeout(LOOK, self.engine.volume_is_empty(&name)).await {
+    async fn check_for_data(&self, name: String) -> (String, bool) {
+        let has_data = match timeout(EMPTY_CHECK_TIMEOUT, self.engine.volume_is_empty(&name)).await {
             Ok(Ok(is_empty)) => !is_empty,
             Ok(Err(error)) if error.class() == ErrorClass::NotFound => false,
             Ok(Err(error)) => {

@@ -24,7 +24,7 @@ use self::changes::{Changes, SeededFiles};
 use crate::{replica_files::ReplicaFiles, seen::error_chain};
 
 /// Maximum number of skipped files named in a warning.
-const NAMED: usize = 3;
+const MAX_LISTED_FILES: usize = 3;
 
 /// The seed records of a node's replicas. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +32,7 @@ pub struct VolumeSeeds {
     /// The record files. Without a directory, nothing is synced.
     files: ReplicaFiles,
     /// Serializes syncs, because replicas may share a volume.
-    turn: Arc<Mutex<()>>,
+    sync_lock: Arc<Mutex<()>>,
 }
 
 /// A replica's seeded files, by the volume's mount point.
@@ -90,7 +90,7 @@ impl VolumeSeeds {
         let Some(path) = self.files.path(replica).filter(|_| !spec.seeds.is_empty()) else {
             return Ok(Vec::new());
         };
-        let _turn = self.turn.lock().await;
+        let _turn = self.sync_lock.lock().await;
         let stored = read(&path).await;
         let mut record = stored.clone();
         let mut warnings = Vec::new();
@@ -108,7 +108,7 @@ impl VolumeSeeds {
             if seed.is_synced {
                 let volume = Volume { engine, name: &mount.source, image: &spec.image };
                 let before_write = |unfinished| {
-                    record.insert(seed.target.clone(), last.begun(unfinished));
+                    record.insert(seed.target.clone(), last.with_unfinished(unfinished));
                     write(&path, &record)
                 };
                 warnings.extend(volume.update(seed, &last, before_write).await?);
@@ -175,7 +175,7 @@ impl Volume<'_> {
     }
 
     fn describe(&self, kept: &[&str]) -> String {
-        let more = kept.len().saturating_sub(NAMED);
+        let more = kept.len().saturating_sub(MAX_LISTED_FILES);
         let names = kept[..kept.len() - more].join("`, `");
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         format!(

@@ -44,7 +44,7 @@ pub(crate) async fn check_known(
     for mount in known {
         if !engine.volume_exists(&mount.source).await.map_err(|it| problem(&it))? {
             let message = format!("volume `{}` no longer exists", mount.source);
-            return Err(gone(key, &message));
+            return Err(volume_missing(key, &message));
         }
     }
     Ok(())
@@ -52,17 +52,17 @@ pub(crate) async fn check_known(
 
 /// Converts a creation error. If a bind directory that held data is missing, the replica waits for
 /// it.
-pub(crate) fn missing(key: &ReplicaKey, spec: &EngineSpec, error: Error) -> ActionError {
+pub(crate) fn creation_error(key: &ReplicaKey, spec: &EngineSpec, error: Error) -> ActionError {
     let held_data = spec.mounts.iter().any(|it| it.is_known && it.kind == MountKind::Bind);
     match &error {
         Error::NoDirectory { path, .. } if held_data => {
-            gone(key, &format!("`{path}` does not exist on this node"))
+            volume_missing(key, &format!("`{path}` does not exist on this node"))
         }
         _ => problem(&error),
     }
 }
 
-fn gone(key: &ReplicaKey, what: &str) -> ActionError {
+fn volume_missing(key: &ReplicaKey, what: &str) -> ActionError {
     let replica = format!("containers/{}/{}", key.group, key.generated_name());
     ActionError {
         kind: ActionErrorKind::NotFound,
@@ -75,7 +75,7 @@ fn gone(key: &ReplicaKey, what: &str) -> ActionError {
 }
 
 /// Returns the mounts that may hold data.
-pub(crate) fn with_data(mounts: Vec<Mount>) -> Vec<Mount> {
+pub(crate) fn data_mounts(mounts: Vec<Mount>) -> Vec<Mount> {
     let holds_data = |mount: &Mount| mount.kind != MountKind::Tmpfs;
     mounts.into_iter().filter(holds_data).map(|mount| Mount { is_known: false, ..mount }).collect()
 }

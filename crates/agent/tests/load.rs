@@ -83,7 +83,7 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
         parallelism: 8,
         network: tokio::sync::watch::channel(smr_agent::NodeNetwork::default()).1,
         drain_barrier: None,
-        interior: None,
+        route_installer: None,
         host: None,
         past_logs: PastLogs::default(),
         volume_seeds: VolumeSeeds::default(),

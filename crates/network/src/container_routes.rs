@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use smr_agent::Way;
+use smr_agent::RequiredRoute;
 use smr_overlay::container_routes::{ContainerRoute, ensure};
 
 use crate::{overlay::error_chain, status::NetworkShared};
@@ -14,8 +14,8 @@ pub(crate) struct Interior {
 
 #[async_trait::async_trait]
 impl smr_agent::RouteInstaller for Interior {
-    async fn ensure(&self, requests: Vec<Way>) -> Vec<Result<(), String>> {
-        let route = |request: Way| ContainerRoute {
+    async fn ensure(&self, requests: Vec<RequiredRoute>) -> Vec<Result<(), String>> {
+        let route = |request: RequiredRoute| ContainerRoute {
             process: request.process,
             address: request.address,
             range: request.range,
@@ -25,7 +25,7 @@ impl smr_agent::RouteInstaller for Interior {
         outcomes.into_iter().map(|it| it.map_err(|error| error_chain(&error))).collect()
     }
 
-    fn problems(&self, problems: Vec<String>) {
+    fn set_problems(&self, problems: Vec<String>) {
         self.shared.set_problems("inside", problems);
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct DrainBarrier {
 #[async_trait::async_trait]
 impl smr_agent::DrainBarrier for DrainBarrier {
     async fn drained(&self, withdrawn: Withdrawn) {
-        let Withdrawn { replica, addresses, number, revision } = withdrawn;
+        let Withdrawn { replica, addresses, sequence, revision } = withdrawn;
         self.answered.wait_for_local(number).await;
         self.others_reached(revision).await;
         // Only clients of a virtual address reconnect to another replica automatically.

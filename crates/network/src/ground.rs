@@ -116,7 +116,7 @@ pub(crate) async fn run(context: NetworkContext) {
     // sockets on that address.
     let bridge_sockets = |all: &DnsAddresses| -> Vec<SocketAddr> {
         let facts = context.shared.facts.borrow();
-        let bridge = facts.resolver.as_ref().and_then(|it| it.listens.get("bridge").copied());
+        let bridge = facts.resolver.as_ref().and_then(|it| it.listen_addresses.get("bridge").copied());
         all.sockets.iter().filter(|it| Some(it.ip()) == bridge).copied().collect()
     };
     loop {

@@ -174,7 +174,7 @@ fn remembered_subnet(config: &Config) -> Option<SubnetKey> {
 /// Publishes this node's subnet and range to the status and the agent.
 pub(crate) fn publish_subnet(context: &NetworkContext, node_subnet: &NodeSubnet) {
     context.shared.set_place(node_subnet.clone());
-    let cluster = ClusterNetwork::Here {
+    let cluster = ClusterNetwork::Configured {
         subnet: node_subnet.subnet.v4.to_string(),
         bridge: context.config.overlay.bridge(),
         mtu: node_subnet.mtu,

@@ -193,7 +193,7 @@ impl DnsService {
             });
         let listens: BTreeMap<String, IpAddr> = listens.collect();
         let resolver = (!listens.is_empty()).then(|| Resolver {
-            listens,
+            listen_addresses: listens,
             domain: self.part.config.dns.domain.clone(),
             search: host.search.clone(),
             fallback: reachable(host, || resolver_of(BEHIND_RESOLVED)),

@@ -153,7 +153,7 @@ impl IsolatedNetworks {
             .map(|(name, why)| (name.clone(), ClusterNetwork::Missing(why.clone())))
             .collect();
         overlays.extend(held.iter().filter_map(|(name, subnet)| {
-            let network = ClusterNetwork::Here {
+            let network = ClusterNetwork::Configured {
                 subnet: subnet.v4.to_string(),
                 bridge: isolated_bridge(interface, name),
                 mtu: networks.get(name)?.mtu(node_subnet.mtu),
@@ -290,7 +290,7 @@ pub(crate) fn subnets(
             ..NetworkSubnet::default()
         };
         match facts.overlays.get(name) {
-            Some(ClusterNetwork::Here { subnet, bridge, mtu }) => {
+            Some(ClusterNetwork::Configured { subnet, bridge, mtu }) => {
                 status.subnet.clone_from(subnet);
                 status.bridge.clone_from(bridge);
                 status.mtu = *mtu;

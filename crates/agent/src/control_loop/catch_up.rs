@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use smr_store::Store;
 
-use super::RETRY;
+use super::RETRY_DELAY;
 
 /// How long a starting node waits to catch up with the cluster. Without a quorum it then continues
 /// with its local state.
-pub(super) const CATCH_UP: Duration = Duration::from_secs(3);
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Waits until the local copy has everything that was committed and returns that revision. Returns
 /// `None` on timeout.
@@ -19,10 +19,10 @@ pub(super) async fn caught_up(store: Store) -> Option<u64> {
                 Ok(revision) => return revision,
                 Err(error) => tracing::debug!(%error, "the cluster is not reachable yet"),
             }
-            tokio::time::sleep(RETRY / 5).await;
+            tokio::time::sleep(RETRY_DELAY / 5).await;
         }
     };
-    tokio::time::timeout(CATCH_UP, poll).await.ok()
+    tokio::time::timeout(CATCH_UP_TIMEOUT, poll).await.ok()
 }
 
 pub(super) async fn sleep_until(at: Option<tokio::time::Instant>) {

@@ -14,41 +14,41 @@ use super::{ControlLoop, Message};
 use crate::{infrastructure::Desired, one_offs, reporter::Item, seen::error_chain};
 
 impl ControlLoop {
-    pub(super) fn carry_out(&mut self, command: Command) {
+    pub(super) fn execute(&mut self, command: Command) {
         match command {
             Command::Run { key, action } => self.run_action(key, action),
             Command::Cancel(key) => self.cancel(&key),
             Command::Report(report) => {
                 for event in &report.events {
                     let text = format!("{} {}", event.kind, event.message);
-                    self.parts.debug.add(&report.key, event.time, text.trim_end());
+                    self.deps.debug.add(&report.key, event.time, text.trim_end());
                 }
                 if report.status.is_none() {
-                    self.parts.past_logs.forget(&report.key);
-                    self.parts.volume_seeds.forget(&report.key);
+                    self.deps.past_logs.forget(&report.key);
+                    self.deps.volume_seeds.forget(&report.key);
                 }
                 self.report(report);
             }
             Command::List(delay) => self.list_within(delay),
             Command::Settled(revision) => {
                 // If the reporter has exited, the next report logs it.
-                let _ = self.parts.reports.send(Item::Settled(revision));
+                let _ = self.deps.reports.send(Item::Settled(revision));
             }
             Command::Join { key, container, spec, networks } => {
-                self.join(key, container, *spec, networks);
+                self.reconnect(key, container, *spec, networks);
             }
             Command::SyncSeeds { key, spec } => self.sync_seeds(key, *spec),
             Command::MakeRoutes(container) => {
-                self.parts.routes.check(&self.parts.engine, &container);
+                self.deps.routes.check(&self.deps.engine, &container);
             }
-            Command::ForgetRoutes(container) => self.parts.routes.forget(&container),
+            Command::ForgetRoutes(container) => self.deps.routes.forget(&container),
             Command::UpdateInfrastructure => self.update_infrastructure(),
             Command::CheckInfrastructure => {
-                self.parts.desired.send_modify(|desired| desired.engine_epoch += 1);
+                self.deps.desired.send_modify(|desired| desired.engine_epoch += 1);
             }
-            Command::NeedNetworks(names) => drop(self.parts.needed.send_replace(names)),
+            Command::NeedNetworks(names) => drop(self.deps.needed_networks.send_replace(names)),
             Command::FindVolumes { volumes, revision } => {
-                self.parts.volumes.send_modify(|it| it.search(volumes, revision));
+                self.deps.volume_query.send_modify(|it| it.search(volumes, revision));
             }
         }
     }
@@ -65,10 +65,10 @@ impl ControlLoop {
             (self.controller.definitions(), self.controller.unreadable());
         let used = self.controller.needed_volumes();
         let mut desired =
-            Desired::from_definitions(definitions, unreadable, used, &self.parts.network.borrow());
+            Desired::from_definitions(definitions, unreadable, used, &self.deps.network.borrow());
         desired.revision = self.controller.infrastructure_revision();
-        self.controller.networks_lost(&desired.lost);
-        self.parts.desired.send_if_modified(|current| {
+        self.controller.networks_lost(&desired.lost_bridges);
+        self.deps.desired.send_if_modified(|current| {
             desired.engine_up = current.engine_up;
             desired.engine_epoch = current.engine_epoch;
             let changed = *current != desired;
@@ -79,9 +79,9 @@ impl ControlLoop {
 
     /// Executes an action in the background.
     fn run_action(&mut self, key: ReplicaKey, action: Action) {
-        let drain = self.parts.publisher.drain(&key, &action);
+        let drain = self.deps.publisher.drain(&key, &action);
         tracing::debug!(replica = %key, %action, "starting action");
-        self.parts.debug.add(&key, Timestamp::now(), &action.to_string());
+        self.deps.debug.add(&key, Timestamp::now(), &action.to_string());
         let cancel = CancellationToken::new();
         self.cancels.insert(key.clone(), cancel.clone());
         let kind = action.kind();
@@ -89,15 +89,15 @@ impl ControlLoop {
             Action::Start { id, .. } | Action::RestartOld { id } => Some(id.clone()),
             _ => None,
         };
-        let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.parts.routes));
-        let messages = self.parts.messages.clone();
+        let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.deps.routes));
+        let messages = self.deps.messages.clone();
         self.actions.spawn(async move {
             if let Some(drain) = drain {
                 drain.wait().await;
             }
             let report = |progress: PullProgress| {
                 let (key, progress) = (key.clone(), progress.to_string());
-                let _ = messages.send(Message::Pulling { key, progress });
+                let _ = messages.send(Message::PullProgress { key, progress });
             };
             // Catch panics, or the replica would stay busy forever.
             let run = AssertUnwindSafe(executor.run(&key, action, &report)).catch_unwind();
@@ -122,9 +122,9 @@ impl ControlLoop {
             }
             if let Outcome::Created(created) = &outcome {
                 let warnings = executor.warnings(&key, &created.id);
-                let _ = messages.send(Message::Warned { key: key.clone(), warnings });
+                let _ = messages.send(Message::Warnings { key: key.clone(), warnings });
             }
-            let _ = messages.send(Message::Ended { key, kind, outcome });
+            let _ = messages.send(Message::ActionFinished { key, kind, outcome });
         });
     }
 
@@ -134,9 +134,9 @@ impl ControlLoop {
             Ok(one_off) => {
                 let runner = one_offs::Runner {
                     executor: Arc::clone(&self.executor),
-                    engine: Arc::clone(&self.parts.engine),
-                    routes: Arc::clone(&self.parts.routes),
-                    messages: self.parts.messages.clone(),
+                    engine: Arc::clone(&self.deps.engine),
+                    routes: Arc::clone(&self.deps.routes),
+                    messages: self.deps.messages.clone(),
                 };
                 tokio::spawn(runner.run(one_off, request));
             }
@@ -148,8 +148,8 @@ impl ControlLoop {
 
     /// Syncs the seeded files in a replica's volumes in the background.
     fn sync_seeds(&self, key: ReplicaKey, spec: EngineSpec) {
-        let (engine, seeds) = (Arc::clone(&self.parts.engine), self.parts.volume_seeds.clone());
-        let messages = self.parts.messages.clone();
+        let (engine, seeds) = (Arc::clone(&self.deps.engine), self.deps.volume_seeds.clone());
+        let messages = self.deps.messages.clone();
         tokio::spawn(async move {
             let synced = seeds.sync(engine.as_ref(), &key, &spec, |_| true).await;
             let kept = synced.inspect_err(|error| {
@@ -161,9 +161,9 @@ impl ControlLoop {
     }
 
     /// Reconnects a container to networks that it was disconnected from.
-    fn join(&self, key: ReplicaKey, id: String, mut spec: EngineSpec, networks: Vec<String>) {
-        self.parts.network.borrow().configure(&key, &mut spec);
-        let engine = Arc::clone(&self.parts.engine);
+    fn reconnect(&self, key: ReplicaKey, id: String, mut spec: EngineSpec, networks: Vec<String>) {
+        self.deps.network.borrow().configure(&key, &mut spec);
+        let engine = Arc::clone(&self.deps.engine);
         // Completion arrives as an engine event.
         tokio::spawn(async move {
             for network in networks {

@@ -8,7 +8,7 @@ use smr_reconcile::ContainerSlot;
 use smr_replicas::{ContainerChange, ContainerEvent, ListedContainer, is_volume};
 use tokio::time::Instant;
 
-use super::{ControlLoop, Message, RETRY};
+use super::{ControlLoop, Message, RETRY_DELAY};
 use crate::{
     agent::EngineStatus,
     one_offs,
@@ -32,45 +32,45 @@ impl ControlLoop {
             return;
         }
         self.listing = Some(false);
-        let (engine, messages) = (Arc::clone(&self.parts.engine), self.parts.messages.clone());
+        let (engine, messages) = (Arc::clone(&self.deps.engine), self.deps.messages.clone());
         let (images, counter) = (Arc::clone(&self.images), self.controller.change_counter());
         tokio::spawn(async move {
             let containers = engine.list().await;
             if let Ok(containers) = &containers {
                 images.fetch_digests(engine.as_ref(), containers).await;
             }
-            let _ = messages.send(Message::Listed { touched: counter, containers });
+            let _ = messages.send(Message::Listed { change_counter: counter, containers });
         });
     }
 
     pub(super) fn engine_down(&mut self, why: &str) {
         let status = EngineStatus::Down(why.to_owned());
-        if self.parts.status.send_replace(status.clone()) != status {
+        if self.deps.status.send_replace(status.clone()) != status {
             tracing::warn!(error = %why, "the container engine is unreachable, waiting for it");
         }
-        self.parts.desired.send_if_modified(|desired| std::mem::take(&mut desired.engine_up));
+        self.deps.desired.send_if_modified(|desired| std::mem::take(&mut desired.engine_up));
         self.controller.engine_down(why);
     }
 
     /// Handles a container list that was requested when the change counter was `change_counter`.
-    pub(super) fn listed(&mut self, change_counter: u64, containers: Result<Vec<Container>, Error>) {
+    pub(super) fn apply_list(&mut self, change_counter: u64, containers: Result<Vec<Container>, Error>) {
         let list_again = self.listing.take() == Some(true);
         let containers = match containers {
             Ok(containers) => containers,
             Err(error) => {
                 self.engine_down(&error_chain(&error));
                 // Retry here: the monitor triggers a new list only if the event stream broke too.
-                return self.list_within(RETRY);
+                return self.list_within(RETRY_DELAY);
             }
         };
-        self.parts.routes.check_all(&containers);
+        self.deps.routes.check_all(&containers);
         let managed: Vec<ListedContainer> =
             containers.iter().filter_map(|it| self.listed_container(it)).collect();
         if self.controller.apply_container_list(Timestamp::now(), change_counter, &managed) {
             tracing::info!(containers = containers.len(), "the container engine is reachable");
-            one_offs::remove_leftovers(&self.parts.engine, &containers);
-            self.parts.status.send_replace(EngineStatus::Ready);
-            self.parts.desired.send_modify(|desired| {
+            one_offs::remove_leftovers(&self.deps.engine, &containers);
+            self.deps.status.send_replace(EngineStatus::Ready);
+            self.deps.desired.send_modify(|desired| {
                 desired.engine_up = true;
                 desired.engine_epoch += 1;
             });
@@ -102,7 +102,7 @@ impl ControlLoop {
 
     pub(super) fn engine_event(&mut self, event: &EngineEvent) {
         let change = match &event.kind {
-            EngineEventKind::NetworksChanged => return self.parts.network_changes.send_replace(()),
+            EngineEventKind::NetworksChanged => return self.deps.network_changes.send_replace(()),
             EngineEventKind::VolumeCreated(_) => return self.volumes_changed(),
             EngineEventKind::VolumeRemoved(name) => {
                 self.volumes_changed();
@@ -130,7 +130,7 @@ impl ControlLoop {
     /// Tells the volume lister that the engine's volumes changed.
     fn volumes_changed(&self) {
         let revision = self.controller.revision();
-        self.parts.volumes.send_modify(|it| it.look_again(revision));
+        self.deps.volume_query.send_modify(|it| it.request_refresh(revision));
     }
 
     /// Releases the claims on a removed volume, so that it no longer pins replicas to this node.
@@ -139,7 +139,7 @@ impl ControlLoop {
         if replicas.is_empty() {
             return;
         }
-        let (control, name) = (self.parts.control.clone(), name.to_owned());
+        let (control, name) = (self.deps.control.clone(), name.to_owned());
         tokio::spawn(async move {
             for replica in replicas {
                 let release = control.release_volumes(&replica, |it| is_volume(it, &name), false);

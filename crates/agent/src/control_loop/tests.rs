@@ -4,7 +4,7 @@ use smr_engine::{MemoryEngine, Owner};
 use smr_pki::{DataKey, Role};
 use smr_store::Store;
 
-use super::{catch_up::CATCH_UP, *};
+use super::{catch_up::CATCH_UP_TIMEOUT, *};
 
 struct Lab {
     control_loop: ControlLoop,
@@ -37,8 +37,8 @@ async fn lab(interior: Option<Arc<dyn crate::RouteInstaller>>, network: NodeNetw
         desired: watch::channel(Desired::default()).0,
         status: watch::channel(EngineStatus::Unknown).0,
         network_changes: watch::channel(()).0,
-        needed: watch::channel(BTreeSet::new()).0,
-        volumes: watch::channel(VolumeQuery::default()).0,
+        needed_networks: watch::channel(BTreeSet::new()).0,
+        volume_query: watch::channel(VolumeQuery::default()).0,
         debug: DebugLog::default(),
         network: network.clone(),
         routes: Arc::new(ContainerRoutes::new(interior, network)),
@@ -74,7 +74,7 @@ async fn without_quorum_the_node_goes_on_with_what_it_knows() {
     store.shutdown().await;
     let begun = Instant::now();
     assert_eq!(caught_up(store).await, None);
-    assert!(begun.elapsed() >= CATCH_UP);
+    assert!(begun.elapsed() >= CATCH_UP_TIMEOUT);
     let mut changes = lab.control_loop.watch();
     lab.control_loop.begin(None, &mut changes);
     assert!(!lab.control_loop.controller.is_behind());
@@ -103,13 +103,13 @@ struct Routes(mpsc::UnboundedSender<Vec<String>>);
 
 #[async_trait::async_trait]
 impl crate::RouteInstaller for Routes {
-    async fn ensure(&self, ways: Vec<crate::Way>) -> Vec<Result<(), String>> {
+    async fn ensure(&self, ways: Vec<crate::RequiredRoute>) -> Vec<Result<(), String>> {
         let outcomes = ways.iter().map(|_| Ok(())).collect();
         let _ = self.0.send(ways.into_iter().map(|way| way.container).collect());
         outcomes
     }
 
-    fn problems(&self, _: Vec<String>) {}
+    fn set_problems(&self, _: Vec<String>) {}
 }
 
 /// Reconnecting a running container to a network loses its routes. The event alone must restore
@@ -124,7 +124,7 @@ async fn a_network_given_back_comes_with_its_route_at_once() {
     let ranges = BTreeMap::from([("cluster".to_owned(), ranges)]);
     let network = NodeNetwork { ranges, ..NodeNetwork::default() };
     let mut lab = lab(Some(Arc::new(Routes(sender))), network).await;
-    let engine = Arc::clone(&lab.control_loop.parts.engine);
+    let engine = Arc::clone(&lab.control_loop.deps.engine);
     let subnet = "10.10.1.0/24".to_owned();
     let cluster = NetworkRequest { name: "cluster".to_owned(), subnet, ..Default::default() };
     engine.ensure_network(&cluster).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_network_given_back_comes_with_its_route_at_once() {
     };
     let id = engine.create(&spec, &own).await.unwrap();
     engine.start(&id).await.unwrap();
-    lab.control_loop.listed(lab.control_loop.controller.change_counter(), engine.list().await);
+    lab.control_loop.apply_list(lab.control_loop.controller.change_counter(), engine.list().await);
     assert_eq!(made.recv().await.unwrap(), ["g-web-1"]);
 
     for kind in [EngineEventKind::Disconnected, EngineEventKind::Connected] {

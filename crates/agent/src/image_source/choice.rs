@@ -19,7 +19,7 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
-    fn is_of(&self, offer: &ImageOffer) -> bool {
+    fn matches(&self, offer: &ImageOffer) -> bool {
         // Different kinds of engine assign different ids to the same image.
         self.holders.iter().any(|(_, it)| it.id == offer.id || it.digest == offer.digest)
     }
@@ -28,7 +28,7 @@ impl Group<'_> {
         self.holders.iter().map(|(_, offer)| offer.replicas).sum()
     }
 
-    fn is(&self, digest: &str) -> bool {
+    fn has_digest(&self, digest: &str) -> bool {
         self.holders.iter().any(|(_, it)| it.id == digest || it.digest == digest)
     }
 
@@ -55,12 +55,12 @@ pub(super) fn choose(
     let mut groups: Vec<Group<'_>> = Vec::new();
     for (holder, offer) in found.iter().flat_map(|(node, all)| all.iter().map(move |it| (node, it)))
     {
-        match groups.iter_mut().find(|group| group.is_of(offer)) {
+        match groups.iter_mut().find(|group| group.matches(offer)) {
             Some(group) => group.holders.push((holder, offer)),
             None => groups.push(Group { holders: vec![(holder, offer)] }),
         }
     }
-    let is_pushed = |group: &Group<'_>| pushed.is_some_and(|digest| group.is(digest));
+    let is_pushed = |group: &Group<'_>| pushed.is_some_and(|digest| group.has_digest(digest));
     let digest = |group: &Group<'_>| group.holders.first().map(|(_, it)| it.digest.clone());
     let rank = |it: &Group<'_>| (it.replicas(), is_pushed(it), it.created(), digest(it));
     groups.sort_by_key(rank);

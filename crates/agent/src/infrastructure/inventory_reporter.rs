@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Debounce window: changes within it are stored together. Most engine operations finish sooner.
-const GATHER: Duration = Duration::from_millis(50);
-const RETRY: Duration = Duration::from_secs(1);
+const DEBOUNCE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Stores every change until `stop` is cancelled.
 pub(super) async fn run(
@@ -19,7 +19,7 @@ pub(super) async fn run(
     mut updates: watch::Receiver<Inventory>,
     stop: CancellationToken,
 ) {
-    let mut delay = GATHER;
+    let mut delay = DEBOUNCE;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -38,11 +38,11 @@ pub(super) async fn run(
         delay = match stored {
             Ok(()) => {
                 persisted = inventory;
-                GATHER
+                DEBOUNCE
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to store the status of networks and volumes, retrying");
-                RETRY
+                RETRY_DELAY
             }
         };
     }

@@ -10,7 +10,7 @@ use smr_model::{MadeState, ObjectKey};
 use super::work_queue::{Outcome, Request};
 use crate::{
     host::Host,
-    network::{BRIDGE, CLUSTER, INTERFACE, cluster_network},
+    network::{BRIDGE, CLUSTER, BRIDGE_NAME_OPTION, cluster_network},
     seen::error_chain,
 };
 
@@ -24,7 +24,7 @@ pub(super) struct Provisioner<'a> {
 impl Outcome {
     fn new(state: MadeState, message: impl Into<String>) -> Self {
         let retry = !matches!(state, MadeState::Ready | MadeState::Unused);
-        Self { state, message: message.into(), again: retry }
+        Self { state, message: message.into(), retry }
     }
 
     fn ready() -> Self {
@@ -41,18 +41,18 @@ impl Outcome {
 }
 
 impl Provisioner<'_> {
-    pub(super) async fn make(self, key: &ObjectKey, request: &Request) -> Outcome {
+    pub(super) async fn ensure(self, key: &ObjectKey, request: &Request) -> Outcome {
         match request {
-            Request::Network(request) => self.network(request).await,
-            Request::Overlay(request, is_lost) => self.spanning(key, request, *is_lost).await,
+            Request::Network(request) => self.ensure_local_network(request).await,
+            Request::Overlay(request, is_lost) => self.ensure_overlay(key, request, *is_lost).await,
             Request::PendingCluster(why) => self.without_subnet(why).await,
-            Request::Volume(request, is_used) => self.volume(request, *is_used).await,
+            Request::Volume(request, is_used) => self.ensure_volume(request, *is_used).await,
         }
     }
 
     /// Ensures a node-local network.
-    async fn network(self, request: &NetworkRequest) -> Outcome {
-        match self.objection(request).await {
+    async fn ensure_local_network(self, request: &NetworkRequest) -> Outcome {
+        match self.range_conflict(request).await {
             Ok(None) => {}
             Ok(Some(why)) => return Outcome::new(MadeState::Failed, why),
             Err(error) => return Outcome::failed(&error),
@@ -82,7 +82,7 @@ impl Provisioner<'_> {
         }
         match outcome {
             Ok(found) if found.ensured == Ensured::Created && request.subnet.is_empty() => {
-                self.check_chosen(request).await
+                self.check_auto_subnet(request).await
             }
             Ok(_) => Outcome::ready(),
             Err(error) => Outcome::failed(&error),
@@ -91,7 +91,7 @@ impl Provisioner<'_> {
 
     /// Returns the reason that the network's range conflicts with the host. A network that already
     /// has this range is accepted.
-    async fn objection(self, request: &NetworkRequest) -> Result<Option<String>, Error> {
+    async fn range_conflict(self, request: &NetworkRequest) -> Result<Option<String>, Error> {
         let (Some(host), Ok(range)) = (self.host, request.subnet.parse::<IpNet>()) else {
             return Ok(None);
         };
@@ -102,13 +102,13 @@ impl Provisioner<'_> {
         if existing.as_ref().is_some_and(|it| it.subnets.contains(&request.subnet)) {
             return Ok(None);
         }
-        let bridge = existing.as_ref().map(bridge_of);
+        let bridge = existing.as_ref().map(bridge_name);
         Ok(host.range_conflict(range, bridge.as_deref()).await)
     }
 
     /// Checks a range that the engine chose. The engine avoids directly attached networks, but not
     /// routed ones.
-    async fn check_chosen(self, request: &NetworkRequest) -> Outcome {
+    async fn check_auto_subnet(self, request: &NetworkRequest) -> Outcome {
         let (Some(host), Ok(Some(created))) = (self.host, self.engine.network(&request.name).await)
         else {
             return Outcome::ready();
@@ -116,7 +116,7 @@ impl Provisioner<'_> {
         if created.driver != BRIDGE {
             return Outcome::ready();
         }
-        let bridge = bridge_of(&created);
+        let bridge = bridge_name(&created);
         for range in created.subnets.iter().filter_map(|subnet| subnet.parse::<IpNet>().ok()) {
             let Some(why) = host.range_conflict(range, Some(&bridge)).await else { continue };
             if let Err(error) = self.engine.remove_network(&request.name).await {
@@ -131,13 +131,13 @@ impl Provisioner<'_> {
 
     /// Ensures a network that spans nodes. It is recreated only if its subnet or driver changed,
     /// and containers never get addresses outside the node's subnet.
-    async fn spanning(self, key: &ObjectKey, request: &NetworkRequest, is_lost: bool) -> Outcome {
+    async fn ensure_overlay(self, key: &ObjectKey, request: &NetworkRequest, is_lost: bool) -> Outcome {
         let (differences, ours) = match self.engine.ensure_network(request).await {
             Ok(NetworkOutcome { ensured: Ensured::Differs(differences), ours, .. }) => {
                 (differences, ours)
             }
             Ok(found) if found.ensured == Ensured::Existed && is_lost => {
-                return self.restore(request).await;
+                return self.restore_bridge(request).await;
             }
             Ok(_) => return Outcome::ready(),
             Err(error) => return Outcome::failed(&error),
@@ -172,7 +172,7 @@ impl Provisioner<'_> {
         if !differences.iter().any(|it| it.starts_with("address range") || it.starts_with("driver"))
         {
             tracing::debug!(network = %request.name, differs = %message, "leaving the network unchanged");
-            return if is_lost { self.restore(request).await } else { Outcome::ready() };
+            return if is_lost { self.restore_bridge(request).await } else { Outcome::ready() };
         }
         if self.engine.remove_network(&request.name).await.is_ok() {
             tracing::info!(network = %request.name, differs = %message, "recreating the network");
@@ -190,7 +190,7 @@ impl Provisioner<'_> {
     }
 
     /// Recreates the deleted bridge of a network that still exists in the engine.
-    async fn restore(self, request: &NetworkRequest) -> Outcome {
+    async fn restore_bridge(self, request: &NetworkRequest) -> Outcome {
         let Some(host) = self.host else { return Outcome::ready() };
         let network = match self.engine.network(&request.name).await {
             Ok(Some(network)) => network,
@@ -205,7 +205,7 @@ impl Provisioner<'_> {
             .zip(gateway)
             .and_then(|(range, gateway)| IpNet::new(gateway.into(), range.prefix_len()).ok());
         let Some(gateway) = gateway else { return Outcome::ready() };
-        match host.restore_bridge(&bridge_of(&network), gateway).await {
+        match host.restore_bridge(&bridge_name(&network), gateway).await {
             Ok(()) => Outcome::ready(),
             Err(why) => Outcome::new(MadeState::Failed, format!("its bridge is missing: {why}")),
         }
@@ -252,7 +252,7 @@ impl Provisioner<'_> {
 
     /// Ensures a volume. It is created only if a local replica uses it, because an empty copy on
     /// another node could be mistaken for the data.
-    async fn volume(self, request: &VolumeRequest, is_used: bool) -> Outcome {
+    async fn ensure_volume(self, request: &VolumeRequest, is_used: bool) -> Outcome {
         if !is_used {
             match self.engine.volume_exists(&request.name).await {
                 Ok(true) => {}
@@ -268,7 +268,7 @@ impl Provisioner<'_> {
                          it again, which deletes the data, or use a different name",
                         differences.join("; ")
                     );
-                    Outcome { state: MadeState::Differs, message, again: false }
+                    Outcome { state: MadeState::Differs, message, retry: false }
                 }
                 Ensured::Created | Ensured::Existed => Outcome::ready(),
             },
@@ -286,7 +286,7 @@ impl Provisioner<'_> {
 }
 
 /// Returns the name of a network's bridge interface.
-fn bridge_of(network: &Network) -> String {
+fn bridge_name(network: &Network) -> String {
     let default_name = || format!("br-{}", network.id.get(..12).unwrap_or(&network.id));
-    network.options.get(INTERFACE).cloned().unwrap_or_else(default_name)
+    network.options.get(BRIDGE_NAME_OPTION).cloned().unwrap_or_else(default_name)
 }

@@ -21,7 +21,7 @@ use super::{
 use crate::{agent::Networks, control_loop::Message, host::Host, seen::error_chain};
 
 /// Concurrency limit per driver, so that an unresponsive driver blocks only its own objects.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_PER_DRIVER: usize = 8;
 
 /// The network and volume reconciler.
 pub(crate) struct Reconciler {
@@ -34,16 +34,16 @@ pub(crate) struct Reconciler {
 }
 
 /// The result of a finished task.
-enum Done {
-    Made(ObjectKey, Outcome),
-    Listed(u64, Result<Listed, Error>),
+enum TaskResult {
+    Ensured(ObjectKey, Outcome),
+    Listed(u64, Result<EngineListing, Error>),
     Removed(Kind, String, Result<(), Error>),
 }
 
 /// The engine's networks and volumes.
-struct Listed {
+struct EngineListing {
     networks: Networks,
-    ours: Vec<(Kind, String)>,
+    managed: Vec<(Kind, String)>,
 }
 
 impl Reconciler {
@@ -56,13 +56,13 @@ impl Reconciler {
         let reporter = inventory_reporter::run(self.control.clone(), stored, updates, stop.clone());
         let reporter = tokio::spawn(reporter);
         let mut limits: BTreeMap<String, Arc<Semaphore>> = BTreeMap::new();
-        let mut tasks: JoinSet<Done> = JoinSet::new();
+        let mut tasks: JoinSet<TaskResult> = JoinSet::new();
         let mut ready = Infrastructure::new();
         loop {
-            for task in queue.due(Instant::now()) {
-                self.begin(task, &mut limits, &mut tasks);
+            for task in queue.take_due(Instant::now()) {
+                self.spawn(task, &mut limits, &mut tasks);
             }
-            let next = queue.next().map(tokio::time::Instant::from_std);
+            let next = queue.next_due().map(tokio::time::Instant::from_std);
             tokio::select! {
                 () = stop.cancelled() => break,
                 changed = desired.changed() => match changed {
@@ -70,15 +70,15 @@ impl Reconciler {
                     Err(_) => break,
                 },
                 Some(done) = tasks.join_next() => {
-                    self.ended(&mut queue, done);
+                    self.task_finished(&mut queue, done);
                     // Collect all finished tasks into one update.
                     while let Some(done) = tasks.try_join_next() {
-                        self.ended(&mut queue, done);
+                        self.task_finished(&mut queue, done);
                     }
                 }
-                () = until(next) => continue,
+                () = sleep_until(next) => continue,
             }
-            let now = queue.ready();
+            let now = queue.readiness();
             if now != ready {
                 ready.clone_from(&now);
                 let _ = self.messages.send(Message::Infrastructure(now));
@@ -95,31 +95,31 @@ impl Reconciler {
         let _ = reporter.await;
     }
 
-    fn begin(
+    fn spawn(
         &self,
         task: Task,
         limits: &mut BTreeMap<String, Arc<Semaphore>>,
-        tasks: &mut JoinSet<Done>,
+        tasks: &mut JoinSet<TaskResult>,
     ) {
         let (engine, host) = (Arc::clone(&self.engine), self.host.clone());
         match task {
-            Task::Make(key, request) => {
+            Task::Ensure(key, request) => {
                 let driver = match &request {
                     Request::Volume(volume, _) => format!("volume {}", volume.driver),
                     Request::Network(network) => format!("network {}", network.driver),
                     Request::Overlay(..) | Request::PendingCluster(_) => "spanning".to_owned(),
                 };
-                let limit = limits.entry(driver).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE)));
+                let limit = limits.entry(driver).or_insert_with(|| Arc::new(Semaphore::new(MAX_CONCURRENT_PER_DRIVER)));
                 let limit = Arc::clone(limit);
                 tasks.spawn(async move {
                     let _turn = limit.acquire().await;
                     let provisioner = Provisioner { engine: engine.as_ref(), host: host.as_deref() };
-                    let outcome = provisioner.make(&key, &request).await;
-                    Done::Made(key, outcome)
+                    let outcome = provisioner.ensure(&key, &request).await;
+                    TaskResult::Ensured(key, outcome)
                 });
             }
             Task::List(revision) => {
-                tasks.spawn(async move { Done::Listed(revision, list(engine.as_ref()).await) });
+                tasks.spawn(async move { TaskResult::Listed(revision, list(engine.as_ref()).await) });
             }
             Task::Remove(kind, name) => {
                 tasks.spawn(async move {
@@ -127,17 +127,17 @@ impl Reconciler {
                         Kind::Volume => engine.remove_volume(&name).await,
                         _ => engine.remove_network(&name).await,
                     };
-                    Done::Removed(kind, name, removed)
+                    TaskResult::Removed(kind, name, removed)
                 });
             }
         }
     }
 
-    fn ended(&self, queue: &mut WorkQueue, done: Result<Done, tokio::task::JoinError>) {
+    fn task_finished(&self, queue: &mut WorkQueue, done: Result<TaskResult, tokio::task::JoinError>) {
         let now = Instant::now();
         match done {
-            Ok(Done::Made(key, outcome)) => {
-                if queue.is_news(&key, &outcome) {
+            Ok(TaskResult::Ensured(key, outcome)) => {
+                if queue.is_new_outcome(&key, &outcome) {
                     match outcome.state {
                         MadeState::Ready => {
                             tracing::info!(object = %key, "{key} is ready on the engine")
@@ -151,30 +151,30 @@ impl Reconciler {
                 }
                 queue.record_outcome(&key, outcome, now);
             }
-            Ok(Done::Listed(revision, Ok(Listed { networks, ours: managed }))) => {
+            Ok(TaskResult::Listed(revision, Ok(EngineListing { networks, managed }))) => {
                 self.networks.send_if_modified(|current| {
                     let changed = *current != networks;
                     *current = networks;
                     changed
                 });
-                queue.listed(revision, Some(managed), now);
+                queue.record_listing(revision, Some(managed), now);
             }
-            Ok(Done::Listed(revision, Err(error))) => {
+            Ok(TaskResult::Listed(revision, Err(error))) => {
                 tracing::debug!(error = %error_chain(&error), "failed to list the engine's networks and volumes");
-                queue.listed(revision, None, now);
+                queue.record_listing(revision, None, now);
             }
-            Ok(Done::Removed(kind, name, Ok(()))) => {
+            Ok(TaskResult::Removed(kind, name, Ok(()))) => {
                 tracing::info!(name, "removed {kind} `{name}`");
-                queue.removed(kind, &name, None, now);
+                queue.record_removal(kind, &name, None, now);
             }
-            Ok(Done::Removed(kind, name, Err(error))) => {
+            Ok(TaskResult::Removed(kind, name, Err(error))) => {
                 let why = error_chain(&error);
                 // A conflict is expected while containers are being removed or others still use it.
                 // Retry later.
                 if error.class() != ErrorClass::Conflict {
                     tracing::warn!(name, error = %why, "cannot remove {kind} `{name}`");
                 }
-                queue.removed(kind, &name, Some(why), now);
+                queue.record_removal(kind, &name, Some(why), now);
             }
             // The next change triggers another reconciliation.
             Err(error) => tracing::error!(%error, "a network or volume task panicked"),
@@ -182,17 +182,17 @@ impl Reconciler {
     }
 }
 
-async fn list(engine: &dyn ContainerEngine) -> Result<Listed, Error> {
+async fn list(engine: &dyn ContainerEngine) -> Result<EngineListing, Error> {
     let networks = engine.list_networks().await?;
     let volumes = engine.list_volumes().await?;
     let bridge = engine.network("bridge").await?;
     let names = networks.iter().map(|network| (Kind::Network, network.name.clone()));
     let managed = names.chain(volumes.into_iter().map(|volume| (Kind::Volume, volume.name))).collect();
     let networks = networks.into_iter().chain(bridge);
-    Ok(Listed { networks: networks.map(|it| (it.name.clone(), it)).collect(), ours: managed })
+    Ok(EngineListing { networks: networks.map(|it| (it.name.clone(), it)).collect(), managed })
 }
 
-async fn until(at: Option<tokio::time::Instant>) {
+async fn sleep_until(at: Option<tokio::time::Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,

@@ -13,12 +13,12 @@ use smr_replicas::Infrastructure;
 
 use super::Desired;
 
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-const LAST_RETRY: Duration = Duration::from_secs(30);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Maximum delay between early attempts to remove a leftover, whose containers may be gone soon.
-const SOON: Duration = Duration::from_secs(2);
+const FAST_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Number of attempts that use the short delay.
-const SOON_TRIES: u32 = 60;
+const FAST_RETRY_ATTEMPTS: u32 = 60;
 
 /// A network or volume to ensure on the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) enum Request {
 /// A unit of work that runs concurrently with the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Task {
-    Make(ObjectKey, Request),
+    Ensure(ObjectKey, Request),
     /// List the engine's networks and volumes, to compare with the objects at this revision.
     List(u64),
     Remove(Kind, String),
@@ -50,20 +50,20 @@ pub(super) struct Outcome {
     pub(super) state: MadeState,
     pub(super) message: String,
     /// Whether a retry may succeed.
-    pub(super) again: bool,
+    pub(super) retry: bool,
 }
 
 #[derive(Debug)]
 struct Item {
     request: Request,
     outcome: Option<Outcome>,
-    turn: TaskSchedule,
+    schedule: TaskSchedule,
 }
 
 #[derive(Debug, Default)]
 struct Leftover {
-    why: String,
-    turn: TaskSchedule,
+    error: String,
+    schedule: TaskSchedule,
 }
 
 /// The scheduling state of one task.
@@ -71,42 +71,42 @@ struct Leftover {
 struct TaskSchedule {
     busy: bool,
     /// Whether the task must run again because its input changed while it was running.
-    again: bool,
-    at: Option<Instant>,
-    tries: u32,
+    rerun: bool,
+    due_at: Option<Instant>,
+    attempts: u32,
 }
 
 impl TaskSchedule {
     fn now(now: Instant) -> Self {
-        Self { at: Some(now), ..Self::default() }
+        Self { due_at: Some(now), ..Self::default() }
     }
 
     /// Schedules the task immediately and resets its backoff.
     fn run_now(&mut self, now: Instant) {
-        self.tries = 0;
+        self.attempts = 0;
         if self.busy {
-            self.again = true;
+            self.rerun = true;
         } else {
-            self.at = Some(now);
+            self.due_at = Some(now);
         }
     }
 
-    fn begin(&mut self, now: Instant) -> bool {
-        if self.busy || self.at.is_none_or(|at| at > now) {
+    fn try_start(&mut self, now: Instant) -> bool {
+        if self.busy || self.due_at.is_none_or(|at| at > now) {
             return false;
         }
-        (self.busy, self.again, self.at) = (true, false, None);
+        (self.busy, self.rerun, self.due_at) = (true, false, None);
         true
     }
 
-    fn done(&mut self, now: Instant, retry: bool, max_delay: impl Fn(u32) -> Duration) {
+    fn finish(&mut self, now: Instant, retry: bool, max_delay: impl Fn(u32) -> Duration) {
         self.busy = false;
-        if std::mem::take(&mut self.again) {
-            self.at = Some(now);
+        if std::mem::take(&mut self.rerun) {
+            self.due_at = Some(now);
         } else if retry {
-            let delay = FIRST_RETRY.saturating_mul(1 << self.tries.min(16)).min(max_delay(self.tries));
-            self.tries += 1;
-            self.at = Some(now + delay);
+            let delay = MIN_RETRY_DELAY.saturating_mul(1 << self.attempts.min(16)).min(max_delay(self.attempts));
+            self.attempts += 1;
+            self.due_at = Some(now + delay);
         }
     }
 }
@@ -115,15 +115,15 @@ impl TaskSchedule {
 #[derive(Debug, Default)]
 pub(super) struct WorkQueue {
     /// Whether tasks may start: the engine is reachable and the objects are loaded.
-    is_open: bool,
+    is_enabled: bool,
     revision: u64,
     /// The object revision that the engine's list was last compared with.
-    listed: u64,
+    listed_revision: u64,
     epoch: u64,
     items: BTreeMap<ObjectKey, Item>,
     /// Objects that cannot be created yet, or are not needed.
     waiting: BTreeMap<ObjectKey, (MadeState, String)>,
-    left_alone: BTreeSet<String>,
+    ignored: BTreeSet<String>,
     unreadable: BTreeSet<ObjectKey>,
     leftovers: BTreeMap<(Kind, String), Leftover>,
     /// The current or last object for each engine name.
@@ -131,7 +131,7 @@ pub(super) struct WorkQueue {
     list: TaskSchedule,
 }
 
-fn name(key: &ObjectKey, request: &Request) -> (Kind, String) {
+fn engine_name(key: &ObjectKey, request: &Request) -> (Kind, String) {
     let name = match request {
         Request::Network(it) | Request::Overlay(it, _) => it.name.clone(),
         Request::Volume(it, _) => it.name.clone(),
@@ -157,18 +157,18 @@ impl WorkQueue {
 
     /// Sets the desired state. Unchanged requests run again only if the engine epoch changed.
     pub(super) fn set_desired(&mut self, desired: &Desired, now: Instant) {
-        self.is_open = desired.engine_up && desired.known;
-        if !self.is_open {
+        self.is_enabled = desired.engine_up && desired.is_loaded;
+        if !self.is_enabled {
             return;
         }
         let is_new_epoch = std::mem::replace(&mut self.epoch, desired.engine_epoch) != desired.engine_epoch;
         self.revision = desired.revision;
-        self.left_alone.clone_from(&desired.left_alone);
+        self.ignored.clone_from(&desired.ignored);
         self.unreadable.clone_from(&desired.unreadable);
         let mut requests = BTreeMap::new();
         for (key, request) in &desired.networks {
             let request = if desired.overlays.contains(key) {
-                Request::Overlay(request.clone(), desired.lost.contains(key))
+                Request::Overlay(request.clone(), desired.lost_bridges.contains(key))
             } else {
                 Request::Network(request.clone())
             };
@@ -188,15 +188,15 @@ impl WorkQueue {
         self.waiting = waiting.map(|(key, why)| (key.clone(), (state(key), why.clone()))).collect();
         self.items.retain(|key, _| requests.contains_key(key));
         for (key, request) in requests {
-            self.keys.insert(name(&key, &request), key.clone());
+            self.keys.insert(engine_name(&key, &request), key.clone());
             match self.items.get_mut(&key) {
                 Some(item) if item.request == request && !is_new_epoch => {}
                 Some(item) => {
                     item.request = request;
-                    item.turn.run_now(now);
+                    item.schedule.run_now(now);
                 }
                 None => {
-                    let item = Item { request, outcome: None, turn: TaskSchedule::now(now) };
+                    let item = Item { request, outcome: None, schedule: TaskSchedule::now(now) };
                     self.items.insert(key, item);
                 }
             }
@@ -205,14 +205,14 @@ impl WorkQueue {
     }
 
     /// Returns the tasks that are due and marks them as running.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<Task> {
-        if !self.is_open {
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<Task> {
+        if !self.is_enabled {
             return Vec::new();
         }
         let mut tasks = Vec::new();
         for (key, item) in &mut self.items {
-            if item.turn.begin(now) {
-                tasks.push(Task::Make(key.clone(), item.request.clone()));
+            if item.schedule.try_start(now) {
+                tasks.push(Task::Ensure(key.clone(), item.request.clone()));
             }
         }
         let unwanted: Vec<(Kind, String)> = self
@@ -221,27 +221,27 @@ impl WorkQueue {
             .filter(|(kind, name)| !self.is_wanted(*kind, name))
             .cloned()
             .collect();
-        self.leftovers.retain(|key, it| it.turn.busy || unwanted.contains(key));
+        self.leftovers.retain(|key, it| it.schedule.busy || unwanted.contains(key));
         for key in unwanted {
-            if self.leftovers.get_mut(&key).is_some_and(|it| it.turn.begin(now)) {
+            if self.leftovers.get_mut(&key).is_some_and(|it| it.schedule.try_start(now)) {
                 tasks.push(Task::Remove(key.0, key.1));
             }
         }
-        if self.list.begin(now) {
+        if self.list.try_start(now) {
             tasks.push(Task::List(self.revision));
         }
         tasks
     }
 
     /// Returns when the next task is due.
-    pub(super) fn next(&self) -> Option<Instant> {
-        let schedules = self.items.values().map(|it| &it.turn);
-        let schedules = schedules.chain(self.leftovers.values().map(|it| &it.turn)).chain([&self.list]);
-        schedules.filter(|_| self.is_open).filter(|it| !it.busy).filter_map(|it| it.at).min()
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let schedules = self.items.values().map(|it| &it.schedule);
+        let schedules = schedules.chain(self.leftovers.values().map(|it| &it.schedule)).chain([&self.list]);
+        schedules.filter(|_| self.is_enabled).filter(|it| !it.busy).filter_map(|it| it.due_at).min()
     }
 
     /// Returns whether the outcome differs from the previous one and should be logged.
-    pub(super) fn is_news(&self, key: &ObjectKey, outcome: &Outcome) -> bool {
+    pub(super) fn is_new_outcome(&self, key: &ObjectKey, outcome: &Outcome) -> bool {
         let before = self.items.get(key).and_then(|item| item.outcome.as_ref());
         before.is_none_or(|before| before != outcome)
     }
@@ -252,7 +252,7 @@ impl WorkQueue {
             // The object was deleted in the meantime, so the engine may now have a leftover.
             return self.list.run_now(now);
         };
-        item.turn.done(now, outcome.again, |_| LAST_RETRY);
+        item.schedule.finish(now, outcome.retry, |_| MAX_RETRY_DELAY);
         let is_changed = item.outcome.as_ref() != Some(&outcome);
         item.outcome = Some(outcome);
         if is_changed && key.kind == Kind::Network {
@@ -262,33 +262,33 @@ impl WorkQueue {
     }
 
     /// Records the managed networks and volumes that the engine listed; `None` if listing failed.
-    pub(super) fn listed(
+    pub(super) fn record_listing(
         &mut self,
         revision: u64,
         found: Option<Vec<(Kind, String)>>,
         now: Instant,
     ) {
-        self.list.done(now, found.is_none(), |_| LAST_RETRY);
+        self.list.finish(now, found.is_none(), |_| MAX_RETRY_DELAY);
         let Some(found) = found else { return };
-        self.listed = revision;
-        self.leftovers.retain(|key, it| it.turn.busy || found.contains(key));
+        self.listed_revision = revision;
+        self.leftovers.retain(|key, it| it.schedule.busy || found.contains(key));
         for (kind, name) in found {
             if !self.is_wanted(kind, &name) {
-                let fresh = || Leftover { why: String::new(), turn: TaskSchedule::now(now) };
+                let fresh = || Leftover { error: String::new(), schedule: TaskSchedule::now(now) };
                 self.leftovers.entry((kind, name)).or_insert_with(fresh);
             }
         }
     }
 
     /// Records the result of a removal. `why` is the error if it failed.
-    pub(super) fn removed(&mut self, kind: Kind, name: &str, why: Option<String>, now: Instant) {
+    pub(super) fn record_removal(&mut self, kind: Kind, name: &str, why: Option<String>, now: Instant) {
         let key = (kind, name.to_owned());
         match why {
             Some(why) => {
                 if let Some(leftover) = self.leftovers.get_mut(&key) {
-                    leftover.why = why;
-                    let max_delay = |tries| if tries < SOON_TRIES { SOON } else { LAST_RETRY };
-                    leftover.turn.done(now, true, max_delay);
+                    leftover.error = why;
+                    let max_delay = |tries| if tries < FAST_RETRY_ATTEMPTS { FAST_RETRY_DELAY } else { MAX_RETRY_DELAY };
+                    leftover.schedule.finish(now, true, max_delay);
                 }
             }
             None => {
@@ -296,7 +296,7 @@ impl WorkQueue {
                 // The object may have been recreated during the removal.
                 let owner = self.keys.get(&key).and_then(|owner| self.items.get_mut(owner));
                 match owner {
-                    Some(item) => item.turn.run_now(now),
+                    Some(item) => item.schedule.run_now(now),
                     None => drop(self.keys.remove(&key)),
                 }
                 self.list.run_now(now);
@@ -312,14 +312,14 @@ impl WorkQueue {
 
     fn is_wanted(&self, kind: Kind, name: &str) -> bool {
         let key = (kind, name.to_owned());
-        self.left_alone.contains(name)
+        self.ignored.contains(name)
             || kind == Kind::Volume && self.may_be_unreadable(&key)
             || self.keys.get(&key).is_some_and(|key| self.items.contains_key(key))
     }
 
     /// Returns the state that replicas see: `Ok`, or the reason an object is unavailable. Objects
     /// without a first outcome are omitted.
-    pub(super) fn ready(&self) -> Infrastructure {
+    pub(super) fn readiness(&self) -> Infrastructure {
         let attempted = self.items.iter().filter_map(|(key, item)| {
             let outcome = item.outcome.as_ref()?;
             // It is created as soon as a replica needs it.
@@ -345,8 +345,8 @@ impl WorkQueue {
         };
         let removing = |((kind, name), leftover): (&(Kind, String), &Leftover)| {
             let key = self.keys.get(&(*kind, name.clone())).cloned();
-            let key = key.unwrap_or_else(|| guessed(*kind, name));
-            (key, MadeState::Removing, leftover.why.clone())
+            let key = key.unwrap_or_else(|| guess_key(*kind, name));
+            (key, MadeState::Removing, leftover.error.clone())
         };
         let unwanted =
             self.leftovers.iter().filter(|((kind, name), _)| !self.is_wanted(*kind, name));
@@ -357,12 +357,12 @@ impl WorkQueue {
             .map(|(object, state, message)| Made { object, state, message })
             .collect();
         items.sort();
-        Inventory { revision: self.revision.min(self.listed), items }
+        Inventory { revision: self.revision.min(self.listed_revision), items }
     }
 }
 
 /// Guesses the object key of an unrecorded leftover from its engine name.
-fn guessed(kind: Kind, name: &str) -> ObjectKey {
+fn guess_key(kind: Kind, name: &str) -> ObjectKey {
     match (kind, name.split_once('-')) {
         (Kind::Volume, Some((group, name))) => ObjectKey::new(kind, group, name),
         _ => ObjectKey::new(kind, "unknown", name),
@@ -388,19 +388,19 @@ mod tests {
             revision,
             engine_epoch,
             engine_up,
-            known,
+            is_loaded: known,
             ..Desired::default()
         }
     }
 
     fn outcome(state: MadeState) -> Outcome {
         let again = state == MadeState::Failed;
-        Outcome { state, message: "why".to_owned(), again }
+        Outcome { state, message: "why".to_owned(), retry: again }
     }
 
     fn names(tasks: &[Task]) -> Vec<String> {
         let name = |task: &Task| match task {
-            Task::Make(key, _) => format!("make {}", key.name),
+            Task::Ensure(key, _) => format!("make {}", key.name),
             Task::List(revision) => format!("list {revision}"),
             Task::Remove(_, name) => format!("remove {name}"),
         };
@@ -411,24 +411,24 @@ mod tests {
     fn one_that_takes_long_or_fails_holds_up_no_other() {
         let (mut queue, start) = (WorkQueue::default(), Instant::now());
         queue.set_desired(&desired(5, &["slow"]), start);
-        assert_eq!(names(&queue.due(start)), ["make slow", "list 5"]);
+        assert_eq!(names(&queue.take_due(start)), ["make slow", "list 5"]);
         queue.set_desired(&desired(6, &["data", "slow"]), start);
-        assert_eq!(names(&queue.due(start)), ["make data"], "the list is under way");
+        assert_eq!(names(&queue.take_due(start)), ["make data"], "the list is under way");
         queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), start);
-        assert_eq!(queue.ready().get(&volume("data").0), Some(&Ok(())));
-        assert_eq!(queue.ready().get(&volume("slow").0), None);
-        queue.listed(5, Some(Vec::new()), start);
-        assert_eq!(names(&queue.due(start)), ["list 6"]);
-        queue.listed(6, Some(Vec::new()), start);
+        assert_eq!(queue.readiness().get(&volume("data").0), Some(&Ok(())));
+        assert_eq!(queue.readiness().get(&volume("slow").0), None);
+        queue.record_listing(5, Some(Vec::new()), start);
+        assert_eq!(names(&queue.take_due(start)), ["list 6"]);
+        queue.record_listing(6, Some(Vec::new()), start);
         let told = queue.inventory();
         assert_eq!(told.state_of(&volume("data").0, 6).0, MadeState::Ready);
         assert_eq!(told.state_of(&volume("slow").0, 6).0, MadeState::Making);
         queue.record_outcome(&volume("slow").0, outcome(MadeState::Failed), start);
         assert_eq!(queue.inventory().state_of(&volume("slow").0, 6), (MadeState::Failed, "why"));
-        assert_eq!(queue.next(), Some(start + FIRST_RETRY));
-        assert_eq!(names(&queue.due(start + FIRST_RETRY)), ["make slow"]);
+        assert_eq!(queue.next_due(), Some(start + MIN_RETRY_DELAY));
+        assert_eq!(names(&queue.take_due(start + MIN_RETRY_DELAY)), ["make slow"]);
         queue.record_outcome(&volume("slow").0, outcome(MadeState::Failed), start);
-        assert_eq!(queue.next(), Some(start + FIRST_RETRY * 2));
+        assert_eq!(queue.next_due(), Some(start + MIN_RETRY_DELAY * 2));
     }
 
     #[test]
@@ -436,23 +436,23 @@ mod tests {
         let (mut queue, now) = (WorkQueue::default(), Instant::now());
         let there = || Some(vec![(Kind::Volume, "shop-data".to_owned())]);
         queue.set_desired(&desired(5, &["data"]), now);
-        queue.due(now);
+        queue.take_due(now);
         queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), now);
-        queue.listed(5, there(), now);
-        assert_eq!(names(&queue.due(now)), [""; 0]);
+        queue.record_listing(5, there(), now);
+        assert_eq!(names(&queue.take_due(now)), [""; 0]);
         queue.set_desired(&desired(7, &[]), now);
         assert_eq!(
             queue.inventory().leftover_reason(&volume("data").0, 7),
             Some(""),
             "nobody has looked"
         );
-        assert_eq!(names(&queue.due(now)), ["list 7"]);
-        queue.listed(7, there(), now);
-        assert_eq!(names(&queue.due(now)), ["remove shop-data"]);
-        queue.removed(Kind::Volume, "shop-data", Some("in use".to_owned()), now);
+        assert_eq!(names(&queue.take_due(now)), ["list 7"]);
+        queue.record_listing(7, there(), now);
+        assert_eq!(names(&queue.take_due(now)), ["remove shop-data"]);
+        queue.record_removal(Kind::Volume, "shop-data", Some("in use".to_owned()), now);
         assert_eq!(queue.inventory().leftover_reason(&volume("data").0, 7), Some("in use"));
-        assert_eq!(names(&queue.due(now + FIRST_RETRY)), ["remove shop-data"]);
-        queue.removed(Kind::Volume, "shop-data", None, now);
+        assert_eq!(names(&queue.take_due(now + MIN_RETRY_DELAY)), ["remove shop-data"]);
+        queue.record_removal(Kind::Volume, "shop-data", None, now);
         assert_eq!(queue.inventory().leftover_reason(&volume("data").0, 7), None);
     }
 
@@ -460,15 +460,15 @@ mod tests {
     fn what_is_asked_for_again_while_it_goes_is_made_again() {
         let (mut queue, now) = (WorkQueue::default(), Instant::now());
         queue.set_desired(&desired(5, &[]), now);
-        queue.due(now);
-        queue.listed(5, Some(vec![(Kind::Volume, "shop-data".to_owned())]), now);
-        assert_eq!(names(&queue.due(now)), ["remove shop-data"]);
+        queue.take_due(now);
+        queue.record_listing(5, Some(vec![(Kind::Volume, "shop-data".to_owned())]), now);
+        assert_eq!(names(&queue.take_due(now)), ["remove shop-data"]);
         queue.set_desired(&desired(6, &["data"]), now);
-        assert_eq!(names(&queue.due(now)), ["make data", "list 6"]);
+        assert_eq!(names(&queue.take_due(now)), ["make data", "list 6"]);
         // The volume still existed when it was checked.
         queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), now);
-        queue.removed(Kind::Volume, "shop-data", None, now);
-        assert_eq!(names(&queue.due(now)), ["make data"]);
+        queue.record_removal(Kind::Volume, "shop-data", None, now);
+        assert_eq!(names(&queue.take_due(now)), ["make data"]);
     }
 
     #[test]
@@ -476,15 +476,15 @@ mod tests {
         let (mut queue, now) = (WorkQueue::default(), Instant::now());
         let up = desired(5, &["data"]);
         queue.set_desired(&Desired { engine_up: false, ..up.clone() }, now);
-        assert_eq!((queue.due(now), queue.next()), (Vec::new(), None));
+        assert_eq!((queue.take_due(now), queue.next_due()), (Vec::new(), None));
         queue.set_desired(&up, now);
-        queue.due(now);
+        queue.take_due(now);
         queue.record_outcome(&volume("data").0, outcome(MadeState::Ready), now);
-        queue.listed(5, Some(Vec::new()), now);
+        queue.record_listing(5, Some(Vec::new()), now);
         queue.set_desired(&up, now);
-        assert_eq!(names(&queue.due(now)), ["list 5"]);
-        queue.listed(5, Some(Vec::new()), now);
+        assert_eq!(names(&queue.take_due(now)), ["list 5"]);
+        queue.record_listing(5, Some(Vec::new()), now);
         queue.set_desired(&Desired { engine_epoch: 2, ..up }, now);
-        assert_eq!(names(&queue.due(now)), ["make data", "list 5"]);
+        assert_eq!(names(&queue.take_due(now)), ["make data", "list 5"]);
     }
 }

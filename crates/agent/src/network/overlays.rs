@@ -11,26 +11,26 @@ impl NodeNetwork {
     /// could reach it.
     pub(super) fn leave_default_bridge(&self, spec: &mut EngineSpec) {
         let is_default = matches!(spec.network_mode.as_str(), "" | "default" | BRIDGE);
-        if let Some(first) = self.isolated(spec).filter(|_| is_default) {
+        if let Some(first) = self.primary_network(spec).filter(|_| is_default) {
             spec.network_mode = first.to_owned();
         }
     }
 
     /// Returns the network that replaces the default bridge for a container on an isolated network:
     /// `cluster` if listed, otherwise the first isolated one by name.
-    fn isolated<'a>(&self, spec: &'a EngineSpec) -> Option<&'a str> {
+    fn primary_network<'a>(&self, spec: &'a EngineSpec) -> Option<&'a str> {
         let listed = || spec.networks.iter().map(|it| it.network.as_str());
-        let is_overlay = |name: &&str| matches!(self.overlays.get(*name), Some(it) if it.is_here());
+        let is_overlay = |name: &&str| matches!(self.overlays.get(*name), Some(it) if it.is_configured());
         let first = listed().filter(is_overlay).min()?;
         Some(listed().find(|name| *name == CLUSTER).unwrap_or(first))
     }
 
     /// Returns whether the resolver is ready for the container's networks, or is known to be
     /// absent.
-    pub(crate) fn resolves(&self, spec: &EngineSpec) -> bool {
+    pub(crate) fn is_resolver_ready(&self, spec: &EngineSpec) -> bool {
         let Some(resolver) = &self.resolver else { return !self.resolver_pending };
-        let is_listening = |name: &str| resolver.listens.contains_key(name);
-        !self.resolver_pending && self.isolated(spec).is_none_or(is_listening)
+        let is_listening = |name: &str| resolver.listen_addresses.contains_key(name);
+        !self.resolver_pending && self.primary_network(spec).is_none_or(is_listening)
     }
 
     /// Adds an isolated network to `desired`, either as a request or as waiting with a reason. An
@@ -46,12 +46,12 @@ impl NodeNetwork {
                 "the overlay network is disabled on this node (`overlay.enabled` is false)"
                     .to_owned()
             }
-            Some(ClusterNetwork::Here { subnet, bridge, mtu }) => {
+            Some(ClusterNetwork::Configured { subnet, bridge, mtu }) => {
                 let overlay = ClusterNetwork::request(subnet, bridge, *mtu, request.labels);
                 let overlay = NetworkRequest { name: request.name, ..overlay };
                 desired.overlays.insert(key.clone());
                 if self.lost_bridges.contains(bridge) {
-                    desired.lost.insert(key.clone());
+                    desired.lost_bridges.insert(key.clone());
                 }
                 desired.networks.insert(key.clone(), overlay);
                 return;
@@ -65,14 +65,14 @@ impl NodeNetwork {
                 }
             },
         };
-        desired.left_alone.insert(key.name.clone());
+        desired.ignored.insert(key.name.clone());
         desired.waiting.insert(key.clone(), why);
     }
 }
 
 impl ClusterNetwork {
-    pub(super) fn is_here(&self) -> bool {
-        matches!(self, Self::Here { .. })
+    pub(super) fn is_configured(&self) -> bool {
+        matches!(self, Self::Configured { .. })
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
 
     fn here(subnet: &str) -> ClusterNetwork {
         let bridge = "smr0-x".to_owned();
-        ClusterNetwork::Here { subnet: subnet.to_owned(), bridge, mtu: 1420 }
+        ClusterNetwork::Configured { subnet: subnet.to_owned(), bridge, mtu: 1420 }
     }
 
     fn node(cluster: ClusterNetwork) -> NodeNetwork {
@@ -122,16 +122,16 @@ mod tests {
     fn a_container_is_made_when_the_resolver_is_on_its_network() {
         let mut node = node(here("10.10.1.0/24"));
         node.resolver_pending = true;
-        assert!(!node.resolves(&listing(&["back"])));
+        assert!(!node.is_resolver_ready(&listing(&["back"])));
         node.resolver_pending = false;
-        assert!(node.resolves(&listing(&["back"])), "there is none");
+        assert!(node.is_resolver_ready(&listing(&["back"])), "there is none");
         let mut resolver = Resolver::default();
-        resolver.listens.insert("bridge".to_owned(), [172, 17, 0, 1].into());
+        resolver.listen_addresses.insert("bridge".to_owned(), [172, 17, 0, 1].into());
         node.resolver = Some(resolver.clone());
-        assert!(node.resolves(&listing(&[])) && !node.resolves(&listing(&["back"])));
-        resolver.listens.insert("back".to_owned(), [10, 10, 130, 1].into());
+        assert!(node.is_resolver_ready(&listing(&[])) && !node.is_resolver_ready(&listing(&["back"])));
+        resolver.listen_addresses.insert("back".to_owned(), [10, 10, 130, 1].into());
         node.resolver = Some(resolver);
-        assert!(node.resolves(&listing(&["back"])));
+        assert!(node.is_resolver_ready(&listing(&["back"])));
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
             let mut desired = Desired::default();
             node.add_desired_overlay(&key, request, &mut desired);
             let subnet = desired.networks.get(&key).map(|request| request.subnet.clone());
-            assert_eq!(subnet.is_none(), desired.left_alone == BTreeSet::from([name.to_owned()]));
+            assert_eq!(subnet.is_none(), desired.ignored == BTreeSet::from([name.to_owned()]));
             subnet.or_else(|| desired.waiting.get(&key).cloned()).unwrap_or_default()
         };
         let on = node(here("10.10.1.0/24"));

@@ -55,7 +55,7 @@ impl SeededFiles {
     }
 
     /// Returns a copy that marks these files as being written.
-    pub(super) fn begun(&self, unfinished: BTreeSet<String>) -> Self {
+    pub(super) fn with_unfinished(&self, unfinished: BTreeSet<String>) -> Self {
         Self { unfinished, ..self.clone() }
     }
 

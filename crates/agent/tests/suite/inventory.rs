@@ -138,7 +138,7 @@ async fn a_bridge_that_the_host_has_lost_is_given_back() {
     node.host = Some(host.clone());
     node.start_agent().await;
     let subnet = "10.10.1.0/24".to_owned();
-    let here = ClusterNetwork::Here { subnet, bridge: "br-smr0".to_owned(), mtu: 1420 };
+    let here = ClusterNetwork::Configured { subnet, bridge: "br-smr0".to_owned(), mtu: 1420 };
     node.network.send_modify(|network| network.cluster = here);
     let uses = "networks: [{group: internal, name: cluster}]";
     let network =

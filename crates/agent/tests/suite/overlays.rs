@@ -14,7 +14,7 @@ const USES: &str = "networks: [{group: shop, name: back}]";
 
 fn here(subnet: &str) -> ClusterNetwork {
     let bridge = "smr0-back".to_owned();
-    ClusterNetwork::Here { subnet: subnet.to_owned(), bridge, mtu: 1420 }
+    ClusterNetwork::Configured { subnet: subnet.to_owned(), bridge, mtu: 1420 }
 }
 
 /// Gives the node a `cluster` subnet and sets the state of the `back` network.

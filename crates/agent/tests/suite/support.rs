@@ -92,7 +92,7 @@ impl Node {
             parallelism: 8,
             network: self.network.subscribe(),
             drain_barrier: None,
-            interior: None,
+            route_installer: None,
             host: self.host.clone(),
             past_logs: self.past_logs.clone(),
             volume_seeds: self.volume_seeds.clone(),
