@@ -9,7 +9,7 @@ use smr_model::{
     spec::{ContainersSpec, Probe, UpdatePolicy},
 };
 use smr_reconcile::{
-    RolloutReplicaStatus, binding_volumes, data_on, has_named_volumes, is_same_but_for_count,
+    RolloutReplicaStatus, binding_volumes, data_on, has_named_volumes, is_equivalent_generation,
     shares_volumes,
 };
 use smr_scheduler::{Request, Workload};
@@ -229,7 +229,7 @@ impl PreviousGeneration {
         let Spec::Containers(spec, _) = &previous.definition.spec else { return None };
         let request = Request::from_spec(spec);
         let other = (&current.definition, current.turn);
-        let is_equivalent = is_same_but_for_count((&previous.definition, previous.turn), other);
+        let is_equivalent = is_equivalent_generation((&previous.definition, previous.turn), other);
         let is_equal = previous.definition == current.definition && previous.home == current.home;
         Some(Self { request, is_same: is_equivalent, is_equal, definition: previous.definition })
     }

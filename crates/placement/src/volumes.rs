@@ -435,7 +435,7 @@ fn keeps_one_each(spec: &ContainersSpec) -> bool {
 /// this name.
 fn is_apart(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
     let is_spread = spec.placement.is_some() && spec.replica_count() > 1;
-    is_spread && !volume.is_shared && !volume.is_own
+    is_spread && !volume.is_shared && !volume.is_per_replica
 }
 
 fn several(nodes: Vec<u64>) -> VolumeLocation {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-const CAP: Duration = Duration::from_secs(300);
+const MAX_DELAY: Duration = Duration::from_secs(300);
 /// Minimum run time that ends a crash loop. Needed because the first delays are below one second.
-const SHORTEST_RECOVERY: Duration = Duration::from_secs(10);
+const MIN_RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 
 /// Returns the delay before a replica is restarted after `deaths` consecutive quick crashes.
 ///
@@ -14,7 +14,7 @@ const SHORTEST_RECOVERY: Duration = Duration::from_secs(10);
 pub fn crash_delay(deaths: u32, salt: &str) -> Duration {
     match deaths {
         0 | 1 => Duration::ZERO,
-        n => spread(exponential(Duration::from_millis(100), n - 2), n, salt),
+        n => jitter(exponential(Duration::from_millis(100), n - 2), n, salt),
     }
 }
 
@@ -22,21 +22,21 @@ pub fn crash_delay(deaths: u32, salt: &str) -> Duration {
 /// delay. Until then, `running` is only a phase of the crash loop. Returns `None` after a single
 /// crash.
 pub fn recovery_period(deaths: u32, salt: &str) -> Option<Duration> {
-    (deaths >= 2).then(|| crash_delay(deaths, salt).max(SHORTEST_RECOVERY))
+    (deaths >= 2).then(|| crash_delay(deaths, salt).max(MIN_RECOVERY_PERIOD))
 }
 
 /// Returns the delay before a failed step (pull, create, init container) is retried. It starts at
 /// 500 ms and doubles up to 5 min. `failures` counts from 1.
 pub fn retry_delay(failures: u32, salt: &str) -> Duration {
-    spread(exponential(Duration::from_millis(500), failures.saturating_sub(1)), failures, salt)
+    jitter(exponential(Duration::from_millis(500), failures.saturating_sub(1)), failures, salt)
 }
 
 fn exponential(first: Duration, doublings: u32) -> Duration {
-    first.saturating_mul(1u32.checked_shl(doublings.min(20)).unwrap_or(u32::MAX)).min(CAP)
+    first.saturating_mul(1u32.checked_shl(doublings.min(20)).unwrap_or(u32::MAX)).min(MAX_DELAY)
 }
 
 /// Adds jitter: shortens `delay` by up to 10%, based on an FNV-1a hash of the salt and the attempt.
-fn spread(delay: Duration, attempt: u32, salt: &str) -> Duration {
+fn jitter(delay: Duration, attempt: u32, salt: &str) -> Duration {
     let hash = salt
         .bytes()
         .chain(attempt.to_le_bytes())
@@ -53,8 +53,8 @@ mod tests {
         assert_eq!(crash_delay(1, "a"), Duration::ZERO);
         let second = crash_delay(2, "a");
         assert!(second <= Duration::from_millis(100) && second >= Duration::from_millis(90));
-        assert!(crash_delay(100, "a") <= CAP);
-        assert!(crash_delay(100, "a") >= CAP.mul_f64(0.9));
+        assert!(crash_delay(100, "a") <= MAX_DELAY);
+        assert!(crash_delay(100, "a") >= MAX_DELAY.mul_f64(0.9));
     }
 
     #[test]

@@ -15,13 +15,13 @@ pub struct Peer {
     /// The replica's key.
     pub key: ReplicaKey,
     /// The status reported by its assigned node, if there is one yet.
-    pub seen: Option<RemoteStatus>,
+    pub status: Option<RemoteStatus>,
     /// Whether dependents wait for it to complete; see [`is_job`].
     pub is_job: bool,
     /// The desired generation. The result of an earlier generation does not count.
     pub generation: u64,
     /// The display name of its node, if that node is down.
-    pub lost: Option<String>,
+    pub down_node: Option<String>,
 }
 
 /// Access to the state of other replicas.
@@ -50,7 +50,7 @@ pub enum DependencyState {
 }
 
 /// Maximum number of replicas named in a message, which every waiting replica stores in its status.
-const NAMED: usize = 3;
+const MAX_LISTED_REPLICAS: usize = 3;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Effectively no timeout, because a job may take any amount of time.
 const JOB_TIMEOUT: Duration = Duration::from_hours(24 * 365);
@@ -105,11 +105,11 @@ pub fn dependencies(
         }
         let condition = dependency.condition;
         let peers_in = |standing| {
-            matching.iter().filter(move |peer| self::standing(peer, condition) == standing)
+            matching.iter().filter(move |peer| self::progress(peer, condition) == standing)
         };
         if peers_in(DependencyProgress::Failed).next().is_some() {
             let message =
-                format!("`{label}` has failed: {}", named(peers_in(DependencyProgress::Failed)));
+                format!("`{label}` has failed: {}", describe_peers(peers_in(DependencyProgress::Failed)));
             return DependencyState::Failed { message };
         }
         if peers_in(DependencyProgress::Waits).next().is_some() {
@@ -121,48 +121,48 @@ pub fn dependencies(
             } else {
                 format!("waiting for `{label}`")
             };
-            return waiting(format!("{what}: {}", named(peers_in(DependencyProgress::Waits))), jobs);
+            return waiting(format!("{what}: {}", describe_peers(peers_in(DependencyProgress::Waits))), jobs);
         }
     }
     DependencyState::Solved
 }
 
-fn standing(peer: &Peer, condition: Condition) -> DependencyProgress {
-    let Some(status) = peer.seen else { return DependencyProgress::Waits };
+fn progress(peer: &Peer, condition: Condition) -> DependencyProgress {
+    let Some(status) = peer.status else { return DependencyProgress::Waits };
     let is_current = status.generation >= peer.generation;
     match (condition, status.state) {
-        (Condition::Ready, _) => is_ready(peer, status),
+        (Condition::Ready, _) => readiness_progress(peer, status),
         (_, ReplicaState::Completed) if is_current => DependencyProgress::Ready,
         (_, ReplicaState::Failed) if is_current => DependencyProgress::Failed,
         (
             Condition::Started,
             ReplicaState::ReadinessCheck | ReplicaState::ReadinessReady | ReplicaState::Running,
-        ) if peer.lost.is_none() => DependencyProgress::Ready,
+        ) if peer.down_node.is_none() => DependencyProgress::Ready,
         _ => DependencyProgress::Waits,
     }
 }
 
-fn is_ready(peer: &Peer, status: RemoteStatus) -> DependencyProgress {
+fn readiness_progress(peer: &Peer, status: RemoteStatus) -> DependencyProgress {
     match status.state {
         // A replica that completed successfully satisfies its dependents.
         ReplicaState::Completed if !peer.is_job || status.generation >= peer.generation => {
             DependencyProgress::Ready
         }
         ReplicaState::Failed if status.generation >= peer.generation => DependencyProgress::Failed,
-        _ if status.ready && peer.lost.is_none() && !peer.is_job => DependencyProgress::Ready,
+        _ if status.ready && peer.down_node.is_none() && !peer.is_job => DependencyProgress::Ready,
         _ => DependencyProgress::Waits,
     }
 }
 
 /// Lists the first few replicas with their states.
-fn named<'a>(peers: impl Iterator<Item = &'a Peer>) -> String {
+fn describe_peers<'a>(peers: impl Iterator<Item = &'a Peer>) -> String {
     let mut peers = peers;
     let describe = |peer: &Peer| {
         let name = peer.key.generated_name();
-        let state = peer.seen.map_or(ReplicaState::Created, |status| status.state);
-        match &peer.lost {
+        let state = peer.status.map_or(ReplicaState::Created, |status| status.state);
+        match &peer.down_node {
             Some(node) => format!("{name} ({node} is down)"),
-            None if peer.seen.is_some_and(|status| status.generation < peer.generation)
+            None if peer.status.is_some_and(|status| status.generation < peer.generation)
                 && matches!(state, ReplicaState::Completed | ReplicaState::Failed) =>
             {
                 format!("{name} (previous generation)")
@@ -170,7 +170,7 @@ fn named<'a>(peers: impl Iterator<Item = &'a Peer>) -> String {
             None => format!("{name} ({state})"),
         }
     };
-    let mut names: Vec<String> = peers.by_ref().take(NAMED).map(describe).collect();
+    let mut names: Vec<String> = peers.by_ref().take(MAX_LISTED_REPLICAS).map(describe).collect();
     match peers.count() {
         0 => {}
         more => names.push(format!("{more} more")),
@@ -194,7 +194,7 @@ mod tests {
 
     fn peer(status: &ReplicaStatus, is_job: bool) -> Peer {
         let (key, seen) = (status.key.clone(), Some(RemoteStatus::from_status(status)));
-        Peer { key, seen, is_job, generation: 1, lost: None }
+        Peer { key, status: seen, is_job, generation: 1, down_node: None }
     }
 
     fn world(replicas: &[(&str, u32, bool)]) -> World {
@@ -262,7 +262,7 @@ mod tests {
                 condition,
                 ..Dependency::default()
             };
-            let peer = Peer { seen: in_state(state, 1, is_job).seen, ..in_state(state, 1, is_job) };
+            let peer = Peer { status: in_state(state, 1, is_job).status, ..in_state(state, 1, is_job) };
             match dependencies(&ReplicaKey::new("shop", "web", 1), &[on], &World(vec![peer])) {
                 DependencyState::Solved => "solved",
                 DependencyState::Waiting { .. } => "waits",
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_replica_whose_node_is_down_is_not_ready_but_a_finished_job_is_finished() {
-        let lost = |peer| Peer { lost: Some("node `n`".to_owned()), ..peer };
+        let lost = |peer| Peer { down_node: Some("node `n`".to_owned()), ..peer };
         match about(lost(in_state(ReplicaState::Running, 1, false))) {
             DependencyState::Waiting { message, .. } => {
                 assert_eq!(message, "waiting for `shop/db`: shop-db-1 (node `n` is down)");

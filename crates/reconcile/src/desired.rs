@@ -18,7 +18,7 @@ pub struct ReplicaView<'a> {
     /// The replica.
     pub key: &'a ReplicaKey,
     /// The current definition of its object.
-    pub present: &'a ContainersSpec,
+    pub current: &'a ContainersSpec,
     /// Its assignment, unless that belongs to an earlier object with the same name.
     pub assignment: Option<&'a Assignment>,
     /// The definition of the assigned generation, if known.
@@ -52,7 +52,7 @@ pub enum Desired {
 impl Desired {
     /// Computes the desired state. `name` returns a node's display name.
     pub fn compute(view: &ReplicaView<'_>, name: impl Fn(u64) -> String) -> Self {
-        let ReplicaView { me, key, present: current, assigned, others, volumes, runs_here, .. } = *view;
+        let ReplicaView { me, key, current, assigned, others, volumes, runs_here, .. } = *view;
         let Some(assignment) = view.assignment else {
             // The object was just created, or was stored by a version without assignments.
             return if runs_here && !current.is_global() && key.index <= current.replica_count() {
@@ -139,7 +139,7 @@ mod tests {
         let view = ReplicaView {
             me: 1,
             key: &ReplicaKey::new("g", "n", 1),
-            present: &spec,
+            current: &spec,
             assignment,
             assigned: is_known.then_some(&spec),
             others,
@@ -176,7 +176,7 @@ mod tests {
             state: ReplicaState::Running,
             ready: true,
             generation: 1,
-            container: true,
+            has_container: true,
         };
         let others = [OtherNode { node: 3, down: false, status }];
         let unknown = "unchanged: the definition of generation 2 was not found";

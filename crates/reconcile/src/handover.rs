@@ -20,7 +20,7 @@ pub struct RemoteStatus {
     /// The generation that the status refers to.
     pub generation: u64,
     /// Whether the node has, or may be about to create, a container of the replica.
-    pub container: bool,
+    pub has_container: bool,
 }
 
 impl RemoteStatus {
@@ -28,7 +28,7 @@ impl RemoteStatus {
     pub fn from_status(status: &ReplicaStatus) -> Self {
         let container = has_container(status.state, status.engine_state, &status.container_id);
         let ReplicaStatus { state, ready, generation, .. } = *status;
-        Self { state, ready, generation, container }
+        Self { state, ready, generation, has_container: container }
     }
 }
 
@@ -75,7 +75,7 @@ pub fn handover(
         return ReplicaRole::Leave;
     };
     if node == me {
-        let has_container = |other: &&OtherNode| other.node != me && !other.down && other.status.container;
+        let has_container = |other: &&OtherNode| other.node != me && !other.down && other.status.has_container;
         return match others.iter().find(has_container) {
             // A container that already runs is not stopped just to restore the order.
             Some(other) if !runs_here && order() == UpdateOrder::StopFirst => {
@@ -104,7 +104,7 @@ pub fn handover(
 /// Returns the order in which a replica moves between nodes. Unless the definition sets one, it is
 /// `start-first`, or `stop-first` for a replica that writes to a volume or runs to completion.
 pub fn handover_order(spec: &ContainersSpec) -> UpdateOrder {
-    match ordered(spec) {
+    match explicit_order(spec) {
         Some(order) => order,
         None if writes_to_volume(spec) || spec.restart != RestartPolicy::Always => {
             UpdateOrder::StopFirst
@@ -122,11 +122,11 @@ pub fn replacement_mode(spec: &ContainersSpec, known: &ReplicaVolumes) -> Update
     let published = spec.ports.iter().any(|port| !port.host.is_empty());
     let shares = spec.network_mode == "host"
         || known.volumes.iter().any(|volume| volume.kind == VolumeOrigin::Image);
-    let by_default = shares && ordered(spec).is_none();
+    let by_default = shares && explicit_order(spec).is_none();
     if published || by_default { UpdateOrder::StopFirst } else { handover_order(spec) }
 }
 
-fn ordered(spec: &ContainersSpec) -> Option<UpdateOrder> {
+fn explicit_order(spec: &ContainersSpec) -> Option<UpdateOrder> {
     spec.update.as_ref().and_then(|update| update.order)
 }
 
@@ -159,7 +159,7 @@ mod tests {
             state: ReplicaState::Running,
             ready: container,
             generation: 1,
-            container,
+            has_container: container,
         };
         OtherNode { node, down: false, status }
     }

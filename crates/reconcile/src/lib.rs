@@ -49,13 +49,13 @@ pub use handover::{
 pub use one_off::OneOff;
 pub use plan::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
-    DesiredReplica, HOST_PORT_TAKEN, NOT_CLAIMED, Outcome, PREVIOUS, Plan, PlannerState,
+    DesiredReplica, HOST_PORT_TAKEN, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX, Plan, PlannerState,
     RenderedTarget, Replica, Role, is_previous, needs_relist, plan, record_outcome,
 };
 pub use render::{NodeFacts, Objects, Probe, ProbeCheck, Rendered, render};
 pub use rollout::{
     RolloutInput, RolloutReplica, RolloutReplicaStatus, RolloutStep, generation_of_new,
-    is_same_but_for_count, rollout,
+    is_equivalent_generation, rollout,
 };
 pub use seen::ObservedContainer;
 pub use spread::local_indexes;

@@ -18,7 +18,7 @@ pub struct OneOff {
     pub target: Arc<RenderedTarget>,
     /// Generation of the object.
     pub generation: u64,
-    located: VolumeLocations,
+    locations: VolumeLocations,
 }
 
 impl OneOff {
@@ -33,24 +33,24 @@ impl OneOff {
             return Err(Reason::new("NotHere", "it is being removed from this node"));
         };
         let target = wanted.target.clone()?;
-        let obstacles = [&wanted.transfer, &replica.located.elsewhere, &wanted.missing];
+        let obstacles = [&wanted.transfer, &replica.locations.elsewhere, &wanted.missing];
         if let Some(obstacle) = obstacles.into_iter().flatten().next() {
             return Err(obstacle.clone());
         }
         let mut spec = target.rendered.main.clone();
-        replica.located.prepare(Role::Main, &mut spec);
+        replica.locations.prepare(Role::Main, &mut spec);
         spec.ports.clear();
         // Proxies discover their backends by label.
         spec.labels.clear();
         spec.networks.iter_mut().for_each(|network| network.aliases.clear());
         spec.healthcheck = Some(HealthCommand::default());
-        Ok(Self { spec, target, generation: wanted.generation, located: replica.located.clone() })
+        Ok(Self { spec, target, generation: wanted.generation, locations: replica.locations.clone() })
     }
 
     /// Returns the volume claims to persist before the container starts, since it may be the first
     /// to write to the replica's volumes.
     pub fn claims(&self, now: Timestamp, container: &ObservedContainer) -> Vec<VolumeClaim> {
         let rendered = &self.target.rendered;
-        self.located.unclaimed(now, container, &rendered.main.name, &rendered.volumes)
+        self.locations.unclaimed(now, container, &rendered.main.name, &rendered.volumes)
     }
 }

@@ -17,7 +17,7 @@ use smr_model::{EngineState, Reason, ReplicaState, ReplicaStatus, spec::UpdateOr
 
 pub use action::{Action, ActionError, ActionErrorKind, ActionKind, Outcome, Role};
 pub use observe::{ContainerSlot, needs_relist};
-pub use replace::{PREVIOUS, is_previous};
+pub use replace::{PREVIOUS_SUFFIX, is_previous};
 pub use settle::record_outcome;
 use steps::Planner;
 
@@ -38,7 +38,7 @@ pub struct DesiredReplica {
     /// Set while a required network or volume does not exist yet.
     pub missing: Option<Reason>,
     /// Set while the running container is disconnected from one of its networks.
-    pub cut_off: Option<Reason>,
+    pub disconnected: Option<Reason>,
     /// The order in which an outdated container is replaced.
     pub order: UpdateOrder,
     /// A token that changes with every restart request.
@@ -96,22 +96,22 @@ pub struct PlannerState {
     pub(crate) last_backoff_reset: String,
     /// Id of the container that was ready when the definition changed. It serves until its
     /// replacement is ready.
-    pub(crate) serves: Option<String>,
+    pub(crate) serving_id: Option<String>,
     /// Whether the replica has been planned since smr started. Until then it is unknown whether the
     /// running container was ready before the definition changed.
-    pub(crate) looked: bool,
+    pub(crate) was_planned: bool,
     /// Digest of the spec that is replacing the running container.
-    pub(crate) replacing: String,
+    pub(crate) replacing_hash: String,
     /// How often the previous container was restarted, and the earliest time for the next restart.
-    pub(crate) revived: (u32, Option<Timestamp>),
+    pub(crate) previous_restarts: (u32, Option<Timestamp>),
     /// Id of a previous container that failed to restart.
-    pub(crate) revive_failed: Option<String>,
+    pub(crate) previous_restart_failed: Option<String>,
     /// When to retry removing the previous container.
-    pub(crate) retire_at: Option<Timestamp>,
+    pub(crate) remove_previous_at: Option<Timestamp>,
     /// Number of consecutive failures to remove the previous container.
-    pub(crate) retire_failures: u32,
+    pub(crate) remove_previous_failures: u32,
     /// Whether the next exit is attributed to an engine outage instead of counting as a crash.
-    pub(crate) forgiven: bool,
+    pub(crate) exit_excused: bool,
     /// Id of a container that received an external signal, or exited while it was not being
     /// watched.
     pub(crate) interrupted: Option<String>,
@@ -122,7 +122,7 @@ pub struct PlannerState {
 impl PlannerState {
     /// Excludes the next observed exit from crash loop detection, because the engine was down.
     pub fn excuse_next_exit(&mut self) {
-        self.forgiven = true;
+        self.exit_excused = true;
     }
 
     /// Records that the engine sent a signal to a container, as it does to all containers when it
@@ -145,7 +145,7 @@ pub struct Replica {
     /// The previous main container, renamed while its replacement starts.
     pub previous: Option<ObservedContainer>,
     /// The locations of its volumes.
-    pub located: VolumeLocations,
+    pub locations: VolumeLocations,
     /// Its current status.
     pub status: ReplicaStatus,
     /// Planner state that is not persisted.
@@ -166,15 +166,15 @@ pub struct Plan {
     /// Whether the action in progress is obsolete and should be cancelled.
     pub cancel: bool,
     /// States passed through, oldest first; each becomes an event.
-    pub passed: Vec<(ReplicaState, Option<Reason>)>,
+    pub transitions: Vec<(ReplicaState, Option<Reason>)>,
     /// When to plan again even if nothing else changes.
     pub wake_at: Option<Timestamp>,
     /// Whether the replica is fully removed, so that its status can be deleted.
-    pub gone: bool,
+    pub is_removed: bool,
 }
 
 /// Reason code: a referenced object does not exist.
-pub(crate) const MISSING: &str = "MissingObject";
+pub(crate) const MISSING_OBJECT: &str = "MissingObject";
 /// Reason code: the replica's data is on another node.
 pub const DATA_ELSEWHERE: &str = "DataElsewhere";
 /// Reason code: the volume claim cannot be persisted at the moment.
@@ -212,10 +212,10 @@ impl Planner<'_> {
                 status.spec_hash.clone_from(&main.spec_hash);
                 status.engine_state = Some(main.state);
                 status.started_at = main.started_at.or(status.started_at);
-                if !main.runs() {
+                if !main.is_running() {
                     status.ready = false;
                 }
-                if main.ended() {
+                if main.has_exited() {
                     status.exit_code = main.exit_code;
                 }
             }
@@ -248,11 +248,11 @@ impl Planner<'_> {
 
     fn decide(&mut self) {
         let Some(desired) = self.replica.wanted.clone() else {
-            return self.unwanted();
+            return self.plan_removal();
         };
         if let Some((kind, hash)) = &self.replica.busy {
             let can_respond =
-                |main: &ObservedContainer| main.runs() && main.state != EngineState::Paused;
+                |main: &ObservedContainer| main.is_running() && main.state != EngineState::Paused;
             let probe_is_moot = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
                 && !self.replica.main.as_ref().is_some_and(can_respond);
             let stale = probe_is_moot
@@ -273,19 +273,19 @@ impl Planner<'_> {
         if self.replica.is_stopped {
             return self.stop(&desired);
         }
-        if self.clears_stopped_container() {
+        if self.clear_stopped_container() {
             return;
         }
         if let Some(problem) = self.replica.memory.problem.take() {
             // A missing prerequisite makes the replica pending, not failed.
             let state = match problem.code.as_str() {
-                MISSING | DATA_ELSEWHERE | NOT_CLAIMED => ReplicaState::Pending,
+                MISSING_OBJECT | DATA_ELSEWHERE | NOT_CLAIMED => ReplicaState::Pending,
                 _ => ReplicaState::DaemonFailure,
             };
             self.enter(state, Some(problem));
         }
         if desired.restart_token != self.replica.status.restart_token {
-            self.forget_delays_once(&format!("restart {}", desired.restart_token));
+            self.reset_backoff_once(&format!("restart {}", desired.restart_token));
             if self.replica.main.is_some() || self.replica.init.is_some() {
                 self.enter(ReplicaState::Restarting, None);
                 return self.remove_all(true);
@@ -293,26 +293,26 @@ impl Planner<'_> {
             self.restart_done(&desired.restart_token);
         }
         match &desired.target {
-            Ok(target) => self.towards(&desired, target),
+            Ok(target) => self.converge(&desired, target),
             Err(reason) => self.without_target(reason),
         }
     }
 
     /// Plans the removal of a replica that should not exist.
-    fn unwanted(&mut self) {
+    fn plan_removal(&mut self) {
         if let Some((kind, _)) = &self.replica.busy {
             self.plan.cancel = kind.is_cancellable();
             return;
         }
         // While the engine is down, it may have containers that were never observed.
         let nothing_left = !self.has_containers() && self.replica.engine_down.is_none();
-        let volumes = self.replica.located.image_volumes();
-        let removes_volumes = self.replica.located.is_removed && !volumes.is_empty();
+        let volumes = self.replica.locations.image_volumes();
+        let removes_volumes = self.replica.locations.is_removed && !volumes.is_empty();
         if nothing_left && !removes_volumes {
-            self.plan.gone = true;
+            self.plan.is_removed = true;
             return;
         }
-        self.forget_delays_once("delete");
+        self.reset_backoff_once("delete");
         if let Some(problem) = self.replica.memory.problem.take() {
             self.enter(ReplicaState::Delete, Some(problem));
         }
@@ -324,7 +324,7 @@ impl Planner<'_> {
             return;
         }
         if nothing_left {
-            return self.act(Action::RemoveVolumes { volumes }, "");
+            return self.start_action(Action::RemoveVolumes { volumes }, "");
         }
         self.remove_all(false);
     }
@@ -344,7 +344,7 @@ impl Planner<'_> {
     /// Handles a replica without a target: a running container is kept, otherwise the replica
     /// waits.
     fn without_target(&mut self, reason: &Reason) {
-        if self.replica.runs() {
+        if self.replica.is_running() {
             let message = format!("{}; the running container is kept", reason.message);
             self.replica.status.reason = Some(Reason::new(reason.code.clone(), message));
             return;
@@ -352,11 +352,11 @@ impl Planner<'_> {
         let is_finished =
             matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed);
         if !is_finished {
-            self.pend(reason);
+            self.enter_pending(reason);
         }
     }
 
-    fn towards(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
+    fn converge(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
         // A corrected definition does not inherit the backoff of the broken one.
         if self.replica.memory.failed_hash != target.main_hash {
             self.replica.memory.failed_hash.clone_from(&target.main_hash);
@@ -368,7 +368,7 @@ impl Planner<'_> {
                 self.replica.status.retry_at = None;
             }
         }
-        if self.settles_previous(desired, target) {
+        if self.plan_previous(desired, target) {
             return;
         }
         let Some(main) = self.replica.main.clone() else {
@@ -377,9 +377,9 @@ impl Planner<'_> {
         if main.spec_hash != target.main_hash
             || matches!(main.state, EngineState::Dead | EngineState::Removing)
         {
-            self.forget_delays_once(&format!("replace by {}", target.main_hash));
+            self.reset_backoff_once(&format!("replace by {}", target.main_hash));
             if self.starts_first(desired, &main) {
-                return self.replace_later(desired, target);
+                return self.start_replacement(desired, target);
             }
             self.enter(ReplicaState::Created, None);
             self.replica.status.quick_deaths = 0;
@@ -390,29 +390,29 @@ impl Planner<'_> {
                 if self.replica.memory.start_failed.as_ref() == Some(&main.id) {
                     return self.remove_all(false);
                 }
-                if !self.waits_for_retry() && !self.claims(target, Role::Main, &main) {
+                if !self.waits_for_retry() && !self.claim_volumes(target, Role::Main, &main) {
                     self.advance_to(ReplicaState::Start);
-                    self.act(Action::Start { role: Role::Main, id: main.id }, &target.main_hash);
+                    self.start_action(Action::Start { role: Role::Main, id: main.id }, &target.main_hash);
                 }
             }
             EngineState::Exited | EngineState::Dead | EngineState::Removing => {
-                self.ended(target, &main);
+                self.handle_exit(target, &main);
             }
             EngineState::Running | EngineState::Paused | EngineState::Restarting => {
-                self.runs(desired, target, &main);
+                self.plan_running(desired, target, &main);
             }
         }
     }
 
     /// Plans readiness and liveness probes for a running main container.
-    fn runs(
+    fn plan_running(
         &mut self,
         desired: &DesiredReplica,
         target: &Arc<RenderedTarget>,
         main: &ObservedContainer,
     ) {
         self.replica.status.image_state = smr_model::ImageState::Pulled;
-        self.replica.memory.replacing.clear();
+        self.replica.memory.replacing_hash.clear();
         if let Some((state, reason)) = self.replica.memory.kill.clone() {
             // The engine may have rejected an earlier stop.
             if self.waits_for_retry() {
@@ -425,10 +425,10 @@ impl Planner<'_> {
                 timeout: target.rendered.stop_timeout,
                 signal: target.rendered.main.stop_signal.clone(),
             };
-            return self.act(stop, &target.main_hash);
+            return self.start_action(stop, &target.main_hash);
         }
         self.replica.status.retry_at = None;
-        if let Some(reason) = &desired.cut_off {
+        if let Some(reason) = &desired.disconnected {
             // Remember the readiness result, so that no new probe is needed after reconnecting.
             if self.replica.status.ready {
                 self.replica.memory.ready_id = Some(main.id.clone());
@@ -456,7 +456,7 @@ impl Planner<'_> {
                 return self.wake_at(at);
             }
             let probe = Action::Readiness { id: main.id.clone(), target: Arc::clone(target) };
-            return self.act(probe, &target.main_hash);
+            return self.start_action(probe, &target.main_hash);
         }
         if !self.replica.status.ready || self.replica.status.state != ReplicaState::Running {
             if !self.replica.status.ready {
@@ -471,27 +471,27 @@ impl Planner<'_> {
         }
         // Clear a stale reason, such as an earlier template error.
         self.replica.status.reason = self.crash_loop_reason();
-        if self.replica.previous.is_some() && self.retires(target) {
+        if self.replica.previous.is_some() && self.remove_previous(target) {
             return;
         }
-        if self.claims_late(target, main) {
+        if self.claim_while_running(target, main) {
             return;
         }
         let Some(interval) = target.rendered.liveness.iter().map(|p| p.interval).min() else {
             return;
         };
-        let due = *self.replica.memory.liveness_at.get_or_insert(self.now + span(interval));
+        let due = *self.replica.memory.liveness_at.get_or_insert(self.now + to_signed(interval));
         if due > self.now {
             return self.wake_at(due);
         }
         self.replica.memory.liveness_at = None;
         let probe = Action::Liveness { id: main.id.clone(), target: Arc::clone(target) };
-        self.act(probe, &target.main_hash);
+        self.start_action(probe, &target.main_hash);
     }
 }
 
 /// Converts a std duration to a signed one, falling back to one year on overflow.
-pub(crate) fn span(duration: std::time::Duration) -> SignedDuration {
+pub(crate) fn to_signed(duration: std::time::Duration) -> SignedDuration {
     SignedDuration::try_from(duration).unwrap_or(SignedDuration::from_hours(24 * 365))
 }
 

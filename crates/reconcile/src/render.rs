@@ -108,12 +108,12 @@ pub struct Rendered {
     pub volumes: Vec<VolumeSettings>,
 }
 
-const DEFAULT_STOP: Duration = Duration::from_secs(10);
+const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const DEFAULT_PROBE_FAILURES: u32 = 3;
 /// Field path of the init container in a definition.
-const INIT: &str = "initContainer";
+const INIT_PATH: &str = "initContainer";
 /// Default mode of a file copied into a container.
 const DEFAULT_FILE_MODE: u32 = 0o644;
 
@@ -179,15 +179,15 @@ fn rendered(
     }
     let (mut init_spec, mut init_auth) = (None, None);
     if let Some(init) = init {
-        let mut container = container(key, INIT, init, scope, &mut needs)?;
+        let mut container = container(key, INIT_PATH, init, scope, &mut needs)?;
         if node.is_origin {
-            container.originals = originals(INIT, init, scope)?;
+            container.originals = originals(INIT_PATH, init, scope)?;
         }
         container.name = key.init_name();
         // Published ports belong to the main container.
         container.ports.clear();
         init_spec = Some(container);
-        init_auth = registry_auth(scope, INIT, &init.registry_auth)?;
+        init_auth = registry_auth(scope, INIT_PATH, &init.registry_auth)?;
     }
     let mut readiness = Vec::new();
     for (i, probe) in spec.readiness.iter().enumerate() {
@@ -208,7 +208,7 @@ fn rendered(
         liveness,
         restart: spec.restart,
         complete_on_success: spec.complete_on_success,
-        stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP, |t| t.0),
+        stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),
         ports: smr_model::port_mappings(spec),
         needs,
         volumes: VolumeSettings::from_specs(spec, init),

@@ -124,7 +124,7 @@ pub fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
         }
         return step;
     };
-    let mut pass = RolloutPass { now, it: input, record, step };
+    let mut pass = RolloutPass { now, input, record, step };
     pass.adopt_equivalent();
     if !matches!(
         pass.record.state,
@@ -174,7 +174,7 @@ pub fn generation_of_new(
 /// Each definition is paired with the last generation at which an input other than the definition
 /// changed: a restart of all replicas, or a looked-up object.
 #[must_use]
-pub fn is_same_but_for_count(one: (&Definition, u64), other: (&Definition, u64)) -> bool {
+pub fn is_equivalent_generation(one: (&Definition, u64), other: (&Definition, u64)) -> bool {
     one.1 == other.1 && is_scale_only(one.0, other.0)
 }
 
@@ -193,7 +193,7 @@ fn after(moment: Timestamp, wait: Duration) -> Timestamp {
 /// The state of one rollout evaluation.
 struct RolloutPass<'a> {
     now: Timestamp,
-    it: &'a RolloutInput<'a>,
+    input: &'a RolloutInput<'a>,
     record: Rollout,
     step: RolloutStep,
 }
@@ -209,7 +209,7 @@ impl RolloutPass<'_> {
 
     /// Returns a replica's generation, including the assignments of this pass.
     fn generation(&self, index: u32) -> u64 {
-        self.step.assign.get(&index).copied().unwrap_or(self.it.replicas[&index].generation)
+        self.step.assign.get(&index).copied().unwrap_or(self.input.replicas[&index].generation)
     }
 
     /// Assigns the current generation to replicas whose definition differs only in the replica
@@ -218,9 +218,9 @@ impl RolloutPass<'_> {
         if matches!(self.record.state, RolloutState::RollingBack | RolloutState::RolledBack) {
             return;
         }
-        for (index, replica) in self.it.replicas {
+        for (index, replica) in self.input.replicas {
             if replica.generation != self.record.to
-                && self.it.equivalent_generations.contains(&replica.generation)
+                && self.input.equivalent_generations.contains(&replica.generation)
             {
                 self.step.assign.insert(*index, self.record.to);
             }
@@ -232,11 +232,11 @@ impl RolloutPass<'_> {
         let target = self.target();
         let changed = self.record.changed.iter();
         let at_target = changed.filter(|(index, _)| {
-            self.it.replicas.contains_key(index) && self.generation(**index) == target
+            self.input.replicas.contains_key(index) && self.generation(**index) == target
         });
         let verdicts = at_target.map(|(index, at)| {
-            let replica = &self.it.replicas[index];
-            (*index, *at, judge(self.now, self.it, replica, *at, self.record.since))
+            let replica = &self.input.replicas[index];
+            (*index, *at, judge(self.now, self.input, replica, *at, self.record.since))
         });
         verdicts.collect()
     }
@@ -259,13 +259,13 @@ impl RolloutPass<'_> {
         if !self.is_over_limit() {
             return;
         }
-        let action = self.it.policy.on_failure.unwrap_or(FailureAction::Pause);
+        let action = self.input.policy.on_failure.unwrap_or(FailureAction::Pause);
         let message = message.unwrap_or_else(|| {
-            format!("{} of {} replicas failed", self.record.failed.len(), self.it.replicas.len())
+            format!("{} of {} replicas failed", self.record.failed.len(), self.input.replicas.len())
         });
         let from = self.record.from;
-        let can_roll_back = self.it.retained_generations.contains(&from)
-            && !self.it.equivalent_generations.contains(&from);
+        let can_roll_back = self.input.retained_generations.contains(&from)
+            && !self.input.equivalent_generations.contains(&from);
         match action {
             FailureAction::Continue => {}
             FailureAction::Rollback if can_roll_back => {
@@ -283,7 +283,7 @@ impl RolloutPass<'_> {
     }
 
     fn is_over_limit(&self) -> bool {
-        record::is_over_limit(&self.record, self.it)
+        record::is_over_limit(&self.record, self.input)
     }
 
     /// Updates the next batch of replicas, or finishes the rollout.
@@ -297,8 +297,8 @@ impl RolloutPass<'_> {
                 // A replica that fails during a rollback gets time to recover. Until it does, no
                 // further ready replicas are rolled back.
                 Verdict::Failed(why) if self.record.state == RolloutState::RollingBack => {
-                    let start = (*at).max(self.it.replicas[index].assigned);
-                    let deadline = after(start, self.it.ready_within);
+                    let start = (*at).max(self.input.replicas[index].assigned);
+                    let deadline = after(start, self.input.ready_within);
                     if self.now < deadline {
                         waiting += 1;
                         self.wake(Some(deadline));
@@ -306,8 +306,8 @@ impl RolloutPass<'_> {
                         stuck.push(format!("replica {index} {why}"));
                     }
                 }
-                Verdict::Good(since) => settled = settled.max(Some(*since)),
-                Verdict::Watched(since, until) => {
+                Verdict::Healthy(since) => settled = settled.max(Some(*since)),
+                Verdict::Monitoring(since, until) => {
                     monitored += 1;
                     settled = settled.max(Some(*since));
                     self.wake(Some(*until));
@@ -320,10 +320,10 @@ impl RolloutPass<'_> {
                     self.wake(*until);
                 }
                 Verdict::Waiting(_) | Verdict::Failed(_) => settled = settled.max(Some(*at)),
-                Verdict::Away => {}
+                Verdict::Skipped => {}
             }
         }
-        let outdated = self.it.replicas.keys().copied();
+        let outdated = self.input.replicas.keys().copied();
         let outdated: Vec<u32> = outdated.filter(|index| self.generation(*index) != target).collect();
         // Every replica has the target generation. Finish once none is pending or being monitored.
         if outdated.is_empty() {
@@ -333,7 +333,7 @@ impl RolloutPass<'_> {
             return;
         }
         let mut budget = usize::MAX;
-        if let Some(canary) = canary(self.it.policy)
+        if let Some(canary) = canary(self.input.policy)
             && !self.record.promoted
             && self.record.state != RolloutState::RollingBack
         {
@@ -349,18 +349,18 @@ impl RolloutPass<'_> {
             }
         }
         let is_serving = |index: &u32| {
-            let replica = &self.it.replicas[index];
-            let status = self.it.status(replica, replica.generation);
+            let replica = &self.input.replicas[index];
+            let status = self.input.status(replica, replica.generation);
             replica.reachable && status.is_some_and(|status| status.ready)
         };
         let (ready, unready): (Vec<u32>, Vec<u32>) = outdated.into_iter().partition(is_serving);
         // These replicas serve no traffic, so `parallelism` does not limit their update.
         for index in unready.into_iter().take(budget) {
             budget -= 1;
-            waiting += usize::from(self.it.replicas[&index].reachable);
+            waiting += usize::from(self.input.replicas[&index].reachable);
             self.change(index, target);
         }
-        let slots = match self.it.policy.parallelism.unwrap_or(1) {
+        let slots = match self.input.policy.parallelism.unwrap_or(1) {
             0 => usize::MAX,
             count => (count as usize).saturating_sub(waiting + stuck.len()),
         };
@@ -373,7 +373,7 @@ impl RolloutPass<'_> {
             return;
         }
         // Wait for the configured delay between batches.
-        let pause = self.it.policy.delay.map_or(Duration::ZERO, |delay| delay.0);
+        let pause = self.input.policy.delay.map_or(Duration::ZERO, |delay| delay.0);
         if let Some(settled) = settled
             && slots.min(budget) > 0
             && !ready.is_empty()
@@ -390,7 +390,7 @@ impl RolloutPass<'_> {
     fn change(&mut self, index: u32, target: u64) {
         self.step.assign.insert(index, target);
         self.record.changed.insert(index, self.now);
-        self.wake(Some(after(self.now, self.it.ready_within)));
+        self.wake(Some(after(self.now, self.input.ready_within)));
     }
 
     fn finish(&mut self) {
@@ -399,7 +399,7 @@ impl RolloutPass<'_> {
             let message = std::mem::take(&mut self.record.message);
             self.enter(RolloutState::RolledBack, message);
         } else if failed > 0 {
-            let all = self.it.replicas.len();
+            let all = self.input.replicas.len();
             self.enter(RolloutState::Completed, format!("{failed} of {all} replicas failed"));
         } else {
             self.enter(RolloutState::Completed, String::new());

@@ -26,12 +26,12 @@ pub struct ObservedContainer {
 
 impl ObservedContainer {
     /// Returns whether the main process has exited.
-    pub fn ended(&self) -> bool {
+    pub fn has_exited(&self) -> bool {
         matches!(self.state, EngineState::Exited | EngineState::Dead)
     }
 
     /// Returns whether the container is running, paused or restarting.
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         matches!(self.state, EngineState::Running | EngineState::Paused | EngineState::Restarting)
     }
 }

@@ -27,7 +27,7 @@ pub struct NamedVolume {
     /// Whether all replicas of the object share it.
     pub is_shared: bool,
     /// Whether its name contains a template, so that each replica has its own.
-    pub is_own: bool,
+    pub is_per_replica: bool,
     /// Whether it is backed by a host directory, which the engine does not report.
     pub is_directory: bool,
 }
@@ -76,7 +76,7 @@ pub fn named_volumes(
             mount_point: volume.mount_point.clone(),
             is_external,
             is_shared,
-            is_own: is_per_replica,
+            is_per_replica,
             is_directory,
         });
     }
@@ -130,7 +130,7 @@ mod tests {
         let known: BTreeMap<ObjectKey, Definition> = all.collect();
         let key = ReplicaKey::new("shop", "db", 2);
         let found = named_volumes(&key, &known[&key.object()], &known);
-        let of = |it: &NamedVolume| (it.source.clone(), it.is_own, it.is_directory, it.is_external);
+        let of = |it: &NamedVolume| (it.source.clone(), it.is_per_replica, it.is_directory, it.is_external);
         let found: Vec<_> = found.iter().map(of).collect();
         assert_eq!(
             found,

@@ -107,7 +107,7 @@ impl Cluster {
             let Some(summary) = read::<StatusSummary>(kv) else { return Effect::Nothing };
             let StatusSummary { state, ready, generation, engine_state, container_id } = summary;
             let container = has_container(state, engine_state, &container_id);
-            let status = RemoteStatus { state, ready, generation, container };
+            let status = RemoteStatus { state, ready, generation, has_container: container };
             let of_replica = self.statuses.entry(replica.clone()).or_default();
             let before = of_replica.insert(node, status);
             if before == Some(status) {

@@ -356,7 +356,7 @@ impl<R: Records> Controller<R> {
         let before = RemoteStatus::from_status(&entry.replica.status);
         entry.replica.engine_down.clone_from(&self.engine_down);
         entry.adopt_unpinned();
-        let Plan { action, cancel, passed: transitions, wake_at, gone: is_removed } = plan(now, &mut entry.replica);
+        let Plan { action, cancel, transitions, wake_at, is_removed } = plan(now, &mut entry.replica);
         if entry.wake_at != wake_at {
             if let Some(at) = std::mem::replace(&mut entry.wake_at, wake_at) {
                 self.wakes.remove(&(at, key.clone()));

@@ -105,7 +105,7 @@ impl<R: Records> Controller<R> {
                 self.dirty.insert(replica.clone());
             }
             if entry.touched > listed_at || entry.replica.is_changing() {
-                is_partial |= entry.replica.part(*part) != Some(observed)
+                is_partial |= entry.replica.container(*part) != Some(observed)
                     || entry.addresses.get(&observed.id) != Some(addresses);
                 continue;
             }
@@ -125,12 +125,12 @@ impl<R: Records> Controller<R> {
             if entry.touched > listed_at || entry.replica.is_changing() {
                 is_partial |= ContainerSlot::ALL
                     .into_iter()
-                    .any(|it| entry.replica.part(it).is_some() && is_gone(it));
+                    .any(|it| entry.replica.container(it).is_some() && is_gone(it));
                 continue;
             }
             for part in ContainerSlot::ALL {
                 if is_gone(part)
-                    && let Some(removed) = entry.replica.part_mut(part).take()
+                    && let Some(removed) = entry.replica.container_mut(part).take()
                 {
                     entry.addresses.remove(&removed.id);
                     self.dirty.insert(key.clone());
@@ -157,7 +157,7 @@ impl<R: Records> Controller<R> {
         let id = &event.container;
         let Some(entry) = self.world.slots.get_mut(&key) else { return };
         let is_expected = entry.replica.is_changing();
-        let Some(observed) = entry.replica.part_mut(part).as_mut() else { return };
+        let Some(observed) = entry.replica.container_mut(part).as_mut() else { return };
         match event.change {
             ContainerChange::Started => {
                 // If the container is already known to be running, keep the more accurate observed
@@ -187,7 +187,7 @@ impl<R: Records> Controller<R> {
                 return;
             }
             ContainerChange::OutOfMemory => observed.oom_killed = true,
-            ContainerChange::Removed => *entry.replica.part_mut(part) = None,
+            ContainerChange::Removed => *entry.replica.container_mut(part) = None,
             ContainerChange::Paused => observed.state = EngineState::Paused,
             ContainerChange::Unpaused => observed.state = EngineState::Running,
             ContainerChange::Connected if !is_expected && observed.state == EngineState::Running => {
@@ -212,7 +212,7 @@ impl<R: Records> Controller<R> {
     fn find(&self, event: &ContainerEvent) -> Option<(ReplicaKey, ContainerSlot)> {
         let slot_of = |entry: &ReplicaEntry| {
             let is_match = |part: &ContainerSlot| {
-                entry.replica.part(*part).is_some_and(|it| it.id == event.container)
+                entry.replica.container(*part).is_some_and(|it| it.id == event.container)
             };
             ContainerSlot::ALL.into_iter().find(is_match)
         };

@@ -21,7 +21,7 @@ impl<R: Records> NodeState<R> {
         if let Some(entry) = self.slots.get_mut(key) {
             entry.replica.wanted = desired;
             entry.replica.is_stopped = is_stopped;
-            entry.replica.located = locations;
+            entry.replica.locations = locations;
         }
     }
 
@@ -88,12 +88,12 @@ impl<R: Records> NodeState<R> {
         let view = ReplicaView {
             me: self.node_id,
             key,
-            present: self.object(&owner)?.containers()?,
+            current: self.object(&owner)?.containers()?,
             assignment: assignment.as_ref(),
             assigned,
             others: &self.cluster.others(key),
             volumes: &self.cluster.volumes(key),
-            runs_here: self.slots.get(key).is_some_and(|entry| entry.replica.runs()),
+            runs_here: self.slots.get(key).is_some_and(|entry| entry.replica.is_running()),
         };
         let (generation, order, transfer) =
             match Desired::compute(&view, |node| self.cluster.name(node)) {
@@ -114,7 +114,7 @@ impl<R: Records> NodeState<R> {
             generation,
             transfer,
             missing: target.as_ref().ok().and_then(|target| self.missing(target)),
-            cut_off: target.as_ref().ok().and_then(|target| self.cut_off(key, target)),
+            disconnected: target.as_ref().ok().and_then(|target| self.cut_off(key, target)),
             target,
             order,
             restart_token: self.restarts.get(key).cloned().unwrap_or_default(),

@@ -76,10 +76,10 @@ impl<R: Records> Peers for NodeState<R> {
                 (1..=spec.replica_count()).map(index).collect()
             };
             replicas.extend(keys.into_iter().map(|key| Peer {
-                seen: self.status(&key),
+                status: self.status(&key),
                 is_job: is_job(spec),
                 generation: self.cluster.generation(&key, object.generation, object.revision),
-                lost: self.cluster.down_node_name(&key),
+                down_node: self.cluster.down_node_name(&key),
                 key,
             }));
         }

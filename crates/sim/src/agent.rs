@@ -206,7 +206,7 @@ impl Agent {
                 replica,
                 part: ContainerSlot::classify(Role::Main, &container.name),
                 seen: container.seen.clone(),
-                addresses: container.seen.runs().then_some(address).into_iter().collect(),
+                addresses: container.seen.is_running().then_some(address).into_iter().collect(),
                 images: None,
             })
         });

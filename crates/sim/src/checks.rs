@@ -37,7 +37,7 @@ impl World {
         for other in mirror.others(id, key) {
             let runs =
                 |id| self.nodes.get(&id).is_some_and(|it| it.engine.running(key).next().is_some());
-            if !runs_here && !other.down && other.status.container && runs(other.node) {
+            if !runs_here && !other.down && other.status.has_container && runs(other.node) {
                 let other = other.node;
                 self.judge.fail(
                     Check::StopFirst,

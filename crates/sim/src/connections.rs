@@ -61,7 +61,7 @@ impl World {
             let still_routing = informed.iter().find(|it| {
                 it.agent.endpoints().any(|endpoint| endpoint.address == container.address)
             });
-            if let Some(client) = still_routing.filter(|_| container.seen.runs()) {
+            if let Some(client) = still_routing.filter(|_| container.seen.is_running()) {
                 let (client, id, key) = (client.id, &container.seen.id, &stop.key);
                 let message = format!("n{client} leads to {id} of {key}, which gets its signal");
                 self.judge.fail(Check::ConnectionsMeetReady, message);
@@ -92,7 +92,7 @@ impl World {
     pub(crate) fn wrong_endpoints(&self, mirror: &Mirror) -> Option<Failure> {
         let members = || self.nodes.values().filter(|it| mirror.members.contains_key(&it.id));
         let containers = members().flat_map(|it| it.engine.containers.values());
-        let running = || containers.clone().filter(|it| it.seen.runs());
+        let running = || containers.clone().filter(|it| it.seen.is_running());
         let statuses = mirror.statuses.values().flat_map(|by_node| by_node.values());
         let ready_ids: BTreeSet<&String> =
             statuses.filter(|(it, _)| it.ready).map(|(it, _)| &it.container_id).collect();

@@ -293,7 +293,7 @@ impl Engine {
     /// Makes a container's main process exit.
     pub(crate) fn end(&mut self, now: Timestamp, id: &str, code: i64) {
         if let Some(container) = self.containers.get_mut(id)
-            && container.seen.runs()
+            && container.seen.is_running()
         {
             container.seen.state = EngineState::Exited;
             container.seen.exit_code = Some(code);
@@ -319,7 +319,7 @@ impl Engine {
     /// Returns the running containers of a replica.
     pub(crate) fn running(&self, key: &ReplicaKey) -> impl Iterator<Item = &Container> {
         self.containers.values().filter(move |it| {
-            it.seen.runs() && it.labels.as_ref().is_some_and(|labels| labels.replica == *key)
+            it.seen.is_running() && it.labels.as_ref().is_some_and(|labels| labels.replica == *key)
         })
     }
 

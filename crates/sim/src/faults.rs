@@ -125,7 +125,7 @@ impl World {
             .values()
             .flat_map(|node| {
                 let managed = node.engine.containers.values();
-                let managed = managed.filter(|it| it.labels.is_some() && it.seen.runs());
+                let managed = managed.filter(|it| it.labels.is_some() && it.seen.is_running());
                 managed.map(|it| (node.id, it.seen.id.clone()))
             })
             .collect();

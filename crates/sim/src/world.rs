@@ -245,7 +245,7 @@ impl World {
             let outcome = node.engine.carry_out(clock, key, &job.what, cx.random);
             if let EngineOp::Start(id) = &job.what
                 && let Some(container) = node.engine.containers.get(id)
-                && container.seen.runs()
+                && container.seen.is_running()
             {
                 let sources = container.seen.mounts.iter().map(|mount| mount.source.as_str());
                 cx.judge.writes(node.id, key, sources);

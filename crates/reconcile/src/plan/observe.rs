@@ -42,7 +42,7 @@ impl Replica {
             main: None,
             init: None,
             previous: None,
-            located: VolumeLocations::default(),
+            locations: VolumeLocations::default(),
             status,
             memory: PlannerState::default(),
             busy: None,
@@ -59,7 +59,7 @@ impl Replica {
             target: Err(reason),
             transfer: None,
             missing: None,
-            cut_off: None,
+            disconnected: None,
             order: UpdateOrder::StopFirst,
             restart_token: self.status.restart_token.clone(),
             dependencies: DependencyState::Solved,
@@ -68,7 +68,7 @@ impl Replica {
     }
 
     /// Returns one of the replica's containers.
-    pub fn part(&self, slot: ContainerSlot) -> Option<&ObservedContainer> {
+    pub fn container(&self, slot: ContainerSlot) -> Option<&ObservedContainer> {
         match slot {
             ContainerSlot::Main => self.main.as_ref(),
             ContainerSlot::Init => self.init.as_ref(),
@@ -77,7 +77,7 @@ impl Replica {
     }
 
     /// Returns a mutable reference to one of the replica's containers.
-    pub fn part_mut(&mut self, slot: ContainerSlot) -> &mut Option<ObservedContainer> {
+    pub fn container_mut(&mut self, slot: ContainerSlot) -> &mut Option<ObservedContainer> {
         match slot {
             ContainerSlot::Main => &mut self.main,
             ContainerSlot::Init => &mut self.init,
@@ -114,16 +114,16 @@ impl Replica {
         found: Option<ObservedContainer>,
         was_down: bool,
     ) -> bool {
-        let has_ended = found.as_ref().is_some_and(ObservedContainer::ended);
+        let has_ended = found.as_ref().is_some_and(ObservedContainer::has_exited);
         if slot == ContainerSlot::Main && was_down && has_ended {
             self.memory.excuse_next_exit();
         }
         // After a power cut, the first list has only exited containers. One that really crashed
         // will crash again.
-        if slot == ContainerSlot::Main && has_ended && (was_down || !self.memory.looked) {
+        if slot == ContainerSlot::Main && has_ended && (was_down || !self.memory.was_planned) {
             self.memory.interrupted = found.as_ref().map(|main| main.id.clone());
         }
-        let current = self.part_mut(slot);
+        let current = self.container_mut(slot);
         let changed = *current != found;
         *current = found;
         changed

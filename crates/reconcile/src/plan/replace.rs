@@ -11,36 +11,36 @@ use smr_model::{
     spec::{RestartPolicy, UpdateOrder},
 };
 
-use super::{Action, DesiredReplica, RenderedTarget, Replica, span, steps::Planner};
+use super::{Action, DesiredReplica, RenderedTarget, Replica, to_signed, steps::Planner};
 use crate::{backoff::crash_delay, seen::ObservedContainer};
 
 /// Name suffix of a previous container.
-pub const PREVIOUS: &str = ".previous";
+pub const PREVIOUS_SUFFIX: &str = ".previous";
 /// Reason code: the previous container is still serving.
-const SERVES: &str = "PreviousServes";
-const TOLD: &str = "the previous container keeps running until the new one is ready";
+const PREVIOUS_SERVES: &str = "PreviousServes";
+const PREVIOUS_SERVES_MESSAGE: &str = "the previous container keeps running until the new one is ready";
 
 /// Returns whether this is the name of a previous container.
 pub fn is_previous(name: &str) -> bool {
-    name.ends_with(PREVIOUS)
+    name.ends_with(PREVIOUS_SUFFIX)
 }
 
 impl Replica {
     /// Returns whether the main or the previous container is running.
-    pub fn runs(&self) -> bool {
-        [&self.main, &self.previous].into_iter().flatten().any(ObservedContainer::runs)
+    pub fn is_running(&self) -> bool {
+        [&self.main, &self.previous].into_iter().flatten().any(ObservedContainer::is_running)
     }
 
     /// Returns the id of the container that serves the replica's traffic: the ready one, or the
     /// previous one until its replacement is ready.
     pub fn serving(&self) -> Option<&str> {
-        let running = |container: &&ObservedContainer| container.runs();
+        let running = |container: &&ObservedContainer| container.is_running();
         if self.status.ready {
             return self.main.as_ref().filter(running).map(|container| container.id.as_str());
         }
         let desired = self.wanted.as_ref().filter(|it| it.order == UpdateOrder::StartFirst)?;
         let is_outdated = |container: &&ObservedContainer| {
-            self.memory.serves.as_ref() == Some(&container.id)
+            self.memory.serving_id.as_ref() == Some(&container.id)
                 && desired.target.as_ref().is_ok_and(|target| target.main_hash != container.spec_hash)
         };
         let main = self.main.as_ref().filter(running).filter(is_outdated);
@@ -61,13 +61,13 @@ impl Planner<'_> {
             && main.spec_hash != target.main_hash
         {
             // After smr restarts, only the stored status shows whether this container was serving.
-            let was_serving = !memory.looked && main.runs() && status.serving == status.addresses;
+            let was_serving = !memory.was_planned && main.is_running() && status.serving == status.addresses;
             if status.ready || was_serving {
-                memory.serves = Some(main.id.clone());
+                memory.serving_id = Some(main.id.clone());
             }
             status.ready = false;
         }
-        memory.looked = true;
+        memory.was_planned = true;
     }
 
     /// Returns whether the replacement must be ready before this container is removed.
@@ -75,13 +75,13 @@ impl Planner<'_> {
         let memory = &self.replica.memory;
         desired.order == UpdateOrder::StartFirst
             && main.state == EngineState::Running
-            && memory.serves.as_ref() == Some(&main.id)
+            && memory.serving_id.as_ref() == Some(&main.id)
             && memory.kill.is_none()
             && self.replica.previous.is_none()
     }
 
     /// Starts the replacement while the running container keeps serving.
-    pub(super) fn replace_later(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
+    pub(super) fn start_replacement(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
         self.expect_replacement(target);
         self.create(desired, target);
     }
@@ -90,10 +90,10 @@ impl Planner<'_> {
     /// the desired one.
     pub(super) fn expect_replacement(&mut self, target: &Arc<RenderedTarget>) {
         let is_outdated = |main: &ObservedContainer| main.spec_hash != target.main_hash;
-        if self.replica.memory.replacing != target.main_hash
+        if self.replica.memory.replacing_hash != target.main_hash
             && self.replica.main.as_ref().is_some_and(is_outdated)
         {
-            self.replica.memory.replacing.clone_from(&target.main_hash);
+            self.replica.memory.replacing_hash.clone_from(&target.main_hash);
             self.replica.status.quick_deaths = 0;
             self.enter(ReplicaState::Created, None);
         }
@@ -103,12 +103,12 @@ impl Planner<'_> {
     pub(super) fn keeps_previous(&self) -> bool {
         let is_start_first = |desired: &DesiredReplica| desired.order == UpdateOrder::StartFirst;
         self.replica.wanted.as_ref().is_some_and(is_start_first)
-            && self.replica.previous.as_ref().is_some_and(ObservedContainer::runs)
+            && self.replica.previous.as_ref().is_some_and(ObservedContainer::is_running)
     }
 
     /// Restores, restarts or removes the previous container if that is due. Returns whether
     /// planning ends here.
-    pub(super) fn settles_previous(
+    pub(super) fn plan_previous(
         &mut self,
         desired: &DesiredReplica,
         target: &Arc<RenderedTarget>,
@@ -120,47 +120,47 @@ impl Planner<'_> {
             && previous.state == EngineState::Running
             && !self.replica.main.as_ref().is_some_and(is_target);
         if wanted_again {
-            self.take_back(previous, target);
+            self.restore_previous(previous, target);
             return true;
         }
         let completed = self.replica.status.state == ReplicaState::Completed;
         let stops_first = desired.order == UpdateOrder::StopFirst;
-        if !stops_first && !completed && self.can_revive(&previous, target) {
-            return self.revives(&previous, target);
+        if !stops_first && !completed && self.should_restart_previous(&previous, target) {
+            return self.restart_previous(&previous, target);
         }
-        if stops_first || completed || !previous.runs() {
-            return self.retires(target) || (stops_first && !has_main);
+        if stops_first || completed || !previous.is_running() {
+            return self.remove_previous(target) || (stops_first && !has_main);
         }
         false
     }
 
     /// Returns whether the previous container should be restarted: it exited and its replacement is
     /// not ready.
-    fn can_revive(&self, previous: &ObservedContainer, target: &RenderedTarget) -> bool {
+    fn should_restart_previous(&self, previous: &ObservedContainer, target: &RenderedTarget) -> bool {
         previous.state == EngineState::Exited
             && !self.replica.status.ready
             && target.rendered.restart == RestartPolicy::Always
-            && self.replica.memory.revive_failed.as_ref() != Some(&previous.id)
+            && self.replica.memory.previous_restart_failed.as_ref() != Some(&previous.id)
     }
 
     /// Restarts the previous container with the usual crash backoff. Returns whether an action was
     /// planned.
-    fn revives(&mut self, previous: &ObservedContainer, target: &Arc<RenderedTarget>) -> bool {
+    fn restart_previous(&mut self, previous: &ObservedContainer, target: &Arc<RenderedTarget>) -> bool {
         let name = self.replica.status.key.generated_name();
-        let (count, at) = &mut self.replica.memory.revived;
+        let (count, at) = &mut self.replica.memory.previous_restarts;
         if let Some(at) = at.filter(|at| *at > self.now) {
             self.wake_at(at);
             return false;
         }
         *count += 1;
-        *at = Some(self.now + span(crash_delay(*count + 1, &name)));
-        self.act(Action::RestartOld { id: previous.id.clone() }, &target.main_hash);
+        *at = Some(self.now + to_signed(crash_delay(*count + 1, &name)));
+        self.start_action(Action::RestartOld { id: previous.id.clone() }, &target.main_hash);
         true
     }
 
     /// Switches back to the still running previous container, whose definition is desired again.
-    fn take_back(&mut self, previous: ObservedContainer, target: &Arc<RenderedTarget>) {
-        self.forget_delays_once(&format!("back to {}", target.main_hash));
+    fn restore_previous(&mut self, previous: ObservedContainer, target: &Arc<RenderedTarget>) {
+        self.reset_backoff_once(&format!("back to {}", target.main_hash));
         if self.waits_for_retry() {
             return;
         }
@@ -169,27 +169,27 @@ impl Planner<'_> {
         let init = self.replica.init.as_ref().map(|init| init.id.clone());
         if ids.is_empty() {
             let name = target.rendered.main.name.clone();
-            return self.act(Action::RestoreName { id: previous.id, name }, &target.main_hash);
+            return self.start_action(Action::RestoreName { id: previous.id, name }, &target.main_hash);
         }
         self.enter(ReplicaState::Created, None);
         self.enter(ReplicaState::Clean, None);
         self.replica.status.quick_deaths = 0;
         self.replica.memory.ready_id = None;
         self.replica.memory.kill = None;
-        let (signal, timeout) = stop_of(target);
-        self.act(Action::Remove { ids, init, signal, timeout }, &target.main_hash);
+        let (signal, timeout) = stop_settings(target);
+        self.start_action(Action::Remove { ids, init, signal, timeout }, &target.main_hash);
     }
 
     /// Removes the previous container unless a retry delay is pending. Returns whether an action
     /// was planned.
-    pub(super) fn retires(&mut self, target: &Arc<RenderedTarget>) -> bool {
+    pub(super) fn remove_previous(&mut self, target: &Arc<RenderedTarget>) -> bool {
         let Some(previous) = self.replica.previous.clone() else { return false };
-        if let Some(at) = self.replica.memory.retire_at.filter(|at| *at > self.now) {
+        if let Some(at) = self.replica.memory.remove_previous_at.filter(|at| *at > self.now) {
             self.wake_at(at);
             return false;
         }
-        let (signal, timeout) = stop_of(target);
-        self.act(Action::RemoveOld { id: previous.id, signal, timeout }, &target.main_hash);
+        let (signal, timeout) = stop_settings(target);
+        self.start_action(Action::RemoveOld { id: previous.id, signal, timeout }, &target.main_hash);
         true
     }
 
@@ -197,26 +197,26 @@ impl Planner<'_> {
     pub(super) fn note_previous_serving(&mut self) {
         let replica = &mut *self.replica;
         let was_serving = |container: &ObservedContainer| {
-            container.runs() && replica.memory.serves.as_ref() == Some(&container.id)
+            container.is_running() && replica.memory.serving_id.as_ref() == Some(&container.id)
         };
         let target = replica.wanted.as_ref().and_then(|desired| desired.target.as_ref().ok());
         let main_serves = replica.main.as_ref().is_some_and(|main| {
             target.is_some_and(|target| target.main_hash != main.spec_hash) && was_serving(main)
         });
-        let previous_runs = replica.previous.as_ref().is_some_and(ObservedContainer::runs);
+        let previous_runs = replica.previous.as_ref().is_some_and(ObservedContainer::is_running);
         let is_serving = (main_serves || previous_runs)
             && !replica.status.ready
             && replica.wanted.as_ref().is_some_and(|w| w.order == UpdateOrder::StartFirst)
             && replica.engine_down.is_none();
         let reason = &mut replica.status.reason;
         match reason {
-            None if is_serving => *reason = Some(Reason::new(SERVES, TOLD)),
-            Some(it) if it.code == SERVES && !is_serving => *reason = None,
-            Some(it) if it.code == SERVES => {}
+            None if is_serving => *reason = Some(Reason::new(PREVIOUS_SERVES, PREVIOUS_SERVES_MESSAGE)),
+            Some(it) if it.code == PREVIOUS_SERVES && !is_serving => *reason = None,
+            Some(it) if it.code == PREVIOUS_SERVES => {}
             Some(it) => {
-                let prefix = it.message.strip_suffix(TOLD).and_then(|rest| rest.strip_suffix("; "));
+                let prefix = it.message.strip_suffix(PREVIOUS_SERVES_MESSAGE).and_then(|rest| rest.strip_suffix("; "));
                 match prefix.map(str::to_owned) {
-                    None if is_serving => it.message = format!("{}; {TOLD}", it.message),
+                    None if is_serving => it.message = format!("{}; {PREVIOUS_SERVES_MESSAGE}", it.message),
                     Some(rest) if !is_serving => it.message = rest,
                     _ => {}
                 }
@@ -226,6 +226,6 @@ impl Planner<'_> {
     }
 }
 
-fn stop_of(target: &RenderedTarget) -> (String, std::time::Duration) {
+fn stop_settings(target: &RenderedTarget) -> (String, std::time::Duration) {
     (target.rendered.main.stop_signal.clone(), target.rendered.stop_timeout)
 }

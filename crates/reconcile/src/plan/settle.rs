@@ -4,21 +4,21 @@ use jiff::{SignedDuration, Timestamp};
 use smr_model::{EngineState, ImageState, Reason, ReplicaState};
 
 use super::{
-    ActionKind, HOST_PORT_TAKEN, MISSING, Replica,
+    ActionKind, HOST_PORT_TAKEN, MISSING_OBJECT, Replica,
     action::{ActionError, ActionErrorKind, Outcome, Role},
-    span,
+    to_signed,
 };
 use crate::{backoff::retry_delay, seen::ObservedContainer};
 
 /// Delay before retrying a probe that could not run, for example on a paused container.
-const CHECK_AGAIN: SignedDuration = SignedDuration::from_secs(1);
+const PROBE_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(1);
 /// Delay before an unhealthy container is probed again.
-const UNHEALTHY_AGAIN: SignedDuration = SignedDuration::from_secs(2);
+const UNHEALTHY_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(2);
 
 /// Delay before retrying the volume claim of a running container.
-const CLAIM_AGAIN: SignedDuration = SignedDuration::from_secs(10);
+const CLAIM_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
 /// Number of consecutive failures after which a host port counts as permanently taken.
-const PORT_ATTEMPTS: u32 = 3;
+const MAX_PORT_ATTEMPTS: u32 = 3;
 
 /// Returns the number of consecutive liveness failures at which the container is stopped.
 fn liveness_limit(replica: &Replica) -> u32 {
@@ -45,7 +45,7 @@ impl Replica {
 pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, outcome: Outcome) {
     replica.busy = None;
     match outcome {
-        Outcome::Failed(problem) => failed(now, replica, kind, problem),
+        Outcome::Failed(problem) => record_failure(now, replica, kind, problem),
         Outcome::Created(container) => {
             replica.memory.image_missing = false;
             match kind {
@@ -57,7 +57,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                 _ => {
                     replica.status.image_state = ImageState::Pulled;
                     // Both fields referred to the container that this one replaces.
-                    replica.memory.forgiven = false;
+                    replica.memory.exit_excused = false;
                     replica.memory.kill = None;
                     replica.main = Some(container);
                 }
@@ -89,15 +89,15 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
             }
         }
         Outcome::Claimed(volumes) => {
-            replica.located.volumes = volumes;
+            replica.locations.volumes = volumes;
             replica.memory.claim_at = None;
             replica.memory.failures = 0;
         }
-        Outcome::Done => done(replica, kind),
+        Outcome::Done => record_success(replica, kind),
     }
 }
 
-fn done(replica: &mut Replica, kind: ActionKind) {
+fn record_success(replica: &mut Replica, kind: ActionKind) {
     match kind {
         ActionKind::Pull(_) => {
             replica.memory.pulled = true;
@@ -111,7 +111,7 @@ fn done(replica: &mut Replica, kind: ActionKind) {
         ActionKind::Liveness => replica.memory.liveness_failures = 0,
         ActionKind::RenameOld => replica.previous = replica.main.take(),
         ActionKind::RestoreName => replica.main = replica.previous.take(),
-        ActionKind::RemoveVolumes => replica.located.discarded(),
+        ActionKind::RemoveVolumes => replica.locations.forget_image_volumes(),
         // These have dedicated outcome variants.
         ActionKind::Stop
         | ActionKind::Remove
@@ -123,7 +123,7 @@ fn done(replica: &mut Replica, kind: ActionKind) {
     }
 }
 
-fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: ActionError) {
+fn record_failure(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: ActionError) {
     let reason = Reason::new(problem.code, problem.message);
     match (problem.kind, kind) {
         (ActionErrorKind::Cancelled, _) => {}
@@ -135,7 +135,7 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
         }
         (ActionErrorKind::Unhealthy, _) => {
             replica.memory.unhealthy = replica.main.as_ref().map(|main| (main.id.clone(), reason));
-            replica.memory.check_at = Some(now + UNHEALTHY_AGAIN);
+            replica.memory.check_at = Some(now + UNHEALTHY_RETRY_DELAY);
         }
         (ActionErrorKind::CheckFailed, _) => {
             replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
@@ -144,21 +144,21 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
         (
             ActionErrorKind::NotFound | ActionErrorKind::Unavailable,
             ActionKind::Readiness | ActionKind::Liveness,
-        ) => replica.memory.check_at = Some(now + CHECK_AGAIN),
+        ) => replica.memory.check_at = Some(now + PROBE_RETRY_DELAY),
         (ActionErrorKind::NotFound, ActionKind::Stop) => replica.main = None,
         // Keep the container running: its data is here whether or not the claim is persisted.
-        (_, ActionKind::Claim) if replica.main.as_ref().is_some_and(ObservedContainer::runs) => {
-            replica.memory.claim_at = Some(now + CLAIM_AGAIN);
+        (_, ActionKind::Claim) if replica.main.as_ref().is_some_and(ObservedContainer::is_running) => {
+            replica.memory.claim_at = Some(now + CLAIM_RETRY_DELAY);
         }
         (_, ActionKind::RestartOld) => {
-            replica.memory.revive_failed = replica.previous.as_ref().map(|observed| observed.id.clone());
+            replica.memory.previous_restart_failed = replica.previous.as_ref().map(|observed| observed.id.clone());
         }
         // Failing to remove the previous container is not a failure of the current one.
         (_, ActionKind::RemoveOld) => {
-            replica.memory.retire_failures += 1;
+            replica.memory.remove_previous_failures += 1;
             let salt = replica.status.key.generated_name();
-            let delay = retry_delay(replica.memory.retire_failures, &salt);
-            replica.memory.retire_at = Some(now + span(delay));
+            let delay = retry_delay(replica.memory.remove_previous_failures, &salt);
+            replica.memory.remove_previous_at = Some(now + to_signed(delay));
         }
         (ActionErrorKind::ImageMissing, ActionKind::Create(_) | ActionKind::RenameOld)
             if !replica.memory.pulled =>
@@ -187,7 +187,7 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
             // On create, `NotFound` refers to a network or similar resource that may still appear.
             let mut reason = reason;
             if problem_kind == ActionErrorKind::NotFound && matches!(kind, ActionKind::Create(_)) {
-                MISSING.clone_into(&mut reason.code);
+                MISSING_OBJECT.clone_into(&mut reason.code);
             }
             if problem_kind == ActionErrorKind::PullFailed
                 || problem_kind == ActionErrorKind::ImageMissing
@@ -199,11 +199,11 @@ fn failed(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: Acti
             replica.memory.image_missing = false;
             replica.memory.failures += 1;
             // A container that was just stopped may still have held the port.
-            if reason.code == HOST_PORT_TAKEN && replica.memory.failures < PORT_ATTEMPTS {
+            if reason.code == HOST_PORT_TAKEN && replica.memory.failures < MAX_PORT_ATTEMPTS {
                 "Conflict".clone_into(&mut reason.code);
             }
             let delay = retry_delay(replica.memory.failures, &replica.status.key.generated_name());
-            replica.status.retry_at = Some(now + span(delay));
+            replica.status.retry_at = Some(now + to_signed(delay));
             replica.memory.problem = Some(reason);
         }
     }

@@ -9,7 +9,7 @@ use smr_model::{
 };
 
 use super::{
-    Action, DesiredReplica, Plan, RenderedTarget, Replica, action::Role, replace::PREVIOUS, span,
+    Action, DesiredReplica, Plan, RenderedTarget, Replica, action::Role, replace::PREVIOUS_SUFFIX, to_signed,
 };
 use crate::{
     backoff::{crash_delay, recovery_period, retry_delay},
@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// Run time after which a container counts as healthy, so that its next crash resets the count.
-const HEALTHY_RUN: SignedDuration = SignedDuration::from_mins(10);
+const HEALTHY_RUN_TIME: SignedDuration = SignedDuration::from_mins(10);
 /// Exit code of a process that was killed.
-const KILLED: i64 = 137;
+const SIGKILL_EXIT_CODE: i64 = 137;
 /// Number of consecutive quick crashes that counts as a crash loop.
-const CRASH_LOOP: u32 = 6;
+const CRASH_LOOP_THRESHOLD: u32 = 6;
 
 /// The startup states, in order.
 const STARTUP_STATES: [ReplicaState; 7] = [
@@ -34,7 +34,7 @@ const STARTUP_STATES: [ReplicaState; 7] = [
     ReplicaState::Init,
     ReplicaState::Start,
 ];
-const PREPARE: usize = 2;
+const PREPARE_INDEX: usize = 2;
 
 /// The state of one planning pass.
 pub(super) struct Planner<'a> {
@@ -61,7 +61,7 @@ impl<'a> Planner<'a> {
             if let Some(desired) = desired.as_ref().filter(|desired| desired.target.is_ok()) {
                 status.generation = desired.generation;
             }
-            self.plan.passed.push((state, reason.clone()));
+            self.plan.transitions.push((state, reason.clone()));
         }
         self.replica.status.reason = reason;
     }
@@ -77,8 +77,8 @@ impl<'a> Planner<'a> {
         let last = index_of(target).expect("the target is a startup state");
         let next = match index_of(self.replica.status.state) {
             Some(current) if current >= last => return,
-            Some(current) => (current + 1).max(PREPARE),
-            None => PREPARE,
+            Some(current) => (current + 1).max(PREPARE_INDEX),
+            None => PREPARE_INDEX,
         };
         for &state in STARTUP_STATES.get(next..=last).unwrap_or_default() {
             if state != ReplicaState::Init || target == ReplicaState::Init {
@@ -91,7 +91,7 @@ impl<'a> Planner<'a> {
         self.plan.wake_at = self.plan.wake_at.into_iter().chain([at]).min();
     }
 
-    pub(super) fn act(&mut self, action: Action, hash: &str) {
+    pub(super) fn start_action(&mut self, action: Action, hash: &str) {
         self.replica.busy = Some((action.kind(), hash.to_owned()));
         self.plan.action = Some(action);
     }
@@ -112,7 +112,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Resets the backoff once per user request, so that earlier failures do not delay the request.
-    pub(super) fn forget_delays_once(&mut self, request: &str) {
+    pub(super) fn reset_backoff_once(&mut self, request: &str) {
         if self.replica.memory.last_backoff_reset != request {
             request.clone_into(&mut self.replica.memory.last_backoff_reset);
             self.replica.memory.failures = 0;
@@ -150,13 +150,13 @@ impl<'a> Planner<'a> {
         self.replica.memory.kill = None;
         self.replica.memory.pulled = false;
         self.replica.memory.image_missing = false;
-        self.act(Action::Remove { ids, init, signal, timeout }, &hash);
+        self.start_action(Action::Remove { ids, init, signal, timeout }, &hash);
     }
 
     fn remove_init(&mut self, id: String, hash: &str) {
         let timeout = self.replica.stop_timeout();
         let init = Some(id.clone());
-        self.act(Action::Remove { ids: vec![id], init, signal: String::new(), timeout }, hash);
+        self.start_action(Action::Remove { ids: vec![id], init, signal: String::new(), timeout }, hash);
     }
 
     fn target_hash(&self) -> String {
@@ -186,11 +186,11 @@ impl<'a> Planner<'a> {
         if let Some(transfer) = &desired.transfer {
             return self.wait_in(ReplicaState::Transfering, transfer);
         }
-        if let Some(elsewhere) = self.replica.located.elsewhere.clone() {
-            return self.pend(&elsewhere);
+        if let Some(elsewhere) = self.replica.locations.elsewhere.clone() {
+            return self.enter_pending(&elsewhere);
         }
         if let Some(missing) = &desired.missing {
-            return self.pend(missing);
+            return self.enter_pending(missing);
         }
         match &desired.dependencies {
             DependencyState::Solved => {}
@@ -214,30 +214,30 @@ impl<'a> Planner<'a> {
             let (image, auth) = (image.clone(), auth.clone());
             let from_registry = pull != PullPolicy::Never;
             let pull = Action::Pull { role: Role::Main, image, auth, from_registry };
-            return self.act(pull, &target.main_hash);
+            return self.start_action(pull, &target.main_hash);
         }
         if let Some(outdated) = &self.replica.main {
             let rename = Action::RenameOld {
                 id: outdated.id.clone(),
-                name: format!("{}{PREVIOUS}", rendered.main.name),
+                name: format!("{}{PREVIOUS_SUFFIX}", rendered.main.name),
                 image: image.clone(),
             };
-            return self.act(rename, &target.main_hash);
+            return self.start_action(rename, &target.main_hash);
         }
         let mut spec = Box::new(rendered.main.clone());
-        self.replica.located.prepare(Role::Main, &mut spec);
+        self.replica.locations.prepare(Role::Main, &mut spec);
         let create = Action::Create {
             role: Role::Main,
             spec,
             hash: target.main_hash.clone(),
             generation: desired.generation,
         };
-        self.act(create, &target.main_hash);
+        self.start_action(create, &target.main_hash);
     }
 
     /// Claims the container's volumes for this node, which must happen before it writes to them.
     /// Returns whether an action was planned.
-    pub(super) fn claims(
+    pub(super) fn claim_volumes(
         &mut self,
         target: &Arc<RenderedTarget>,
         role: Role,
@@ -249,20 +249,20 @@ impl<'a> Planner<'a> {
             _ => &rendered.main.name,
         };
         let mut claims =
-            self.replica.located.unclaimed(self.now, container, name, &rendered.volumes);
+            self.replica.locations.unclaimed(self.now, container, name, &rendered.volumes);
         if role == Role::Init {
             // The init container's image-declared volumes are removed with it.
             claims.retain(|claim| claim.volume.kind != VolumeOrigin::Image);
         }
         let has_claims = !claims.is_empty();
         if has_claims {
-            self.act(Action::Claim { claims }, main_hash);
+            self.start_action(Action::Claim { claims }, main_hash);
         }
         has_claims
     }
 
     /// Claims the volumes of a running container that an older smr version started without a claim.
-    pub(super) fn claims_late(
+    pub(super) fn claim_while_running(
         &mut self,
         target: &Arc<RenderedTarget>,
         main: &ObservedContainer,
@@ -271,11 +271,11 @@ impl<'a> Planner<'a> {
             self.wake_at(at);
             return false;
         }
-        self.replica.located.elsewhere.is_none() && self.claims(target, Role::Main, main)
+        self.replica.locations.elsewhere.is_none() && self.claim_volumes(target, Role::Main, main)
     }
 
     /// Enters `Pending`, or only updates the reason if the replica is already pending.
-    pub(super) fn pend(&mut self, reason: &Reason) {
+    pub(super) fn enter_pending(&mut self, reason: &Reason) {
         self.wait_in(ReplicaState::Pending, reason);
     }
 
@@ -288,7 +288,7 @@ impl<'a> Planner<'a> {
 
     fn wait_for_dependencies(&mut self, message: &str, timeout: std::time::Duration) {
         let since = *self.replica.memory.depends_since.get_or_insert(self.now);
-        let deadline = since + span(timeout);
+        let deadline = since + to_signed(timeout);
         if deadline > self.now {
             self.advance_to(ReplicaState::DependsChecking);
             self.replica.status.reason = Some(Reason::new("DependencyNotReady", message));
@@ -333,17 +333,17 @@ impl<'a> Planner<'a> {
                 let (image, auth) = (spec.image.clone(), target.rendered.init_auth.clone());
                 let from_registry = policy != PullPolicy::Never;
                 let pull = Action::Pull { role: Role::Init, image, auth, from_registry };
-                self.act(pull, &target.main_hash);
+                self.start_action(pull, &target.main_hash);
             } else {
                 let mut spec = Box::new(spec.clone());
-                self.replica.located.prepare(Role::Init, &mut spec);
+                self.replica.locations.prepare(Role::Init, &mut spec);
                 let create = Action::Create {
                     role: Role::Init,
                     spec,
                     hash: target.init_hash.clone(),
                     generation,
                 };
-                self.act(create, &target.main_hash);
+                self.start_action(create, &target.main_hash);
             }
             return false;
         };
@@ -351,20 +351,20 @@ impl<'a> Planner<'a> {
             self.remove_init(init.id, &target.main_hash);
             return false;
         }
-        if init.runs() {
+        if init.is_running() {
             self.advance_to(ReplicaState::Init);
             return false;
         }
-        if !init.ended() {
+        if !init.has_exited() {
             if self.replica.memory.start_failed.as_ref() == Some(&init.id) {
                 self.remove_init(init.id, &target.main_hash);
                 return false;
             }
             self.advance_to(ReplicaState::Init);
-            if self.claims(target, Role::Init, &init) {
+            if self.claim_volumes(target, Role::Init, &init) {
                 return false;
             }
-            self.act(Action::Start { role: Role::Init, id: init.id }, &target.main_hash);
+            self.start_action(Action::Start { role: Role::Init, id: init.id }, &target.main_hash);
             return false;
         }
         if init.exit_code == Some(0) {
@@ -378,7 +378,7 @@ impl<'a> Planner<'a> {
             let message = format!("the init container {}", exit_text(&init));
             self.replica.memory.failures += 1;
             let name = self.replica.status.key.generated_name();
-            let at = self.now + span(retry_delay(self.replica.memory.failures, &name));
+            let at = self.now + to_signed(retry_delay(self.replica.memory.failures, &name));
             self.replica.status.retry_at = Some(at);
             self.enter(ReplicaState::InitFailed, Some(Reason::new("InitFailed", message)));
             self.wake_at(at);
@@ -387,7 +387,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Handles the exit of the main process.
-    pub(super) fn ended(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
+    pub(super) fn handle_exit(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let state = self.replica.status.state;
         let is_recorded = matches!(
             state,
@@ -397,7 +397,7 @@ impl<'a> Planner<'a> {
                 | ReplicaState::Failed
         );
         if !is_recorded {
-            self.account_death(target, main);
+            self.record_exit(target, main);
         }
         if matches!(self.replica.status.state, ReplicaState::Completed | ReplicaState::Failed) {
             return;
@@ -414,7 +414,7 @@ impl<'a> Planner<'a> {
     pub(super) fn crash_loop_reason(&mut self) -> Option<Reason> {
         let status = &self.replica.status;
         let deaths = status.quick_deaths;
-        let recovered = status.since + span(recovery_period(deaths, &status.key.generated_name())?);
+        let recovered = status.since + to_signed(recovery_period(deaths, &status.key.generated_name())?);
         if recovered <= self.now {
             return None;
         }
@@ -423,7 +423,7 @@ impl<'a> Planner<'a> {
         Some(Reason::new(Reason::CRASH_LOOP, message))
     }
 
-    fn account_death(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
+    fn record_exit(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let killed = self.replica.memory.kill.take();
         self.replica.status.ready = false;
         let interrupted = self.replica.memory.interrupted.take();
@@ -442,10 +442,10 @@ impl<'a> Planner<'a> {
             None => Reason::new("Exited", text.clone()),
         };
         self.enter(ReplicaState::Dead, Some(reason.clone()));
-        if policy == RestartPolicy::Never && !self.replica.memory.forgiven {
+        if policy == RestartPolicy::Never && !self.replica.memory.exit_excused {
             return self.enter(ReplicaState::Failed, Some(reason));
         }
-        if std::mem::take(&mut self.replica.memory.forgiven) {
+        if std::mem::take(&mut self.replica.memory.exit_excused) {
             return;
         }
         let ran = match (main.started_at, main.finished_at) {
@@ -453,13 +453,13 @@ impl<'a> Planner<'a> {
             _ => SignedDuration::ZERO,
         };
         let status = &mut self.replica.status;
-        status.quick_deaths = if ran < HEALTHY_RUN { status.quick_deaths + 1 } else { 1 };
+        status.quick_deaths = if ran < HEALTHY_RUN_TIME { status.quick_deaths + 1 } else { 1 };
         let deaths = status.quick_deaths;
         let delay = crash_delay(deaths, &status.key.generated_name());
         if !delay.is_zero() {
-            status.retry_at = Some(self.now + span(delay));
+            status.retry_at = Some(self.now + to_signed(delay));
         }
-        if deaths >= CRASH_LOOP {
+        if deaths >= CRASH_LOOP_THRESHOLD {
             let message = format!(
                 "{} ({deaths} times in a row); restarting in {:.1} s",
                 reason.message,
@@ -479,7 +479,7 @@ impl Replica {
 
 fn exit_text(container: &ObservedContainer) -> String {
     let text = match container.exit_code {
-        Some(KILLED) | None if container.oom_killed => {
+        Some(SIGKILL_EXIT_CODE) | None if container.oom_killed => {
             return "was killed (out of memory)".to_owned();
         }
         Some(code) => format!("terminated with exit code {code}"),

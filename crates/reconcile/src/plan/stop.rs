@@ -16,15 +16,15 @@ impl Planner<'_> {
         // A finished job keeps its state, so that a later start does not run it again.
         let has_ended = matches!(status.state, ReplicaState::Completed | ReplicaState::Failed)
             && target.is_none_or(|target| target.main_hash == status.spec_hash);
-        if has_ended && !self.replica.runs() {
+        if has_ended && !self.replica.is_running() {
             return;
         }
-        self.forget_delays_once("stop");
+        self.reset_backoff_once("stop");
         let hash = target.map(|target| target.main_hash.clone()).unwrap_or_default();
         let signal = target.map(|it| it.rendered.main.stop_signal.clone()).unwrap_or_default();
         let timeout = self.replica.stop_timeout();
-        let main = self.replica.main.as_ref().filter(|main| main.runs());
-        let init = self.replica.init.as_ref().filter(|init| init.runs());
+        let main = self.replica.main.as_ref().filter(|main| main.is_running());
+        let init = self.replica.init.as_ref().filter(|init| init.is_running());
         let others = init.into_iter().chain(&self.replica.previous);
         let ids: Vec<String> = others.map(|container| container.id.clone()).collect();
         let action = match main {
@@ -38,7 +38,7 @@ impl Planner<'_> {
         let message = format!("stopping{}", problem.unwrap_or_default());
         self.enter(ReplicaState::Kill, Some(Reason::new(STOPPING, message)));
         if !self.waits_for_retry() {
-            self.act(action, &hash);
+            self.start_action(action, &hash);
         }
     }
 
@@ -51,15 +51,15 @@ impl Planner<'_> {
 
     /// Removes the stopped container when the user starts the replica again, so that its exit does
     /// not count as a crash. Returns whether the removal is still pending.
-    pub(super) fn clears_stopped_container(&mut self) -> bool {
+    pub(super) fn clear_stopped_container(&mut self) -> bool {
         let status = &self.replica.status;
         let is_stopping = status.reason.as_ref().is_some_and(|reason| reason.code == STOPPING);
         if status.state != ReplicaState::Stopped && !is_stopping {
             return false;
         }
-        self.forget_delays_once("start");
+        self.reset_backoff_once("start");
         self.replica.memory.depends_since = None;
-        if self.replica.main.as_ref().is_some_and(|main| main.ended()) {
+        if self.replica.main.as_ref().is_some_and(|main| main.has_exited()) {
             // Keep the state until the container is gone, so that it survives a restart of smr.
             self.remove_all(false);
             return true;

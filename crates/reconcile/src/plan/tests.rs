@@ -51,7 +51,7 @@ fn wanted(rendered: Rendered) -> DesiredReplica {
         target: Ok(Arc::new(RenderedTarget { rendered, main_hash, init_hash })),
         transfer: None,
         missing: None,
-        cut_off: None,
+        disconnected: None,
         order: UpdateOrder::StopFirst,
         restart_token: String::new(),
         dependencies: DependencyState::Solved,
@@ -79,7 +79,7 @@ impl Story {
             main: None,
             init: None,
             previous: None,
-            located: VolumeLocations { node: 1, ..VolumeLocations::default() },
+            locations: VolumeLocations { node: 1, ..VolumeLocations::default() },
             status: ReplicaStatus::new(key.clone(), "node", 1, now),
             memory: PlannerState::default(),
             busy: None,
@@ -91,7 +91,7 @@ impl Story {
 
     fn plan(&mut self) -> Plan {
         let plan = plan(self.now, &mut self.replica);
-        self.passed.extend(plan.passed.iter().map(|(state, _)| state.as_str()));
+        self.passed.extend(plan.transitions.iter().map(|(state, _)| state.as_str()));
         plan
     }
 
@@ -132,7 +132,7 @@ impl Story {
             | Action::RemoveVolumes { .. }
             | Action::Liveness { .. } => Outcome::Done,
             Action::Claim { claims } => {
-                let mut known = self.replica.located.volumes.clone();
+                let mut known = self.replica.locations.volumes.clone();
                 known.claim(claims).unwrap();
                 Outcome::Claimed(known)
             }
@@ -146,7 +146,7 @@ impl Story {
     /// Executes plans until one has no action. Init containers exit successfully.
     fn run(&mut self) -> Plan {
         for _ in 0..50 {
-            if let Some(init) = self.replica.init.as_mut().filter(|i| i.runs()) {
+            if let Some(init) = self.replica.init.as_mut().filter(|i| i.is_running()) {
                 init.state = EngineState::Exited;
                 init.exit_code = Some(0);
             }
@@ -166,7 +166,7 @@ impl Story {
     }
 
     fn advance(&mut self, by: Duration) {
-        self.now += span(by);
+        self.now += to_signed(by);
     }
 
     #[track_caller]
@@ -200,7 +200,7 @@ fn planning_again_changes_nothing() {
     story.run();
     let before = story.replica.status.clone();
     let again = story.plan();
-    assert!(again.action.is_none() && again.passed.is_empty());
+    assert!(again.action.is_none() && again.transitions.is_empty());
     assert_eq!(story.replica.status, before);
 }
 
@@ -212,7 +212,7 @@ fn a_matching_running_container_is_adopted_untouched() {
     // again.
     story.replica.memory = PlannerState::default();
     let plan = story.plan();
-    assert!(plan.action.is_none() && plan.passed.is_empty());
+    assert!(plan.action.is_none() && plan.transitions.is_empty());
 }
 
 #[test]
@@ -366,7 +366,7 @@ fn dependencies_that_come_late_are_failed_first_and_solved_then() {
     story.replica.wanted.as_mut().unwrap().dependencies = waiting;
     let plan = story.run();
     story.check(ReplicaState::DependsChecking);
-    assert_eq!(plan.wake_at, Some(story.now + span(Duration::from_secs(30))));
+    assert_eq!(plan.wake_at, Some(story.now + to_signed(Duration::from_secs(30))));
     story.advance(Duration::from_secs(31));
     story.run();
     story.check(ReplicaState::DependsFailed);
@@ -418,7 +418,7 @@ fn an_unwanted_replica_is_stopped_removed_and_forgotten() {
     story.run();
     story.replica.wanted = None;
     let plan = story.run();
-    assert!(plan.gone);
+    assert!(plan.is_removed);
     story.check(ReplicaState::Delete);
 }
 
@@ -510,7 +510,7 @@ fn a_failed_job_is_the_reason_at_once_and_its_success_lets_others_go_on() {
     story.run();
     story.check(ReplicaState::DependsFailed);
     assert_eq!(story.replica.status.reason.as_ref().unwrap().code, "DependencyFailed");
-    assert!(story.plan().passed.is_empty());
+    assert!(story.plan().transitions.is_empty());
     story.replica.wanted.as_mut().unwrap().dependencies = DependencyState::Solved;
     story.run();
     story.check(ReplicaState::Running);
@@ -525,7 +525,7 @@ fn waiting_replicas_do_not_tell_the_same_again() {
         let since = story.replica.status.since;
         story.advance(Duration::from_secs(1));
         let again = story.plan();
-        assert!(again.passed.is_empty() && again.action.is_none(), "{:?}", again.passed);
+        assert!(again.transitions.is_empty() && again.action.is_none(), "{:?}", again.transitions);
         assert_eq!(story.replica.status.since, since);
     };
     let mut story = Story::new(rendered("a"));
@@ -557,7 +557,7 @@ fn without_an_engine_nothing_is_called_gone_and_nothing_seen_is_forgotten() {
     assert_eq!(story.replica.status.container_id, id);
     let wanted = story.replica.wanted.take();
     let plan = story.plan();
-    assert!(!plan.gone);
+    assert!(!plan.is_removed);
     story.check(ReplicaState::Delete);
     (story.replica.engine_down, story.replica.wanted) = (None, wanted);
     story.replica.main = main;

@@ -9,16 +9,16 @@ use super::{RolloutInput, RolloutReplica, after};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// It stayed ready for the monitor time, or finished, as of the given time.
-    Good(Timestamp),
+    Healthy(Timestamp),
     /// It has been ready since the first time and is monitored until the second. It does not block
     /// other replicas.
-    Watched(Timestamp, Timestamp),
+    Monitoring(Timestamp, Timestamp),
     /// Its update is in progress. Evaluate again at the given time, if any.
     Waiting(Option<Timestamp>),
     /// It crashed or did not become ready in time.
     Failed(String),
     /// It has no reachable node, or was moved after its monitoring ended.
-    Away,
+    Skipped,
 }
 
 /// Evaluates a replica that was updated at `changed`. `since` is when the rollout entered its state
@@ -32,7 +32,7 @@ pub(super) fn judge(
 ) -> Verdict {
     let start = changed.max(since);
     if !replica.reachable {
-        return Verdict::Away;
+        return Verdict::Skipped;
     }
     let monitor = input.policy.monitor_time();
     // Failures after this window, or after a later move, are not attributed to the rollout.
@@ -43,7 +43,7 @@ pub(super) fn judge(
         // Do not wait for a moved replica either: it may never become ready, and moves are the
         // scheduler's concern.
         if moved_later {
-            return Verdict::Away;
+            return Verdict::Skipped;
         }
         let seconds = input.ready_within.as_secs();
         Verdict::Failed(format!("was not ready within {seconds} s"))
@@ -52,16 +52,16 @@ pub(super) fn judge(
         return if now < deadline { Verdict::Waiting(Some(deadline)) } else { timed_out() };
     };
     if matches!(status.state, ReplicaState::Completed | ReplicaState::Stopped) {
-        return Verdict::Good(status.since.max(changed));
+        return Verdict::Healthy(status.since.max(changed));
     }
     if status.ready {
         let ready = status.since.max(changed);
         let healthy_at = after(ready, monitor);
         return match input.policy.monitor {
-            _ if now >= healthy_at => Verdict::Good(healthy_at),
+            _ if now >= healthy_at => Verdict::Healthy(healthy_at),
             // An explicit monitor time blocks the next batch.
             Some(_) => Verdict::Waiting(Some(healthy_at)),
-            None => Verdict::Watched(ready, healthy_at),
+            None => Verdict::Monitoring(ready, healthy_at),
         };
     }
     if is_failure(status.state) && status.since >= start && status.since <= end {

@@ -20,7 +20,7 @@ pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> 
         Some(stored) if it.equivalent_generations.contains(&stored.to) => {
             Rollout { to: it.generation, ..stored.clone() }
         }
-        Some(stored) if !stored.state.is_terminal() => newer(now, it, stored),
+        Some(stored) if !stored.state.is_terminal() => supersede(now, it, stored),
         _ => begin(now, it, newest_outdated?),
     };
     if record.state == RolloutState::Completed
@@ -56,7 +56,7 @@ fn begin(now: Timestamp, input: &RolloutInput<'_>, from: u64) -> Rollout {
 
 /// Replaces an unfinished rollout with one to a newer definition. The rollback target stays the
 /// last generation that all replicas had. Failures are reset, but a manual pause remains in effect.
-fn newer(now: Timestamp, input: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
+fn supersede(now: Timestamp, input: &RolloutInput<'_>, stored: &Rollout) -> Rollout {
     let mut record = begin(now, input, stored.from);
     if stored.state == RolloutState::Paused && !is_over_limit(stored, input) {
         record.state = RolloutState::Paused;

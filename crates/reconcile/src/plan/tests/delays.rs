@@ -94,7 +94,7 @@ fn whatever_fails_while_one_is_made_or_removed_waits() {
         let plan = waits_after(&mut story, &remove, kind);
         story.now = plan.wake_at.unwrap();
     }
-    assert!(story.run().gone);
+    assert!(story.run().is_removed);
 }
 
 /// A probe that fails after its container vanished must not affect the next container.

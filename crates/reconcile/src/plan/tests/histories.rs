@@ -43,7 +43,7 @@ fn shocks() -> impl Strategy<Value = Vec<Shock>> {
 
 fn suffer(story: &mut Story, shock: &Shock) {
     match shock {
-        Shock::Die(code) if story.replica.main.as_ref().is_some_and(ObservedContainer::runs) => {
+        Shock::Die(code) if story.replica.main.as_ref().is_some_and(ObservedContainer::is_running) => {
             story.die(*code)
         }
         Shock::Die(_) => {}
@@ -135,7 +135,7 @@ proptest! {
                 story.record_outcome(&action, outcome);
             } else {
                 let again = story.plan();
-                prop_assert!(again.action.is_none() && again.passed.is_empty(), "{:?}", again.passed);
+                prop_assert!(again.action.is_none() && again.transitions.is_empty(), "{:?}", again.transitions);
             }
         }
         for quiet in [Shock::EngineDown(false), Shock::Missing(false), Shock::Depend(false)] {
@@ -152,9 +152,9 @@ proptest! {
             }
         }
         let plan = story.run();
-        prop_assert!(plan.passed.is_empty());
+        prop_assert!(plan.transitions.is_empty());
         match &story.replica.wanted {
-            None => prop_assert!(plan.gone && !story.replica.runs()),
+            None => prop_assert!(plan.is_removed && !story.replica.is_running()),
             Some(wanted) => {
                 story.check(ReplicaState::Running);
                 let hash = &wanted.target.as_ref().unwrap().main_hash;

@@ -44,7 +44,7 @@ impl Story {
     }
 
     fn runs(&self) -> bool {
-        self.replica.runs()
+        self.replica.is_running()
     }
 
     #[track_caller]
@@ -199,7 +199,7 @@ fn a_refused_creation_leaves_the_one_from_before_alone() {
         let plan = story.plan();
         story.check(ReplicaState::DaemonFailure);
         let again = story.plan();
-        assert!(again.passed.is_empty() && again.action.is_none());
+        assert!(again.transitions.is_empty() && again.action.is_none());
         let reason = story.replica.status.reason.clone().unwrap();
         assert!(reason.message.starts_with("no; the previous container"), "{reason:?}");
         story.now = plan.wake_at.unwrap();
@@ -307,7 +307,7 @@ fn an_image_that_is_missing_is_pulled_before_anything_is_moved() {
     story.record_outcome(&aside, Outcome::Failed(problem));
     let pull = story.plan().action.unwrap();
     assert_eq!(pull.kind(), ActionKind::Pull(Role::Main));
-    assert!(story.replica.main.as_ref().unwrap().runs());
+    assert!(story.replica.main.as_ref().unwrap().is_running());
     story.record_outcome(&pull, Outcome::Done);
     story.run();
     story.check_replaced("hash of b");
@@ -324,7 +324,7 @@ fn one_that_cannot_be_removed_does_not_disturb_the_next() {
         let problem = ActionError { kind, code: "EngineFailed".into(), message: "no".into() };
         story.record_outcome(&retire, Outcome::Failed(problem));
         let plan = story.plan();
-        assert!(plan.action.is_none() && plan.passed.is_empty());
+        assert!(plan.action.is_none() && plan.transitions.is_empty());
         story.check(ReplicaState::Running);
         story.now = plan.wake_at.expect("tried again later");
     }
@@ -342,7 +342,7 @@ fn what_runs_is_not_taken_for_what_is_wanted_while_the_one_from_before_is_remove
     story.replica.wanted = Some(start_first("c"));
     assert!(story.plan().action.is_none());
     story.check(ReplicaState::Created);
-    assert!(story.plan().passed.is_empty());
+    assert!(story.plan().transitions.is_empty());
     let outcome = story.good_outcome(&retire);
     story.record_outcome(&retire, outcome);
     story.run();
@@ -354,7 +354,7 @@ fn an_unwanted_replica_leaves_nothing_from_before() {
     let mut story = Story::changed();
     assert!(story.step() && story.step() && story.step());
     story.replica.wanted = None;
-    assert!(story.run().gone);
+    assert!(story.run().is_removed);
     assert!(story.replica.previous.is_none() && story.replica.main.is_none());
 }
 
@@ -383,7 +383,7 @@ fn a_replica_that_moves_here_waits_for_the_other_node_by_name() {
     story.check(ReplicaState::Transfering);
     assert_eq!(story.replica.status.reason, Some(reason));
     let again = story.plan();
-    assert!(again.action.is_none() && again.passed.is_empty());
+    assert!(again.action.is_none() && again.transitions.is_empty());
     story.replica.wanted.as_mut().unwrap().transfer = None;
     story.run();
     story.check(ReplicaState::Running);

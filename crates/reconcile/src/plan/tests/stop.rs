@@ -16,7 +16,7 @@ fn a_stopped_replica_keeps_its_container_and_starts_without_a_death() {
     for restart in [RestartPolicy::Always, RestartPolicy::Never] {
         let mut story = stopped(Rendered { restart, ..rendered("a") });
         assert_eq!(story.passed, ["kill", "stopped"]);
-        assert!(story.replica.main.as_ref().is_some_and(ObservedContainer::ended));
+        assert!(story.replica.main.as_ref().is_some_and(ObservedContainer::has_exited));
         // Simulate an smr restart.
         story.replica.memory = PlannerState::default();
         assert!(story.plan().action.is_none());

@@ -82,7 +82,7 @@ fn a_container_does_not_start_while_that_cannot_be_written_down() {
 fn a_replica_whose_data_are_elsewhere_waits_and_says_so() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
     let why = Reason::new(DATA_ELSEWHERE, "its data (`data`) is on node `b`");
-    story.replica.located.elsewhere = Some(why.clone());
+    story.replica.locations.elsewhere = Some(why.clone());
     assert!(story.plan().action.is_none());
     story.check(ReplicaState::Pending);
     assert_eq!(story.replica.status.reason, Some(why));
@@ -92,7 +92,7 @@ fn a_replica_whose_data_are_elsewhere_waits_and_says_so() {
 fn what_runs_since_before_is_written_down_without_being_touched() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
     kinds(&mut story);
-    story.replica.located.volumes = ReplicaVolumes::default();
+    story.replica.locations.volumes = ReplicaVolumes::default();
     let claim = story.plan().action.unwrap();
     assert_eq!(claim.kind(), ActionKind::Claim);
     let problem = ActionError {
@@ -130,12 +130,12 @@ fn the_volume_an_image_declares_goes_on_to_the_next_container_and_ends_with_the_
 
     story.replica.busy = None;
     story.replica.wanted = None;
-    assert!(story.plan().gone, "scaled down, the data stay");
-    story.replica.located.is_removed = true;
+    assert!(story.plan().is_removed, "scaled down, the data stay");
+    story.replica.locations.is_removed = true;
     let Some(Action::RemoveVolumes { volumes }) = story.plan().action else { panic!("they go") };
     assert_eq!(volumes, [name]);
     story.record_outcome(&Action::RemoveVolumes { volumes }, Outcome::Done);
-    assert!(story.plan().gone);
+    assert!(story.plan().is_removed);
 }
 
 #[test]
