@@ -38,7 +38,7 @@ pub(crate) struct Cluster {
     /// Replica statuses reported by other nodes.
     statuses: BTreeMap<ReplicaKey, BTreeMap<u64, RemoteStatus>>,
     /// Volume locations by replica.
-    located: BTreeMap<ReplicaKey, ReplicaVolumes>,
+    locations: BTreeMap<ReplicaKey, ReplicaVolumes>,
     /// The revision at which each assignment was written.
     assigned_at: BTreeMap<ReplicaKey, u64>,
     down: BTreeSet<u64>,
@@ -113,7 +113,7 @@ impl Cluster {
             if before == Some(status) {
                 return Effect::Nothing;
             }
-            let affects_dependents = before.as_ref().map(as_dependency) != Some(as_dependency(&status));
+            let affects_dependents = before.as_ref().map(dependency_view) != Some(dependency_view(&status));
             return Effect::Reported(replica, affects_dependents);
         }
         if let Some(replica) = keyspace::parse_assignment(&kv.key) {
@@ -127,7 +127,7 @@ impl Cluster {
         if kv.key.starts_with(keyspace::LOCATIONS) {
             let Some(replica) = keyspace::parse_location(&kv.key) else { return Effect::Nothing };
             let Some(volumes) = read(kv) else { return Effect::Nothing };
-            self.located.insert(replica.clone(), volumes);
+            self.locations.insert(replica.clone(), volumes);
             return Effect::Located(replica);
         }
         if let Some(node) = keyspace::parse_id(keyspace::HEALTH, &kv.key) {
@@ -138,7 +138,7 @@ impl Cluster {
             };
             return if changed { self.node_health_effect(node) } else { Effect::Nothing };
         }
-        if let Some(node) = name_of(&kv.key)
+        if let Some(node) = parse_node_id(&kv.key)
             && let Some(NodeName { name }) = read(kv)
         {
             self.names.insert(node, name);
@@ -164,7 +164,7 @@ impl Cluster {
             return Effect::Assigned(replica);
         }
         if let Some(replica) = keyspace::parse_location(key) {
-            self.located.remove(&replica);
+            self.locations.remove(&replica);
             return Effect::Located(replica);
         }
         if let Some(node) = keyspace::parse_id(keyspace::HEALTH, key)
@@ -190,25 +190,25 @@ impl Cluster {
 
     /// Returns the recorded volume locations of a replica.
     pub(crate) fn volumes(&self, replica: &ReplicaKey) -> ReplicaVolumes {
-        self.located.get(replica).cloned().unwrap_or_default()
+        self.locations.get(replica).cloned().unwrap_or_default()
     }
 
     /// Applies volume locations that this node just wrote, ahead of the watch event.
-    pub(crate) fn locate(&mut self, replica: &ReplicaKey, volumes: ReplicaVolumes) {
-        self.located.insert(replica.clone(), volumes);
+    pub(crate) fn set_locations(&mut self, replica: &ReplicaKey, volumes: ReplicaVolumes) {
+        self.locations.insert(replica.clone(), volumes);
     }
 
     /// Returns the replicas that have a volume with this name on `node`.
-    pub(crate) fn with_volume(&self, node: u64, source: &str) -> Vec<ReplicaKey> {
+    pub(crate) fn replicas_with_volume(&self, node: u64, source: &str) -> Vec<ReplicaKey> {
         let has_volume = |volumes: &ReplicaVolumes| {
             volumes.volumes.iter().any(|it| is_volume(it, source) && it.node == node)
         };
-        let found = self.located.iter().filter(|(_, volumes)| has_volume(volumes));
+        let found = self.locations.iter().filter(|(_, volumes)| has_volume(volumes));
         found.map(|(replica, _)| replica.clone()).collect()
     }
 
     /// Returns the statuses that other nodes report for a replica.
-    pub(crate) fn others(&self, replica: &ReplicaKey) -> Vec<OtherNode> {
+    pub(crate) fn remote_statuses(&self, replica: &ReplicaKey) -> Vec<OtherNode> {
         let Some(of_replica) = self.statuses.get(replica) else { return Vec::new() };
         let other = |(&node, &status)| OtherNode { node, down: self.down.contains(&node), status };
         of_replica.iter().map(other).collect()
@@ -260,14 +260,14 @@ pub fn is_volume(volume: &LocatedVolume, name: &str) -> bool {
 
 /// Reduces a status to the parts that affect dependents. Intermediate startup states are dropped,
 /// and the generation is kept only for finished replicas.
-pub(crate) fn as_dependency(status: &RemoteStatus) -> (bool, Option<ReplicaState>, Option<u64>) {
+pub(crate) fn dependency_view(status: &RemoteStatus) -> (bool, Option<ReplicaState>, Option<u64>) {
     let state = status.state;
     let is_relevant = state.needs_attention() || state.is_done() || state == ReplicaState::Pending;
     let is_finished = matches!(state, ReplicaState::Completed | ReplicaState::Failed);
     (status.ready, is_relevant.then_some(state), is_finished.then_some(status.generation))
 }
 
-fn name_of(key: &str) -> Option<u64> {
+fn parse_node_id(key: &str) -> Option<u64> {
     keyspace::parse_node(key).or_else(|| keyspace::parse_id(keyspace::MEMBERS, key))
 }
 

@@ -26,7 +26,7 @@ pub enum Command {
     /// command.
     Settled(u64),
     /// Reconnect a running container to its networks.
-    Join {
+    Reconnect {
         /// The replica.
         key: ReplicaKey,
         /// Container id.
@@ -45,7 +45,7 @@ pub enum Command {
         spec: Box<EngineSpec>,
     },
     /// Set up the routes in a container that another client started or connected to a network.
-    MakeRoutes(String),
+    InstallRoutes(String),
     /// Invalidate a container's cached routes because its networks changed.
     ForgetRoutes(String),
     /// Create the networks and volumes that the current objects require.

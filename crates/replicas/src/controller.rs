@@ -17,37 +17,37 @@ use smr_state::{EventKind, KeyValue};
 
 use crate::{
     Command, Infrastructure, Records, Report,
-    cluster::{Effect, as_dependency},
+    cluster::{Effect, dependency_view},
     engine::PULLING,
-    slot::{ReplicaEntry, ended_by},
+    slot::{ReplicaEntry, stopped_by},
     world::NodeState,
 };
 
 /// Delay before listing containers, so that one list reads the addresses for a burst of starts.
-pub(crate) const LIST_SOON: Duration = Duration::from_millis(200);
+pub(crate) const LIST_DEBOUNCE: Duration = Duration::from_millis(200);
 /// Delay before listing again when a list raced with changes to some containers.
-pub(crate) const LIST_AGAIN: Duration = Duration::from_secs(2);
+pub(crate) const LIST_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The replica controller of one node.
 pub struct Controller<R: Records> {
-    pub(crate) world: NodeState<R>,
+    pub(crate) state: NodeState<R>,
     /// Replicas that need reconciling.
     pub(crate) dirty: BTreeSet<ReplicaKey>,
     /// Scheduled wakeups of replicas.
-    wakes: BTreeSet<(Timestamp, ReplicaKey)>,
+    wakeups: BTreeSet<(Timestamp, ReplicaKey)>,
     pub(crate) commands: Vec<Command>,
     /// Replicas whose container addresses changed.
-    pub(crate) moved: BTreeSet<ReplicaKey>,
+    pub(crate) address_changes: BTreeSet<ReplicaKey>,
     /// Revision of the last change to definitions or assignments.
-    changed: u64,
+    changed_revision: u64,
     /// The last revision reported as settled.
-    settled: u64,
+    settled_revision: u64,
     /// Replicas whose action was cancelled but has not finished yet.
     cancelled: BTreeSet<ReplicaKey>,
     /// Revision of the last change of a network or volume.
     infrastructure_revision: u64,
     /// Counter of changes from actions and events, used to detect a stale container list.
-    pub(crate) touched: u64,
+    pub(crate) change_counter: u64,
     /// The reason the engine is unavailable. Set until the first list, so that no action is planned
     /// before it.
     pub(crate) engine_down: Option<String>,
@@ -67,18 +67,18 @@ impl<R: Records> Controller<R> {
         state.load_statuses(kvs);
         // Replicas with a stored status have nothing to report until the engine responds.
         let mut dirty = state.all_replicas();
-        dirty.retain(|key| !state.slots.contains_key(key));
+        dirty.retain(|key| !state.entries.contains_key(key));
         Self {
-            world: state,
+            state,
             dirty,
-            wakes: BTreeSet::new(),
+            wakeups: BTreeSet::new(),
             commands: Vec::new(),
-            moved: BTreeSet::new(),
-            changed: revision,
-            settled: 0,
+            address_changes: BTreeSet::new(),
+            changed_revision: revision,
+            settled_revision: 0,
             cancelled: BTreeSet::new(),
             infrastructure_revision: revision,
-            touched: 0,
+            change_counter: 0,
             engine_down: Some("the engine has not responded yet".to_owned()),
             was_down: false,
             is_behind: true,
@@ -87,28 +87,28 @@ impl<R: Records> Controller<R> {
 
     /// Returns the last keyspace revision applied.
     pub fn revision(&self) -> u64 {
-        self.world.revision
+        self.state.revision
     }
 
     /// Returns the statuses of this node's replicas.
     pub fn statuses(&self) -> impl Iterator<Item = (&ReplicaKey, &ReplicaStatus)> {
-        self.world.slots.iter().map(|(key, entry)| (key, &entry.replica.status))
+        self.state.entries.iter().map(|(key, entry)| (key, &entry.replica.status))
     }
 
     /// Returns the definitions of all readable objects.
     pub fn definitions(&self) -> impl Iterator<Item = &Definition> {
-        self.world.objects.values().map(|object| R::view(object).definition)
+        self.state.objects.values().map(|object| R::view(object).definition)
     }
 
     /// Returns the keys of objects that exist but cannot be decoded.
     pub fn unreadable(&self) -> &BTreeSet<ObjectKey> {
-        &self.world.unreadable
+        &self.state.unreadable
     }
 
     /// Returns the `volume` objects that local replicas have needed. Only these are created on this
     /// node.
     pub fn needed_volumes(&self) -> &BTreeSet<ObjectKey> {
-        &self.world.needed_volumes.0
+        &self.state.needed_volumes.0
     }
 
     /// Returns the revision of the last change to a network or volume.
@@ -130,10 +130,10 @@ impl<R: Records> Controller<R> {
     /// addresses by network, ready or not.
     pub fn take_address_changes(&mut self) -> Vec<(ReplicaKey, Vec<BTreeMap<String, String>>)> {
         let addresses = |key: &ReplicaKey| {
-            let entry = self.world.slots.get(key);
+            let entry = self.state.entries.get(key);
             entry.into_iter().flat_map(|entry| entry.addresses.values().cloned()).collect()
         };
-        let moved = std::mem::take(&mut self.moved).into_iter();
+        let moved = std::mem::take(&mut self.address_changes).into_iter();
         moved.map(|key| (key.clone(), addresses(&key))).collect()
     }
 
@@ -147,10 +147,10 @@ impl<R: Records> Controller<R> {
     /// Reloads the state after missed changes. `kvs` holds all keys under
     /// [`PREFIXES`](crate::PREFIXES) at `revision`.
     pub fn load(&mut self, revision: u64, kvs: &[KeyValue], records: &R) {
-        self.world.load(revision, kvs, records);
-        self.changed = self.world.revision;
-        self.infrastructure_revision = self.world.revision;
-        self.dirty.extend(self.world.all_replicas());
+        self.state.load(revision, kvs, records);
+        self.changed_revision = self.state.revision;
+        self.infrastructure_revision = self.state.revision;
+        self.dirty.extend(self.state.all_replicas());
         if !self.is_behind {
             self.commands.push(Command::UpdateInfrastructure);
         }
@@ -159,35 +159,35 @@ impl<R: Records> Controller<R> {
     /// Marks all replicas for reconciling, including those that only have a leftover entry in
     /// `statuses`. This is the fallback for lost notifications.
     pub fn resync(&mut self, statuses: &[KeyValue]) {
-        self.world.load_statuses(statuses);
-        self.dirty.extend(self.world.all_replicas());
+        self.state.load_statuses(statuses);
+        self.dirty.extend(self.state.all_replicas());
     }
 
     /// Applies the keyspace events of one revision.
     pub fn apply_events(&mut self, revision: u64, events: &[smr_state::Event], records: &R) {
-        if revision <= self.world.revision {
+        if revision <= self.state.revision {
             // A reload already included these events.
             return;
         }
-        self.world.revision = revision;
+        self.state.revision = revision;
         let (mut infrastructure, mut groups) = (false, BTreeSet::new());
         for event in events {
             let key = &event.kv.key;
             if let Some(object) = keyspace::parse_object(key) {
-                self.changed = revision;
+                self.changed_revision = revision;
                 infrastructure |= self.object_changed(&object, event, records);
             } else if let Some(replica) = keyspace::parse_restart(key) {
-                self.changed = revision;
+                self.changed_revision = revision;
                 self.restart_requested(replica, event);
             } else if let Some(object) = keyspace::parse_stop(key) {
-                self.changed = revision;
-                self.dirty.extend(self.world.affected_by(&object));
-                self.world.set_stopped(object, (event.kind == EventKind::Put).then_some(&event.kv));
+                self.changed_revision = revision;
+                self.dirty.extend(self.state.affected_by(&object));
+                self.state.set_stopped(object, (event.kind == EventKind::Put).then_some(&event.kv));
             } else {
-                match self.world.cluster.apply(event) {
+                match self.state.cluster.apply(event) {
                     Effect::Nothing => {}
                     Effect::Assigned(replica) => {
-                        self.changed = revision;
+                        self.changed_revision = revision;
                         groups.insert(replica.group.clone());
                         self.dirty.insert(replica);
                     }
@@ -218,45 +218,45 @@ impl<R: Records> Controller<R> {
 
     /// Applies a change to an object. Returns whether networks or volumes need updating.
     fn object_changed(&mut self, key: &ObjectKey, event: &smr_state::Event, records: &R) -> bool {
-        self.world.waits.clear();
+        self.state.dependency_states.clear();
         // Mark the affected replicas both before and after applying the change.
-        self.dirty.extend(self.world.affected_by(key));
+        self.dirty.extend(self.state.affected_by(key));
         match event.kind {
             EventKind::Delete => {
-                self.world.objects.remove(key);
-                self.world.unreadable.remove(key);
-                self.world.needed_volumes.0.remove(key);
+                self.state.objects.remove(key);
+                self.state.unreadable.remove(key);
+                self.state.needed_volumes.0.remove(key);
                 if key.kind == Kind::Network {
-                    self.world.needed.1 |= self.world.needed.0.remove(&key.name);
+                    self.state.needed_networks.1 |= self.state.needed_networks.0.remove(&key.name);
                 }
             }
             EventKind::Put => {
                 let Some(object) = records.decode(&event.kv) else { return false };
-                self.world.objects.insert(key.clone(), object);
-                self.world.unreadable.remove(key);
+                self.state.objects.insert(key.clone(), object);
+                self.state.unreadable.remove(key);
             }
         }
         if key.kind == Kind::Httpauth && key.group == REGISTRIES {
-            self.dirty.extend(self.world.pull_again());
+            self.dirty.extend(self.state.retry_failed_pulls());
         }
-        self.world.forget_former(key);
-        self.world.forget_renderings(key);
-        self.dirty.extend(self.world.affected_by(key));
+        self.state.evict_generations(key);
+        self.state.forget_renderings(key);
+        self.dirty.extend(self.state.affected_by(key));
         matches!(key.kind, Kind::Network | Kind::Volume)
     }
 
     fn restart_requested(&mut self, key: ReplicaKey, event: &smr_state::Event) {
         match event.kind {
             EventKind::Delete => {
-                self.world.restarts.remove(&key);
+                self.state.restarts.remove(&key);
                 // Deleting a request must not trigger a restart.
-                if let Some(entry) = self.world.slots.get_mut(&key) {
+                if let Some(entry) = self.state.entries.get_mut(&key) {
                     entry.replica.status.restart_token.clear();
                 }
             }
             EventKind::Put => {
                 let request = String::from_utf8_lossy(&event.kv.value).into_owned();
-                self.world.restarts.insert(key.clone(), request);
+                self.state.restarts.insert(key.clone(), request);
                 self.dirty.insert(key);
             }
         }
@@ -264,10 +264,10 @@ impl<R: Records> Controller<R> {
 
     /// Applies the current state of networks and volumes.
     pub fn infrastructure_changed(&mut self, infrastructure: Infrastructure) {
-        let before = &self.world.infrastructure;
+        let before = &self.state.infrastructure;
         let changed = infrastructure.iter().filter(|(key, it)| before.get(*key) != Some(*it));
-        self.dirty.extend(changed.flat_map(|(key, _)| self.world.affected_by(key)));
-        self.world.infrastructure = infrastructure;
+        self.dirty.extend(changed.flat_map(|(key, _)| self.state.affected_by(key)));
+        self.state.infrastructure = infrastructure;
     }
 
     /// Records the outcome of a replica's action.
@@ -278,11 +278,11 @@ impl<R: Records> Controller<R> {
         kind: ActionKind,
         outcome: Outcome,
     ) {
-        self.touched += 1;
+        self.change_counter += 1;
         self.cancelled.remove(key);
-        let Some(entry) = self.world.slots.get_mut(key) else { return };
-        entry.touched = self.touched;
-        entry.ending.clear();
+        let Some(entry) = self.state.entries.get_mut(key) else { return };
+        entry.changed_at = self.change_counter;
+        entry.stopping.clear();
         if entry.replica.status.reason.as_ref().is_some_and(|reason| reason.code == PULLING) {
             entry.replica.status.reason = None;
         }
@@ -290,8 +290,8 @@ impl<R: Records> Controller<R> {
             self.commands.push(Command::List(Duration::ZERO));
         }
         match &outcome {
-            Outcome::Started => self.commands.push(Command::List(LIST_SOON)),
-            Outcome::Claimed(volumes) => self.world.cluster.locate(key, volumes.clone()),
+            Outcome::Started => self.commands.push(Command::List(LIST_DEBOUNCE)),
+            Outcome::Claimed(volumes) => self.state.cluster.set_locations(key, volumes.clone()),
             Outcome::Failed(problem)
                 if problem.kind == ActionErrorKind::NotFound
                     && matches!(kind, ActionKind::Create(_)) =>
@@ -306,7 +306,7 @@ impl<R: Records> Controller<R> {
 
     /// Returns the time of the next scheduled wakeup.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        self.wakes.first().map(|(at, _)| *at).filter(|_| !self.is_behind)
+        self.wakeups.first().map(|(at, _)| *at).filter(|_| !self.is_behind)
     }
 
     /// Reconciles every replica that is dirty or due.
@@ -314,9 +314,9 @@ impl<R: Records> Controller<R> {
         if self.is_behind {
             return;
         }
-        while self.wakes.first().is_some_and(|(at, _)| *at <= now) {
-            let Some((_, key)) = self.wakes.pop_first() else { break };
-            if let Some(entry) = self.world.slots.get_mut(&key) {
+        while self.wakeups.first().is_some_and(|(at, _)| *at <= now) {
+            let Some((_, key)) = self.wakeups.pop_first() else { break };
+            if let Some(entry) = self.state.entries.get_mut(&key) {
                 entry.wake_at = None;
             }
             self.dirty.insert(key);
@@ -324,44 +324,44 @@ impl<R: Records> Controller<R> {
         // Reconciling one replica may mark others as dirty.
         while !self.dirty.is_empty() {
             for key in std::mem::take(&mut self.dirty) {
-                self.visit(&key, now, records);
+                self.reconcile_replica(&key, now, records);
             }
         }
-        if std::mem::take(&mut self.world.needed_volumes.1) {
+        if std::mem::take(&mut self.state.needed_volumes.1) {
             self.commands.push(Command::UpdateInfrastructure);
         }
-        if let Some(volumes) = self.world.cluster.take_searches() {
-            self.commands.push(Command::FindVolumes { volumes, revision: self.world.revision });
+        if let Some(volumes) = self.state.cluster.take_searches() {
+            self.commands.push(Command::FindVolumes { volumes, revision: self.state.revision });
         }
-        if std::mem::take(&mut self.world.needed.1) {
-            self.commands.push(Command::NeedNetworks(self.world.needed.0.clone()));
+        if std::mem::take(&mut self.state.needed_networks.1) {
+            self.commands.push(Command::NeedNetworks(self.state.needed_networks.0.clone()));
         }
         // A change is not settled until the actions it cancelled have finished and their replicas
         // have been planned again.
-        if self.settled < self.changed && self.cancelled.is_empty() {
-            self.settled = self.changed;
-            self.commands.push(Command::Settled(self.settled));
+        if self.settled_revision < self.changed_revision && self.cancelled.is_empty() {
+            self.settled_revision = self.changed_revision;
+            self.commands.push(Command::Settled(self.settled_revision));
         }
     }
 
     /// Plans one replica and queues the resulting commands.
-    fn visit(&mut self, key: &ReplicaKey, now: Timestamp, records: &R) {
-        if !self.world.is_wanted(key) && !self.world.slots.contains_key(key) {
+    fn reconcile_replica(&mut self, key: &ReplicaKey, now: Timestamp, records: &R) {
+        if !self.state.is_assigned(key) && !self.state.entries.contains_key(key) {
             return;
         }
         tracing::trace!(target: "smr_agent::visit", replica = %key, "planning");
-        let (_, is_new) = self.world.slot(key, now);
-        self.world.refresh_wanted(records, key);
-        let entry = self.world.slots.get_mut(key).expect("inserted above");
+        let (_, is_new) = self.state.entry(key, now);
+        self.state.refresh_desired(records, key);
+        let entry = self.state.entries.get_mut(key).expect("inserted above");
         let before = RemoteStatus::from_status(&entry.replica.status);
         entry.replica.engine_down.clone_from(&self.engine_down);
         entry.adopt_unpinned();
         let Plan { action, cancel, transitions, wake_at, is_removed } = plan(now, &mut entry.replica);
         if entry.wake_at != wake_at {
             if let Some(at) = std::mem::replace(&mut entry.wake_at, wake_at) {
-                self.wakes.remove(&(at, key.clone()));
+                self.wakeups.remove(&(at, key.clone()));
             }
-            self.wakes.extend(wake_at.map(|at| (at, key.clone())));
+            self.wakeups.extend(wake_at.map(|at| (at, key.clone())));
         }
         let created = is_new.then(|| event(key, now, ReplicaState::Created.as_str(), ""));
         let mut events: Vec<Event> = created.into_iter().collect();
@@ -376,20 +376,20 @@ impl<R: Records> Controller<R> {
             tracing::info!(target: "smr_agent", replica = %key, "{key} was removed");
             events.push(event(key, now, "deleted", ""));
             self.remove(key);
-            self.moved.insert(key.clone());
+            self.address_changes.insert(key.clone());
             self.wake_dependents(&key.group);
             let report = Report { key: key.clone(), status: None, events };
             return self.commands.push(Command::Report(report));
         }
         if let Some(action) = &action {
-            entry.ending = ended_by(action);
-            entry.touched = self.touched;
+            entry.stopping = stopped_by(action);
+            entry.changed_at = self.change_counter;
         }
         entry.update_serving();
         entry.update_image();
         if entry.published_addresses != entry.addresses {
             entry.published_addresses.clone_from(&entry.addresses);
-            self.moved.insert(key.clone());
+            self.address_changes.insert(key.clone());
         }
         let status = &entry.replica.status;
         let after = RemoteStatus::from_status(status);
@@ -400,7 +400,7 @@ impl<R: Records> Controller<R> {
                 "{key} is {}", status.state);
         }
         let should_report = entry.reported.as_ref() != Some(status) || !events.is_empty();
-        if is_new || as_dependency(&before) != as_dependency(&after) {
+        if is_new || dependency_view(&before) != dependency_view(&after) {
             self.wake_dependents(&key.group);
         }
         if should_report {
@@ -414,14 +414,14 @@ impl<R: Records> Controller<R> {
     }
 
     fn remove(&mut self, key: &ReplicaKey) {
-        if let Some(at) = self.world.slots.remove(key).and_then(|entry| entry.wake_at) {
-            self.wakes.remove(&(at, key.clone()));
+        if let Some(at) = self.state.entries.remove(key).and_then(|entry| entry.wake_at) {
+            self.wakeups.remove(&(at, key.clone()));
         }
     }
 
     /// Queues a report of the replica's current status.
     pub(crate) fn report(&mut self, key: &ReplicaKey, events: Vec<Event>) {
-        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let Some(entry) = self.state.entries.get_mut(key) else { return };
         let status = entry.replica.status.clone();
         entry.reported = Some(status.clone());
         let status = Some(Box::new(status));
@@ -430,14 +430,14 @@ impl<R: Records> Controller<R> {
 
     /// Marks the replicas that wait for a dependency in `group` as dirty.
     fn wake_dependents(&mut self, group: &str) {
-        self.world.waits.clear();
-        self.dirty.extend(self.world.dependents_of(group));
+        self.state.dependency_states.clear();
+        self.dirty.extend(self.state.dependents_of(group));
     }
 
     /// Begins shutdown by cancelling all cancellable actions. Call [`finish`](Self::finish) after
     /// the last action has finished.
     pub fn stop(&mut self) {
-        let busy = self.world.slots.iter().filter(|(_, entry)| {
+        let busy = self.state.entries.iter().filter(|(_, entry)| {
             entry.replica.busy.as_ref().is_some_and(|(kind, _)| kind.is_cancellable())
         });
         self.commands.extend(busy.map(|(key, _)| Command::Cancel(key.clone())));
@@ -448,7 +448,7 @@ impl<R: Records> Controller<R> {
         let is_unreported = |entry: &ReplicaEntry| {
             entry.reported.as_ref().is_some_and(|reported| *reported != entry.replica.status)
         };
-        let entries = self.world.slots.iter().filter(|(_, entry)| is_unreported(entry));
+        let entries = self.state.entries.iter().filter(|(_, entry)| is_unreported(entry));
         let report = |(key, entry): (&ReplicaKey, &ReplicaEntry)| Report {
             key: key.clone(),
             status: Some(Box::new(entry.replica.status.clone())),

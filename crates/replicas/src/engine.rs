@@ -8,7 +8,7 @@ use smr_reconcile::{ActionKind, ContainerSlot, ObservedContainer, OneOff};
 
 use crate::{
     Command, Controller, Records,
-    controller::{LIST_AGAIN, LIST_SOON, event},
+    controller::{LIST_RETRY_DELAY, LIST_DEBOUNCE, event},
     slot::ReplicaEntry,
 };
 
@@ -23,7 +23,7 @@ pub struct ListedContainer {
     /// Its role in the replica.
     pub part: ContainerSlot,
     /// Its observed state.
-    pub seen: ObservedContainer,
+    pub observed: ObservedContainer,
     /// Addresses by network name.
     pub addresses: BTreeMap<String, String>,
     /// Digests of its image, if they are known.
@@ -73,14 +73,14 @@ impl<R: Records> Controller<R> {
         // The same reason is reported repeatedly during an outage; ignore the repeats.
         if self.engine_down.as_deref() != Some(why) {
             self.engine_down = Some(why.to_owned());
-            self.dirty.extend(self.world.all_replicas());
+            self.dirty.extend(self.state.all_replicas());
         }
     }
 
     /// Returns the change counter. Read it before listing containers and pass it to
     /// [`apply_container_list`](Self::apply_container_list).
     pub fn change_counter(&self) -> u64 {
-        self.touched
+        self.change_counter
     }
 
     /// Applies a full container list that was requested when the change counter was `listed_at`.
@@ -96,15 +96,15 @@ impl<R: Records> Controller<R> {
         let mut is_partial = false;
         let mut listed = BTreeSet::new();
         for container in containers {
-            let ListedContainer { replica, part, seen: observed, addresses, images } = container;
+            let ListedContainer { replica, part, observed, addresses, images } = container;
             listed.insert((replica, *part));
-            let (entry, _) = self.world.slot(replica, now);
+            let (entry, _) = self.state.entry(replica, now);
             if let Some(images) = images
                 && entry.set_image(&observed.id, images.clone())
             {
                 self.dirty.insert(replica.clone());
             }
-            if entry.touched > listed_at || entry.replica.is_changing() {
+            if entry.changed_at > listed_at || entry.replica.is_changing() {
                 is_partial |= entry.replica.container(*part) != Some(observed)
                     || entry.addresses.get(&observed.id) != Some(addresses);
                 continue;
@@ -120,9 +120,9 @@ impl<R: Records> Controller<R> {
                 self.dirty.insert(replica.clone());
             }
         }
-        for (key, entry) in &mut self.world.slots {
+        for (key, entry) in &mut self.state.entries {
             let is_gone = |part| !listed.contains(&(key, part));
-            if entry.touched > listed_at || entry.replica.is_changing() {
+            if entry.changed_at > listed_at || entry.replica.is_changing() {
                 is_partial |= ContainerSlot::ALL
                     .into_iter()
                     .any(|it| entry.replica.container(it).is_some() && is_gone(it));
@@ -138,14 +138,14 @@ impl<R: Records> Controller<R> {
             }
         }
         if is_partial {
-            self.commands.push(Command::List(LIST_AGAIN));
+            self.commands.push(Command::List(LIST_RETRY_DELAY));
         }
         self.was_down = false;
         let is_back = self.engine_down.take().is_some();
         if is_back {
             // Containers may have exited during the outage.
-            self.moved.extend(self.world.slots.keys().cloned());
-            self.dirty.extend(self.world.all_replicas());
+            self.address_changes.extend(self.state.entries.keys().cloned());
+            self.dirty.extend(self.state.all_replicas());
         }
         is_back
     }
@@ -153,9 +153,9 @@ impl<R: Records> Controller<R> {
     /// Applies a container event.
     pub fn container_changed(&mut self, event: &ContainerEvent) {
         let Some((key, part)) = self.find(event) else { return };
-        self.touched += 1;
+        self.change_counter += 1;
         let id = &event.container;
-        let Some(entry) = self.world.slots.get_mut(&key) else { return };
+        let Some(entry) = self.state.entries.get_mut(&key) else { return };
         let is_expected = entry.replica.is_changing();
         let Some(observed) = entry.replica.container_mut(part).as_mut() else { return };
         match event.change {
@@ -166,7 +166,7 @@ impl<R: Records> Controller<R> {
                     observed.started_at = Some(event.time);
                     observed.oom_killed = false;
                     if !is_expected {
-                        self.commands.push(Command::MakeRoutes(id.clone()));
+                        self.commands.push(Command::InstallRoutes(id.clone()));
                     }
                 }
                 observed.state = EngineState::Running;
@@ -191,18 +191,18 @@ impl<R: Records> Controller<R> {
             ContainerChange::Paused => observed.state = EngineState::Paused,
             ContainerChange::Unpaused => observed.state = EngineState::Running,
             ContainerChange::Connected if !is_expected && observed.state == EngineState::Running => {
-                self.commands.push(Command::MakeRoutes(id.clone()));
+                self.commands.push(Command::InstallRoutes(id.clone()));
             }
             ContainerChange::Connected | ContainerChange::Disconnected => {
                 self.commands.push(Command::ForgetRoutes(id.clone()));
             }
         }
-        entry.touched = self.touched;
+        entry.changed_at = self.change_counter;
         if matches!(
             event.change,
             ContainerChange::Started | ContainerChange::Connected | ContainerChange::Disconnected
         ) {
-            self.commands.push(Command::List(LIST_SOON));
+            self.commands.push(Command::List(LIST_DEBOUNCE));
         }
         self.dirty.insert(key);
     }
@@ -217,23 +217,23 @@ impl<R: Records> Controller<R> {
             ContainerSlot::ALL.into_iter().find(is_match)
         };
         if let Some(replica) = &event.replica {
-            let entry = self.world.slots.get(replica)?;
+            let entry = self.state.entries.get(replica)?;
             return Some((replica.clone(), slot_of(entry)?));
         }
-        let mut entries = self.world.slots.iter();
+        let mut entries = self.state.entries.iter();
         entries.find_map(|(key, entry)| Some((key.clone(), slot_of(entry)?)))
     }
 
     /// Applies the state of a newly started container before its start action finishes.
     pub fn container_started(&mut self, container: &ListedContainer) {
-        if let Some(entry) = self.world.slots.get_mut(&container.replica) {
+        if let Some(entry) = self.state.entries.get_mut(&container.replica) {
             entry.started(container);
         }
     }
 
     /// Reports the progress of a pull, if it is still in progress.
     pub fn report_pull_progress(&mut self, key: &ReplicaKey, progress: String) {
-        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let Some(entry) = self.state.entries.get_mut(key) else { return };
         if !entry.replica.busy.as_ref().is_some_and(|(kind, _)| matches!(kind, ActionKind::Pull(_)))
         {
             return;
@@ -244,7 +244,7 @@ impl<R: Records> Controller<R> {
 
     /// Sets or clears the warnings that the engine returned when it created a container.
     pub fn set_warnings(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Vec<String>) {
-        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let Some(entry) = self.state.entries.get_mut(key) else { return };
         if entry.replica.status.warnings == warnings {
             return;
         }
@@ -259,7 +259,7 @@ impl<R: Records> Controller<R> {
     ///
     /// Returns the reason that such a container cannot run now.
     pub fn one_off(&self, key: &ReplicaKey) -> Result<OneOff, Reason> {
-        let entry = self.world.slots.get(key);
+        let entry = self.state.entries.get(key);
         OneOff::new(
             &entry.ok_or_else(|| Reason::new("NotHere", "it is not running on any node"))?.replica,
         )
@@ -273,7 +273,7 @@ impl<R: Records> Controller<R> {
         id: &str,
         addresses: Option<BTreeMap<String, String>>,
     ) {
-        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let Some(entry) = self.state.entries.get_mut(key) else { return };
         match addresses {
             Some(addresses) => drop(entry.set_addresses(id, addresses)),
             None => drop(entry.addresses.remove(id)),
@@ -282,7 +282,7 @@ impl<R: Records> Controller<R> {
     }
 
     /// Returns the replicas that have a volume with this name on this node.
-    pub fn with_volume(&self, name: &str) -> Vec<ReplicaKey> {
-        self.world.cluster.with_volume(self.world.node_id, name)
+    pub fn replicas_with_volume(&self, name: &str) -> Vec<ReplicaKey> {
+        self.state.cluster.replicas_with_volume(self.state.node_id, name)
     }
 }

@@ -12,12 +12,12 @@ use crate::{Records, world::NodeState};
 pub(crate) struct GenerationObjects<'a, R: Records> {
     world: &'a NodeState<R>,
     /// Pinned versions that override the current ones; `None` if the version is unavailable.
-    own: BTreeMap<ObjectKey, Option<Definition>>,
+    pinned: BTreeMap<ObjectKey, Option<Definition>>,
 }
 
 impl<R: Records> Objects for GenerationObjects<'_, R> {
     fn get(&self, key: &ObjectKey) -> Option<&Definition> {
-        match self.own.get(key) {
+        match self.pinned.get(key) {
             Some(version) => version.as_ref(),
             None => self.world.get(key),
         }
@@ -31,12 +31,12 @@ impl<'a, R: Records> GenerationObjects<'a, R> {
         records: &R,
         object: &R::Object,
     ) -> Result<Self, Reason> {
-        Ok(Self { world: state, own: records.lookups_at(object)? })
+        Ok(Self { world: state, pinned: records.lookups_at(object)? })
     }
 
     /// Returns a reason if the pinned version of an object in `used` is unavailable.
     pub(crate) fn missing(&self, used: &BTreeSet<ObjectKey>) -> Option<Reason> {
-        let missing = used.iter().find(|key| matches!(self.own.get(*key), Some(None)))?;
+        let missing = used.iter().find(|key| matches!(self.pinned.get(*key), Some(None)))?;
         let message =
             format!("the version of `{missing}` that this generation references is not available");
         Some(Reason::new("UnknownGeneration", message))

@@ -32,9 +32,9 @@ fn digest(reference: &str) -> Option<&str> {
 impl<R: Records> NodeState<R> {
     /// Resets the backoff of all failed pulls after registry credentials changed. Returns the
     /// affected replicas.
-    pub(crate) fn pull_again(&mut self) -> Vec<ReplicaKey> {
+    pub(crate) fn retry_failed_pulls(&mut self) -> Vec<ReplicaKey> {
         let failed = |entry: &ReplicaEntry| entry.replica.status.image_state == ImageState::Failed;
-        let entries = self.slots.iter_mut().filter(|(_, entry)| failed(entry));
+        let entries = self.entries.iter_mut().filter(|(_, entry)| failed(entry));
         let keys = entries.map(|(key, entry)| {
             entry.replica.reset_backoff();
             key.clone()
@@ -56,7 +56,7 @@ impl ReplicaEntry {
     /// image.
     pub(crate) fn adopt_unpinned(&mut self) {
         let Some(rendering) = &self.rendering else { return };
-        let (Ok(target), Some(unpinned)) = (&rendering.target, &rendering.plain_hash) else { return };
+        let (Ok(target), Some(unpinned)) = (&rendering.target, &rendering.unpinned_hash) else { return };
         let wanted = digest(&target.rendered.main.image);
         for observed in [&mut self.replica.main, &mut self.replica.previous].into_iter().flatten() {
             let images = self.images.get(&observed.id);
@@ -72,7 +72,7 @@ impl ReplicaEntry {
     pub(crate) fn update_image(&mut self) {
         let target = self.rendering.as_ref().and_then(|it| {
             let target = it.target.as_ref().ok()?;
-            it.plain_hash.is_some().then_some(target)
+            it.unpinned_hash.is_some().then_some(target)
         });
         let status = &mut self.replica.status;
         if target.is_some()
@@ -135,7 +135,7 @@ mod tests {
             generation: 1,
             used: std::collections::BTreeSet::new(),
             target: Ok(Arc::new(RenderedTarget { rendered, main_hash, init_hash })),
-            plain_hash: Some("without".to_owned()),
+            unpinned_hash: Some("without".to_owned()),
         });
         slot.replica.main = Some(ObservedContainer {
             id: "c".to_owned(),

@@ -6,7 +6,7 @@ use smr_model::{EngineState, ObjectKey, Spec};
 use smr_reconcile::{ContainerSlot, RenderedTarget};
 
 use crate::{
-    Command, Controller, ListedContainer, Records, controller::LIST_AGAIN, world::NodeState,
+    Command, Controller, ListedContainer, Records, controller::LIST_RETRY_DELAY, world::NodeState,
 };
 
 impl<R: Records> Controller<R> {
@@ -15,21 +15,21 @@ impl<R: Records> Controller<R> {
         let mut is_any_disconnected = false;
         for container in containers.iter().filter(|it| it.part != ContainerSlot::Init) {
             let key = &container.replica;
-            let Some(entry) = self.world.slots.get(key) else { continue };
+            let Some(entry) = self.state.entries.get(key) else { continue };
             let desired = entry.replica.wanted.as_ref();
             let target = desired.and_then(|desired| desired.target.as_ref().ok()).cloned();
-            let Some(target) = target.filter(|it| it.main_hash == container.seen.spec_hash) else {
+            let Some(target) = target.filter(|it| it.main_hash == container.observed.spec_hash) else {
                 continue;
             };
             let networks = if entry.replica.is_changing() {
                 Vec::new()
             } else {
-                self.world.left_networks(container, &target)
+                self.state.disconnected_networks(container, &target)
             };
             let disconnected = (!networks.is_empty()).then(|| {
                 format!("the container was disconnected from network `{}`", networks.join("`, `"))
             });
-            if let Some(entry) = self.world.slots.get_mut(key)
+            if let Some(entry) = self.state.entries.get_mut(key)
                 && entry.disconnected != disconnected
             {
                 entry.disconnected = disconnected;
@@ -39,37 +39,37 @@ impl<R: Records> Controller<R> {
                 continue;
             }
             is_any_disconnected = true;
-            self.commands.push(Command::Join {
+            self.commands.push(Command::Reconnect {
                 key: key.clone(),
-                container: container.seen.id.clone(),
+                container: container.observed.id.clone(),
                 spec: Box::new(target.rendered.main.clone()),
                 networks,
             });
         }
         if is_any_disconnected {
-            self.commands.push(Command::List(LIST_AGAIN));
+            self.commands.push(Command::List(LIST_RETRY_DELAY));
         }
     }
 
     /// Sets the networks whose bridge has disappeared. Replicas on them have no connectivity.
     pub fn networks_lost(&mut self, lost: &BTreeSet<ObjectKey>) {
-        if self.world.lost == *lost {
+        if self.state.lost_bridges == *lost {
             return;
         }
-        let changed: Vec<ObjectKey> = self.world.lost.symmetric_difference(lost).cloned().collect();
-        self.world.lost.clone_from(lost);
+        let changed: Vec<ObjectKey> = self.state.lost_bridges.symmetric_difference(lost).cloned().collect();
+        self.state.lost_bridges.clone_from(lost);
         for object in changed {
-            self.dirty.extend(self.world.affected_by(&object));
+            self.dirty.extend(self.state.affected_by(&object));
         }
     }
 }
 
 impl<R: Records> NodeState<R> {
     /// Returns the managed networks that a running container should be connected to but is not.
-    fn left_networks(&self, container: &ListedContainer, target: &RenderedTarget) -> Vec<String> {
+    fn disconnected_networks(&self, container: &ListedContainer, target: &RenderedTarget) -> Vec<String> {
         let mode = target.rendered.main.network_mode.as_str();
         let is_attachable = !matches!(mode, "host" | "none") && !mode.starts_with("container:");
-        if container.seen.state != EngineState::Running || !is_attachable {
+        if container.observed.state != EngineState::Running || !is_attachable {
             return Vec::new();
         }
         // With other drivers, a connected container may have no address.

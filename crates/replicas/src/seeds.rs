@@ -14,7 +14,7 @@ impl<R: Records> Controller<R> {
     /// Queues a sync of the replica's seeds, unless they were already synced for the current
     /// rendering.
     pub(crate) fn sync_seeds(&mut self, key: &ReplicaKey) {
-        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let Some(entry) = self.state.entries.get_mut(key) else { return };
         let Some(target) = entry.replica.wanted.as_ref().and_then(|it| it.target.as_ref().ok())
         else {
             return;
@@ -35,7 +35,7 @@ impl<R: Records> Controller<R> {
     /// unchanged. `None` means that the sync failed; it is retried when the replica is next
     /// reconciled.
     pub fn seeds_synced(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Option<Vec<String>>) {
-        let Some(entry) = self.world.slots.get_mut(key) else { return };
+        let Some(entry) = self.state.entries.get_mut(key) else { return };
         match warnings {
             None => entry.seeded = None,
             Some(warnings) if warnings.is_empty() => {}

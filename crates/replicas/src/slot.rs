@@ -23,9 +23,9 @@ pub(crate) struct ReplicaEntry {
     /// Status as last reported.
     pub(crate) reported: Option<ReplicaStatus>,
     /// The change counter at the last action or event. Container lists from before it are stale.
-    pub(crate) touched: u64,
+    pub(crate) changed_at: u64,
     /// The groups that contain its dependencies.
-    pub(crate) depends: BTreeSet<String>,
+    pub(crate) dependency_groups: BTreeSet<String>,
     /// Addresses of its containers, by id.
     pub(crate) addresses: BTreeMap<String, Addresses>,
     /// The addresses last published through
@@ -34,7 +34,7 @@ pub(crate) struct ReplicaEntry {
     /// Image digests, by container id.
     pub(crate) images: BTreeMap<String, Vec<String>>,
     /// Containers that the action in progress is stopping.
-    pub(crate) ending: BTreeSet<String>,
+    pub(crate) stopping: BTreeSet<String>,
     /// The status message for a running container that was disconnected from a network.
     pub(crate) disconnected: Option<String>,
     /// The target that its seeds were last synced with.
@@ -47,7 +47,7 @@ pub(crate) struct Rendering {
     pub(crate) used: BTreeSet<ObjectKey>,
     pub(crate) target: Result<Arc<RenderedTarget>, Reason>,
     /// The container's digest without image pinning; `None` if no image is pinned.
-    pub(crate) plain_hash: Option<String>,
+    pub(crate) unpinned_hash: Option<String>,
 }
 
 impl ReplicaEntry {
@@ -57,12 +57,12 @@ impl ReplicaEntry {
             rendering: None,
             wake_at: None,
             reported: None,
-            touched: 0,
-            depends: BTreeSet::new(),
+            changed_at: 0,
+            dependency_groups: BTreeSet::new(),
             addresses: BTreeMap::new(),
             published_addresses: BTreeMap::new(),
             images: BTreeMap::new(),
-            ending: BTreeSet::new(),
+            stopping: BTreeSet::new(),
             disconnected: None,
             seeded: None,
         }
@@ -74,14 +74,14 @@ impl ReplicaEntry {
         if self.replica.engine_down.is_some() {
             return;
         }
-        let serving = self.replica.serving().filter(|id| !self.ending.contains(*id));
+        let serving = self.replica.serving().filter(|id| !self.stopping.contains(*id));
         let addresses = serving.and_then(|id| self.addresses.get(id));
         self.replica.status.serving = addresses.cloned().unwrap_or_default();
     }
 
     /// Applies the observed state of a started container before the start's outcome arrives.
     pub(crate) fn started(&mut self, container: &ListedContainer) {
-        let observed = &container.seen;
+        let observed = &container.observed;
         self.set_addresses(&observed.id, container.addresses.clone());
         let main = self.replica.main.as_mut().filter(|main| main.id == observed.id);
         let is_starting = |state| matches!(state, EngineState::Created | EngineState::Running);
@@ -103,7 +103,7 @@ impl ReplicaEntry {
 }
 
 /// Returns the ids of the containers that an action stops.
-pub(crate) fn ended_by(action: &Action) -> BTreeSet<String> {
+pub(crate) fn stopped_by(action: &Action) -> BTreeSet<String> {
     match action {
         Action::Stop { id, .. } | Action::RemoveOld { id, .. } => BTreeSet::from([id.clone()]),
         Action::Remove { ids, .. } => ids.iter().cloned().collect(),

@@ -14,11 +14,11 @@ use crate::{
 
 impl<R: Records> NodeState<R> {
     /// Updates the desired state and volume locations in a replica's slot, if it has one.
-    pub(crate) fn refresh_wanted(&mut self, records: &R, key: &ReplicaKey) {
-        let desired = self.wanted(records, key);
-        let locations = self.located(key);
+    pub(crate) fn refresh_desired(&mut self, records: &R, key: &ReplicaKey) {
+        let desired = self.desired(records, key);
+        let locations = self.volume_locations(key);
         let is_stopped = self.is_stopped(key);
-        if let Some(entry) = self.slots.get_mut(key) {
+        if let Some(entry) = self.entries.get_mut(key) {
             entry.replica.wanted = desired;
             entry.replica.is_stopped = is_stopped;
             entry.replica.locations = locations;
@@ -26,7 +26,7 @@ impl<R: Records> NodeState<R> {
     }
 
     /// Returns this node's view of a replica's volume locations.
-    fn located(&self, key: &ReplicaKey) -> VolumeLocations {
+    fn volume_locations(&self, key: &ReplicaKey) -> VolumeLocations {
         let owner = key.object();
         let volumes = self.cluster.volumes(key);
         let of_replica = |uid: &str| {
@@ -42,45 +42,45 @@ impl<R: Records> NodeState<R> {
     }
 
     /// Returns whether the replica is assigned to this node.
-    pub(crate) fn is_wanted(&self, key: &ReplicaKey) -> bool {
+    pub(crate) fn is_assigned(&self, key: &ReplicaKey) -> bool {
         let Some(object) = self.object(&key.object()) else { return false };
         let assignment = self.cluster.assignments.get(key);
         assignment.is_some_and(|a| a.node == Some(self.node_id) && a.uid == object.uid)
     }
 
     /// Returns a desired state that leaves the replica untouched, for when the real one is unknown.
-    fn held(&self, key: &ReplicaKey, reason: Reason) -> Option<DesiredReplica> {
-        Some(self.slots.get(key)?.replica.unchanged(reason))
+    fn unchanged(&self, key: &ReplicaKey, reason: Reason) -> Option<DesiredReplica> {
+        Some(self.entries.get(key)?.replica.unchanged(reason))
     }
 
     /// Loads the definition of a generation unless it is current or already cached.
-    fn fetch(&mut self, records: &R, owner: &ObjectKey, generation: u64) {
+    fn load_generation(&mut self, records: &R, owner: &ObjectKey, generation: u64) {
         let is_current = self.object(owner).is_some_and(|it| it.generation == generation);
         let id = (owner.clone(), generation);
-        if is_current || self.former.contains_key(&id) {
+        if is_current || self.previous_generations.contains_key(&id) {
             return;
         }
         if let Some(object) = records.at_generation(owner, generation) {
-            self.former.insert(id, object);
+            self.previous_generations.insert(id, object);
         }
     }
 
     /// Returns an object at a generation, if it is current or cached.
     fn version(&self, owner: &ObjectKey, uid: &str, generation: u64) -> Option<&R::Object> {
         let current = self.objects.get(owner).filter(|it| R::view(it).generation == generation);
-        let found = current.or_else(|| self.former.get(&(owner.clone(), generation)))?;
+        let found = current.or_else(|| self.previous_generations.get(&(owner.clone(), generation)))?;
         (R::view(found).uid == uid).then_some(found)
     }
 
-    fn wanted(&mut self, records: &R, key: &ReplicaKey) -> Option<DesiredReplica> {
+    fn desired(&mut self, records: &R, key: &ReplicaKey) -> Option<DesiredReplica> {
         let owner = key.object();
         if self.unreadable.contains(&owner) {
-            return self.held(key, unreadable_object(&owner));
+            return self.unchanged(key, unreadable_object(&owner));
         }
         let uid = self.object(&owner)?.uid.to_owned();
         let assignment = self.cluster.assignments.get(key).filter(|a| a.uid == uid).cloned();
         if let Some(assignment) = &assignment {
-            self.fetch(records, &owner, assignment.generation);
+            self.load_generation(records, &owner, assignment.generation);
         }
         let assigned = assignment
             .as_ref()
@@ -91,30 +91,30 @@ impl<R: Records> NodeState<R> {
             current: self.object(&owner)?.containers()?,
             assignment: assignment.as_ref(),
             assigned,
-            others: &self.cluster.others(key),
+            others: &self.cluster.remote_statuses(key),
             volumes: &self.cluster.volumes(key),
-            runs_here: self.slots.get(key).is_some_and(|entry| entry.replica.is_running()),
+            runs_here: self.entries.get(key).is_some_and(|entry| entry.replica.is_running()),
         };
         let (generation, order, transfer) =
             match Desired::compute(&view, |node| self.cluster.name(node)) {
                 Desired::Absent => return None,
-                Desired::Unchanged(reason) => return self.held(key, reason),
+                Desired::Unchanged(reason) => return self.unchanged(key, reason),
                 Desired::Present { generation, order, transfer } => (generation, order, transfer),
             };
         let depends = assigned.map(|spec| spec.dependencies.clone()).unwrap_or_default();
         let target = self.target(records, key, &uid, generation)?;
         if let Ok(target) = &target {
-            self.note_needs(target);
+            self.record_needs(target);
         }
         let state = self.dependency_state(key, &depends, generation);
-        if let Some(entry) = self.slots.get_mut(key) {
-            entry.depends = depends.iter().map(|d| d.group.clone()).collect();
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.dependency_groups = depends.iter().map(|d| d.group.clone()).collect();
         }
         Some(DesiredReplica {
             generation,
             transfer,
-            missing: target.as_ref().ok().and_then(|target| self.missing(target)),
-            disconnected: target.as_ref().ok().and_then(|target| self.cut_off(key, target)),
+            missing: target.as_ref().ok().and_then(|target| self.missing_reason(target)),
+            disconnected: target.as_ref().ok().and_then(|target| self.disconnect_reason(key, target)),
             target,
             order,
             restart_token: self.restarts.get(key).cloned().unwrap_or_default(),
@@ -135,11 +135,11 @@ impl<R: Records> NodeState<R> {
             return DependencyState::Solved;
         }
         let id = (key.object(), generation);
-        if let Some(known) = self.waits.get(&id) {
+        if let Some(known) = self.dependency_states.get(&id) {
             return known.clone();
         }
         let found = dependencies(key, depends, self);
-        self.waits.insert(id, found.clone());
+        self.dependency_states.insert(id, found.clone());
         found
     }
 
@@ -151,7 +151,7 @@ impl<R: Records> NodeState<R> {
         uid: &str,
         generation: u64,
     ) -> Option<Result<Arc<RenderedTarget>, Reason>> {
-        let cached = self.slots.get(key).and_then(|entry| entry.rendering.as_ref());
+        let cached = self.entries.get(key).and_then(|entry| entry.rendering.as_ref());
         if let Some(cached) = cached
             && cached.uid == uid
             && cached.generation == generation
@@ -182,7 +182,7 @@ impl<R: Records> NodeState<R> {
             let (main_hash, init_hash) = digests(records, &rendered, restart);
             Arc::new(RenderedTarget { rendered, main_hash, init_hash })
         });
-        if let Some(entry) = self.slots.get_mut(key) {
+        if let Some(entry) = self.entries.get_mut(key) {
             if let Ok(target) = &target {
                 entry.replica.last_stop_timeout = Some(target.rendered.stop_timeout);
             }
@@ -193,20 +193,20 @@ impl<R: Records> NodeState<R> {
             }
             let uid = uid.to_owned();
             let target = target.clone();
-            entry.rendering = Some(Rendering { uid, generation, used, target, plain_hash: unpinned_hash });
+            entry.rendering = Some(Rendering { uid, generation, used, target, unpinned_hash });
         }
         Some(target)
     }
 
     /// Evicts the cached generations of an object that was deleted or recreated.
-    pub(crate) fn forget_former(&mut self, object: &ObjectKey) {
+    pub(crate) fn evict_generations(&mut self, object: &ObjectKey) {
         let uid = self.objects.get(object).map(|object| R::view(object).uid);
-        self.former.retain(|(key, _), cached| key != object || Some(R::view(cached).uid) == uid);
+        self.previous_generations.retain(|(key, _), cached| key != object || Some(R::view(cached).uid) == uid);
     }
 
     /// Records the volumes that this node must create and the overlay networks it needs a subnet
     /// in.
-    fn note_needs(&mut self, target: &RenderedTarget) {
+    fn record_needs(&mut self, target: &RenderedTarget) {
         for key in &target.rendered.needs {
             if key.kind == Kind::Volume && !self.needed_volumes.0.contains(key) {
                 self.needed_volumes.0.insert(key.clone());
@@ -214,25 +214,25 @@ impl<R: Records> NodeState<R> {
             }
             let spec = self.objects.get(key).map(|object| &R::view(object).definition.spec);
             if matches!(spec, Some(Spec::Network(it)) if it.is_overlay())
-                && !self.needed.0.contains(&key.name)
+                && !self.needed_networks.0.contains(&key.name)
             {
-                self.needed.0.insert(key.name.clone());
-                self.needed.1 = true;
+                self.needed_networks.0.insert(key.name.clone());
+                self.needed_networks.1 = true;
             }
         }
     }
 
     /// Returns the reason that the running container is disconnected from a network, if it is.
-    fn cut_off(&self, key: &ReplicaKey, target: &RenderedTarget) -> Option<Reason> {
-        let lost = target.rendered.needs.iter().find(|object| self.lost.contains(*object));
+    fn disconnect_reason(&self, key: &ReplicaKey, target: &RenderedTarget) -> Option<Reason> {
+        let lost = target.rendered.needs.iter().find(|object| self.lost_bridges.contains(*object));
         let lost = lost.map(|object| format!("the bridge of `{object}` is missing on the host"));
-        let disconnected = || self.slots.get(key)?.disconnected.clone();
+        let disconnected = || self.entries.get(key)?.disconnected.clone();
         let why = lost.or_else(disconnected)?;
         Some(Reason::new("NetworkLost", format!("{why}; reconnecting")))
     }
 
     /// Returns the reason that a required network or volume is missing, if one is.
-    fn missing(&self, target: &RenderedTarget) -> Option<Reason> {
+    fn missing_reason(&self, target: &RenderedTarget) -> Option<Reason> {
         target.rendered.needs.iter().find_map(|object| match self.infrastructure.get(object) {
             Some(Ok(())) => None,
             Some(Err(why)) => {

@@ -35,16 +35,16 @@ pub(crate) struct NodeState<R: Records> {
     /// Assignments and the statuses of other nodes.
     pub(crate) cluster: Cluster,
     /// Cached earlier generations that local replicas are or were assigned.
-    pub(crate) former: BTreeMap<(ObjectKey, u64), R::Object>,
-    pub(crate) slots: BTreeMap<ReplicaKey, ReplicaEntry>,
+    pub(crate) previous_generations: BTreeMap<(ObjectKey, u64), R::Object>,
+    pub(crate) entries: BTreeMap<ReplicaKey, ReplicaEntry>,
     /// Cached dependency states by object and generation. Cleared on every relevant change.
-    pub(crate) waits: BTreeMap<(ObjectKey, u64), DependencyState>,
+    pub(crate) dependency_states: BTreeMap<(ObjectKey, u64), DependencyState>,
     /// The state of networks and volumes.
     pub(crate) infrastructure: Infrastructure,
     /// Networks whose bridge has disappeared from the host.
-    pub(crate) lost: BTreeSet<ObjectKey>,
+    pub(crate) lost_bridges: BTreeSet<ObjectKey>,
     /// Names of the overlay networks that local replicas have needed, and whether the set changed.
-    pub(crate) needed: (BTreeSet<String>, bool),
+    pub(crate) needed_networks: (BTreeSet<String>, bool),
     /// `volume` objects that local replicas have needed, and whether any were added.
     pub(crate) needed_volumes: (BTreeSet<ObjectKey>, bool),
     /// The last keyspace revision applied.
@@ -98,12 +98,12 @@ impl<R: Records> NodeState<R> {
             restarts: BTreeMap::new(),
             stops: BTreeMap::new(),
             cluster: Cluster::new(node_id),
-            former: BTreeMap::new(),
-            slots: BTreeMap::new(),
-            waits: BTreeMap::new(),
+            previous_generations: BTreeMap::new(),
+            entries: BTreeMap::new(),
+            dependency_states: BTreeMap::new(),
             infrastructure: Infrastructure::new(),
-            lost: BTreeSet::new(),
-            needed: (BTreeSet::new(), false),
+            lost_bridges: BTreeSet::new(),
+            needed_networks: (BTreeSet::new(), false),
             needed_volumes: (BTreeSet::new(), false),
             revision: 0,
         }
@@ -126,8 +126,8 @@ impl<R: Records> NodeState<R> {
         self.unreadable.clear();
         self.restarts.clear();
         self.stops.clear();
-        self.former.clear();
-        self.waits.clear();
+        self.previous_generations.clear();
+        self.dependency_states.clear();
         for kv in kvs {
             if let Some(key) = keyspace::parse_object(&kv.key) {
                 match records.decode(kv) {
@@ -144,7 +144,7 @@ impl<R: Records> NodeState<R> {
             }
         }
         // Any object may have changed, so invalidate all renderings.
-        for entry in self.slots.values_mut() {
+        for entry in self.entries.values_mut() {
             entry.rendering = None;
             if !self.restarts.contains_key(&entry.replica.status.key) {
                 entry.replica.status.restart_token.clear();
@@ -157,14 +157,14 @@ impl<R: Records> NodeState<R> {
     pub(crate) fn load_statuses(&mut self, kvs: &[KeyValue]) {
         for kv in kvs {
             let Some((key, node)) = keyspace::parse_status(&kv.key) else { continue };
-            if node != self.node_id || self.slots.contains_key(&key) {
+            if node != self.node_id || self.entries.contains_key(&key) {
                 continue;
             }
             match serde_json::from_slice::<ReplicaStatus>(&kv.value) {
                 Ok(status) => {
                     let mut entry = ReplicaEntry::new(status.clone());
                     entry.reported = Some(status);
-                    self.slots.insert(key, entry);
+                    self.entries.insert(key, entry);
                 }
                 Err(error) => {
                     tracing::error!(key = %kv.key, %error, "cannot decode a replica status")
@@ -191,7 +191,7 @@ impl<R: Records> NodeState<R> {
 
     /// Returns all replicas that are assigned to this node or have a slot.
     pub(crate) fn all_replicas(&self) -> BTreeSet<ReplicaKey> {
-        let mut keys: BTreeSet<_> = self.slots.keys().cloned().collect();
+        let mut keys: BTreeSet<_> = self.entries.keys().cloned().collect();
         let local = self.cluster.assignments.iter().filter(|(_, a)| a.node == Some(self.node_id));
         keys.extend(local.map(|(key, _)| key.clone()));
         keys
@@ -208,7 +208,7 @@ impl<R: Records> NodeState<R> {
     fn status(&self, key: &ReplicaKey) -> Option<RemoteStatus> {
         let node = self.cluster.assignments.get(key)?.node?;
         if node == self.node_id {
-            return self.slots.get(key).map(|entry| RemoteStatus::from_status(&entry.replica.status));
+            return self.entries.get(key).map(|entry| RemoteStatus::from_status(&entry.replica.status));
         }
         self.cluster.status(key, node)
     }
@@ -220,7 +220,7 @@ impl<R: Records> NodeState<R> {
             keys.extend(self.replicas_of(object));
             keys.extend(self.dependents_of(&object.group));
         }
-        for (key, entry) in &self.slots {
+        for (key, entry) in &self.entries {
             let of_object = key.object() == *object;
             if of_object || entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
                 keys.insert(key.clone());
@@ -238,16 +238,16 @@ impl<R: Records> NodeState<R> {
                 ReplicaState::DependsChecking | ReplicaState::DependsFailed
             )
         };
-        self.slots
+        self.entries
             .iter()
-            .filter(|(_, entry)| is_waiting(entry) && entry.depends.contains(group))
+            .filter(|(_, entry)| is_waiting(entry) && entry.dependency_groups.contains(group))
             .map(|(key, _)| key.clone())
             .collect()
     }
 
     /// Invalidates the renderings that used `object`.
     pub(crate) fn forget_renderings(&mut self, object: &ObjectKey) {
-        for entry in self.slots.values_mut() {
+        for entry in self.entries.values_mut() {
             if entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
                 entry.rendering = None;
                 entry.replica.reset_backoff();
@@ -256,14 +256,14 @@ impl<R: Records> NodeState<R> {
     }
 
     /// Returns a replica's slot, creating it if needed, and whether it was created.
-    pub(crate) fn slot(&mut self, key: &ReplicaKey, now: Timestamp) -> (&mut ReplicaEntry, bool) {
-        let is_new = !self.slots.contains_key(key);
+    pub(crate) fn entry(&mut self, key: &ReplicaKey, now: Timestamp) -> (&mut ReplicaEntry, bool) {
+        let is_new = !self.entries.contains_key(key);
         if is_new {
             let mut status = ReplicaStatus::new(key.clone(), &self.node.name, self.node_id, now);
             // Ignore restart requests that predate the replica.
             status.restart_token = self.restarts.get(key).cloned().unwrap_or_default();
-            self.slots.insert(key.clone(), ReplicaEntry::new(status));
+            self.entries.insert(key.clone(), ReplicaEntry::new(status));
         }
-        (self.slots.get_mut(key).expect("inserted just now if it was not there"), is_new)
+        (self.entries.get_mut(key).expect("inserted just now if it was not there"), is_new)
     }
 }

@@ -306,7 +306,7 @@ fn a_container_that_nobody_wants_is_removed() {
     let found = ListedContainer {
         replica,
         part: ContainerSlot::Main,
-        seen: container("", EngineState::Running),
+        observed: container("", EngineState::Running),
         addresses: BTreeMap::new(),
         images: None,
     };

@@ -205,7 +205,7 @@ impl Agent {
             Some(ListedContainer {
                 replica,
                 part: ContainerSlot::classify(Role::Main, &container.name),
-                seen: container.seen.clone(),
+                observed: container.seen.clone(),
                 addresses: container.seen.is_running().then_some(address).into_iter().collect(),
                 images: None,
             })
@@ -253,8 +253,8 @@ impl Agent {
             }
             Command::FindVolumes { volumes, revision } => self.search = Some((volumes, revision)),
             // Networks are not simulated.
-            Command::Join { .. }
-            | Command::MakeRoutes(_)
+            Command::Reconnect { .. }
+            | Command::InstallRoutes(_)
             | Command::ForgetRoutes(_)
             | Command::SyncSeeds { .. }
             | Command::UpdateInfrastructure

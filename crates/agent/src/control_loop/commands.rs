@@ -34,11 +34,11 @@ impl ControlLoop {
                 // If the reporter has exited, the next report logs it.
                 let _ = self.deps.reports.send(Item::Settled(revision));
             }
-            Command::Join { key, container, spec, networks } => {
+            Command::Reconnect { key, container, spec, networks } => {
                 self.reconnect(key, container, *spec, networks);
             }
             Command::SyncSeeds { key, spec } => self.sync_seeds(key, *spec),
-            Command::MakeRoutes(container) => {
+            Command::InstallRoutes(container) => {
                 self.deps.routes.check(&self.deps.engine, &container);
             }
             Command::ForgetRoutes(container) => self.deps.routes.forget(&container),

@@ -94,7 +94,7 @@ impl ControlLoop {
         Some(ListedContainer {
             replica: owner.replica.clone(),
             part: ContainerSlot::classify(role, &container.name),
-            seen: observed_container(container),
+            observed: observed_container(container),
             addresses: addresses.map(|(network, ip)| (network.clone(), ip.to_string())).collect(),
             images: self.images.digests(&container.image_id),
         })
@@ -135,7 +135,7 @@ impl ControlLoop {
 
     /// Releases the claims on a removed volume, so that it no longer pins replicas to this node.
     fn volume_removed(&self, name: &str) {
-        let replicas = self.controller.with_volume(name);
+        let replicas = self.controller.replicas_with_volume(name);
         if replicas.is_empty() {
             return;
         }
