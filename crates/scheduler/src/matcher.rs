@@ -63,14 +63,14 @@ fn glob(parts: &[String], text: &str) -> bool {
 
 /// A compiled node constraint.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeTest {
+pub(crate) struct NodeConstraint {
     /// The display text.
     pub(crate) text: String,
     pub(crate) soft: bool,
     constraint: Option<(Constraint, Pattern)>,
 }
 
-impl NodeTest {
+impl NodeConstraint {
     pub(crate) fn new(constraint: Constraint) -> Self {
         let pattern = match (&constraint.attribute, &constraint.value) {
             (Attribute::PlatformArch, Value::Text(arch)) => Pattern::text(platform_arch(arch)),
@@ -251,7 +251,7 @@ pub(crate) struct AffinityMatcher {
     pub(crate) text: String,
     pub(crate) anti: bool,
     pub(crate) soft: bool,
-    what: TargetKind,
+    target: TargetKind,
 }
 
 #[derive(Debug, Clone)]
@@ -285,16 +285,16 @@ impl AffinityMatcher {
             AffinityTarget::Object { group, name } => TargetKind::Object(group, name),
             AffinityTarget::Label { key, value } => TargetKind::Label(key, Pattern::new(&value)),
         };
-        Self { text, anti: affinity.anti, soft: affinity.soft, what }
+        Self { text, anti: affinity.anti, soft: affinity.soft, target: what }
     }
 
     /// Creates a target that nothing satisfies, for an unparsable affinity.
     pub(crate) fn never(text: &str) -> Self {
-        Self { text: text.to_owned(), anti: false, soft: false, what: TargetKind::Never }
+        Self { text: text.to_owned(), anti: false, soft: false, target: TargetKind::Never }
     }
 
     pub(crate) fn lookup(&self) -> Lookup<'_> {
-        match &self.what {
+        match &self.target {
             TargetKind::Object(group, name) => Lookup::Object(group, name),
             TargetKind::Label(key, _) => Lookup::Label(key),
             TargetKind::Objects(..) => Lookup::All,
@@ -308,7 +308,7 @@ impl AffinityMatcher {
         name: &str,
         labels: &BTreeMap<String, String>,
     ) -> bool {
-        match &self.what {
+        match &self.target {
             TargetKind::Object(g, n) => g == group && n == name,
             TargetKind::Objects(g, n) => g.matches(group) && n.matches(name),
             TargetKind::Label(key, value) => labels.get(key).is_some_and(|it| value.matches(it)),
@@ -342,7 +342,7 @@ mod tests {
 
     #[track_caller]
     fn check(text: &str, expected: bool) {
-        let test = NodeTest::new(text.parse().unwrap());
+        let test = NodeConstraint::new(text.parse().unwrap());
         assert_eq!(test.holds(&node()), expected, "{text}");
     }
 

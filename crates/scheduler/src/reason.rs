@@ -7,33 +7,33 @@ use smr_model::{Bytes, Cpus, Protocol};
 use crate::{explanation::Refused, rules::Rules};
 
 /// Maximum length of a reason, in bytes.
-const LONGEST: usize = 400;
+const MAX_REASON_BYTES: usize = 400;
 /// Maximum number of distinct rejections named in a reason.
-const KINDS: usize = 6;
+const MAX_LISTED_REFUSALS: usize = 6;
 
 /// The reason a node is rejected, in filter order. Kept small because it is created in a hot path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Refusal {
     /// The node is not among those that the definition allows.
-    Elsewhere,
+    NotAllowed,
     /// The node is no longer a member.
     Removed,
     Down,
     Drained,
     Paused,
-    Engine,
+    EngineDown,
     /// The constraint at this index fails.
     Constraint(u16),
     Platform,
     /// The replica's data is on this other node.
-    Data(u64),
+    DataElsewhere(u64),
     /// The affinity at this index fails.
     Affinity(u16),
     /// A replica on the node has an anti-affinity to this one.
-    Guarded,
+    AntiAffinity,
     MaxPerNode,
     /// A process outside the cluster holds a required host port.
-    Foreign,
+    ForeignPort,
     Port(Protocol, u16),
     Cpu {
         free: u64,
@@ -47,15 +47,15 @@ impl Refusal {
     fn filter(self) -> &'static str {
         match self {
             Self::Removed | Self::Down => "health",
-            Self::Engine => "engine",
+            Self::EngineDown => "engine",
             Self::Drained | Self::Paused => "availability",
-            Self::Elsewhere => "spread",
+            Self::NotAllowed => "spread",
             Self::Constraint(_) => "constraint",
             Self::Platform => "platform",
-            Self::Data(_) => "volume",
-            Self::Affinity(_) | Self::Guarded => "affinity",
+            Self::DataElsewhere(_) => "volume",
+            Self::Affinity(_) | Self::AntiAffinity => "affinity",
             Self::MaxPerNode => "maxPerNode",
-            Self::Foreign | Self::Port(..) => "port",
+            Self::ForeignPort | Self::Port(..) => "port",
             Self::Cpu { .. } => "cpu",
             Self::Memory { .. } => "memory",
         }
@@ -89,14 +89,14 @@ pub(crate) struct RefusalFormatter<'a> {
 
 impl RefusalFormatter<'_> {
     /// Formats one rejection of one node.
-    pub(crate) fn refused(&self, refusal: Refusal) -> Refused {
+    pub(crate) fn describe(&self, refusal: Refusal) -> Refused {
         let message = self.predicate(refusal, true, refusal.free());
         Refused { filter: refusal.filter().to_owned(), message }
     }
 
     /// Summarizes each node's first rejection, for example `3 nodes: 2 have port 80 taken, 1 lacks
     /// memory (need 10 GiB, free 2 GiB)`.
-    pub(crate) fn counted(&self, refusals: &[Refusal]) -> String {
+    pub(crate) fn summarize(&self, refusals: &[Refusal]) -> String {
         let mut counts: BTreeMap<Refusal, (usize, u64)> = BTreeMap::new();
         for refusal in refusals {
             let entry = counts.entry(refusal.group()).or_default();
@@ -106,7 +106,7 @@ impl RefusalFormatter<'_> {
         let mut counts: Vec<_> = counts.into_iter().collect();
         // Most frequent first, and nodes that were never candidates last.
         counts.sort_by_key(|(refusal, (count, _))| {
-            (*refusal == Refusal::Elsewhere, usize::MAX - count, *refusal)
+            (*refusal == Refusal::NotAllowed, usize::MAX - count, *refusal)
         });
         let total = refusals.len();
         let mut text = match total {
@@ -117,7 +117,7 @@ impl RefusalFormatter<'_> {
         let kinds = counts.len();
         for (position, (refusal, (count, free))) in counts.into_iter().enumerate() {
             let what = format!("{count} {}", self.predicate(refusal, count == 1, free));
-            if position == KINDS || text.len() + what.len() + 2 > LONGEST {
+            if position == MAX_LISTED_REFUSALS || text.len() + what.len() + 2 > MAX_REASON_BYTES {
                 let comma = if position > 0 { ", " } else { "" };
                 text.push_str(&format!("{comma}and {} more reasons", kinds - position));
                 break;
@@ -137,10 +137,10 @@ impl RefusalFormatter<'_> {
         match refusal {
             Refusal::Removed => format!("{is} no longer in the cluster"),
             Refusal::Down => format!("{is} down"),
-            Refusal::Engine => format!("{has} an unreachable engine"),
+            Refusal::EngineDown => format!("{has} an unreachable engine"),
             Refusal::Drained => format!("{is} drained"),
             Refusal::Paused => format!("{is} paused"),
-            Refusal::Elsewhere => match &self.rules.mode {
+            Refusal::NotAllowed => match &self.rules.mode {
                 crate::rules::Mode::Home => format!(
                     "{is} not the node it was applied at ({}; `spread: uniform` uses all nodes)",
                     self.origin
@@ -149,29 +149,29 @@ impl RefusalFormatter<'_> {
                 _ => format!("{is} not its assigned node"),
             },
             Refusal::Constraint(position) => {
-                let test = self.rules.tests.get(usize::from(position));
+                let test = self.rules.constraints.get(usize::from(position));
                 let text = test.map_or("", |it| it.text.as_str());
-                format!("{} not match `{}`", does_not(singular), short(text))
+                format!("{} not match `{}`", does_or_do(singular), truncate(text))
             }
             Refusal::Platform => {
-                format!("{is} not {}", short(&self.rules.platforms.join(" or ")))
+                format!("{is} not {}", truncate(&self.rules.platforms.join(" or ")))
             }
-            Refusal::Data(node) => format!("{} not have its data (on node {node})", does_not(singular)),
+            Refusal::DataElsewhere(node) => format!("{} not have its data (on node {node})", does_or_do(singular)),
             Refusal::Affinity(position) => {
                 let target = self.rules.affinity.get(usize::from(position));
                 let text = target.map_or("", |it| it.text.as_str());
                 if target.is_some_and(|it| it.anti) {
-                    format!("{} `{}`", does("run"), short(text))
+                    format!("{} `{}`", does("run"), truncate(text))
                 } else {
-                    format!("{} not run `{}`", does_not(singular), short(text))
+                    format!("{} not run `{}`", does_or_do(singular), truncate(text))
                 }
             }
-            Refusal::Guarded => format!("{} a replica with anti-affinity to it", does("run")),
+            Refusal::AntiAffinity => format!("{} a replica with anti-affinity to it", does("run")),
             Refusal::MaxPerNode => {
                 let limit = self.rules.max_per_node.unwrap_or_default();
                 format!("{has} reached the limit of {limit} per node")
             }
-            Refusal::Foreign => format!("{has} the host port in use by another program"),
+            Refusal::ForeignPort => format!("{has} the host port in use by another program"),
             Refusal::Port(protocol, port) => match protocol {
                 Protocol::Tcp => format!("{has} port {port} in use"),
                 other => format!("{has} port {port}/{} in use", other.as_str()),
@@ -181,14 +181,14 @@ impl RefusalFormatter<'_> {
                 format!("{} CPU (need {need}, {}free {free})", does("lack"), at_most(singular))
             }
             Refusal::Memory { .. } => {
-                let (need, free) = (size(self.memory), size(free));
+                let (need, free) = (format_size(self.memory), format_size(free));
                 format!("{} memory (need {need}, {}free {free})", does("lack"), at_most(singular))
             }
         }
     }
 }
 
-fn does_not(singular: bool) -> &'static str {
+fn does_or_do(singular: bool) -> &'static str {
     if singular { "does" } else { "do" }
 }
 
@@ -197,7 +197,7 @@ fn at_most(singular: bool) -> &'static str {
 }
 
 /// Formats a size with at most one decimal.
-fn size(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     for (shift, unit) in [(30, "GiB"), (20, "MiB"), (10, "KiB")] {
         if bytes >> shift > 0 {
             if bytes.is_multiple_of(1 << shift) {
@@ -212,7 +212,7 @@ fn size(bytes: u64) -> String {
 }
 
 /// Truncates a text to 60 characters.
-fn short(text: &str) -> String {
+fn truncate(text: &str) -> String {
     match text.char_indices().nth(60) {
         Some((at, _)) => format!("{}...", &text[..at]),
         None => text.to_owned(),

@@ -9,7 +9,7 @@ use smr_model::{
     spec::{ContainersSpec, Placement, Reschedule, SpreadKind, Strategy, VolumeType},
 };
 
-use crate::matcher::{AffinityMatcher, NodeTest};
+use crate::matcher::{AffinityMatcher, NodeConstraint};
 
 /// A host port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,8 +88,8 @@ pub(crate) struct Rules {
     pub(crate) mode: Mode,
     pub(crate) request: Request,
     /// Constraints that depend only on the node. `tests_key` is their cache key.
-    pub(crate) tests: Vec<NodeTest>,
-    pub(crate) tests_key: String,
+    pub(crate) constraints: Vec<NodeConstraint>,
+    pub(crate) constraints_key: String,
     pub(crate) platforms: Vec<String>,
     /// Networks named without a group, which may exist on some engines only.
     pub(crate) external_networks: Vec<String>,
@@ -103,7 +103,7 @@ pub(crate) struct Rules {
 }
 
 /// Maximum number of `spreadOver` levels, limited by the bits in a score.
-const LEVELS: usize = 4;
+const MAX_SPREAD_LEVELS: usize = 4;
 
 /// Returns whether a definition names no nodes or placement, so that its replicas run on the node
 /// it was applied at.
@@ -130,9 +130,9 @@ impl Rules {
             _ => Mode::Home,
         };
         let tests = placement.constraints.iter().map(|text| match text.parse::<Constraint>() {
-            Ok(constraint) => NodeTest::new(constraint),
+            Ok(constraint) => NodeConstraint::new(constraint),
             // Validation rejects this on apply. If it is stored anyway, it must not be ignored.
-            Err(_) => NodeTest::never(text),
+            Err(_) => NodeConstraint::never(text),
         });
         let affinity = placement.affinity.iter().map(|text| match text.parse::<Affinity>() {
             Ok(affinity) => AffinityMatcher::new(affinity),
@@ -144,8 +144,8 @@ impl Rules {
             replicas: spec.replica_count(),
             mode,
             request: Request::from_spec(spec),
-            tests: tests.collect(),
-            tests_key: format!(
+            constraints: tests.collect(),
+            constraints_key: format!(
                 "{:?}{:?}{external_networks:?}",
                 placement.constraints, placement.platforms
             ),
@@ -156,7 +156,7 @@ impl Rules {
                 .spread_over
                 .iter()
                 .filter_map(|text| Attribute::parse(text).ok())
-                .take(LEVELS)
+                .take(MAX_SPREAD_LEVELS)
                 .collect(),
             max_per_node: placement.max_per_node.filter(|limit| *limit > 0),
             reschedule: spec.reschedule,

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use smr_model::{Availability, Health, ReplicaKey};
 
 use self::{
-    jobs::{Jobs, ReplicaEntry},
+    jobs::{WorkloadTable, ReplicaEntry},
     nodes::Nodes,
     view::Cache,
 };
@@ -35,7 +35,7 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub struct Scheduler {
     nodes: Nodes,
-    jobs: Jobs,
+    workloads: WorkloadTable,
     /// Objects that need scheduling.
     dirty: BTreeSet<u32>,
     /// Objects with a pending or waiting replica.
@@ -45,7 +45,7 @@ pub struct Scheduler {
     /// Grace period deadlines, with their objects.
     timers: BTreeSet<(Timestamp, u32)>,
     /// Removed replicas that have not been reported yet.
-    gone: BTreeSet<ReplicaKey>,
+    removed: BTreeSet<ReplicaKey>,
     cache: Cache,
 }
 
@@ -97,26 +97,26 @@ impl Scheduler {
         if self.nodes.info(at).map(static_fields) != node.as_ref().map(static_fields) {
             self.cache.clear();
         }
-        self.cache.forget_open();
+        self.cache.clear_eligible();
         self.nodes.set(at, node);
-        self.dirty.extend(self.nodes.slots[at as usize].replicas.iter().map(|(entry, _)| *entry));
-        self.dirty.extend(&self.jobs.global);
+        self.dirty.extend(self.nodes.entries[at as usize].replicas.iter().map(|(entry, _)| *entry));
+        self.dirty.extend(&self.workloads.global);
         self.retry_unsettled = true;
     }
 
     /// Adds or replaces an object and the assignments of its replicas.
     pub fn set_workload(&mut self, mut workload: Workload) {
         let before = self
-            .jobs
+            .workloads
             .find(&workload.group, &workload.name)
-            .map(|at| self.take_job(at))
+            .map(|at| self.take_workload(at))
             .unwrap_or_default();
         let mut previous: BTreeMap<u32, ReplicaEntry> =
             before.into_iter().map(|item| (item.index, item)).collect();
         let mut replicas = std::mem::take(&mut workload.replicas);
         replicas.sort_by_key(|replica| replica.index);
         replicas.dedup_by_key(|replica| replica.index);
-        let at = self.jobs.insert(workload);
+        let at = self.workloads.insert(workload);
         for (position, replica) in replicas.into_iter().enumerate() {
             let (mut item, node) = ReplicaEntry::new(replica);
             // Keep the previous decision as long as it matches the actual assignment.
@@ -125,37 +125,37 @@ impl Scheduler {
                 .and_then(|before| before.decision)
                 .filter(|decision| decision.node() == node);
             item.node = node.map(|node| self.nodes.position(node));
-            let Some(entry) = self.jobs.get_mut(at) else { continue };
+            let Some(entry) = self.workloads.get_mut(at) else { continue };
             entry.items.push(item);
             let item = &entry.items[position];
             if let Some(node) = item.node {
                 self.nodes.add(node, (at, position as u32), entry.request(item));
-                self.nodes.begin_making(node, &item.makes);
+                self.nodes.begin_creating(node, &item.makes);
             }
         }
-        let Some(entry) = self.jobs.get(at) else { return };
+        let Some(entry) = self.workloads.get(at) else { return };
         let dropped = previous.into_values().filter(|item| item.decision.is_some());
-        self.gone.extend(dropped.map(|item| entry.key(&item)));
+        self.removed.extend(dropped.map(|item| entry.key(&item)));
         self.dirty.insert(at);
         self.retry_unsettled = true;
     }
 
     /// Removes an object and its replicas.
     pub fn remove_workload(&mut self, group: &str, name: &str) {
-        let Some(at) = self.jobs.find(group, name) else { return };
-        for item in self.take_job(at) {
-            self.gone.insert(ReplicaKey::new(group, name, item.index));
+        let Some(at) = self.workloads.find(group, name) else { return };
+        for item in self.take_workload(at) {
+            self.removed.insert(ReplicaKey::new(group, name, item.index));
         }
         self.retry_unsettled = true;
     }
 
     /// Removes an object, releases its replicas' reservations and returns the replicas.
-    fn take_job(&mut self, at: u32) -> Vec<ReplicaEntry> {
-        let Some(entry) = self.jobs.remove(at) else { return Vec::new() };
+    fn take_workload(&mut self, at: u32) -> Vec<ReplicaEntry> {
+        let Some(entry) = self.workloads.remove(at) else { return Vec::new() };
         for (position, item) in entry.items.iter().enumerate() {
             if let Some(node) = item.node {
                 self.nodes.remove(node, (at, position as u32), entry.request(item));
-                self.nodes.end_making(node, &item.makes);
+                self.nodes.end_creating(node, &item.makes);
             }
         }
         self.dirty.remove(&at);
@@ -168,19 +168,19 @@ impl Scheduler {
 
     /// Returns the node on which a replica is creating one of these volumes.
     pub fn node_creating_volumes(&self, volumes: &[String]) -> Option<u64> {
-        self.nodes.maker(volumes)
+        self.nodes.creating_node(volumes)
     }
 
     /// Returns the last decision for a replica.
     pub fn decision(&self, key: &ReplicaKey) -> Option<&Decision> {
-        let entry = self.jobs.get(self.jobs.find(&key.group, &key.name)?)?;
+        let entry = self.workloads.get(self.workloads.find(&key.group, &key.name)?)?;
         let at = entry.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
         entry.items[at].decision.as_ref()
     }
 
     /// Returns the last decisions for all replicas.
     pub fn placement(&self) -> Placement {
-        let jobs = self.jobs.positions().filter_map(|at| self.jobs.get(at));
+        let jobs = self.workloads.positions().filter_map(|at| self.workloads.get(at));
         let decisions = jobs.flat_map(|entry| {
             entry.items.iter().filter_map(|item| Some((entry.key(item), item.decision.clone()?)))
         });
@@ -196,11 +196,11 @@ impl Scheduler {
     /// Returns the sorted replicas on a node.
     pub fn replicas_on(&self, node: u64) -> Vec<ReplicaKey> {
         let Some(at) = self.nodes.find(node) else { return Vec::new() };
-        let refs = &self.nodes.slots[at as usize].replicas;
+        let refs = &self.nodes.entries[at as usize].replicas;
         let mut keys: Vec<ReplicaKey> = refs
             .iter()
             .filter_map(|(entry, position)| {
-                let entry = self.jobs.get(*entry)?;
+                let entry = self.workloads.get(*entry)?;
                 Some(entry.key(entry.items.get(*position as usize)?))
             })
             .collect();

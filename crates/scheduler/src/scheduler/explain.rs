@@ -14,11 +14,11 @@ impl Scheduler {
     /// replica.
     pub fn explain(&self, key: &ReplicaKey) -> Option<Explanation> {
         let mut copy = self.clone_without(key)?;
-        let at = copy.jobs.find(&key.group, &key.name)?;
-        let entry = copy.jobs.get(at)?;
+        let at = copy.workloads.find(&key.group, &key.name)?;
+        let entry = copy.workloads.get(at)?;
         let position = entry.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
         let item = &entry.items[position];
-        let evaluator = NodeEvaluator::new(&copy.nodes, &copy.jobs, at, entry, &mut copy.cache);
+        let evaluator = NodeEvaluator::new(&copy.nodes, &copy.workloads, at, entry, &mut copy.cache);
         let decision = item.decision.as_ref();
         let chosen = decision.and_then(|it| it.node());
         let rules = &entry.workload.rules;
@@ -39,15 +39,15 @@ impl Scheduler {
                 id: info.id,
                 name: info.name.clone(),
                 chosen: staying,
-                refused: refusals.into_iter().map(|it| formatter.refused(it)).collect(),
+                refused: refusals.into_iter().map(|it| formatter.describe(it)).collect(),
                 score: score.map_or_else(String::new, |score| {
                     let share = load.reserved_with(entry.request(item)) / 20_000;
-                    let preferences = match score.broken {
+                    let preferences = match score.violations {
                         0 => String::new(),
                         1 => "1 preference not met, ".to_owned(),
                         n => format!("{n} preferences not met, "),
                     };
-                    let own = evaluator.own[node as usize];
+                    let own = evaluator.own_replicas[node as usize];
                     format!(
                         "{preferences}{own} of this workload's other replicas, {} replicas in total, {share} % \
                          reserved",
@@ -69,8 +69,8 @@ impl Scheduler {
 
     /// Returns a copy of the scheduler in which the replica is not counted.
     fn clone_without(&self, key: &ReplicaKey) -> Option<Self> {
-        let at = self.jobs.find(&key.group, &key.name)?;
-        let items = &self.jobs.get(at)?.items;
+        let at = self.workloads.find(&key.group, &key.name)?;
+        let items = &self.workloads.get(at)?.items;
         let position = items.binary_search_by_key(&key.index, |item| item.index).ok()?;
         let mut copy = self.clone();
         copy.uncount((at, position as u32));

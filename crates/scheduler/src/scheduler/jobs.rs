@@ -17,7 +17,7 @@ pub(super) struct WorkloadEntry {
     pub(super) workload: Workload,
     pub(super) items: Vec<ReplicaEntry>,
     /// Data locations of scaled-down replicas, by index, in case they are scaled up again.
-    pub(super) data: BTreeMap<u32, u64>,
+    pub(super) scaled_down_data: BTreeMap<u32, u64>,
     /// The seed for the `random` strategy.
     pub(super) seed: u64,
 }
@@ -81,20 +81,20 @@ impl ReplicaEntry {
 
 /// All objects, by position. Positions are reused.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Jobs {
+pub(super) struct WorkloadTable {
     slots: Vec<Option<WorkloadEntry>>,
     free: BTreeSet<u32>,
     /// Positions, by group and name.
     by_key: BTreeMap<String, BTreeMap<String, u32>>,
     by_label: BTreeMap<String, BTreeSet<u32>>,
     /// Objects with a hard anti-affinity to other objects, indexed by their target.
-    guards_of_object: BTreeMap<(String, String), BTreeSet<u32>>,
-    guards_of_label: BTreeMap<String, BTreeSet<u32>>,
-    guards_of_all: BTreeSet<u32>,
+    anti_by_object: BTreeMap<(String, String), BTreeSet<u32>>,
+    anti_by_label: BTreeMap<String, BTreeSet<u32>>,
+    anti_wildcard: BTreeSet<u32>,
     pub(super) global: BTreeSet<u32>,
 }
 
-impl Jobs {
+impl WorkloadTable {
     pub(super) fn find(&self, group: &str, name: &str) -> Option<u32> {
         self.by_key.get(group)?.get(name).copied()
     }
@@ -147,17 +147,17 @@ impl Jobs {
         for label in workload.labels.keys() {
             self.by_label.entry(label.clone()).or_default().insert(at);
         }
-        for target in guards(&workload) {
+        for target in hard_anti_affinities(&workload) {
             match target.lookup() {
                 Lookup::Object(group, name) => {
                     let key = (group.to_owned(), name.to_owned());
-                    self.guards_of_object.entry(key).or_default().insert(at);
+                    self.anti_by_object.entry(key).or_default().insert(at);
                 }
                 Lookup::Label(label) => {
-                    self.guards_of_label.entry(label.to_owned()).or_default().insert(at);
+                    self.anti_by_label.entry(label.to_owned()).or_default().insert(at);
                 }
                 Lookup::All => {
-                    self.guards_of_all.insert(at);
+                    self.anti_wildcard.insert(at);
                 }
                 Lookup::Nothing => {}
             }
@@ -167,7 +167,7 @@ impl Jobs {
         }
         let seed = seed(&workload.group, &workload.name);
         self.slots[at as usize] =
-            Some(WorkloadEntry { workload, items: Vec::new(), data: BTreeMap::new(), seed });
+            Some(WorkloadEntry { workload, items: Vec::new(), scaled_down_data: BTreeMap::new(), seed });
         at
     }
 
@@ -176,7 +176,7 @@ impl Jobs {
         let workload = &entry.workload;
         self.free.insert(at);
         self.global.remove(&at);
-        self.guards_of_all.remove(&at);
+        self.anti_wildcard.remove(&at);
         if let Some(of_group) = self.by_key.get_mut(&workload.group) {
             of_group.remove(&workload.name);
             if of_group.is_empty() {
@@ -186,14 +186,14 @@ impl Jobs {
         for label in workload.labels.keys() {
             forget(&mut self.by_label, label, at);
         }
-        for target in guards(workload) {
+        for target in hard_anti_affinities(workload) {
             match target.lookup() {
                 Lookup::Object(group, name) => {
                     let key = (group.to_owned(), name.to_owned());
-                    forget(&mut self.guards_of_object, &key, at);
+                    forget(&mut self.anti_by_object, &key, at);
                 }
                 Lookup::Label(label) => {
-                    forget(&mut self.guards_of_label, &label.to_owned(), at);
+                    forget(&mut self.anti_by_label, &label.to_owned(), at);
                 }
                 Lookup::All | Lookup::Nothing => {}
             }
@@ -224,19 +224,19 @@ impl Jobs {
     pub(super) fn anti_affine_to(&self, at: u32) -> BTreeSet<u32> {
         let Some(entry) = self.get(at) else { return BTreeSet::new() };
         let it = &entry.workload;
-        if self.guards_of_object.is_empty()
-            && self.guards_of_label.is_empty()
-            && self.guards_of_all.is_empty()
+        if self.anti_by_object.is_empty()
+            && self.anti_by_label.is_empty()
+            && self.anti_wildcard.is_empty()
         {
             return BTreeSet::new();
         }
-        let by_object = self.guards_of_object.get(&(it.group.clone(), it.name.clone()));
-        let by_label = it.labels.keys().filter_map(|label| self.guards_of_label.get(label));
-        let candidates = by_object.into_iter().chain(by_label).chain([&self.guards_of_all]).flatten();
+        let by_object = self.anti_by_object.get(&(it.group.clone(), it.name.clone()));
+        let by_label = it.labels.keys().filter_map(|label| self.anti_by_label.get(label));
+        let candidates = by_object.into_iter().chain(by_label).chain([&self.anti_wildcard]).flatten();
         let is_anti_affine = |other: &u32| {
             *other != at
                 && self.get(*other).is_some_and(|other| {
-                    guards(&other.workload)
+                    hard_anti_affinities(&other.workload)
                         .any(|target| target.matches(&it.group, &it.name, &it.labels))
                 })
         };
@@ -245,7 +245,7 @@ impl Jobs {
 }
 
 /// Returns an object's hard anti-affinities, except those that target only itself.
-fn guards(workload: &Workload) -> impl Iterator<Item = &AffinityMatcher> {
+fn hard_anti_affinities(workload: &Workload) -> impl Iterator<Item = &AffinityMatcher> {
     workload.rules.affinity.iter().filter(move |target| {
         let itself = matches!(
             target.lookup(),

@@ -21,12 +21,12 @@ pub(super) type ReplicaRef = (u32, u32);
 pub(super) struct Nodes {
     /// The data read for every placement, stored contiguously for cache locality.
     pub(super) loads: Vec<Load>,
-    pub(super) slots: Vec<Slot>,
+    pub(super) entries: Vec<NodeEntry>,
     /// The nodes that accept new replicas, sorted by reserved share.
     pub(super) order: LoadIndex,
     by_id: BTreeMap<u64, u32>,
     /// For each volume being created, the number of replicas creating it, by node.
-    making: BTreeMap<String, BTreeMap<u32, u32>>,
+    creating: BTreeMap<String, BTreeMap<u32, u32>>,
 }
 
 /// A node's capacity and reservations.
@@ -46,7 +46,7 @@ pub(super) struct Load {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Slot {
+pub(super) struct NodeEntry {
     /// `None` if the node is not a member.
     pub(super) info: Option<Node>,
     pub(super) replicas: BTreeSet<ReplicaRef>,
@@ -59,7 +59,7 @@ impl Nodes {
         let next = self.loads.len() as u32;
         *self.by_id.entry(id).or_insert_with(|| {
             self.loads.push(Load { id, ..Load::default() });
-            self.slots.push(Slot::default());
+            self.entries.push(NodeEntry::default());
             next
         })
     }
@@ -70,7 +70,7 @@ impl Nodes {
 
     /// Returns the positions of all members, sorted by id.
     pub(super) fn members(&self) -> impl Iterator<Item = u32> {
-        self.by_id.values().copied().filter(|at| self.slots[*at as usize].info.is_some())
+        self.by_id.values().copied().filter(|at| self.entries[*at as usize].info.is_some())
     }
 
     pub(super) fn id(&self, at: u32) -> u64 {
@@ -78,7 +78,7 @@ impl Nodes {
     }
 
     pub(super) fn info(&self, at: u32) -> Option<&Node> {
-        self.slots[at as usize].info.as_ref()
+        self.entries[at as usize].info.as_ref()
     }
 
     pub(super) fn set(&mut self, at: u32, info: Option<Node>) {
@@ -96,11 +96,11 @@ impl Nodes {
         if load.accepts {
             self.order.insert(at, load);
         }
-        self.slots[at as usize].info = info;
+        self.entries[at as usize].info = info;
     }
 
     pub(super) fn add(&mut self, at: u32, replica: ReplicaRef, request: &Request) {
-        let (load, state) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
+        let (load, state) = (&mut self.loads[at as usize], &mut self.entries[at as usize]);
         if !state.replicas.insert(replica) {
             return;
         }
@@ -117,7 +117,7 @@ impl Nodes {
     }
 
     pub(super) fn remove(&mut self, at: u32, replica: ReplicaRef, request: &Request) {
-        let (load, state) = (&mut self.loads[at as usize], &mut self.slots[at as usize]);
+        let (load, state) = (&mut self.loads[at as usize], &mut self.entries[at as usize]);
         if !state.replicas.remove(&replica) {
             return;
         }
@@ -142,16 +142,16 @@ impl Nodes {
     }
 
     /// Records that a replica on this node is creating these volumes.
-    pub(super) fn begin_making(&mut self, at: u32, volumes: &[String]) {
+    pub(super) fn begin_creating(&mut self, at: u32, volumes: &[String]) {
         for volume in volumes {
-            *self.making.entry(volume.clone()).or_default().entry(at).or_default() += 1;
+            *self.creating.entry(volume.clone()).or_default().entry(at).or_default() += 1;
         }
     }
 
     /// Records that a replica that was creating these volumes has left this node.
-    pub(super) fn end_making(&mut self, at: u32, volumes: &[String]) {
+    pub(super) fn end_creating(&mut self, at: u32, volumes: &[String]) {
         for volume in volumes {
-            let Some(nodes) = self.making.get_mut(volume) else { continue };
+            let Some(nodes) = self.creating.get_mut(volume) else { continue };
             if let Some(count) = nodes.get_mut(&at) {
                 *count -= 1;
                 if *count == 0 {
@@ -159,20 +159,20 @@ impl Nodes {
                 }
             }
             if nodes.is_empty() {
-                self.making.remove(volume);
+                self.creating.remove(volume);
             }
         }
     }
 
     /// Returns the node on which another replica is already creating one of these volumes.
-    pub(super) fn maker(&self, volumes: &[String]) -> Option<u64> {
-        let nodes = volumes.iter().find_map(|volume| self.making.get(volume))?;
+    pub(super) fn creating_node(&self, volumes: &[String]) -> Option<u64> {
+        let nodes = volumes.iter().find_map(|volume| self.creating.get(volume))?;
         nodes.keys().next().map(|at| self.id(*at))
     }
 
     /// Returns the first of these ports that is taken.
     pub(super) fn port_taken(&self, at: u32, ports: &[HostPort]) -> Option<HostPort> {
-        let state = &self.slots[at as usize];
+        let state = &self.entries[at as usize];
         ports.iter().copied().find(|port| {
             let taken = state.ports.get(&(port.protocol, port.port));
             taken.is_some_and(|taken| {
@@ -191,7 +191,7 @@ impl Nodes {
     }
 
     /// Returns whether the node's replicas may stay: it is up and not drained.
-    pub(super) fn keeps(&self, at: u32) -> bool {
+    pub(super) fn keeps_replicas(&self, at: u32) -> bool {
         self.info(at).is_some_and(Node::keeps_replicas)
     }
 }

@@ -5,10 +5,10 @@ use super::nodes::Load;
 use crate::rules::Request;
 
 /// Upper bound of a reserved share, in millionths, limited by the bits in a rank.
-pub(super) const MOST_RESERVED: i64 = 0x0fff_ffff;
+pub(super) const MAX_RESERVED: i64 = 0x0fff_ffff;
 
 /// Maximum accumulated rounding error, in millionths.
-const ROUNDING: i64 = 2;
+const ROUNDING_MARGIN: i64 = 2;
 
 /// The nodes that accept new replicas, in ascending order of reserved share.
 #[derive(Debug, Clone, Default)]
@@ -66,16 +66,16 @@ impl LoadIndex {
     /// Iterates from the emptiest node. Each comes with a lower bound on the reserved share,
     /// including `request`, of it and all later nodes.
     pub(super) fn emptiest(&self, request: &Request) -> impl Iterator<Item = (i64, u32)> {
-        let min_added = self.added(request, |(min_added, _)| min_added).saturating_sub(ROUNDING);
-        let bound = move |reserved: i64| reserved.saturating_add(min_added).clamp(0, MOST_RESERVED);
+        let min_added = self.added(request, |(min_added, _)| min_added).saturating_sub(ROUNDING_MARGIN);
+        let bound = move |reserved: i64| reserved.saturating_add(min_added).clamp(0, MAX_RESERVED);
         self.nodes.iter().map(move |(reserved, at)| (bound(*reserved), *at))
     }
 
     /// Iterates from the fullest node. Each comes with an upper bound on the reserved share,
     /// including `request`, of it and all later nodes.
     pub(super) fn fullest(&self, request: &Request) -> impl Iterator<Item = (i64, u32)> {
-        let max_added = self.added(request, |(_, max_added)| max_added).saturating_add(ROUNDING);
-        let bound = move |reserved: i64| reserved.saturating_add(max_added).clamp(0, MOST_RESERVED);
+        let max_added = self.added(request, |(_, max_added)| max_added).saturating_add(ROUNDING_MARGIN);
+        let bound = move |reserved: i64| reserved.saturating_add(max_added).clamp(0, MAX_RESERVED);
         self.nodes.iter().rev().map(move |(reserved, at)| (bound(*reserved), *at))
     }
 
@@ -89,5 +89,5 @@ impl LoadIndex {
 }
 
 fn reserved(load: &Load) -> i64 {
-    load.reserved_with(&Request::default()).clamp(0, MOST_RESERVED)
+    load.reserved_with(&Request::default()).clamp(0, MAX_RESERVED)
 }

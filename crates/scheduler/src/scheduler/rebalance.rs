@@ -12,7 +12,7 @@ use crate::{
 
 /// Minimum difference in reserved share (CPU plus memory, in millionths) that justifies the cost of
 /// a move on its own.
-const WORTH: i64 = 200_000;
+const MIN_LOAD_GAP: i64 = 200_000;
 
 impl Scheduler {
     /// Returns at most `budget` moves that balance the cluster, and applies them to the scheduler's
@@ -24,14 +24,14 @@ impl Scheduler {
     /// replicas over nodes or `spreadOver` branches, or else leave a much fuller node.
     pub fn rebalance(&mut self, targets: Option<&BTreeSet<u64>>, budget: usize) -> Vec<Move> {
         let mut moves = Vec::new();
-        let order: Vec<u32> = self.jobs.positions().collect();
+        let order: Vec<u32> = self.workloads.positions().collect();
         for at in order {
             while moves.len() < budget {
-                let Some((position, from, to)) = self.improvement(at, targets) else { break };
+                let Some((position, from, to)) = self.best_move(at, targets) else { break };
                 self.uncount((at, position));
                 self.count((at, position), to);
                 let id = self.nodes.id(to);
-                let Some(entry) = self.jobs.get_mut(at) else { break };
+                let Some(entry) = self.workloads.get_mut(at) else { break };
                 let item = &mut entry.items[position as usize];
                 item.decision = Some(Decision::Node(id));
                 let key = entry.key(&entry.items[position as usize]);
@@ -42,12 +42,12 @@ impl Scheduler {
     }
 
     /// Returns the best move for one of an object's replicas: its position, source and destination.
-    fn improvement(&mut self, at: u32, targets: Option<&BTreeSet<u64>>) -> Option<(u32, u32, u32)> {
-        let entry = self.jobs.get(at)?;
-        if !is_even(entry) {
+    fn best_move(&mut self, at: u32, targets: Option<&BTreeSet<u64>>) -> Option<(u32, u32, u32)> {
+        let entry = self.workloads.get(at)?;
+        if !should_spread(entry) {
             return None;
         }
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+        let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
         // Prefer the node with most of its replicas, then the fullest node, then the highest index.
         let mut candidates: Vec<(u32, u32)> = entry
             .items
@@ -61,13 +61,13 @@ impl Scheduler {
                     && matches!(item.decision, Some(Decision::Node(_)))
             })
             .filter_map(|(position, item)| Some((position as u32, item.node?)))
-            .filter(|(_, node)| self.nodes.keeps(*node))
+            .filter(|(_, node)| self.nodes.keeps_replicas(*node))
             .collect();
         candidates.sort_by_key(|&(position, node)| {
             let load = &self.nodes.loads[node as usize];
             let full = load.reserved_with(&crate::Request::default());
             (
-                std::cmp::Reverse((view.own[node as usize], full, load.count)),
+                std::cmp::Reverse((view.own_replicas[node as usize], full, load.count)),
                 load.id,
                 std::cmp::Reverse(position),
             )
@@ -79,7 +79,7 @@ impl Scheduler {
             view.remove(from);
             let old = view.score(&self.nodes, entry, item, from);
             let source = self.nodes.loads[from as usize];
-            let own = view.own[from as usize];
+            let own = view.own_replicas[from as usize];
             let fits = |to: &u32| {
                 *to != from
                     && targets.is_none_or(|targets| targets.contains(&self.nodes.id(*to)))
@@ -92,11 +92,11 @@ impl Scheduler {
                     let new = view.score(&self.nodes, entry, item, *to);
                     let dest = &self.nodes.loads[*to as usize];
                     let request = entry.request(item);
-                    let evener = view.own[*to as usize] < own;
-                    let lighter = view.own[*to as usize] == own
-                        && dest.reserved_with(request) + WORTH
+                    let evener = view.own_replicas[*to as usize] < own;
+                    let lighter = view.own_replicas[*to as usize] == own
+                        && dest.reserved_with(request) + MIN_LOAD_GAP
                             <= source.reserved_with(&crate::Request::default());
-                    new.broken <= old.broken
+                    new.violations <= old.violations
                         && new.branches <= old.branches
                         && (evener || lighter || new.branches < old.branches)
                 });
@@ -110,7 +110,7 @@ impl Scheduler {
 }
 
 /// Returns whether an object's replicas should be spread evenly.
-fn is_even(entry: &WorkloadEntry) -> bool {
+fn should_spread(entry: &WorkloadEntry) -> bool {
     let rules = &entry.workload.rules;
     let spread = matches!(rules.mode, Mode::Uniform | Mode::Ranked(Strategy::Spread));
     let levelled =

@@ -40,7 +40,7 @@ struct Pass {
     /// Replicas to be placed.
     queue: BTreeSet<ReplicaRef>,
     /// The nodes that queued replicas currently run on. They stay there if no other node fits.
-    left: BTreeMap<ReplicaRef, u32>,
+    current_nodes: BTreeMap<ReplicaRef, u32>,
 }
 
 impl Scheduler {
@@ -53,15 +53,15 @@ impl Scheduler {
             self.dirty.insert(entry);
         }
         let mut pass =
-            Pass { now, changes: Vec::new(), queue: BTreeSet::new(), left: BTreeMap::new() };
-        for key in std::mem::take(&mut self.gone) {
+            Pass { now, changes: Vec::new(), queue: BTreeSet::new(), current_nodes: BTreeMap::new() };
+        for key in std::mem::take(&mut self.removed) {
             pass.changes.push(Change { key, decision: None });
         }
         if std::mem::take(&mut self.retry_unsettled) || !self.dirty.is_empty() {
             self.dirty.extend(&self.unsettled);
         }
         let dirty = std::mem::take(&mut self.dirty);
-        let order = self.jobs.sorted(&dirty);
+        let order = self.workloads.sorted(&dirty);
         // Classify all objects before placing any, so that departing replicas free their resources
         // first.
         let mut checks: Vec<(u32, Vec<(u32, bool)>)> = Vec::new();
@@ -78,15 +78,15 @@ impl Scheduler {
             self.place(at, &mut pass);
         }
         self.retry(&order, &mut pass);
-        if !pass.left.is_empty() {
+        if !pass.current_nodes.is_empty() {
             for &at in &order {
-                self.keep(at, &mut pass);
+                self.keep_in_place(at, &mut pass);
             }
             // The replicas that stayed may satisfy the affinities of others.
             self.retry(&order, &mut pass);
         }
         for at in order {
-            let unsettled = self.jobs.get(at).is_some_and(|entry| {
+            let unsettled = self.workloads.get(at).is_some_and(|entry| {
                 entry.items.iter().any(|item| !matches!(item.decision, Some(Decision::Node(_))))
             });
             if unsettled {
@@ -110,8 +110,8 @@ impl Scheduler {
         if !self.timers.is_empty() {
             self.timers.retain(|(_, entry)| *entry != at);
         }
-        self.fill(at, pass);
-        let Some(entry) = self.jobs.get(at) else { return Vec::new() };
+        self.resize(at, pass);
+        let Some(entry) = self.workloads.get(at) else { return Vec::new() };
         let mut verdicts = Vec::with_capacity(entry.items.len());
         for item in &entry.items {
             let (verdict, timer) = verdict(&self.nodes, entry, item, pass.now);
@@ -131,7 +131,7 @@ impl Scheduler {
                     let replica = (at, position);
                     let node = self.uncount(replica);
                     let runs_on = node.filter(|node| self.nodes.may_keep_running(*node));
-                    pass.left.extend(runs_on.map(|node| (replica, node)));
+                    pass.current_nodes.extend(runs_on.map(|node| (replica, node)));
                     pass.queue.insert(replica);
                 }
             }
@@ -140,10 +140,10 @@ impl Scheduler {
     }
 
     /// Adds replicas that are missing and removes those beyond the count.
-    fn fill(&mut self, at: u32, pass: &mut Pass) {
-        let Some(entry) = self.jobs.get(at) else { return };
+    fn resize(&mut self, at: u32, pass: &mut Pass) {
+        let Some(entry) = self.workloads.get(at) else { return };
         let wanted: Vec<u32> = if entry.workload.rules.is_global() {
-            let view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+            let view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
             let wanted = self.nodes.members().filter(|&node| {
                 let index = self.nodes.id(node) as u32;
                 let existing = entry.items.iter().find(|item| item.index == index);
@@ -173,7 +173,7 @@ impl Scheduler {
         for position in 0..old {
             self.uncount((at, position));
         }
-        let Some(entry) = self.jobs.get_mut(at) else { return };
+        let Some(entry) = self.workloads.get_mut(at) else { return };
         let mut items = Vec::with_capacity(wanted.len());
         let mut before = std::mem::take(&mut entry.items).into_iter().zip(nodes).peekable();
         let mut dropped = Vec::new();
@@ -184,14 +184,14 @@ impl Scheduler {
             match before.next_if(|(item, _)| item.index == index) {
                 Some(kept) => items.push(kept),
                 None => {
-                    let data_on = entry.data.remove(&index);
+                    let data_on = entry.scaled_down_data.remove(&index);
                     items.push((ReplicaEntry { index, data_on, ..ReplicaEntry::default() }, None));
                 }
             }
         }
         dropped.extend(before.map(|(item, _)| item));
         for item in dropped {
-            entry.data.extend(item.data_on.map(|node| (item.index, node)));
+            entry.scaled_down_data.extend(item.data_on.map(|node| (item.index, node)));
             pass.changes.push(Change { key: entry.key(&item), decision: None });
         }
         let nodes: Vec<Option<u32>> = items.iter().map(|(_, node)| *node).collect();
@@ -205,14 +205,14 @@ impl Scheduler {
 
     /// Re-evaluates the nodes of replicas that were classified for a check.
     fn check(&mut self, at: u32, checks: &[(u32, bool)], pass: &mut Pass) {
-        let Some(entry) = self.jobs.get(at) else { return };
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+        let Some(entry) = self.workloads.get(at) else { return };
+        let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
         for &(position, improve) in checks {
             let replica = (at, position);
             let Some(node) = self.uncount(replica) else { continue };
             view.remove(node);
-            let Some(entry) = self.jobs.get(at) else { return };
-            let item = &*self.bound(&entry.items[position as usize]);
+            let Some(entry) = self.workloads.get(at) else { return };
+            let item = &*self.pin_to_creator(&entry.items[position as usize]);
             let chunked = matches!(entry.workload.rules.mode, Mode::Specific(_) | Mode::Uniform);
             let chunked = chunked || entry.workload.rules.mode == Mode::Home;
             // Applying a definition restores exact chunks: a replica moves to its chunk's node if
@@ -228,7 +228,7 @@ impl Scheduler {
                 (_, Some(refusal)) if improve => Some(match view.best(&self.nodes, entry, item) {
                     Some(better) => (better, Decision::Node(self.nodes.id(better))),
                     // A node that no longer fits is better than none.
-                    None => (node, self.unfit(entry, node, refusal)),
+                    None => (node, self.stay_unfit(entry, node, refusal)),
                 }),
                 _ => None,
             };
@@ -240,7 +240,7 @@ impl Scheduler {
                 }
                 None => {
                     pass.queue.insert(replica);
-                    pass.left.insert(replica, node);
+                    pass.current_nodes.insert(replica, node);
                 }
             }
         }
@@ -248,8 +248,8 @@ impl Scheduler {
 
     /// Returns the replica, pinned to the node where another replica is already creating a volume
     /// they share.
-    fn bound<'a>(&self, item: &'a ReplicaEntry) -> Cow<'a, ReplicaEntry> {
-        match self.nodes.maker(&item.makes) {
+    fn pin_to_creator<'a>(&self, item: &'a ReplicaEntry) -> Cow<'a, ReplicaEntry> {
+        match self.nodes.creating_node(&item.makes) {
             creator @ Some(_) if item.data_on.is_none() => {
                 Cow::Owned(ReplicaEntry { data_on: creator, ..item.clone() })
             }
@@ -257,9 +257,9 @@ impl Scheduler {
         }
     }
 
-    fn unfit(&self, entry: &WorkloadEntry, node: u32, refusal: Refusal) -> Decision {
+    fn stay_unfit(&self, entry: &WorkloadEntry, node: u32, refusal: Refusal) -> Decision {
         let formatter = words(&self.nodes, entry, None);
-        let why = formatter.refused(refusal).message;
+        let why = formatter.describe(refusal).message;
         let text = format!("node {} no longer fits: it {why}; no other node fits", self.name(node));
         let reason = Reason::new(UNSCHEDULABLE, text);
         Decision::Waiting { node: self.nodes.id(node), reason }
@@ -269,8 +269,8 @@ impl Scheduler {
     fn place(&mut self, at: u32, pass: &mut Pass) -> bool {
         let positions: Vec<u32> =
             pass.queue.range((at, 0)..=(at, u32::MAX)).map(|(_, position)| *position).collect();
-        let Some(entry) = self.jobs.get(at).filter(|_| !positions.is_empty()) else { return false };
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+        let Some(entry) = self.workloads.get(at).filter(|_| !positions.is_empty()) else { return false };
+        let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
         let mut items = positions.iter().map(|position| &entry.items[*position as usize]);
         let first = items.next();
         let identical = first
@@ -286,10 +286,10 @@ impl Scheduler {
         let mut placed = false;
         for position in positions {
             let replica = (at, position);
-            let Some(entry) = self.jobs.get(at) else { break };
+            let Some(entry) = self.workloads.get(at) else { break };
             let item = &entry.items[position as usize];
             // `keep` decides later whether such a replica becomes pending or stays where it runs.
-            let may_stay = pass.left.contains_key(&replica);
+            let may_stay = pass.current_nodes.contains_key(&replica);
             if let Some(reason) = item.hold.clone() {
                 if !may_stay {
                     self.record_decision(replica, Decision::Pending(reason), pass);
@@ -297,7 +297,7 @@ impl Scheduler {
                 continue;
             }
             let rules = &entry.workload.rules;
-            let item = self.bound(item);
+            let item = self.pin_to_creator(item);
             let (item, data_on) = (&*item, item.data_on);
             let cacheable = item.held.is_none() && !rules.is_global();
             if let Some((_, text)) = last_refusal.as_ref().filter(|(data, _)| cacheable && *data == data_on)
@@ -321,7 +321,7 @@ impl Scheduler {
                     let id = self.nodes.id(node);
                     self.count(replica, node);
                     view.add(node);
-                    if let (Some(ranking), Some(entry)) = (&mut ranking, self.jobs.get(at)) {
+                    if let (Some(ranking), Some(entry)) = (&mut ranking, self.workloads.get(at)) {
                         let item = &entry.items[position as usize];
                         ranking.update(&view, &self.nodes, entry, item, node);
                     }
@@ -331,7 +331,7 @@ impl Scheduler {
                     placed = true;
                 }
                 None => {
-                    let text = self.refused(&view, entry, item);
+                    let text = self.why_no_node(&view, entry, item);
                     if cacheable {
                         last_refusal = Some((data_on, text.clone()));
                     }
@@ -350,15 +350,15 @@ impl Scheduler {
 
     /// Leaves an object's replicas on their current nodes if no other node fits. A drain or an
     /// unsatisfiable rule must not stop a workload such as a database.
-    fn keep(&mut self, at: u32, pass: &mut Pass) {
+    fn keep_in_place(&mut self, at: u32, pass: &mut Pass) {
         let queue = pass.queue.range((at, 0)..=(at, u32::MAX));
         let replicas: Vec<(ReplicaRef, u32)> =
-            queue.filter_map(|replica| Some((*replica, *pass.left.get(replica)?))).collect();
-        let Some(entry) = self.jobs.get(at).filter(|_| !replicas.is_empty()) else { return };
-        let mut view = NodeEvaluator::new(&self.nodes, &self.jobs, at, entry, &mut self.cache);
+            queue.filter_map(|replica| Some((*replica, *pass.current_nodes.get(replica)?))).collect();
+        let Some(entry) = self.workloads.get(at).filter(|_| !replicas.is_empty()) else { return };
+        let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
         for (replica, node) in replicas {
-            let Some(entry) = self.jobs.get(at) else { return };
-            let item = self.bound(&entry.items[replica.1 as usize]).into_owned();
+            let Some(entry) = self.workloads.get(at) else { return };
+            let item = self.pin_to_creator(&entry.items[replica.1 as usize]).into_owned();
             let stays = view.can_run(&self.nodes, entry, &item, node);
             let decision = match item.hold.clone() {
                 Some(blocked) if stays => {
@@ -367,7 +367,7 @@ impl Scheduler {
                 Some(blocked) => Decision::Pending(blocked),
                 None if stays => self.misplaced(&view, entry, &item, node),
                 None => {
-                    let text = self.refused(&view, entry, &item);
+                    let text = self.why_no_node(&view, entry, &item);
                     Decision::Pending(Reason::new(UNSCHEDULABLE, text))
                 }
             };
@@ -392,7 +392,7 @@ impl Scheduler {
         if availability == Some(Availability::Drain) {
             let others = match self.nodes.members().count() {
                 1 => "the cluster has no other node".to_owned(),
-                _ => format!("no other node fits: {}", self.refused(view, entry, item)),
+                _ => format!("no other node fits: {}", self.why_no_node(view, entry, item)),
             };
             let text = format!("node {} is drained, and {others}", self.name(node));
             let reason = Reason::new(Assignment::STAYS_ON_DRAINED, text);
@@ -400,12 +400,12 @@ impl Scheduler {
         }
         match view.refusal(&self.nodes, entry, item, node, true) {
             None => Decision::Node(self.nodes.id(node)),
-            Some(refusal) => self.unfit(entry, node, refusal),
+            Some(refusal) => self.stay_unfit(entry, node, refusal),
         }
     }
 
     /// Returns a message that explains why no node fits.
-    pub(super) fn refused(
+    pub(super) fn why_no_node(
         &self,
         view: &NodeEvaluator,
         entry: &WorkloadEntry,
@@ -417,7 +417,7 @@ impl Scheduler {
             .filter_map(|node| view.refusal(&self.nodes, entry, item, node, false))
             .collect();
         refusals.sort_unstable();
-        words(&self.nodes, entry, Some(item)).counted(&refusals)
+        words(&self.nodes, entry, Some(item)).summarize(&refusals)
     }
 
     /// Retries queued replicas with affinities, which newly placed replicas may satisfy.
@@ -426,7 +426,7 @@ impl Scheduler {
             let mut placed = false;
             for &at in order {
                 let is_queued = pass.queue.range((at, 0)..=(at, u32::MAX)).next().is_some();
-                let has_affinity = self.jobs.get(at).is_some_and(|entry| {
+                let has_affinity = self.workloads.get(at).is_some_and(|entry| {
                     entry.workload.rules.affinity.iter().any(|it| !it.anti && !it.soft)
                 });
                 placed |= is_queued && has_affinity && self.place(at, pass);
@@ -438,25 +438,25 @@ impl Scheduler {
     }
 
     pub(super) fn count(&mut self, replica: ReplicaRef, node: u32) {
-        let Some(entry) = self.jobs.get_mut(replica.0) else { return };
+        let Some(entry) = self.workloads.get_mut(replica.0) else { return };
         let item = &mut entry.items[replica.1 as usize];
         item.node = Some(node);
-        self.nodes.begin_making(node, &item.makes);
+        self.nodes.begin_creating(node, &item.makes);
         self.nodes.add(node, replica, entry.request(&entry.items[replica.1 as usize]));
     }
 
     /// Releases a replica's reservations and returns the node it was counted on.
     pub(super) fn uncount(&mut self, replica: ReplicaRef) -> Option<u32> {
-        let entry = self.jobs.get_mut(replica.0)?;
+        let entry = self.workloads.get_mut(replica.0)?;
         let node = entry.items[replica.1 as usize].node.take()?;
         let item = &entry.items[replica.1 as usize];
         self.nodes.remove(node, replica, entry.request(item));
-        self.nodes.end_making(node, &item.makes);
+        self.nodes.end_creating(node, &item.makes);
         Some(node)
     }
 
     fn record_decision(&mut self, replica: ReplicaRef, decision: Decision, pass: &mut Pass) {
-        let Some(entry) = self.jobs.get_mut(replica.0) else { return };
+        let Some(entry) = self.workloads.get_mut(replica.0) else { return };
         let item = &mut entry.items[replica.1 as usize];
         item.changed = false;
         item.misplaced = decision.node().is_some()

@@ -10,9 +10,9 @@ use std::{
 use smr_model::{Availability, Health, constraint::Attribute, spec::Strategy};
 
 use super::{
-    jobs::{Jobs, ReplicaEntry, WorkloadEntry},
+    jobs::{WorkloadTable, ReplicaEntry, WorkloadEntry},
     nodes::{Load, Nodes},
-    order::MOST_RESERVED,
+    order::MAX_RESERVED,
 };
 use crate::{
     chunks::chunk_of,
@@ -26,7 +26,7 @@ use crate::{
 pub(super) struct ConstraintResult {
     refused: Option<Refusal>,
     /// Number of preferences that the node violates.
-    broken: u32,
+    violations: u32,
 }
 
 /// Cached node-only results and `spreadOver` branches, keyed by rule text. Shared by all objects
@@ -36,16 +36,16 @@ pub(super) struct Cache {
     statics: BTreeMap<String, Arc<Vec<ConstraintResult>>>,
     branches: BTreeMap<Vec<Attribute>, Arc<Vec<Branches>>>,
     /// Sorted ids of the nodes that are up, active and not rejected.
-    open: BTreeMap<String, Arc<[u64]>>,
+    eligible: BTreeMap<String, Arc<[u64]>>,
 }
 
 /// Maximum number of entries per cache. A full cache is cleared.
-const MOST_CACHED: usize = 512;
+const MAX_CACHE_ENTRIES: usize = 512;
 
 /// One level of `spreadOver`: the branch of each node, and the number of branches.
 #[derive(Debug, Clone)]
 struct Branches {
-    of: Vec<u32>,
+    by_node: Vec<u32>,
     count: usize,
 }
 
@@ -53,51 +53,51 @@ impl Cache {
     pub(super) fn clear(&mut self) {
         self.statics.clear();
         self.branches.clear();
-        self.open.clear();
+        self.eligible.clear();
     }
 
     /// Invalidates the cached lists of active nodes.
-    pub(super) fn forget_open(&mut self) {
-        self.open.clear();
+    pub(super) fn clear_eligible(&mut self) {
+        self.eligible.clear();
     }
 
-    fn open(&mut self, nodes: &Nodes, rules: &Rules, statics: &[ConstraintResult]) -> Arc<[u64]> {
-        if let Some(found) = self.open.get(&rules.tests_key) {
+    fn eligible(&mut self, nodes: &Nodes, rules: &Rules, statics: &[ConstraintResult]) -> Arc<[u64]> {
+        if let Some(found) = self.eligible.get(&rules.constraints_key) {
             return Arc::clone(found);
         }
-        if self.open.len() >= MOST_CACHED {
-            self.open.clear();
+        if self.eligible.len() >= MAX_CACHE_ENTRIES {
+            self.eligible.clear();
         }
         let active = nodes.members().filter(|at| {
             statics[*at as usize].refused.is_none()
                 && nodes.info(*at).is_some_and(crate::Node::is_active)
         });
         let computed: Arc<[u64]> = active.map(|at| nodes.id(at)).collect();
-        self.open.insert(rules.tests_key.clone(), Arc::clone(&computed));
+        self.eligible.insert(rules.constraints_key.clone(), Arc::clone(&computed));
         computed
     }
 
     fn statics(&mut self, nodes: &Nodes, rules: &Rules) -> Arc<Vec<ConstraintResult>> {
         if let Some(found) =
-            self.statics.get(&rules.tests_key).filter(|it| it.len() == nodes.loads.len())
+            self.statics.get(&rules.constraints_key).filter(|it| it.len() == nodes.loads.len())
         {
             return Arc::clone(found);
         }
-        if self.statics.len() >= MOST_CACHED {
+        if self.statics.len() >= MAX_CACHE_ENTRIES {
             self.statics.clear();
         }
         let computed = Arc::new(statics(nodes, rules));
-        self.statics.insert(rules.tests_key.clone(), Arc::clone(&computed));
+        self.statics.insert(rules.constraints_key.clone(), Arc::clone(&computed));
         computed
     }
 
     fn branches(&mut self, nodes: &Nodes, rules: &Rules) -> Arc<Vec<Branches>> {
         let current =
-            |it: &&Arc<Vec<Branches>>| it.iter().all(|it| it.of.len() == nodes.loads.len());
+            |it: &&Arc<Vec<Branches>>| it.iter().all(|it| it.by_node.len() == nodes.loads.len());
         if let Some(found) = self.branches.get(&rules.spread_over).filter(current) {
             return Arc::clone(found);
         }
-        if self.branches.len() >= MOST_CACHED {
+        if self.branches.len() >= MAX_CACHE_ENTRIES {
             self.branches.clear();
         }
         let computed = Arc::new(branches(nodes, rules));
@@ -109,7 +109,7 @@ impl Cache {
 /// The score of a node that fits. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Score {
-    pub(super) broken: u32,
+    pub(super) violations: u32,
     /// The object's replica counts in the node's branches, 16 bits per level.
     pub(super) branches: u64,
     rank: u64,
@@ -120,11 +120,11 @@ pub(super) struct Score {
 pub(super) struct NodeEvaluator {
     statics: Arc<Vec<ConstraintResult>>,
     /// The object's replica count, by node.
-    pub(super) own: Vec<u32>,
-    terms: Vec<Term>,
+    pub(super) own_replicas: Vec<u32>,
+    terms: Vec<AffinityTerm>,
     /// Whether each node runs a replica with an anti-affinity to the object. Empty if no object has
     /// one.
-    guarded: Vec<bool>,
+    anti_affine: Vec<bool>,
     branches: Arc<Vec<Branches>>,
     /// The object's replica counts, by level and branch.
     counts: Vec<Vec<u32>>,
@@ -135,11 +135,11 @@ pub(super) struct NodeEvaluator {
 }
 
 /// An affinity with the number of matching replicas on each node.
-struct Term {
+struct AffinityTerm {
     anti: bool,
     soft: bool,
     /// Whether the affinity also matches the object itself.
-    own: bool,
+    matches_self: bool,
     counts: Vec<u32>,
     total: u32,
 }
@@ -147,7 +147,7 @@ struct Term {
 impl NodeEvaluator {
     pub(super) fn new(
         nodes: &Nodes,
-        workloads: &Jobs,
+        workloads: &WorkloadTable,
         at: u32,
         entry: &WorkloadEntry,
         cache: &mut Cache,
@@ -158,26 +158,26 @@ impl NodeEvaluator {
         let branches = cache.branches(nodes, rules);
         let mut view = Self {
             statics,
-            own: vec![0; count],
+            own_replicas: vec![0; count],
             terms: Vec::new(),
-            guarded: Vec::new(),
+            anti_affine: Vec::new(),
             counts: branches.iter().map(|it| vec![0; it.count]).collect(),
             branches,
             home: None,
             targets: Arc::default(),
         };
         for target in &rules.affinity {
-            let mut term = Term {
+            let mut term = AffinityTerm {
                 anti: target.anti,
                 soft: target.soft,
-                own: false,
+                matches_self: false,
                 counts: vec![0; count],
                 total: 0,
             };
             for matched in workloads.matching(target) {
                 if matched == at {
                     // Counted by `add`, together with `own`.
-                    term.own = true;
+                    term.matches_self = true;
                 } else if let Some(other) = workloads.get(matched) {
                     for node in other.items.iter().filter_map(|item| item.node) {
                         term.counts[node as usize] += 1;
@@ -189,10 +189,10 @@ impl NodeEvaluator {
         }
         let guards = workloads.anti_affine_to(at);
         if !guards.is_empty() {
-            view.guarded = vec![false; count];
+            view.anti_affine = vec![false; count];
             for guard in guards.iter().filter_map(|it| workloads.get(*it)) {
                 for node in guard.items.iter().filter_map(|item| item.node) {
-                    view.guarded[node as usize] = true;
+                    view.anti_affine[node as usize] = true;
                 }
             }
         }
@@ -208,7 +208,7 @@ impl NodeEvaluator {
                 view.targets = [entry.workload.home].into();
             }
             Mode::Specific(agents) => view.targets = agents.as_slice().into(),
-            Mode::Uniform => view.targets = cache.open(nodes, rules, &view.statics),
+            Mode::Uniform => view.targets = cache.eligible(nodes, rules, &view.statics),
             Mode::Ranked(_) => {}
         }
         view
@@ -227,13 +227,13 @@ impl NodeEvaluator {
     fn count(&mut self, node: u32, change: i32) {
         let node = node as usize;
         let apply = |count: &mut u32| *count = count.saturating_add_signed(change);
-        apply(&mut self.own[node]);
-        for term in self.terms.iter_mut().filter(|term| term.own) {
+        apply(&mut self.own_replicas[node]);
+        for term in self.terms.iter_mut().filter(|term| term.matches_self) {
             apply(&mut term.counts[node]);
             apply(&mut term.total);
         }
         for (counts, level) in self.counts.iter_mut().zip(self.branches.iter()) {
-            apply(&mut counts[level.of[node] as usize]);
+            apply(&mut counts[level.by_node[node] as usize]);
         }
     }
 
@@ -275,7 +275,7 @@ impl NodeEvaluator {
         node: u32,
     ) -> bool {
         let test = self.test(nodes, entry, item, node, true, |refusal| match refusal {
-            Refusal::Removed | Refusal::Down | Refusal::Data(_) | Refusal::Port(..) => {
+            Refusal::Removed | Refusal::Down | Refusal::DataElsewhere(_) | Refusal::Port(..) => {
                 ControlFlow::Break(refusal)
             }
             _ => ControlFlow::Continue(()),
@@ -300,7 +300,7 @@ impl NodeEvaluator {
         // The cached result has only the first failed constraint.
         if let Some(info) = nodes.info(node) {
             let rules = &entry.workload.rules;
-            for (position, test) in rules.tests.iter().enumerate() {
+            for (position, test) in rules.constraints.iter().enumerate() {
                 let refusal = Refusal::Constraint(position as u16);
                 if !test.soft && !test.holds(info) && !found.contains(&refusal) {
                     found.push(refusal);
@@ -329,10 +329,10 @@ impl NodeEvaluator {
         let rules = &*entry.workload.rules;
         let request = entry.request(item);
         if !self.allowed(entry, item, node, load) {
-            refuse(Refusal::Elsewhere)?;
+            refuse(Refusal::NotAllowed)?;
         }
         if !load.accepts
-            && let Some(refusal) = closed(nodes, node, staying)
+            && let Some(refusal) = unavailable_reason(nodes, node, staying)
         {
             refuse(refusal)?;
         }
@@ -340,20 +340,20 @@ impl NodeEvaluator {
             refuse(refusal)?;
         }
         if let Some(data) = item.data_on.filter(|data| *data != load.id) {
-            refuse(Refusal::Data(data))?;
+            refuse(Refusal::DataElsewhere(data))?;
         }
         for (position, term) in self.terms.iter().enumerate().filter(|(_, term)| !term.soft) {
             if !term.holds(at) {
                 refuse(Refusal::Affinity(position as u16))?;
             }
         }
-        if self.guarded.get(at).copied().unwrap_or_default() {
-            refuse(Refusal::Guarded)?;
+        if self.anti_affine.get(at).copied().unwrap_or_default() {
+            refuse(Refusal::AntiAffinity)?;
         }
         if entry.workload.blocked.contains(&load.id) {
-            refuse(Refusal::Foreign)?;
+            refuse(Refusal::ForeignPort)?;
         }
-        if rules.max_per_node.is_some_and(|limit| self.own[at] >= limit) {
+        if rules.max_per_node.is_some_and(|limit| self.own_replicas[at] >= limit) {
             refuse(Refusal::MaxPerNode)?;
         }
         if !request.ports.is_empty()
@@ -392,22 +392,22 @@ impl NodeEvaluator {
     ) -> Score {
         let at = node as usize;
         let load = &nodes.loads[at];
-        let mut violations = self.statics[at].broken;
+        let mut violations = self.statics[at].violations;
         for term in self.terms.iter().filter(|term| term.soft) {
             violations += u32::from(!term.holds(at));
         }
         let mut branches = 0;
         for (counts, level) in self.counts.iter().zip(self.branches.iter()) {
-            let count = counts[level.of[at] as usize];
+            let count = counts[level.by_node[at] as usize];
             branches = branches << 16 | u64::from(count.min(0xffff));
         }
         let request: &Request = entry.request(item);
         let rank = match entry.workload.rules.mode {
             Mode::Ranked(Strategy::Binpack) => !fullness(load, request),
             Mode::Ranked(Strategy::Random) => mix(entry.seed, item.index, load.id),
-            _ => u64::from(self.own[at].min(0x7fff)) << 48 | fullness(load, request),
+            _ => u64::from(self.own_replicas[at].min(0x7fff)) << 48 | fullness(load, request),
         };
-        Score { broken: violations, branches, rank, id: load.id }
+        Score { violations, branches, rank, id: load.id }
     }
 
     /// Returns the best node that fits.
@@ -424,7 +424,7 @@ impl NodeEvaluator {
         if let Some(home) = self.home {
             return Some(home).filter(fits);
         }
-        let mut best = Best { view: self, nodes, job: entry, item, found: None };
+        let mut best = BestSearch { view: self, nodes, job: entry, item, found: None };
         let request = entry.request(item);
         match entry.workload.rules.mode {
             Mode::Ranked(Strategy::Random | Strategy::Global) => best.try_all(),
@@ -433,7 +433,7 @@ impl NodeEvaluator {
             Mode::Ranked(Strategy::Binpack) => {
                 for (upper, node) in nodes.order.fullest(request) {
                     // Fuller is better, and the replica count occupies the low bits.
-                    if best.is_beyond(!((upper as u64 + 1) << RESERVED_SHIFT)) {
+                    if best.cannot_improve(!((upper as u64 + 1) << RESERVED_SHIFT)) {
                         break;
                     }
                     best.try_one(node);
@@ -441,7 +441,7 @@ impl NodeEvaluator {
             }
             _ => {
                 for (lower, node) in nodes.order.emptiest(request) {
-                    if best.is_beyond((lower as u64) << RESERVED_SHIFT) {
+                    if best.cannot_improve((lower as u64) << RESERVED_SHIFT) {
                         break;
                     }
                     best.try_one(node);
@@ -453,7 +453,7 @@ impl NodeEvaluator {
 }
 
 /// The state of a search for the best node.
-struct Best<'a> {
+struct BestSearch<'a> {
     view: &'a NodeEvaluator,
     nodes: &'a Nodes,
     job: &'a WorkloadEntry,
@@ -461,7 +461,7 @@ struct Best<'a> {
     found: Option<(Score, u32)>,
 }
 
-impl Best<'_> {
+impl BestSearch<'_> {
     fn try_all(&mut self) {
         (0..self.nodes.loads.len() as u32).for_each(|node| self.try_one(node));
     }
@@ -486,10 +486,10 @@ impl Best<'_> {
 
     /// Returns whether no node with this rank or a worse one can win.
     #[inline]
-    fn is_beyond(&self, rank: u64) -> bool {
+    fn cannot_improve(&self, rank: u64) -> bool {
         self.found
             .as_ref()
-            .is_some_and(|(best, _)| (best.broken, best.branches) == (0, 0) && best.rank < rank)
+            .is_some_and(|(best, _)| (best.violations, best.branches) == (0, 0) && best.rank < rank)
     }
 }
 
@@ -508,7 +508,7 @@ impl Ranking {
         let mode = &entry.workload.rules.mode;
         let independent = view.branches.is_empty()
             && view.home.is_none()
-            && view.terms.iter().all(|term| !term.own)
+            && view.terms.iter().all(|term| !term.matches_self)
             && !matches!(mode, Mode::Ranked(Strategy::Random | Strategy::Global));
         let is_eligible = |node: &u32| {
             let load = &nodes.loads[*node as usize];
@@ -558,45 +558,45 @@ const RESERVED_SHIFT: u32 = 20;
 
 /// Packs the reserved share and then the replica count into 48 bits.
 fn fullness(load: &Load, request: &Request) -> u64 {
-    let reserved = load.reserved_with(request).clamp(0, MOST_RESERVED) as u64;
+    let reserved = load.reserved_with(request).clamp(0, MAX_RESERVED) as u64;
     reserved << RESERVED_SHIFT | u64::from(load.count.min(0xf_ffff))
 }
 
-impl Term {
+impl AffinityTerm {
     fn holds(&self, at: usize) -> bool {
         if self.anti {
             self.counts[at] == 0
         } else {
             // The first replica of a self-affine object may go anywhere.
-            self.counts[at] > 0 || (self.own && self.total == 0)
+            self.counts[at] > 0 || (self.matches_self && self.total == 0)
         }
     }
 }
 
 /// Returns the rejection for a node that accepts no new replicas.
-fn closed(nodes: &Nodes, node: u32, staying: bool) -> Option<Refusal> {
+fn unavailable_reason(nodes: &Nodes, node: u32, staying: bool) -> Option<Refusal> {
     let Some(info) = nodes.info(node) else { return Some(Refusal::Removed) };
     match (info.health, info.availability) {
         (Health::Down, _) => Some(Refusal::Down),
         (_, Availability::Drain) => Some(Refusal::Drained),
         (_, Availability::Pause) => (!staying).then_some(Refusal::Paused),
-        _ => (!staying && !info.engine_ready).then_some(Refusal::Engine),
+        _ => (!staying && !info.engine_ready).then_some(Refusal::EngineDown),
     }
 }
 
 fn statics(nodes: &Nodes, rules: &Rules) -> Vec<ConstraintResult> {
     // A preference, not a filter: the name may also be that of a `network` object, which every node can create.
-    let infos = || nodes.slots.iter().filter_map(|slot| slot.info.as_ref());
+    let infos = || nodes.entries.iter().filter_map(|slot| slot.info.as_ref());
     let is_on_some_node = |name: &&String| infos().any(|it| it.external_networks.contains(*name));
     let networks: Vec<&String> = rules.external_networks.iter().filter(is_on_some_node).collect();
     let evaluate = |at: usize| {
-        let Some(info) = &nodes.slots[at].info else {
-            return ConstraintResult { refused: Some(Refusal::Removed), broken: 0 };
+        let Some(info) = &nodes.entries[at].info else {
+            return ConstraintResult { refused: Some(Refusal::Removed), violations: 0 };
         };
         let missing = networks.iter().filter(|name| !info.external_networks.contains(**name));
         let mut violations = missing.count() as u32;
         let mut refused = None;
-        for (position, test) in rules.tests.iter().enumerate() {
+        for (position, test) in rules.constraints.iter().enumerate() {
             if test.holds(info) {
                 continue;
             }
@@ -609,7 +609,7 @@ fn statics(nodes: &Nodes, rules: &Rules) -> Vec<ConstraintResult> {
         if refused.is_none() && !platform_fits(rules, info) {
             refused = Some(Refusal::Platform);
         }
-        ConstraintResult { refused, broken: violations }
+        ConstraintResult { refused, violations }
     };
     (0..nodes.loads.len()).map(evaluate).collect()
 }
@@ -626,14 +626,14 @@ fn branches(nodes: &Nodes, rules: &Rules) -> Vec<Branches> {
     for level in &rules.spread_over {
         let mut known: BTreeMap<String, u32> = BTreeMap::new();
         let mut by_node = Vec::with_capacity(paths.len());
-        for (path, node) in paths.iter_mut().zip(&nodes.slots) {
+        for (path, node) in paths.iter_mut().zip(&nodes.entries) {
             let value = node.info.as_ref().map(|it| attribute(it, level)).unwrap_or_default();
             path.push('\0');
             path.push_str(&value);
             let next = known.len() as u32;
             by_node.push(*known.entry(path.clone()).or_insert(next));
         }
-        levels.push(Branches { of: by_node, count: known.len() });
+        levels.push(Branches { by_node, count: known.len() });
     }
     levels
 }

@@ -72,12 +72,12 @@ proptest! {
         let (cpus, memory, is_down) = nodes[lost];
         scheduler.set_node(node(lost as u64 + 1, (cpus, memory, !is_down)));
         scheduler.settle(Timestamp::UNIX_EPOCH);
-        let Scheduler { nodes, jobs, cache, .. } = &mut scheduler;
+        let Scheduler { nodes, workloads, cache, .. } = &mut scheduler;
         for at in jobs.positions() {
             let job = jobs.get(at).unwrap();
             let view = NodeEvaluator::new(nodes, jobs, at, job, cache);
             for item in job.items.iter().chain([&ReplicaEntry::default()]) {
-                let mut all = Best { view: &view, nodes, job, item, found: None };
+                let mut all = BestSearch { view: &view, nodes, job, item, found: None };
                 all.try_all();
                 prop_assert_eq!(view.best(nodes, job, item), all.found.map(|(_, node)| node));
             }
