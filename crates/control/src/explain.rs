@@ -92,7 +92,7 @@ impl Control {
                     home: if object.home == 0 { first } else { object.home },
                     search: to.and_then(|it| it.search.as_ref()),
                     node: to.and_then(|it| it.node).filter(|node| is_usable(*node)),
-                    bound: None,
+                    pinned_to: None,
                 };
                 volumes.place(unlocated, &members, revision, now)
             };
@@ -115,8 +115,8 @@ impl Control {
                     misplaced: assignment.is_misplaced(),
                     old_request: previous.map(Box::new),
                     data_on: found.data_on,
-                    blocked_reason: found.hold,
-                    creates_volumes: found.makes,
+                    blocked_reason: found.blocked_reason,
+                    creates_volumes: found.creates_volumes,
                     done: assignment.node.is_some_and(|node| {
                         done.contains(&(replica.clone(), node, assignment.generation))
                     }),
@@ -137,7 +137,7 @@ impl Control {
             let missing: Vec<u32> = (1..=count).filter(is_new).collect();
             for index in missing {
                 let replica = ReplicaKey::new(&key.group, &key.name, index);
-                let VolumePlacement { data_on, hold, makes, .. } =
+                let VolumePlacement { data_on, blocked_reason: hold, creates_volumes: makes, .. } =
                     locate(&replica, &object.definition, None);
                 replicas.push(Replica {
                     index,
@@ -365,9 +365,9 @@ impl Control {
                 home,
                 search: None,
                 node: None,
-                bound: None,
+                pinned_to: None,
             };
-            let VolumePlacement { data_on, hold, makes, .. } =
+            let VolumePlacement { data_on, blocked_reason: hold, creates_volumes: makes, .. } =
                 view.volumes.place(unlocated, &view.members, view.revision, view.cluster.now);
             replicas.push(Replica {
                 index,

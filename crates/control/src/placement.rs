@@ -48,7 +48,7 @@ impl Control {
         let mut written = Written::default();
         for bin in batch.into_txn_groups() {
             if bin.len() > 1 {
-                let together = bin.iter().cloned().reduce(ObjectTxn::with).unwrap_or_default();
+                let together = bin.iter().cloned().reduce(ObjectTxn::merge).unwrap_or_default();
                 if let Some(revision) = self.write_pack(term, together).await? {
                     written.revision = revision;
                     continue;

@@ -75,7 +75,7 @@ impl HealthLoop {
     }
 
     fn set_members(&mut self, nodes: &Nodes) {
-        self.detector.set_members(self.now(), &nodes.standings());
+        self.detector.set_members(self.now(), &nodes.member_states());
     }
 
     async fn evaluate(&mut self, nodes: &Nodes) -> Result<(), Failure> {

@@ -84,7 +84,7 @@ fn next(term: &Term, nodes: &Nodes) -> Option<Task> {
             raft.caught_up.insert(status.id);
         }
     }
-    let it = nodes.electorate(term.control().node_id(), raft)?;
+    let it = nodes.membership_state(term.control().node_id(), raft)?;
     let settings = term.options.settings.membership_of(nodes);
     voters(Timestamp::now(), &settings, &it).map(Task::Change)
 }

@@ -118,7 +118,7 @@ impl PlacementLoop {
         if nodes_changed {
             self.term.nodes.send_replace(self.controller.nodes().clone());
         }
-        if self.controller.has_garbage() {
+        if self.controller.take_has_garbage() {
             self.term.clean.notify_one();
         }
         if self.controller.is_dirty() && self.due.is_none() {
@@ -183,7 +183,7 @@ impl PlacementLoop {
     fn wants_balance(&self) -> bool {
         match self.controller.nodes().cluster.rebalance {
             Rebalance::Off => false,
-            Rebalance::OnJoin => self.controller.has_fresh_nodes(),
+            Rebalance::OnJoin => self.controller.has_new_nodes(),
             Rebalance::Continuous => true,
         }
     }
@@ -216,6 +216,6 @@ fn applied(object: DecryptedObject) -> AppliedObject {
         generation: object.generation,
         revision: object.revision,
         home: object.home,
-        turn: object.mark.turn,
+        inputs_generation: object.mark.turn,
     }
 }

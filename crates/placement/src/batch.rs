@@ -6,18 +6,18 @@ use smr_model::{Assignment, Event, ObjectKey, ReplicaKey, ReplicaVolumes, Rollou
 use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 /// Maximum operations, and compares, per transaction.
-const OPS: usize = 1000;
+const MAX_OPS: usize = 1000;
 /// Maximum bytes per transaction, leaving space for its events.
-const BYTES: usize = MAX_TXN_BYTES - 512 * 1024;
+const MAX_BYTES: usize = MAX_TXN_BYTES - 512 * 1024;
 /// Maximum events per transaction, so that they fit in that space.
-const EVENTS: usize = 1000;
+const MAX_EVENTS: usize = 1000;
 
 /// The leader's pending writes, each guarded by compares on its inputs. The writes for one object
 /// are committed together as far as they fit in a transaction, and skipped if any of its inputs
 /// changed.
 #[derive(Debug, Clone, Default)]
 pub struct AssignmentBatch {
-    parts: BTreeMap<(String, String), ObjectWrites>,
+    objects: BTreeMap<(String, String), ObjectWrites>,
 }
 
 /// The writes for one object.
@@ -65,31 +65,31 @@ impl AssignmentBatch {
 
     /// Returns whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.parts.values().all(|object| object.writes.is_empty() && object.events.is_empty())
+        self.objects.values().all(|object| object.writes.is_empty() && object.events.is_empty())
     }
 
     /// Returns the number of writes.
     pub fn len(&self) -> usize {
-        self.parts.values().map(|object| object.writes.len()).sum()
+        self.objects.values().map(|object| object.writes.len()).sum()
     }
 
     /// Writes an assignment. `revision` is the revision of the one it replaces, 0 when there was none.
     pub fn put(&mut self, replica: &ReplicaKey, assignment: &Assignment, revision: Revision) {
         let value = serde_json::to_vec(assignment).expect("an assignment is plain data");
         let key = keyspace::assignment(replica);
-        self.part(&replica.group, &replica.name).put(key, value, revision);
+        self.writes_for(&replica.group, &replica.name).put(key, value, revision);
     }
 
     /// Removes the assignment that was last changed at revision `revision`.
     pub fn delete(&mut self, replica: &ReplicaKey, revision: Revision) {
         let key = keyspace::assignment(replica);
-        self.part(&replica.group, &replica.name).delete(key, Some(revision));
+        self.writes_for(&replica.group, &replica.name).delete(key, Some(revision));
     }
 
     /// Writes a replica's volume locations, replacing the record at revision `revision`.
     pub fn put_location(&mut self, replica: &ReplicaKey, volumes: &ReplicaVolumes, revision: Revision) {
         let key = keyspace::location(replica);
-        let writes = self.part(&replica.group, &replica.name);
+        let writes = self.writes_for(&replica.group, &replica.name);
         if volumes.is_empty() {
             return writes.delete(key, Some(revision));
         }
@@ -101,53 +101,53 @@ impl AssignmentBatch {
     /// was none.
     pub fn put_rollout(&mut self, group: &str, name: &str, rollout: &Rollout, revision: Revision) {
         let value = serde_json::to_vec(rollout).expect("a rollout is plain data");
-        self.part(group, name).put(keyspace::rollout(group, name), value, revision);
+        self.writes_for(group, name).put(keyspace::rollout(group, name), value, revision);
     }
 
     /// Removes the rollout that was last changed at revision `revision`.
     pub fn delete_rollout(&mut self, group: &str, name: &str, revision: Revision) {
-        self.part(group, name).delete(keyspace::rollout(group, name), Some(revision));
+        self.writes_for(group, name).delete(keyspace::rollout(group, name), Some(revision));
     }
 
     /// Removes the restart token of a replica that is no longer wanted.
     pub fn delete_restart(&mut self, replica: &ReplicaKey) {
         let key = keyspace::restart(replica);
-        self.part(&replica.group, &replica.name).delete(key, None);
+        self.writes_for(&replica.group, &replica.name).delete(key, None);
     }
 
     /// Removes the status a removed node left.
     pub fn delete_status(&mut self, replica: &ReplicaKey, node: u64) {
         let key = keyspace::status(replica, node);
-        self.part(&replica.group, &replica.name).delete(key, None);
+        self.writes_for(&replica.group, &replica.name).delete(key, None);
     }
 
     /// Makes an object's writes conditional on its revision; 0 means that it must not exist.
     pub fn require(&mut self, object: &ObjectKey, revision: Revision) {
         let compare = Compare::mod_revision(keyspace::object(object), CmpOp::Equal, revision);
-        self.part(&object.group, &object.name).require(compare);
+        self.writes_for(&object.group, &object.name).require(compare);
     }
 
     /// Makes an object's writes conditional on the revision of another key.
     pub fn require_key(&mut self, group: &str, name: &str, key: String, revision: Revision) {
-        self.part(group, name).require(Compare::mod_revision(key, CmpOp::Equal, revision));
+        self.writes_for(group, name).require(Compare::mod_revision(key, CmpOp::Equal, revision));
     }
 
     /// Adds an event to commit with an object's writes.
     pub fn event(&mut self, group: &str, name: &str, event: Event) {
-        self.part(group, name).events.push(event);
+        self.writes_for(group, name).events.push(event);
     }
 
-    fn part(&mut self, group: &str, name: &str) -> &mut ObjectWrites {
-        self.parts.entry((group.to_owned(), name.to_owned())).or_default()
+    fn writes_for(&mut self, group: &str, name: &str) -> &mut ObjectWrites {
+        self.objects.entry((group.to_owned(), name.to_owned())).or_default()
     }
 
     /// Groups the packs, in order, into as few transactions as possible.
     pub fn into_txn_groups(self) -> Vec<Vec<ObjectTxn>> {
         let mut groups: Vec<Vec<ObjectTxn>> = Vec::new();
         let mut size = Size::default();
-        for (object, writes) in self.parts {
-            for txn in writes.packs(&object) {
-                let combined = size.with(txn.size());
+        for (object, writes) in self.objects {
+            for txn in writes.into_txns(&object) {
+                let combined = size.plus(txn.size());
                 match groups.last_mut() {
                     Some(group) if combined.fits() => {
                         size = combined;
@@ -184,7 +184,7 @@ impl ObjectWrites {
     }
 
     /// Splits the writes, in order, into as few packs as possible.
-    fn packs(self, object: &(String, String)) -> Vec<ObjectTxn> {
+    fn into_txns(self, object: &(String, String)) -> Vec<ObjectTxn> {
         let Self { conditions, writes, events } = self;
         let start = || ObjectTxn {
             object: object.clone(),
@@ -195,9 +195,9 @@ impl ObjectWrites {
         let mut txns = vec![start()];
         for write in writes {
             let full = txns.last().is_none_or(|current| {
-                current.txn.then.len() + 1 > OPS
-                    || current.txn.compares.len() + 1 > OPS
-                    || current.bytes + write.bytes > BYTES
+                current.txn.then.len() + 1 > MAX_OPS
+                    || current.txn.compares.len() + 1 > MAX_OPS
+                    || current.bytes + write.bytes > MAX_BYTES
             });
             if full {
                 txns.push(start());
@@ -209,14 +209,14 @@ impl ObjectWrites {
         }
         if let Some(last) = txns.last_mut() {
             last.events = events;
-            last.events.truncate(EVENTS);
+            last.events.truncate(MAX_EVENTS);
         }
         txns
     }
 }
 
 impl Size {
-    fn with(self, other: Self) -> Self {
+    fn plus(self, other: Self) -> Self {
         Self {
             ops: self.ops + other.ops,
             compares: self.compares + other.compares,
@@ -226,7 +226,7 @@ impl Size {
     }
 
     fn fits(self) -> bool {
-        self.ops <= OPS && self.compares <= OPS && self.events <= EVENTS && self.bytes <= BYTES
+        self.ops <= MAX_OPS && self.compares <= MAX_OPS && self.events <= MAX_EVENTS && self.bytes <= MAX_BYTES
     }
 }
 
@@ -242,7 +242,7 @@ impl ObjectTxn {
 
     /// Merges two packs into one transaction.
     #[must_use]
-    pub fn with(mut self, other: Self) -> Self {
+    pub fn merge(mut self, other: Self) -> Self {
         self.txn.compares.extend(other.txn.compares);
         self.txn.then.extend(other.txn.then);
         self.events.extend(other.events);

@@ -12,7 +12,7 @@ use smr_reconcile::HOST_PORT_TAKEN;
 use crate::GroupName;
 
 /// How long a port conflict is remembered before the node is tried again.
-const REMEMBERED: SignedDuration = SignedDuration::from_mins(10);
+const CONFLICT_TTL: SignedDuration = SignedDuration::from_mins(10);
 
 /// Expiry time of each conflict, by object and node.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl PortConflicts {
             return self.0.remove(&key).is_some();
         }
         let is_taken = status.reason.as_ref().is_some_and(|it| it.code == HOST_PORT_TAKEN);
-        is_taken && self.0.insert(key, now + REMEMBERED).is_none()
+        is_taken && self.0.insert(key, now + CONFLICT_TTL).is_none()
     }
 
     /// Returns the nodes that an object must avoid.

@@ -17,7 +17,7 @@ use smr_state::{KeyValue, Revision};
 use crate::{
     AppliedObject, GroupName, NODE_PREFIXES, Nodes, VolumeDirectory,
     blocked::PortConflicts,
-    nodes::{Touched, parse},
+    nodes::{Changed, parse},
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
 };
 
@@ -48,13 +48,13 @@ pub struct Controller {
     /// Objects that need a new decision.
     pub(crate) dirty: BTreeMap<GroupName, Scope>,
     /// Objects that may need more previous generations loaded.
-    unremembered: BTreeSet<GroupName>,
+    needs_history: BTreeSet<GroupName>,
     /// Whether nodes have changed since the scheduler last ran.
-    pub(crate) unsettled: bool,
+    pub(crate) nodes_changed: bool,
     /// Next timer deadline of each rollout.
-    pub(crate) wakes: BTreeMap<GroupName, Timestamp>,
+    pub(crate) rollout_wakeups: BTreeMap<GroupName, Timestamp>,
     /// Host port conflicts with other programs.
-    pub(crate) blocked: PortConflicts,
+    pub(crate) port_conflicts: PortConflicts,
     /// The nodes of all known volumes.
     pub(crate) volumes: VolumeDirectory,
     /// Objects with a volume search in progress, and its next deadline.
@@ -65,13 +65,13 @@ pub struct Controller {
     /// Nodes that accept replicas.
     accepting: BTreeSet<u64>,
     /// Nodes that began to accept replicas in this term.
-    pub(crate) fresh: BTreeSet<u64>,
+    pub(crate) new_nodes: BTreeSet<u64>,
     /// Revision up to which the cache is current.
     revision: Revision,
     /// Time of the initial load. The whole cluster may have been off until then.
     pub(crate) loaded_at: Timestamp,
     /// Whether a deletion may have left garbage.
-    removed: bool,
+    has_garbage: bool,
     /// Whether the initial load is in progress, so that records are not new changes.
     is_loading: bool,
 }
@@ -88,18 +88,18 @@ impl Controller {
             scheduler: Scheduler::new(),
             restarts: BTreeSet::new(),
             dirty: BTreeMap::new(),
-            unremembered: BTreeSet::new(),
-            unsettled: true,
-            wakes: BTreeMap::new(),
-            blocked: PortConflicts::default(),
+            needs_history: BTreeSet::new(),
+            nodes_changed: true,
+            rollout_wakeups: BTreeMap::new(),
+            port_conflicts: PortConflicts::default(),
             volumes: VolumeDirectory::default(),
             searching: BTreeMap::new(),
             creating: BTreeSet::new(),
             accepting: BTreeSet::new(),
-            fresh: BTreeSet::new(),
+            new_nodes: BTreeSet::new(),
             revision: 0,
             loaded_at: Timestamp::UNIX_EPOCH,
-            removed: false,
+            has_garbage: false,
             is_loading: false,
         }
     }
@@ -136,7 +136,7 @@ impl Controller {
         self.revision = revision;
         Arc::make_mut(&mut self.nodes).is_loaded = true;
         // Existing nodes do not count as newly joined.
-        self.fresh.clear();
+        self.new_nodes.clear();
         self.dirty = self.objects.keys().map(|it| (it.clone(), Scope::Placement)).collect();
         tracing::debug!(objects = self.objects.len(), %now, "loaded the keyspace");
     }
@@ -162,7 +162,7 @@ impl Controller {
                 Some(None) => {}
                 list => self.volumes.set_list(node, list.flatten()),
             }
-            self.search_again();
+            self.mark_searches_dirty();
         } else if let Some(replica) = keyspace::parse_restart(key) {
             match kv {
                 Some(_) => drop(self.restarts.insert(replica)),
@@ -190,19 +190,19 @@ impl Controller {
     }
 
     /// Returns whether any node that became available in this term still awaits rebalancing.
-    pub fn has_fresh_nodes(&self) -> bool {
-        !self.fresh.is_empty()
+    pub fn has_new_nodes(&self) -> bool {
+        !self.new_nodes.is_empty()
     }
 
     /// Returns the previous generations that are needed but not loaded. Pass each to
     /// [`set_previous_generation`](Self::set_previous_generation) before deciding.
     pub fn missing_generations(&mut self) -> Vec<(ObjectKey, u64)> {
         let mut missing = Vec::new();
-        for name in std::mem::take(&mut self.unremembered) {
+        for name in std::mem::take(&mut self.needs_history) {
             let Some(object) = self.objects.get(&name) else { continue };
             let key = ObjectKey::new(Kind::Containers, &name.0, &name.1);
-            let of_object = object.former_generations().into_iter();
-            let unknown = of_object.filter(|it| !object.former.contains_key(it));
+            let of_object = object.previous_generations().into_iter();
+            let unknown = of_object.filter(|it| !object.previous.contains_key(it));
             missing.extend(unknown.map(|generation| (key.clone(), generation)));
         }
         missing
@@ -221,7 +221,7 @@ impl Controller {
         let Some(current) = object.current() else { return };
         let previous = found.filter(|it| it.uid == current.uid);
         let previous = previous.and_then(|it| PreviousGeneration::new(it, current));
-        object.former.insert(generation, previous);
+        object.previous.insert(generation, previous);
     }
 
     /// Marks an object as needing a new decision.
@@ -231,23 +231,23 @@ impl Controller {
 
     /// Returns whether any decision is pending.
     pub fn is_dirty(&self) -> bool {
-        self.unsettled || !self.dirty.is_empty()
+        self.nodes_changed || !self.dirty.is_empty()
     }
 
     /// Returns the next timer deadline.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        let others = self.scheduler.recheck().into_iter().chain(self.blocked.wake_at());
+        let others = self.scheduler.recheck().into_iter().chain(self.port_conflicts.wake_at());
         let others = others.chain(self.searching.values().copied().flatten());
-        self.wakes.values().copied().chain(others).min()
+        self.rollout_wakeups.values().copied().chain(others).min()
     }
 
     /// Returns whether something was removed since the last call.
-    pub fn has_garbage(&mut self) -> bool {
-        std::mem::take(&mut self.removed)
+    pub fn take_has_garbage(&mut self) -> bool {
+        std::mem::take(&mut self.has_garbage)
     }
 
     /// Marks all objects with a volume search as dirty, after a change that may affect the result.
-    fn search_again(&mut self) {
+    fn mark_searches_dirty(&mut self) {
         for object in self.searching.keys().cloned().collect::<Vec<_>>() {
             self.mark(object, Scope::Placement);
         }
@@ -262,23 +262,23 @@ impl Controller {
         let changed = Arc::make_mut(&mut self.nodes).apply(key, kv);
         match changed {
             None => return false,
-            Some(Touched::Settings) => {}
-            Some(Touched::Node(id)) => {
+            Some(Changed::Settings) => {}
+            Some(Changed::Node(id)) => {
                 let is_removal = kv.is_some() && key.starts_with(keyspace::REMOVED);
-                self.removed |= is_removal;
+                self.has_garbage |= is_removal;
                 match self.nodes.node(id) {
                     Some(node) => {
                         if !Node::accepts(&node) {
                             self.accepting.remove(&id);
-                            self.fresh.remove(&id);
+                            self.new_nodes.remove(&id);
                         } else if self.accepting.insert(id) {
-                            self.fresh.insert(id);
+                            self.new_nodes.insert(id);
                         }
                         self.scheduler.set_node(node);
                     }
                     None => {
                         self.accepting.remove(&id);
-                        self.fresh.remove(&id);
+                        self.new_nodes.remove(&id);
                         self.scheduler.remove_node(id);
                     }
                 }
@@ -299,8 +299,8 @@ impl Controller {
                 }
             }
         }
-        self.unsettled = true;
-        self.search_again();
+        self.nodes_changed = true;
+        self.mark_searches_dirty();
         true
     }
 
@@ -314,15 +314,15 @@ impl Controller {
         }
         let name = (key.group, key.name);
         let object = self.objects.entry(name.clone()).or_default();
-        object.former.clear();
-        object.wanted = match kv.map(|kv| (self.decode)(kv).and_then(CurrentGeneration::new)) {
-            None => DesiredState::Nothing,
-            Some(Some(current)) => DesiredState::Is(Box::new(current)),
+        object.previous.clear();
+        object.desired = match kv.map(|kv| (self.decode)(kv).and_then(CurrentGeneration::new)) {
+            None => DesiredState::Absent,
+            Some(Some(current)) => DesiredState::Present(Box::new(current)),
             // Its replicas are left alone.
             Some(None) => DesiredState::Unreadable,
         };
-        self.unremembered.insert(name.clone());
-        self.removed |= kv.is_none();
+        self.needs_history.insert(name.clone());
+        self.has_garbage |= kv.is_none();
         self.mark(name, Scope::Placement);
     }
 
@@ -360,7 +360,7 @@ impl Controller {
             Some(new) => drop(object.assignments.insert(replica.index, new)),
             None => drop(object.assignments.remove(&replica.index)),
         }
-        self.unremembered.insert(name.clone());
+        self.needs_history.insert(name.clone());
         if object.is_gone() {
             self.objects.remove(&name);
         }
@@ -374,7 +374,7 @@ impl Controller {
         let object = self.objects.entry(name.clone()).or_default();
         let written = object.written_rollout.take();
         object.rollout = kv.and_then(|kv| Some((parse::<Rollout>(kv)?, kv.mod_revision)));
-        self.unremembered.insert(name.clone());
+        self.needs_history.insert(name.clone());
         let is_own_write =
             written.is_some() && written == object.rollout.as_ref().map(|(it, _)| it.clone());
         if !is_own_write {
@@ -386,20 +386,20 @@ impl Controller {
         let Some(replica) = keyspace::parse_location(key) else { return };
         let name = (replica.group.clone(), replica.name.clone());
         let object = self.objects.entry(name.clone()).or_default();
-        let before = object.located.get(&replica.index);
+        let before = object.locations.get(&replica.index);
         match kv {
             // If the record is unreadable, keep the replica pinned to its last known location.
             Some(kv) => {
                 if let Some(volumes) = parse::<ReplicaVolumes>(kv) {
                     self.volumes.set_record(&replica, before, Some(&volumes));
-                    object.located.insert(replica.index, volumes);
-                    object.located_at.insert(replica.index, kv.mod_revision);
+                    object.locations.insert(replica.index, volumes);
+                    object.location_revisions.insert(replica.index, kv.mod_revision);
                 }
             }
             None => {
                 self.volumes.set_record(&replica, before, None);
-                object.located.remove(&replica.index);
-                object.located_at.remove(&replica.index);
+                object.locations.remove(&replica.index);
+                object.location_revisions.remove(&replica.index);
             }
         }
         if object.is_gone() {
@@ -421,7 +421,7 @@ impl Controller {
         let before = statuses.remove(&node);
         let new = kv.and_then(parse::<ReplicaStatus>);
         let ports_changed =
-            new.as_ref().is_some_and(|status| self.blocked.observe(&name, node, status, now));
+            new.as_ref().is_some_and(|status| self.port_conflicts.observe(&name, node, status, now));
         let new =
             new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
         let had_container = before.as_ref().is_some_and(|observed| observed.has_container);

@@ -35,16 +35,16 @@ struct VolumeResults {
     searches: BTreeMap<u32, VolumeSearch>,
     unused: BTreeMap<u32, Vec<String>>,
     /// Why replicas stay on their previous definition for now.
-    holds: BTreeMap<u32, Reason>,
+    blocked_reasons: BTreeMap<u32, Reason>,
     /// Results for replicas that are getting new volumes.
-    taken_on: BTreeMap<u32, GainedVolumes>,
+    gained: BTreeMap<u32, GainedVolumes>,
     wake_at: Option<Timestamp>,
 }
 
 /// Volumes that a running replica gets with its next generation.
 #[derive(Debug)]
 struct GainedVolumes {
-    verdict: VolumePlacement,
+    placement: VolumePlacement,
     /// The node that has them, or on which another replica is about to create them.
     node: Option<u64>,
 }
@@ -63,29 +63,29 @@ impl Controller {
     /// stored state.
     pub fn decide(&mut self, now: Timestamp) -> AssignmentBatch {
         let mut batch = AssignmentBatch::new();
-        for (object, wake) in &self.wakes {
+        for (object, wake) in &self.rollout_wakeups {
             if *wake <= now {
                 self.dirty.entry(object.clone()).or_insert(Scope::Rollout);
             }
         }
         let due = self.searching.iter().filter(|(_, at)| at.is_some_and(|at| at <= now));
         self.dirty.extend(due.map(|(object, _)| (object.clone(), Scope::Placement)));
-        for object in self.blocked.expire(now) {
+        for object in self.port_conflicts.expire(now) {
             self.dirty.insert(object, Scope::Placement);
         }
-        self.unsettled = false;
+        self.nodes_changed = false;
         let mut generations: BTreeMap<GroupName, Generations> = BTreeMap::new();
         let mut changed = BTreeSet::new();
         for (name, scope) in std::mem::take(&mut self.dirty) {
-            self.wakes.remove(&name);
+            self.rollout_wakeups.remove(&name);
             let Some(object) = self.objects.get_mut(&name) else {
                 self.scheduler.remove_workload(&name.0, &name.1);
                 continue;
             };
-            match &object.wanted {
+            match &object.desired {
                 DesiredState::Unreadable => {}
-                DesiredState::Nothing => self.remove(&name, &mut batch),
-                DesiredState::Is(_) => {
+                DesiredState::Absent => self.remove(&name, &mut batch),
+                DesiredState::Present(_) => {
                     let found = self.step(&name, scope, now, &mut batch);
                     let searches = self.searching.contains_key(&name);
                     if scope == Scope::Placement || !found.assign.is_empty() || searches {
@@ -113,11 +113,11 @@ impl Controller {
         let mut batch = AssignmentBatch::new();
         let targets = match self.nodes.cluster.rebalance {
             smr_wire::Rebalance::Continuous => None,
-            _ => Some(self.fresh.clone()),
+            _ => Some(self.new_nodes.clone()),
         };
         let moves = self.scheduler.rebalance(targets.as_ref(), 1);
         if moves.is_empty() {
-            self.fresh.clear();
+            self.new_nodes.clear();
         }
         for it in moves {
             let name = (it.key.group, it.key.name);
@@ -166,7 +166,7 @@ impl Controller {
         let Some(object) = self.objects.get_mut(name) else { return Generations::default() };
         let Some(current) = object.current() else { return Generations::default() };
         if let Some(wake) = step.wake_at {
-            self.wakes.insert(name.clone(), wake);
+            self.rollout_wakeups.insert(name.clone(), wake);
         }
         if let Some(record) = &step.record {
             let key = ObjectKey::new(Kind::Containers, &name.0, &name.1);
@@ -184,7 +184,7 @@ impl Controller {
                 );
             }
             if before.map(|(it, _)| it.state) != Some(record.state)
-                && let Some(kind) = event_of(record.state)
+                && let Some(kind) = rollout_event_kind(record.state)
             {
                 batch.event(
                     &name.0,
@@ -211,7 +211,7 @@ impl Controller {
         mut found: VolumeResults,
         now: Timestamp,
     ) {
-        let first = self.nodes.first();
+        let first = self.nodes.first_member();
         let Some(object) = self.objects.get(name) else { return };
         let Some(current) = object.current() else { return };
         let mut replicas = Vec::with_capacity(object.assignments.len());
@@ -222,16 +222,16 @@ impl Controller {
             let generation = assign.get(index).copied().unwrap_or(assignment.generation);
             let is_current = generation == current.generation;
             let old_request = (!is_current).then(|| object.request(generation).unwrap_or_default());
-            let gained = found.taken_on.remove(index);
+            let gained = found.gained.remove(index);
             // If the new volumes are on another node, the replica must move rather than create
             // duplicates.
             let volumes_on = gained.as_ref().and_then(|it| it.node);
             let is_elsewhere = volumes_on.is_some_and(|node| Some(node) != assignment.node);
             let volumes = match gained {
-                Some(gained) => gained.verdict,
+                Some(gained) => gained.placement,
                 None => self.find_volumes(name, *index, generation, false, now),
             };
-            let VolumePlacement { data_on, hold: blocked_reason, makes: creates_volumes, .. } = found.take(*index, volumes);
+            let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } = found.take(*index, volumes);
             replicas.push(Replica {
                 index: *index,
                 node: assignment.node.filter(|_| !is_elsewhere),
@@ -249,7 +249,7 @@ impl Controller {
         // Replicas without an assignment are new, but may have existing data.
         let is_assigned =
             |index| object.assignments.get(&index).is_some_and(|(it, _)| it.uid == current.uid);
-        let mut others: BTreeSet<u32> = object.located.keys().copied().collect();
+        let mut others: BTreeSet<u32> = object.locations.keys().copied().collect();
         // During a canary, new replicas get the previous generation, whose volumes may differ from
         // the current one's.
         let has_volumes = |generation| object.definition(generation).is_some_and(has_named_volumes);
@@ -264,7 +264,7 @@ impl Controller {
                 let data_on = object.data_on(&self.nodes, index, generation);
                 VolumePlacement { data_on, ..VolumePlacement::default() }
             };
-            let VolumePlacement { data_on, hold: blocked_reason, makes: creates_volumes, .. } = found.take(index, volumes);
+            let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } = found.take(index, volumes);
             if data_on.is_some() || blocked_reason.is_some() || !creates_volumes.is_empty() {
                 replicas.push(Replica {
                     index,
@@ -282,7 +282,7 @@ impl Controller {
             self.creating.remove(name);
         }
         if let Some(workload) = current.workload(first) {
-            let blocked = self.blocked.nodes(name);
+            let blocked = self.port_conflicts.nodes(name);
             self.scheduler.set_workload(workload.with_replicas(replicas).with_blocked(blocked));
         }
         if found.searches.is_empty() {
@@ -291,7 +291,7 @@ impl Controller {
             self.searching.insert(name.clone(), found.wake_at);
         }
         if let Some(object) = self.objects.get_mut(name) {
-            (object.searches, object.holds) = (found.searches, found.holds);
+            (object.searches, object.blocked_reasons) = (found.searches, found.blocked_reasons);
             object.unused_volumes = found.unused;
         }
     }
@@ -320,28 +320,28 @@ impl Controller {
             let has_started = object.data_on(&self.nodes, index, generation).is_some();
             let is_new = definitions.is_some_and(|(before, after)| {
                 has_named_volumes(after)
-                    && (self.volumes.has_others(&key, before, after)
+                    && (self.volumes.gains_volumes(&key, before, after)
                         || (!has_started && self.volumes.has_unused(&key, after)))
             });
             if !is_new || before.node.is_none() {
                 continue;
             }
             let placement = self.find_volumes(name, index, generation, true, now);
-            if let Some(reason) = placement.hold.clone() {
+            if let Some(reason) = placement.blocked_reason.clone() {
                 assign.remove(&index);
-                found.holds.insert(index, reason);
+                found.blocked_reasons.insert(index, reason);
                 found.take(index, placement);
                 continue;
             }
             let mut node = placement.data_on;
             if node.is_none() {
-                let planned = placement.makes.iter().find_map(|volume| creating.get(volume)).copied();
-                node = planned.or_else(|| self.scheduler.node_creating_volumes(&placement.makes));
-                let created = placement.makes.iter().cloned();
+                let planned = placement.creates_volumes.iter().find_map(|volume| creating.get(volume)).copied();
+                node = planned.or_else(|| self.scheduler.node_creating_volumes(&placement.creates_volumes));
+                let created = placement.creates_volumes.iter().cloned();
                 let creator = node.or(before.node);
                 creating.extend(created.filter_map(|volume| Some((volume, creator?))));
             }
-            found.taken_on.insert(index, GainedVolumes { verdict: placement, node });
+            found.gained.insert(index, GainedVolumes { placement, node });
         }
         found
     }
@@ -374,15 +374,15 @@ impl Controller {
         let replica = UnlocatedReplica {
             key: &key,
             definition,
-            home: if current.home == 0 { self.nodes.first() } else { current.home },
+            home: if current.home == 0 { self.nodes.first_member() } else { current.home },
             search: assignment.and_then(|it| it.search.as_ref()),
             node,
             // Another node may have won the claim since the replica was assigned.
-            bound: data_on.or_else(|| self.volumes.claimed_on(&key, &unused, &nodes)),
+            pinned_to: data_on.or_else(|| self.volumes.claimed_on(&key, &unused, &nodes)),
         };
         let placement = self.volumes.place(replica, &nodes, self.revision(), now);
         let was_searched =
-            node.is_none() && placement.hold.is_none() && self.nodes.all_list_volumes();
+            node.is_none() && placement.blocked_reason.is_none() && self.nodes.all_list_volumes();
         VolumePlacement { unused: if was_searched { unrecorded } else { unused }, ..placement }
     }
 
@@ -415,14 +415,14 @@ impl Controller {
             (*index, replica)
         };
         let replicas: BTreeMap<u32, RolloutReplica> = assignments.map(replica).collect();
-        let (equivalent, retained) = object.kept();
+        let (equivalent, retained) = object.retained_generations();
         let step = rollout(
             now,
             &RolloutInput {
                 uid: &current.uid,
                 generation: current.generation,
                 policy: &current.policy,
-                ready_within: self.ready_within + current.readiness,
+                ready_within: self.ready_within + current.readiness_timeout,
                 equivalent_generations: &equivalent,
                 retained_generations: &retained,
                 record: object.rollout.as_ref().map(|(record, _)| record),
@@ -445,7 +445,7 @@ impl Controller {
         batch: &mut AssignmentBatch,
     ) {
         let Some(object) = self.objects.get_mut(name) else { return };
-        let DesiredState::Is(current) = &object.wanted else { return };
+        let DesiredState::Present(current) = &object.desired else { return };
         let (uid, revision) = (current.uid.clone(), current.revision);
         let mut writes = 0;
         let mut indexes: BTreeSet<u32> = object.assignments.keys().copied().collect();
@@ -477,7 +477,7 @@ impl Controller {
                 node: decision.node(),
                 uid: uid.clone(),
                 generation,
-                reason: decision.reason().or(object.holds.get(&index)).cloned(),
+                reason: decision.reason().or(object.blocked_reasons.get(&index)).cloned(),
                 search: object.searches.get(&index).cloned(),
                 unused_volumes: object.unused_volumes.get(&index).cloned().unwrap_or_default(),
                 since: previous.map_or(now, |it| it.since),
@@ -487,7 +487,7 @@ impl Controller {
             }
             let is_same = |one: u64, other: u64| {
                 let is_current =
-                    |it: u64| it == current.generation || is_same_as_current(&object.former, it);
+                    |it: u64| it == current.generation || is_same_as_current(&object.previous, it);
                 one == other || (is_current(one) && is_current(other))
             };
             let is_unchanged = previous.is_some_and(|it| {
@@ -499,7 +499,7 @@ impl Controller {
                 && from != to
             {
                 let moved = previous.is_some_and(|it| it.generation != generation);
-                let reason = reason(&self.nodes, from, moved, why);
+                let reason = move_reason(&self.nodes, from, moved, why);
                 let message = format!(
                     "moved from {} to {}, {reason}",
                     self.nodes.name_of(from),
@@ -510,13 +510,13 @@ impl Controller {
                 batch.event(&name.0, &name.1, event(&self.name, now, "assigned", key, message));
             }
             if let Some(to) = after.node
-                && let Some(known) = object.located.get(&index)
+                && let Some(known) = object.locations.get(&index)
                 && let Cow::Owned(kept) =
                     binding_volumes(known, |node| node != to && self.nodes.is_removed(node))
             {
-                let stored_at = object.located_at.get(&index).copied().unwrap_or_default();
+                let stored_at = object.location_revisions.get(&index).copied().unwrap_or_default();
                 batch.put_location(&replica, &kept, stored_at);
-                let message = left_behind(known, &kept, &self.nodes, to);
+                let message = abandoned_volumes_message(known, &kept, &self.nodes, to);
                 let key = ObjectKey::new(Kind::Containers, &name.0, replica.generated_name());
                 batch.event(&name.0, &name.1, event(&self.name, now, "volume_left", key, message));
             }
@@ -533,9 +533,9 @@ impl Controller {
 impl Object {
     /// Returns the generations that differ from the current one only in replica count, and all kept
     /// generations.
-    fn kept(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
-        let retained = self.former.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
-        let equivalent = retained.clone().filter(|(_, it)| it.is_same).map(|(id, _)| id).collect();
+    fn retained_generations(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
+        let retained = self.previous.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
+        let equivalent = retained.clone().filter(|(_, it)| it.is_equivalent).map(|(id, _)| id).collect();
         let current = self.current().map(|it| it.generation);
         (equivalent, retained.map(|(id, _)| id).chain(current).collect())
     }
@@ -543,27 +543,27 @@ impl Object {
     /// Returns whether a previous generation has the current definition. A changed secret alone
     /// never moves a replica.
     fn has_equal_definition(&self, generation: u64) -> bool {
-        self.former.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_equal)
+        self.previous.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.has_equal_definition)
     }
 
     fn request(&self, generation: u64) -> Option<Request> {
-        self.former.get(&generation)?.as_ref().map(|previous| previous.request.clone())
+        self.previous.get(&generation)?.as_ref().map(|previous| previous.request.clone())
     }
 
     fn generation_of_new(&self) -> u64 {
         let Some(current) = self.current() else { return 0 };
-        let (_, retained) = self.kept();
+        let (_, retained) = self.retained_generations();
         let record = self.rollout.as_ref().map(|(record, _)| record);
         generation_of_new(&current.uid, current.generation, &current.policy, &retained, record)
     }
 }
 
 fn is_same_as_current(previous: &BTreeMap<u64, Option<PreviousGeneration>>, generation: u64) -> bool {
-    previous.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_same)
+    previous.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_equivalent)
 }
 
 /// Describes why a replica is leaving a node.
-fn reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
+fn move_reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
     let node = nodes.node(from);
     match node {
         _ if !why.is_empty() => why.to_owned(),
@@ -578,7 +578,7 @@ fn reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
 }
 
 /// Describes the image-declared volumes that a replica loses because its node was removed.
-fn left_behind(known: &ReplicaVolumes, kept: &ReplicaVolumes, nodes: &Nodes, to: u64) -> String {
+fn abandoned_volumes_message(known: &ReplicaVolumes, kept: &ReplicaVolumes, nodes: &Nodes, to: u64) -> String {
     let left: Vec<_> = known.volumes.iter().filter(|it| !kept.volumes.contains(it)).collect();
     let paths: Vec<String> = left.iter().map(|it| format!("`{}`", it.mount_point)).collect();
     let from = left.first().map(|it| nodes.name_of(it.node)).unwrap_or_default();
@@ -591,7 +591,7 @@ fn left_behind(known: &ReplicaVolumes, kept: &ReplicaVolumes, nodes: &Nodes, to:
 }
 
 /// Returns the event type for a rollout state entered by the leader.
-fn event_of(state: RolloutState) -> Option<&'static str> {
+fn rollout_event_kind(state: RolloutState) -> Option<&'static str> {
     match state {
         RolloutState::Updating => None,
         RolloutState::Canary => Some("rollout_canary"),

@@ -11,9 +11,9 @@ use smr_state::{CmpOp, Compare, KeyRange, Op, RangeOutcome, RangeQuery, Revision
 use crate::Nodes;
 
 /// How long an expired join token remains listed.
-const KEPT: SignedDuration = SignedDuration::from_hours(24);
+const EXPIRED_TOKEN_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 /// Maximum operations per transaction.
-const OPS: usize = 500;
+const MAX_OPS: usize = 500;
 
 /// A deletion, guarded by a compare on the state that justified it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Removal {
                 .cloned()
                 .fold(Txn::new(), |txn, removal| txn.when(removal.compare).then(removal.op))
         };
-        removals.chunks(OPS).map(txn).collect()
+        removals.chunks(MAX_OPS).map(txn).collect()
     }
 }
 
@@ -120,7 +120,7 @@ pub fn garbage<E>(
     }
     for kv in read(&RangeQuery::prefix(keyspace::TOKENS))?.kvs {
         let token = serde_json::from_slice::<Token>(&kv.value);
-        if token.is_ok_and(|token| now.duration_since(token.expires) > KEPT) {
+        if token.is_ok_and(|token| now.duration_since(token.expires) > EXPIRED_TOKEN_RETENTION) {
             removals.push(Removal::unchanged(kv.key, kv.mod_revision));
         }
     }

@@ -21,13 +21,13 @@ pub struct RaftMembers {
 
 impl Nodes {
     /// Returns the members whose health is monitored. Excludes those that joined but never started.
-    pub fn standings(&self) -> BTreeMap<u64, MemberState> {
+    pub fn member_states(&self) -> BTreeMap<u64, MemberState> {
         let is_monitored =
             |(id, member): &(&u64, &Member)| member.epoch > 0 && !self.removed.contains(id);
         let state_of = |id: u64| MemberState {
             verdict: self.health.get(&id).map(|(health, _)| health.state),
             down_by_engine: self.is_down_by_engine(id),
-            engine_away: self.is_engine_away(id),
+            engine_away: self.is_engine_down(id),
         };
         self.members.iter().filter(is_monitored).map(|(id, _)| (*id, state_of(*id))).collect()
     }
@@ -49,7 +49,7 @@ impl Nodes {
 
     /// Returns the input for voter selection, or `None` until the leader itself has registered and
     /// the member records can be trusted.
-    pub fn electorate(&self, leader: u64, raft: RaftMembers) -> Option<MembershipState> {
+    pub fn membership_state(&self, leader: u64, raft: RaftMembers) -> Option<MembershipState> {
         if !self.members.contains_key(&leader) && !self.removed.contains(&leader) {
             return None;
         }

@@ -40,7 +40,7 @@ pub struct Nodes {
 
 /// The subject of a changed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Touched {
+pub enum Changed {
     /// This node.
     Node(u64),
     /// The settings of the cluster.
@@ -50,30 +50,30 @@ pub enum Touched {
 impl Nodes {
     /// Applies a put, or a delete if `kv` is `None`. Returns `None` if the key does not concern
     /// nodes.
-    pub fn apply(&mut self, key: &str, kv: Option<&KeyValue>) -> Option<Touched> {
+    pub fn apply(&mut self, key: &str, kv: Option<&KeyValue>) -> Option<Changed> {
         if key == keyspace::CLUSTER_SETTINGS {
             self.cluster = kv.and_then(parse).unwrap_or_default();
-            return Some(Touched::Settings);
+            return Some(Changed::Settings);
         }
         let id = |prefix: &str| keyspace::parse_id(prefix, key);
         if let Some(id) = id(keyspace::MEMBERS) {
             put(&mut self.members, id, kv);
-            return Some(Touched::Node(id));
+            return Some(Changed::Node(id));
         }
         if let Some(id) = id(keyspace::HEALTH) {
             match kv.and_then(|kv| Some((parse(kv)?, kv.mod_revision))) {
                 Some(health) => self.health.insert(id, health),
                 None => self.health.remove(&id),
             };
-            return Some(Touched::Node(id));
+            return Some(Changed::Node(id));
         }
         if let Some(id) = id(keyspace::NODE_SETTINGS) {
             put(&mut self.settings, id, kv);
-            return Some(Touched::Node(id));
+            return Some(Changed::Node(id));
         }
         if let Some(id) = id(keyspace::NODES) {
             put(&mut self.statuses, id, kv);
-            return Some(Touched::Node(id));
+            return Some(Changed::Node(id));
         }
         let id = id(keyspace::REMOVED)?;
         if kv.is_some() {
@@ -81,7 +81,7 @@ impl Nodes {
         } else {
             self.removed.remove(&id)
         };
-        Some(Touched::Node(id))
+        Some(Changed::Node(id))
     }
 
     /// Returns the scheduler's view of a node, or `None` if it is not a member.
@@ -113,7 +113,7 @@ impl Nodes {
     }
 
     /// Returns whether the node reports an unresponsive engine.
-    pub fn is_engine_away(&self, id: u64) -> bool {
+    pub fn is_engine_down(&self, id: u64) -> bool {
         self.statuses.get(&id).is_some_and(|status| !status.engine_ready)
     }
 
@@ -148,7 +148,7 @@ impl Nodes {
                 id: *id,
                 name: member.name.clone(),
                 is_up: !self.is_down(*id) && status.is_some_and(|it| it.engine_ready),
-                lists: status.is_none_or(|it| it.lists_volumes),
+                lists_volumes: status.is_none_or(|it| it.lists_volumes),
             }
         };
         members.map(node).collect()
@@ -165,7 +165,7 @@ impl Nodes {
     }
 
     /// Returns the first member, which is the home of objects stored without one.
-    pub fn first(&self) -> u64 {
+    pub fn first_member(&self) -> u64 {
         self.members.keys().next().copied().unwrap_or(1)
     }
 }

@@ -31,17 +31,17 @@ pub struct AppliedObject {
     /// Node that it was applied at; 0 stands for the first member.
     pub home: u64,
     /// The last generation at which an input other than the definition changed.
-    pub turn: u64,
+    pub inputs_generation: u64,
 }
 
 /// Default timeout of a readiness check.
-const READINESS: Duration = Duration::from_secs(30);
+const DEFAULT_READINESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of one object, or of its leftovers after deletion.
 #[derive(Debug, Default)]
 pub(crate) struct Object {
     /// The desired state.
-    pub(crate) wanted: DesiredState,
+    pub(crate) desired: DesiredState,
     /// Assignments by index, with their revisions.
     pub(crate) assignments: BTreeMap<u32, (Assignment, Revision)>,
     /// The rollout with its revision.
@@ -49,17 +49,17 @@ pub(crate) struct Object {
     /// Statuses by index and node.
     pub(crate) statuses: BTreeMap<u32, BTreeMap<u64, ObservedStatus>>,
     /// Volume locations by index.
-    pub(crate) located: BTreeMap<u32, ReplicaVolumes>,
+    pub(crate) locations: BTreeMap<u32, ReplicaVolumes>,
     /// Revisions of these records.
-    pub(crate) located_at: BTreeMap<u32, Revision>,
+    pub(crate) location_revisions: BTreeMap<u32, Revision>,
     /// Volume searches for unassigned replicas, by index.
     pub(crate) searches: BTreeMap<u32, VolumeSearch>,
     /// Volumes that replicas have not used yet, by index.
     pub(crate) unused_volumes: BTreeMap<u32, Vec<String>>,
     /// Why replicas do not get their next generation yet, by index.
-    pub(crate) holds: BTreeMap<u32, Reason>,
+    pub(crate) blocked_reasons: BTreeMap<u32, Reason>,
     /// Loaded previous generations; `None` for those no longer kept.
-    pub(crate) former: BTreeMap<u64, Option<PreviousGeneration>>,
+    pub(crate) previous: BTreeMap<u64, Option<PreviousGeneration>>,
     /// The controller's last writes, to recognize them when the watch delivers them.
     pub(crate) written: BTreeMap<u32, Option<Assignment>>,
     pub(crate) written_rollout: Option<Rollout>,
@@ -72,11 +72,11 @@ pub(crate) struct Object {
 pub(crate) enum DesiredState {
     /// It does not exist.
     #[default]
-    Nothing,
+    Absent,
     /// It exists but is unreadable, so nothing is changed.
     Unreadable,
     /// It exists with this definition.
-    Is(Box<CurrentGeneration>),
+    Present(Box<CurrentGeneration>),
 }
 
 /// The parts of the current definition that placement needs.
@@ -84,14 +84,14 @@ pub(crate) enum DesiredState {
 pub(crate) struct CurrentGeneration {
     pub(crate) definition: Definition,
     /// The last generation at which an input other than the definition changed.
-    pub(crate) turn: u64,
+    pub(crate) inputs_generation: u64,
     pub(crate) uid: String,
     pub(crate) generation: u64,
     pub(crate) revision: Revision,
     pub(crate) home: u64,
     pub(crate) policy: UpdatePolicy,
     /// How long its readiness checks may take.
-    pub(crate) readiness: Duration,
+    pub(crate) readiness_timeout: Duration,
     /// Highest index; `None` if indexes are node ids.
     replicas: Option<u32>,
     /// Whether replicas are pinned to the node that has their data.
@@ -106,10 +106,10 @@ pub(crate) struct PreviousGeneration {
     pub(crate) definition: Definition,
     pub(crate) request: Request,
     /// Whether it differs from the current one in the number of replicas at most.
-    pub(crate) is_same: bool,
+    pub(crate) is_equivalent: bool,
     /// Whether its definition and home node equal the current ones, so that only other inputs
     /// differ.
-    pub(crate) is_equal: bool,
+    pub(crate) has_equal_definition: bool,
 }
 
 /// The parts of a replica status that placement needs.
@@ -124,23 +124,23 @@ pub(crate) struct ObservedStatus {
 impl Object {
     /// Returns whether nothing is left of the object.
     pub(crate) fn is_gone(&self) -> bool {
-        matches!(self.wanted, DesiredState::Nothing)
+        matches!(self.desired, DesiredState::Absent)
             && self.assignments.is_empty()
             && self.rollout.is_none()
             && self.statuses.is_empty()
-            && self.located.is_empty()
+            && self.locations.is_empty()
     }
 
     /// Returns the current definition.
     pub(crate) fn current(&self) -> Option<&CurrentGeneration> {
-        match &self.wanted {
-            DesiredState::Is(current) => Some(current),
-            DesiredState::Nothing | DesiredState::Unreadable => None,
+        match &self.desired {
+            DesiredState::Present(current) => Some(current),
+            DesiredState::Absent | DesiredState::Unreadable => None,
         }
     }
 
     /// Returns the non-current generations that are assigned or referenced by the rollout.
-    pub(crate) fn former_generations(&self) -> Vec<u64> {
+    pub(crate) fn previous_generations(&self) -> Vec<u64> {
         let Some(current) = self.current() else { return Vec::new() };
         let assigned = self.assignments.values().map(|(it, _)| it);
         let assigned = assigned.filter(|it| it.uid == current.uid).map(|it| it.generation);
@@ -156,7 +156,7 @@ impl Object {
     /// the rollout has not reached may have other volumes than the current definition.
     pub(crate) fn data_on(&self, nodes: &Nodes, index: u32, generation: u64) -> Option<u64> {
         let definition = self.definition(generation)?;
-        let known = self.located.get(&index);
+        let known = self.locations.get(&index);
         let known = known.map(|it| binding_volumes(it, |node| nodes.is_removed(node)));
         // Older versions wrote no location record, so fall back to the container's node. Skip this
         // if the replica is known not to have used its volumes: the container is then from a
@@ -177,18 +177,18 @@ impl Object {
     /// volumes. This happens when a node returns while a change to `global` is paused.
     pub(crate) fn may_add_replica_with_volumes(&self) -> bool {
         self.current().is_some_and(|current| current.replicas.is_none())
-            && self.former.values().flatten().any(|it| !it.is_same)
+            && self.previous.values().flatten().any(|it| !it.is_equivalent)
     }
 
     /// Returns whether a replica has an image-declared volume on this node.
     pub(crate) fn has_image_volume_on(&self, node: u64) -> bool {
-        let mut volumes = self.located.values().flat_map(|it| &it.volumes);
+        let mut volumes = self.locations.values().flat_map(|it| &it.volumes);
         volumes.any(|it| it.kind == VolumeOrigin::Image && it.node == node)
     }
 
     /// Returns the definition of a generation, or the current one if that generation is not kept.
     pub(crate) fn definition(&self, generation: u64) -> Option<&Definition> {
-        let previous = self.former.get(&generation).and_then(Option::as_ref);
+        let previous = self.previous.get(&generation).and_then(Option::as_ref);
         let current = self.current()?;
         Some(match previous {
             Some(previous) if generation != current.generation => &previous.definition,
@@ -202,7 +202,7 @@ impl Object {
         let statuses = self.statuses.get(&index)?;
         let assigned = self.assignments.get(&index).and_then(|(it, _)| it.node);
         let current = self.current();
-        let has_volumes = |generation: u64| match (self.former.get(&generation), current) {
+        let has_volumes = |generation: u64| match (self.previous.get(&generation), current) {
             (Some(Some(previous)), _) => shares_volumes(&previous.definition, definition),
             (_, Some(current)) if current.generation == generation => {
                 shares_volumes(&current.definition, definition)
@@ -228,21 +228,21 @@ impl PreviousGeneration {
     pub(crate) fn new(previous: AppliedObject, current: &CurrentGeneration) -> Option<Self> {
         let Spec::Containers(spec, _) = &previous.definition.spec else { return None };
         let request = Request::from_spec(spec);
-        let other = (&current.definition, current.turn);
-        let is_equivalent = is_equivalent_generation((&previous.definition, previous.turn), other);
+        let other = (&current.definition, current.inputs_generation);
+        let is_equivalent = is_equivalent_generation((&previous.definition, previous.inputs_generation), other);
         let is_equal = previous.definition == current.definition && previous.home == current.home;
-        Some(Self { request, is_same: is_equivalent, is_equal, definition: previous.definition })
+        Some(Self { request, is_equivalent, has_equal_definition: is_equal, definition: previous.definition })
     }
 }
 
 impl CurrentGeneration {
     pub(crate) fn new(object: AppliedObject) -> Option<Self> {
         let Spec::Containers(spec, _) = &object.definition.spec else { return None };
-        let timeout = |probe: &Probe| probe.timeout.map_or(READINESS, |timeout| timeout.0);
+        let timeout = |probe: &Probe| probe.timeout.map_or(DEFAULT_READINESS_TIMEOUT, |timeout| timeout.0);
         let is_pinned = Self::build(&object.definition, object.home, spec).is_pinned();
         Some(Self {
             policy: spec.update.clone().unwrap_or_default(),
-            readiness: spec.readiness.iter().map(timeout).sum(),
+            readiness_timeout: spec.readiness.iter().map(timeout).sum(),
             replicas: (!spec.is_global()).then(|| spec.replica_count()),
             is_pinned,
             has_named_volumes: has_named_volumes(&object.definition),
@@ -250,7 +250,7 @@ impl CurrentGeneration {
             generation: object.generation,
             revision: object.revision,
             home: object.home,
-            turn: object.turn,
+            inputs_generation: object.inputs_generation,
             definition: object.definition,
         })
     }

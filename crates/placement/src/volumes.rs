@@ -36,9 +36,9 @@ pub const VOLUME_SEARCH: &str = "VolumeSearch";
 pub const VOLUME_UNCLEAR: &str = "VolumeUnclear";
 
 /// Time a live node has to answer a search before its last list is used.
-const ANSWER: SignedDuration = SignedDuration::from_secs(10);
+const SEARCH_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 /// Time to wait for a node's first list before the reason tells the user how to intervene.
-const FIRST_LIST: SignedDuration = SignedDuration::from_secs(30);
+const FIRST_LIST_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
 /// A member's state for volume searches.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub struct VolumeNode {
     pub is_up: bool,
     /// Whether its version reports volumes. Older nodes are not waited for, so that a mixed cluster
     /// keeps working.
-    pub lists: bool,
+    pub lists_volumes: bool,
 }
 
 /// The nodes of all known volumes.
@@ -79,7 +79,7 @@ pub struct UnlocatedReplica<'a> {
     /// Its current node, if it stays there.
     pub node: Option<u64>,
     /// The node that has its other data.
-    pub bound: Option<u64>,
+    pub pinned_to: Option<u64>,
 }
 
 /// The placement constraints that follow from a replica's volumes.
@@ -88,9 +88,9 @@ pub struct VolumePlacement {
     /// The node that has its data.
     pub data_on: Option<u64>,
     /// Why it cannot be placed yet.
-    pub hold: Option<Reason>,
+    pub blocked_reason: Option<Reason>,
     /// Volumes that exist nowhere, and that other replicas may be about to create too.
-    pub makes: Vec<String>,
+    pub creates_volumes: Vec<String>,
     /// For [`Assignment::unused_volumes`](smr_model::Assignment::unused_volumes).
     pub unused: Vec<String>,
     /// The search that nodes must answer.
@@ -113,7 +113,7 @@ enum VolumeLocation {
     Missing,
     /// `nodes` have not answered yet. `never` is one that has never reported a list, once the
     /// deadline `until` has passed.
-    Waiting { nodes: Vec<u64>, never: Option<u64>, until: Timestamp },
+    Waiting { nodes: Vec<u64>, never_listed: Option<u64>, until: Timestamp },
 }
 
 impl Objects for VolumeDirectory {
@@ -171,7 +171,7 @@ impl VolumeDirectory {
     }
 
     /// Returns whether `after` gives a replica named volumes that `before` did not.
-    pub fn has_others(&self, key: &ReplicaKey, before: &Definition, after: &Definition) -> bool {
+    pub fn gains_volumes(&self, key: &ReplicaKey, before: &Definition, after: &Definition) -> bool {
         let before = named_volumes(key, before, self);
         let is_known =
             |volume: &NamedVolume| before.iter().any(|known| known.source == volume.source);
@@ -190,7 +190,7 @@ impl VolumeDirectory {
         let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
         let mut named = named_volumes(key, definition, self);
         named
-            .retain(|it| !keeps_one_each(spec) && !is_apart(spec, it) && !self.has_record(key, it));
+            .retain(|it| !has_per_node_volumes(spec) && !is_apart(spec, it) && !self.has_record(key, it));
         named.into_iter().map(|volume| volume.source).collect()
     }
 
@@ -221,9 +221,9 @@ impl VolumeDirectory {
         revision: Revision,
         now: Timestamp,
     ) -> VolumePlacement {
-        let mut placement = VolumePlacement { data_on: it.bound, ..VolumePlacement::default() };
+        let mut placement = VolumePlacement { data_on: it.pinned_to, ..VolumePlacement::default() };
         let Spec::Containers(spec, _) = &it.definition.spec else { return placement };
-        if keeps_one_each(spec) {
+        if has_per_node_volumes(spec) {
             return placement;
         }
         let named = named_volumes(it.key, it.definition, self);
@@ -237,10 +237,10 @@ impl VolumeDirectory {
                 }
                 // The replica was placed here for this volume's data. Pin it, so that a move before
                 // its first start does not create a duplicate.
-                if placement.data_on.is_none() && self.is_there(it.key, &volume.source, node, nodes) {
+                if placement.data_on.is_none() && self.has_data_on(it.key, &volume.source, node, nodes) {
                     placement.data_on = Some(node);
                 }
-                placement.makes.push(volume.source);
+                placement.creates_volumes.push(volume.source);
             }
             return placement;
         }
@@ -253,7 +253,7 @@ impl VolumeDirectory {
         let is_published = it.search == Some(&search);
         let is_apart = |volume: &NamedVolume| is_apart(spec, volume);
         let mut locations: BTreeMap<u64, &str> = BTreeMap::new();
-        locations.extend(it.bound.map(|node| (node, "")));
+        locations.extend(it.pinned_to.map(|node| (node, "")));
         for volume in &named {
             let source = volume.source.as_str();
             let found = match self.recorded_on(it.key, source, is_apart(volume), nodes) {
@@ -265,7 +265,7 @@ impl VolumeDirectory {
                     let is_member = nodes.iter().any(|node| node.id == it.home);
                     if is_member { VolumeLocation::On(it.home) } else { VolumeLocation::Anywhere }
                 }
-                VolumeLocation::Nowhere => self.engine_of(volume, nodes, &search, is_published, now),
+                VolumeLocation::Nowhere => self.locate_on_engines(volume, nodes, &search, is_published, now),
                 found => found,
             };
             match found {
@@ -276,19 +276,19 @@ impl VolumeDirectory {
                         *known = source;
                     }
                 }
-                VolumeLocation::Nowhere => placement.makes.push(source.to_owned()),
+                VolumeLocation::Nowhere => placement.creates_volumes.push(source.to_owned()),
                 unclear => {
                     if let VolumeLocation::Waiting { until, .. } = &unclear {
                         placement.wake_at = Some(*until).filter(|until| *until > now);
                     }
-                    placement.hold = Some(explain(source, &unclear, nodes));
+                    placement.blocked_reason = Some(explain(source, &unclear, nodes));
                     break;
                 }
             }
         }
         let mut all = locations.iter();
         if let (None, Some((first_node, first)), Some((second_node, second))) =
-            (&placement.hold, all.next(), all.next())
+            (&placement.blocked_reason, all.next(), all.next())
         {
             let describe = |volume: &str, node: u64| match volume {
                 "" => format!("other data on {}", name(nodes, node)),
@@ -299,11 +299,11 @@ impl VolumeDirectory {
                 describe(first, *first_node),
                 describe(second, *second_node)
             );
-            placement.hold = Some(Reason::new(VOLUME_UNCLEAR, message));
+            placement.blocked_reason = Some(Reason::new(VOLUME_UNCLEAR, message));
         }
-        if placement.hold.is_some() {
+        if placement.blocked_reason.is_some() {
             placement.data_on = None;
-            placement.makes.clear();
+            placement.creates_volumes.clear();
             placement.search = Some(search);
         } else {
             placement.data_on = locations.keys().next().copied();
@@ -313,7 +313,7 @@ impl VolumeDirectory {
 
     /// Returns whether a node has the volume with data, according to replica records or its own
     /// list.
-    fn is_there(&self, key: &ReplicaKey, volume: &str, node: u64, nodes: &[VolumeNode]) -> bool {
+    fn has_data_on(&self, key: &ReplicaKey, volume: &str, node: u64, nodes: &[VolumeNode]) -> bool {
         match self.recorded_on(key, volume, false, nodes) {
             VolumeLocation::On(owner) => owner == node,
             _ => self
@@ -373,11 +373,11 @@ impl VolumeDirectory {
                 all.extend(of_object);
             }
         }
-        several(all.into_iter().collect())
+        location_from(all.into_iter().collect())
     }
 
     /// Locates a volume that no replica has used, from the nodes' lists.
-    fn engine_of(
+    fn locate_on_engines(
         &self,
         volume: &NamedVolume,
         nodes: &[VolumeNode],
@@ -391,12 +391,12 @@ impl VolumeDirectory {
         }
         let (mut with_data, mut empty, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
         let mut never_listed = None;
-        for node in nodes.iter().filter(|node| node.lists) {
+        for node in nodes.iter().filter(|node| node.lists_volumes) {
             let list = self.lists.get(&node.id).filter(|list| list.revision > 0);
             let listed = self.listed(node.id, &volume.source);
             let saw_search = is_published && list.is_some_and(|list| list.revision > search.revision);
             let is_answer = saw_search && listed.is_none_or(|it| it.has_data.is_some());
-            let may_answer = node.is_up && now < search.since + ANSWER;
+            let may_answer = node.is_up && now < search.since + SEARCH_TIMEOUT;
             if list.is_none() {
                 never_listed = never_listed.or(Some(node.id));
                 waiting.push(node.id);
@@ -411,14 +411,14 @@ impl VolumeDirectory {
             }
         }
         if !waiting.is_empty() {
-            let until = search.since + if never_listed.is_some() { FIRST_LIST } else { ANSWER };
+            let until = search.since + if never_listed.is_some() { FIRST_LIST_TIMEOUT } else { SEARCH_TIMEOUT };
             let never_listed = never_listed.filter(|_| now >= until);
-            return VolumeLocation::Waiting { nodes: waiting, never: never_listed, until };
+            return VolumeLocation::Waiting { nodes: waiting, never_listed, until };
         }
-        match several(with_data) {
+        match location_from(with_data) {
             VolumeLocation::Nowhere if volume.is_external => match empty.first() {
                 Some(node) => VolumeLocation::On(*node),
-                None if nodes.iter().all(|node| node.lists) => VolumeLocation::Missing,
+                None if nodes.iter().all(|node| node.lists_volumes) => VolumeLocation::Missing,
                 None => VolumeLocation::Nowhere,
             },
             found => found,
@@ -427,7 +427,7 @@ impl VolumeDirectory {
 }
 
 /// Returns whether each replica has its own volumes, regardless of what other nodes have.
-fn keeps_one_each(spec: &ContainersSpec) -> bool {
+fn has_per_node_volumes(spec: &ContainersSpec) -> bool {
     spec.is_global() || (spec.spread.is_some() && spec.replica_count() > 1)
 }
 
@@ -438,7 +438,7 @@ fn is_apart(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
     is_spread && !volume.is_shared && !volume.is_per_replica
 }
 
-fn several(nodes: Vec<u64>) -> VolumeLocation {
+fn location_from(nodes: Vec<u64>) -> VolumeLocation {
     match nodes.as_slice() {
         [] => VolumeLocation::Nowhere,
         [node] => VolumeLocation::On(*node),
@@ -473,7 +473,7 @@ fn explain(volume: &str, found: &VolumeLocation, nodes: &[VolumeNode]) -> Reason
             );
             (VOLUME_UNCLEAR, message)
         }
-        VolumeLocation::Waiting { never: Some(node), .. } => {
+        VolumeLocation::Waiting { never_listed: Some(node), .. } => {
             let node = name(nodes, *node);
             let message = format!(
                 "{node} has never reported whether it has the volume `{volume}`; {command}, or `smrctl node rm \

@@ -9,7 +9,7 @@ fn at(seconds: i64) -> Timestamp {
 }
 
 fn nodes(count: u64) -> Vec<VolumeNode> {
-    let node = |id| VolumeNode { id, name: format!("n{id}"), is_up: true, lists: true };
+    let node = |id| VolumeNode { id, name: format!("n{id}"), is_up: true, lists_volumes: true };
     (1..=count).map(node).collect()
 }
 
@@ -55,7 +55,7 @@ fn ask(
     now: i64,
 ) -> VolumePlacement {
     let key = ReplicaKey::new("shop", "db", index);
-    let it = UnlocatedReplica { key: &key, definition, home: 1, search, node: None, bound: None };
+    let it = UnlocatedReplica { key: &key, definition, home: 1, search, node: None, pinned_to: None };
     directory.place(it, nodes, 10, at(now))
 }
 
@@ -66,7 +66,7 @@ fn answered(directory: &VolumeDirectory, definition: &Definition, index: u32) ->
 }
 
 fn said(verdict: &VolumePlacement) -> String {
-    verdict.hold.as_ref().map(|it| it.message.clone()).unwrap_or_default()
+    verdict.blocked_reason.as_ref().map(|it| it.message.clone()).unwrap_or_default()
 }
 
 #[test]
@@ -88,10 +88,10 @@ fn a_volume_that_a_node_has_is_found_once_all_have_looked() {
     assert_eq!(open.search.as_ref(), Some(&search), "the same search goes on");
     directory.set_list(3, list(11, &[("data", Some(true))]));
     let found = ask(&directory, &data, 1, Some(&search), &nodes(3), 1);
-    assert_eq!((found.data_on, found.hold, found.search), (Some(3), None, None));
+    assert_eq!((found.data_on, found.blocked_reason, found.search), (Some(3), None, None));
     directory.set_list(3, list(13, &[("data", Some(false))]));
     let none = ask(&directory, &data, 1, Some(&search), &nodes(3), 1);
-    assert_eq!((none.data_on, none.makes), (None, vec!["data".to_owned()]), "all are empty");
+    assert_eq!((none.data_on, none.creates_volumes), (None, vec!["data".to_owned()]), "all are empty");
 }
 
 #[test]
@@ -115,12 +115,12 @@ fn who_is_away_is_answered_for_by_its_last_list_and_who_never_gave_one_is_waited
     directory.set_list(2, list(3, &[("data", None)]));
     let mut nodes = nodes(3);
     nodes[1].is_up = false;
-    nodes[2].lists = false;
+    nodes[2].lists_volumes = false;
     let data = definition(DATA);
     let search = ask(&directory, &data, 1, None, &nodes, 0).search;
     let found = ask(&directory, &data, 1, search.as_ref(), &nodes, 1);
     assert_eq!(found.data_on, Some(2), "an older version is not waited for");
-    nodes[2].lists = true;
+    nodes[2].lists_volumes = true;
     let waits = ask(&directory, &data, 1, search.as_ref(), &nodes, 1);
     assert_eq!(
         (said(&waits).as_str(), waits.wake_at),
@@ -216,7 +216,7 @@ fn volumes_on_different_nodes_are_named() {
 fn nobody_is_asked_where_there_is_no_choice() {
     let directory = VolumeDirectory::default();
     let verdict = ask(&directory, &definition(DATA), 1, None, &nodes(1), 0);
-    assert_eq!((verdict.hold, verdict.makes), (None, vec!["data".to_owned()]));
+    assert_eq!((verdict.blocked_reason, verdict.creates_volumes), (None, vec!["data".to_owned()]));
 }
 
 #[test]
@@ -244,5 +244,5 @@ fn a_volume_backed_by_a_directory_stays_on_the_node_of_the_apply() {
     let mut directory = VolumeDirectory::default();
     directory.set_object(volume.key(), Some(volume));
     let verdict = ask(&directory, &definition(DATA), 1, None, &nodes(3), 0);
-    assert_eq!((verdict.data_on, verdict.hold), (Some(1), None));
+    assert_eq!((verdict.data_on, verdict.blocked_reason), (Some(1), None));
 }

@@ -50,7 +50,7 @@ impl Leader {
         cx: &mut Context<'_>,
     ) -> Vec<(WriteKind, Command)> {
         let now = Duration::from_millis(cx.now);
-        self.detector.set_members(now, &self.placement.nodes().standings());
+        self.detector.set_members(now, &self.placement.nodes().member_states());
         let expired = self.open.iter().filter(|(_, it)| it.until <= cx.now);
         let expired: Vec<u64> = expired.map(|(id, _)| *id).collect();
         for id in expired {
@@ -208,7 +208,7 @@ impl Leader {
             learners: raft.config.learners.clone(),
             caught_up: raft.config.all().filter(is_caught_up).collect::<BTreeSet<_>>(),
         };
-        let electorate = self.placement.nodes().electorate(self.me, members)?;
+        let electorate = self.placement.nodes().membership_state(self.me, members)?;
         let mut config = raft.config.clone();
         match voters(clock, &Settings::default(), &electorate)? {
             Change::AddLearner(id) => {

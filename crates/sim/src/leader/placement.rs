@@ -38,7 +38,7 @@ fn applied(object: &Object) -> AppliedObject {
         generation: object.generation,
         revision: object.revision,
         home: object.home,
-        turn: object.restart,
+        inputs_generation: object.restart,
     }
 }
 
