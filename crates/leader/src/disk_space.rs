@@ -7,7 +7,7 @@ use smr_store::{Error, MemberStatus};
 use crate::term::Term;
 
 /// A voter must have responded within this time to be a candidate.
-const FRESH: Duration = Duration::from_secs(2);
+const MAX_CONTACT_AGE: Duration = Duration::from_secs(2);
 
 /// Transfers leadership if this node's disk is full and another voter has space. If none has, this
 /// node stays leader: reads continue, and writes are rejected with the reason.
@@ -18,7 +18,7 @@ pub(crate) async fn transfer_if_disk_full(term: &Term) {
     }
     let me = term.control().node_id();
     let could_lead = |member: &MemberStatus| {
-        let is_fresh = member.last_contact.is_some_and(|age| age < FRESH);
+        let is_fresh = member.last_contact.is_some_and(|age| age < MAX_CONTACT_AGE);
         member.id != me && member.voter && is_fresh && term.can_write(member.id)
     };
     let mut candidates: Vec<MemberStatus> =

@@ -9,17 +9,17 @@ use smr_placement::parse;
 use smr_store::{RangeQuery, Revision};
 use smr_wire::EventQuery;
 
-use crate::{failure::Failure, term::Term};
+use crate::{failure::ControllerError, term::Term};
 
 /// Polling interval while a node is draining.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of replicas named in the event.
-const NAMED: usize = 10;
+const MAX_LISTED_REPLICAS: usize = 10;
 /// The type of the event.
-const DRAINED: &str = "drain_success";
+const DRAINED_EVENT: &str = "drain_success";
 
 /// Runs until the term is over.
-pub(crate) async fn run(term: Term) -> Result<(), Failure> {
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     // Nodes whose event was emitted, for as long as they stay drained.
     let mut recorded: BTreeSet<u64> = BTreeSet::new();
@@ -29,10 +29,10 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
         recorded.retain(|id| drained.contains_key(id));
         for (id, name) in &drained {
             if !recorded.contains(id)
-                && let Some(remaining) = evacuated(&term, *id, &known.settings(*id))?
+                && let Some(remaining) = remaining_if_drained(&term, *id, &known.settings(*id))?
             {
                 if !was_recorded(&term, *id, name).await? {
-                    term.record_event(DRAINED, name, message(&remaining)).await;
+                    term.record_event(DRAINED_EVENT, name, message(&remaining)).await;
                 }
                 recorded.insert(*id);
             }
@@ -40,7 +40,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
         let is_draining = recorded.len() < drained.len();
         tokio::select! {
             changed = nodes.changed() => if changed.is_err() { return Ok(()) },
-            () = tokio::time::sleep(CHECK_EVERY), if is_draining => {}
+            () = tokio::time::sleep(POLL_INTERVAL), if is_draining => {}
         }
     }
 }
@@ -49,18 +49,18 @@ fn message(remaining: &BTreeSet<ReplicaKey>) -> String {
     if remaining.is_empty() {
         return "no replicas remain on the node".to_owned();
     }
-    let names: Vec<String> = remaining.iter().take(NAMED).map(ReplicaKey::generated_name).collect();
-    let more = if remaining.len() > NAMED { ", ..." } else { "" };
+    let names: Vec<String> = remaining.iter().take(MAX_LISTED_REPLICAS).map(ReplicaKey::generated_name).collect();
+    let more = if remaining.len() > MAX_LISTED_REPLICAS { ", ..." } else { "" };
     format!("only replicas that cannot run on another node remain: {}{more}", names.join(", "))
 }
 
 /// Returns the replicas that stay on the node because they cannot move, or `None` while any other
 /// replica is still assigned to it or present on it. Finished replicas are ignored.
-fn evacuated(
+fn remaining_if_drained(
     term: &Term,
     id: u64,
     settings: &NodeSettings,
-) -> Result<Option<BTreeSet<ReplicaKey>>, Failure> {
+) -> Result<Option<BTreeSet<ReplicaKey>>, ControllerError> {
     let assignments = term.store().range(&RangeQuery::prefix(keyspace::ASSIGNMENTS))?;
     let (mut remaining, mut assigned) = (BTreeSet::new(), BTreeSet::new());
     for kv in &assignments.kvs {
@@ -87,10 +87,10 @@ fn evacuated(
 
 /// Returns whether a previous leader already emitted the event since the node's settings last
 /// changed.
-async fn was_recorded(term: &Term, id: u64, name: &str) -> Result<bool, Failure> {
+async fn was_recorded(term: &Term, id: u64, name: &str) -> Result<bool, ControllerError> {
     let settings = term.store().get(&keyspace::node_settings(id))?;
     let since: Revision = settings.map_or(0, |kv| kv.mod_revision);
     let query = EventQuery { from: Some(since), ..EventQuery::default() };
     let events = term.control().events(&query).await?.items;
-    Ok(events.iter().any(|event| event.kind == DRAINED && event.object.name == name))
+    Ok(events.iter().any(|event| event.kind == DRAINED_EVENT && event.object.name == name))
 }

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use smr_control::Error;
 
-use crate::{failure::Failure, term::Term};
+use crate::{failure::ControllerError, term::Term};
 
 /// Delay after a failed write.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs until the term is over.
-pub(crate) async fn run(term: Term) -> Result<(), Failure> {
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut is_done = false;
     loop {
@@ -29,7 +29,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
                 Ok(count) => tracing::info!(count, "encrypted stored container variables"),
                 Err(error @ Error::Store { .. }) => {
                     tracing::debug!(%error, "failed to encrypt stored variables, retrying");
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
                 Err(error) => return Err(error.into()),

@@ -2,7 +2,7 @@
 
 /// An error that makes a controller start over.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum ControllerError {
     /// The keyspace could not be read or written.
     #[error("failed to access the keyspace")]
     Store {
@@ -19,7 +19,7 @@ pub(crate) enum Failure {
     },
     /// Changes were missed.
     #[error("the cached keyspace is out of date")]
-    Behind,
+    StaleCache,
     /// A record cannot be encoded.
     #[error("failed to encode a record")]
     Encode(#[source] serde_json::Error),

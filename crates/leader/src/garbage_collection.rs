@@ -7,23 +7,23 @@ use smr_placement::{Nodes, Removal, garbage};
 use smr_store::Error;
 use tokio::time::MissedTickBehavior;
 
-use crate::{failure::Failure, term::Term};
+use crate::{failure::ControllerError, term::Term};
 
 /// Delay after a deletion before collecting, so that several deletions are handled together.
-const GATHER: Duration = Duration::from_secs(1);
+const DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// Runs until the term is over.
-pub(crate) async fn run(term: Term) -> Result<(), Failure> {
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(nodes) = term.wait_for_nodes().await else { return Ok(()) };
-    let mut tick = tokio::time::interval(term.options.settings.clean_every);
+    let mut tick = tokio::time::interval(term.options.settings.gc_interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = tick.tick() => {}
-            () = term.clean.notified() => tokio::time::sleep(GATHER).await,
+            () = term.gc_trigger.notified() => tokio::time::sleep(DEBOUNCE).await,
         }
         let known = nodes.borrow().clone();
-        match clean(&term, &known).await {
+        match collect_garbage(&term, &known).await {
             Ok(0) | Err(Error::Unknown { .. } | Error::NoQuorum) => {}
             Ok(count) => tracing::info!(count, "removed unused records"),
             Err(error) => return Err(error.into()),
@@ -32,7 +32,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
 }
 
 /// Deletes all garbage and returns the number of deletions.
-async fn clean(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
+async fn collect_garbage(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
     let control = term.control();
     let read = |query: &_| term.store().range(query);
     let has_ended = |replica: &_, node| control.has_ended_on(replica, node).unwrap_or(false);

@@ -12,27 +12,27 @@ use tokio::{
     time::{Instant, MissedTickBehavior, timeout},
 };
 
-use crate::{PeerProbe, PingStatus, failure::Failure, term::Term};
+use crate::{PeerProbe, PingStatus, failure::ControllerError, term::Term};
 
 /// How often node health is evaluated between pings.
-const EVALUATE_EVERY: Duration = Duration::from_millis(100);
+const EVALUATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a background task.
 enum Outcome {
     Answered { request: u64, answer: CheckResult },
-    HandedOver(bool),
+    Transferred(bool),
 }
 
 /// Runs until the term is over.
-pub(crate) async fn run(term: Term) -> Result<(), Failure> {
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let detector = FailureDetector::new(term.control().node_id(), Duration::ZERO);
     let mut health =
-        HealthLoop { term, begin: Instant::now(), detector, under_way: JoinSet::new() };
+        HealthLoop { term, started: Instant::now(), detector, tasks: JoinSet::new() };
     let settings = health.term.options.settings.clone();
-    let mut ping = tokio::time::interval(settings.ping_every);
+    let mut ping = tokio::time::interval(settings.ping_interval);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut evaluate = tokio::time::interval(EVALUATE_EVERY.min(settings.ping_every));
+    let mut evaluate = tokio::time::interval(EVALUATE_INTERVAL.min(settings.ping_interval));
     evaluate.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -44,11 +44,11 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
             _ = ping.tick() => {
                 health.set_members(&nodes.borrow_and_update().clone());
                 for request in health.detector.ping() {
-                    health.ask(request);
+                    health.spawn_check(request);
                 }
                 continue;
             }
-            Some(outcome) = health.under_way.join_next() => {
+            Some(outcome) = health.tasks.join_next() => {
                 if let Ok(outcome) = outcome {
                     let known = nodes.borrow().clone();
                     health.handle(outcome, &known).await?;
@@ -64,21 +64,21 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
 
 struct HealthLoop {
     term: Term,
-    begin: Instant,
+    started: Instant,
     detector: FailureDetector,
-    under_way: JoinSet<Outcome>,
+    tasks: JoinSet<Outcome>,
 }
 
 impl HealthLoop {
     fn now(&self) -> Duration {
-        self.begin.elapsed()
+        self.started.elapsed()
     }
 
     fn set_members(&mut self, nodes: &Nodes) {
         self.detector.set_members(self.now(), &nodes.member_states());
     }
 
-    async fn evaluate(&mut self, nodes: &Nodes) -> Result<(), Failure> {
+    async fn evaluate(&mut self, nodes: &Nodes) -> Result<(), ControllerError> {
         self.set_members(nodes);
         let settings = self.term.options.settings.membership_of(nodes);
         let term = &self.term;
@@ -86,36 +86,36 @@ impl HealthLoop {
             let votes = term.store().members_status().iter().any(|it| it.id == id && it.voter);
             votes && term.can_write(id)
         };
-        let steps = self.detector.evaluate(self.begin.elapsed(), &settings, could_lead);
-        self.carry_out(steps, nodes).await
+        let steps = self.detector.evaluate(self.started.elapsed(), &settings, could_lead);
+        self.execute(steps, nodes).await
     }
 
-    async fn handle(&mut self, outcome: Outcome, nodes: &Nodes) -> Result<(), Failure> {
+    async fn handle(&mut self, outcome: Outcome, nodes: &Nodes) -> Result<(), ControllerError> {
         let now = self.now();
         match outcome {
             Outcome::Answered { request, answer } => {
                 let steps = self.detector.answered(now, request, answer);
-                self.carry_out(steps, nodes).await
+                self.execute(steps, nodes).await
             }
-            Outcome::HandedOver(succeeded) => {
+            Outcome::Transferred(succeeded) => {
                 self.detector.transfer_finished(now, succeeded);
                 Ok(())
             }
         }
     }
 
-    async fn carry_out(&mut self, steps: Vec<Step>, nodes: &Nodes) -> Result<(), Failure> {
+    async fn execute(&mut self, steps: Vec<Step>, nodes: &Nodes) -> Result<(), ControllerError> {
         for step in steps {
             match step {
-                Step::Ask(request) => self.ask(request),
+                Step::Ask(request) => self.spawn_check(request),
                 Step::Down { node, cause, message } => {
                     self.write(nodes, node, Some((cause, message))).await?;
                 }
                 Step::Ready { node } => self.write(nodes, node, None).await?,
                 Step::TransferLeadership { to } => {
                     let term = self.term.clone();
-                    self.under_way.spawn(async move {
-                        Outcome::HandedOver(transfer_leadership(&term, to).await)
+                    self.tasks.spawn(async move {
+                        Outcome::Transferred(transfer_leadership(&term, to).await)
                     });
                 }
             }
@@ -123,10 +123,10 @@ impl HealthLoop {
         Ok(())
     }
 
-    fn ask(&mut self, Request { id: request, question: check }: Request) {
+    fn spawn_check(&mut self, Request { id: request, question: check }: Request) {
         let term = self.term.clone();
-        self.under_way.spawn(async move {
-            let answer = ask(&term, check).await;
+        self.tasks.spawn(async move {
+            let answer = run_check(&term, check).await;
             Outcome::Answered { request, answer }
         });
     }
@@ -138,13 +138,13 @@ impl HealthLoop {
         nodes: &Nodes,
         node: u64,
         down: Option<(DownCause, String)>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ControllerError> {
         let state = if down.is_some() { Health::Down } else { Health::Ready };
         let (cause, message) =
             down.map(|(cause, message)| (Some(cause), message)).unwrap_or_default();
         let before = nodes.health.get(&node).map(|(health, _)| health.state);
         let health = NodeHealth { state, since: Timestamp::now(), cause, message: message.clone() };
-        let txn = nodes.health_txn(node, &health).map_err(Failure::Encode)?;
+        let txn = nodes.health_txn(node, &health).map_err(ControllerError::Encode)?;
         let outcome = match self.term.write(txn).await {
             Ok(outcome) => outcome,
             // The watch will show whether the write was committed.
@@ -173,7 +173,7 @@ impl HealthLoop {
     }
 }
 
-async fn ask(term: &Term, check: Check) -> CheckResult {
+async fn run_check(term: &Term, check: Check) -> CheckResult {
     let settings = &term.options.settings;
     let pings: &dyn PeerProbe = &*term.options.pings;
     match check {

@@ -9,12 +9,12 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    drained, encryption, failure::Failure, garbage_collection, health, members, options::Options,
+    drained, encryption, failure::ControllerError, garbage_collection, health, members, options::Options,
     placement, service_addresses, term::Term,
 };
 
 /// Delay before restarting stopped controllers.
-const RETRY: Duration = Duration::from_millis(500);
+const RESTART_DELAY: Duration = Duration::from_millis(500);
 
 /// The cluster's controllers, which run while this node is the leader.
 pub struct Leader {
@@ -26,7 +26,7 @@ impl Leader {
     /// Starts watching leadership. Must be called within a tokio runtime.
     pub fn start(options: Options) -> Self {
         let stop = CancellationToken::new();
-        let task = tokio::spawn(follow(options, stop.clone()));
+        let task = tokio::spawn(watch_leadership(options, stop.clone()));
         Self { stop, task: Mutex::new(Some(task)) }
     }
 
@@ -49,7 +49,7 @@ impl Drop for Leader {
 }
 
 /// Runs a [`Term`] whenever this node is the leader and ready, and ends it as soon as that changes.
-async fn follow(options: Options, stop: CancellationToken) {
+async fn watch_leadership(options: Options, stop: CancellationToken) {
     let mut leadership = options.control.store().leadership();
     loop {
         let current = *leadership.borrow_and_update();
@@ -72,7 +72,7 @@ async fn follow(options: Options, stop: CancellationToken) {
                 Some(false) => return,
                 None => tokio::select! {
                     () = stop.cancelled() => return,
-                    () = tokio::time::sleep(RETRY) => {}
+                    () = tokio::time::sleep(RESTART_DELAY) => {}
                 },
             }
             continue;
@@ -118,7 +118,7 @@ async fn run_controllers(term: Term) {
 
 async fn named(
     name: &'static str,
-    controller: impl Future<Output = Result<(), Failure>>,
-) -> (&'static str, Result<(), Failure>) {
+    controller: impl Future<Output = Result<(), ControllerError>>,
+) -> (&'static str, Result<(), ControllerError>) {
     (name, controller.await)
 }

@@ -8,12 +8,12 @@ use smr_placement::{Nodes, RaftMembers};
 use smr_store::{Error, Member, MemberStatus};
 use tokio::time::MissedTickBehavior;
 
-use crate::{disk_space, failure::Failure, term::Term};
+use crate::{disk_space, failure::ControllerError, term::Term};
 
 /// Maximum log lag, in entries, for a learner to be promoted.
 const MAX_PROMOTION_LAG: u64 = 1000;
 /// Maximum back-off after a failed change.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The next change to make.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,9 +24,9 @@ enum Task {
 }
 
 /// Runs until the term is over.
-pub(crate) async fn run(term: Term) -> Result<(), Failure> {
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
-    let period = term.options.settings.voters_every;
+    let period = term.options.settings.voters_interval;
     let mut tick = tokio::time::interval(period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // A previous leader may have left a membership change half done; setting the same voters again
@@ -58,7 +58,7 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
                     tracing::warn!(?task, %error, "failed to change Raft membership");
                     // Retry immediately if the records change.
                     let _ = tokio::time::timeout(delay, nodes.changed()).await;
-                    delay = (delay * 2).min(LONGEST_PAUSE);
+                    delay = (delay * 2).min(MAX_RETRY_DELAY);
                 }
             }
         }

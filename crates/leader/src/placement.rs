@@ -14,17 +14,17 @@ use smr_store::{EventKind, KeyRange, RangeQuery, WatchBatch};
 use smr_wire::Rebalance;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::{failure::Failure, term::Term};
+use crate::{failure::ControllerError, term::Term};
 
 /// Delay before reloading the keyspace after an error.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Timeout for the loop's own writes to arrive through the watch.
 const WRITE_ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum sleep, which bounds how long a clock jump goes unnoticed.
-const LONGEST_SLEEP: Duration = Duration::from_secs(30);
+const MAX_SLEEP: Duration = Duration::from_secs(30);
 
 /// Runs until it is dropped at the end of the term.
-pub(crate) async fn run(term: Term) -> Result<(), Failure> {
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     loop {
         let error = match PlacementLoop::load(term.clone()) {
             Ok(mut placement) => match placement.run().await {
@@ -34,11 +34,11 @@ pub(crate) async fn run(term: Term) -> Result<(), Failure> {
             Err(error) => error,
         };
         log_restart(&error);
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-fn log_restart(error: &Failure) {
+fn log_restart(error: &ControllerError) {
     let error = error as &dyn std::error::Error;
     tracing::warn!(error, "restarting replica placement from the stored state");
 }
@@ -55,7 +55,7 @@ struct PlacementLoop {
 }
 
 impl PlacementLoop {
-    fn load(term: Term) -> Result<Self, Failure> {
+    fn load(term: Term) -> Result<Self, ControllerError> {
         let store = term.store();
         let revision = store.revision();
         let mut kvs = Vec::new();
@@ -71,7 +71,7 @@ impl PlacementLoop {
         Ok(Self { term, controller, changes, due, next_move: Instant::now() })
     }
 
-    async fn run(&mut self) -> Result<Infallible, Failure> {
+    async fn run(&mut self) -> Result<Infallible, ControllerError> {
         loop {
             let wake = self.wake();
             tokio::select! {
@@ -84,7 +84,7 @@ impl PlacementLoop {
     /// Returns the next wake-up time.
     fn wake(&self) -> Instant {
         let now = Instant::now();
-        let mut wake = now + LONGEST_SLEEP;
+        let mut wake = now + MAX_SLEEP;
         if let Some(due) = self.due {
             wake = wake.min(due);
         }
@@ -99,10 +99,10 @@ impl PlacementLoop {
         wake
     }
 
-    fn handle(&mut self, change: Change) -> Result<(), Failure> {
+    fn handle(&mut self, change: Change) -> Result<(), ControllerError> {
         match change {
             Change::One(batch) => self.apply(&batch),
-            Change::Everything => return Err(Failure::Behind),
+            Change::Everything => return Err(ControllerError::StaleCache),
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl PlacementLoop {
             self.term.nodes.send_replace(self.controller.nodes().clone());
         }
         if self.controller.take_has_garbage() {
-            self.term.clean.notify_one();
+            self.term.gc_trigger.notify_one();
         }
         if self.controller.is_dirty() && self.due.is_none() {
             self.due = Some(Instant::now() + self.term.options.settings.debounce);
@@ -127,7 +127,7 @@ impl PlacementLoop {
     }
 
     /// Decides on all dirty objects and writes the result.
-    async fn reconcile(&mut self) -> Result<(), Failure> {
+    async fn reconcile(&mut self) -> Result<(), ControllerError> {
         self.due = None;
         // No nodes are known until the first member has registered.
         if self.controller.nodes().members.is_empty() {
@@ -158,7 +158,7 @@ impl PlacementLoop {
         }
     }
 
-    async fn write(&mut self, batch: AssignmentBatch) -> Result<(), Failure> {
+    async fn write(&mut self, batch: AssignmentBatch) -> Result<(), ControllerError> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -189,7 +189,7 @@ impl PlacementLoop {
     }
 
     /// Moves one replica to even out the load.
-    async fn balance(&mut self) -> Result<(), Failure> {
+    async fn balance(&mut self) -> Result<(), ControllerError> {
         let per_minute = self.controller.nodes().cluster.moves_per_minute.max(1);
         self.next_move = Instant::now() + Duration::from_secs(60) / per_minute;
         self.load_missing_generations().await;

@@ -11,37 +11,37 @@ use smr_endpoints::{AddressRange, Services};
 use smr_store::Revision;
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
-use crate::{failure::Failure, term::Term};
+use crate::{failure::ControllerError, term::Term};
 
 /// Interval for expiring released addresses.
-const FORGET_EVERY: Duration = Duration::from_secs(600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 /// Delay before reloading the keyspace after an error.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Timeout for the loop's own writes to arrive through the watch.
-const ECHO: Duration = Duration::from_secs(2);
+const WRITE_ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped at the end of the term. Errors are retried here so that they do not
 /// restart the other controllers.
-pub(crate) async fn run(term: Term) -> Result<(), Failure> {
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     loop {
         let error = match follow(&term).await {
             Ok(never) => match never {},
             Err(error) => error,
         };
         log_failure(&error);
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-fn log_failure(error: &Failure) {
+fn log_failure(error: &ControllerError) {
     let error = error as &dyn std::error::Error;
     tracing::debug!(error, "failed to assign virtual IPs, retrying");
 }
 
-async fn follow(term: &Term) -> Result<Infallible, Failure> {
+async fn follow(term: &Term) -> Result<Infallible, ControllerError> {
     let mut changes = Reflector::for_cache::<Services>(term.store());
     let mut services = Services::default();
-    let mut tick = tokio::time::interval(FORGET_EVERY);
+    let mut tick = tokio::time::interval(EXPIRY_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Load everything first; an empty cache would make all addresses look free.
     changes.update(&mut services).await;
@@ -58,7 +58,7 @@ async fn follow(term: &Term) -> Result<Infallible, Failure> {
                     changes.update(&mut services).await;
                 }
             };
-            timeout(ECHO, caught_up).await.map_err(|_| Failure::Behind)?;
+            timeout(WRITE_ECHO_TIMEOUT, caught_up).await.map_err(|_| ControllerError::StaleCache)?;
         }
         is_due = tokio::select! {
             () = changes.update(&mut services) => false,
@@ -68,7 +68,7 @@ async fn follow(term: &Term) -> Result<Infallible, Failure> {
 }
 
 /// Writes the allocations and returns the resulting revision.
-async fn allocate(term: &Term, services: &Services) -> Result<Revision, Failure> {
+async fn allocate(term: &Term, services: &Services) -> Result<Revision, ControllerError> {
     let (network, pools) = (term.control().network()?, term.control().address_pools()?);
     let range =
         AddressRange { config: network.config.as_ref(), leases: &network.leases, pools: &pools };

@@ -11,7 +11,7 @@ pub struct Settings {
     /// Parameters of failure detection and voter selection.
     pub membership: smr_membership::Settings,
     /// Time between two pings of a node.
-    pub ping_every: Duration,
+    pub ping_interval: Duration,
     /// Timeout of a ping.
     pub ping_timeout: Duration,
     /// Timeout of an indirect ping.
@@ -19,9 +19,9 @@ pub struct Settings {
     /// How long changes are batched before replicas are placed.
     pub debounce: Duration,
     /// Interval between checks of the voters.
-    pub voters_every: Duration,
+    pub voters_interval: Duration,
     /// Interval between garbage collections.
-    pub clean_every: Duration,
+    pub gc_interval: Duration,
     /// Time an updated replica has to become ready, in addition to its readiness timeouts.
     pub ready_within: Duration,
 }
@@ -42,12 +42,12 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             membership: smr_membership::Settings::default(),
-            ping_every: Duration::from_secs(1),
+            ping_interval: Duration::from_secs(1),
             ping_timeout: Duration::from_secs(1),
             probe_timeout: Duration::from_secs(2),
             debounce: Duration::from_millis(10),
-            voters_every: Duration::from_secs(2),
-            clean_every: Duration::from_secs(300),
+            voters_interval: Duration::from_secs(2),
+            gc_interval: Duration::from_secs(300),
             ready_within: Duration::from_secs(300),
         }
     }

@@ -22,20 +22,20 @@ pub(crate) struct Term {
     /// The current view of the nodes.
     pub(crate) nodes: watch::Sender<Arc<Nodes>>,
     /// Triggers garbage collection.
-    pub(crate) clean: Arc<Notify>,
+    pub(crate) gc_trigger: Arc<Notify>,
     /// Nodes whose last ping response reported a full or stalled disk.
-    unable: Arc<Mutex<BTreeSet<u64>>>,
+    unwritable: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Term {
     pub(crate) fn new(options: Options, number: u64) -> Self {
         let nodes = watch::Sender::new(Arc::new(Nodes::default()));
-        Self { options, number, nodes, clean: Arc::new(Notify::new()), unable: Arc::default() }
+        Self { options, number, nodes, gc_trigger: Arc::new(Notify::new()), unwritable: Arc::default() }
     }
 
     /// Records whether a node's disk would allow it to act as leader.
     pub(crate) fn set_can_write(&self, node: u64, can_write: bool) {
-        let mut unwritable = self.unable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unwritable = self.unwritable.lock().unwrap_or_else(PoisonError::into_inner);
         if can_write {
             unwritable.remove(&node);
         } else {
@@ -45,7 +45,7 @@ impl Term {
 
     /// Returns whether a node could write at its last ping.
     pub(crate) fn can_write(&self, node: u64) -> bool {
-        !self.unable.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
+        !self.unwritable.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
     }
 
     pub(crate) fn control(&self) -> &Control {

@@ -116,11 +116,11 @@ impl PeerProbe for FakeNet {
 /// Returns settings with short intervals.
 pub(crate) fn settings() -> Settings {
     let mut settings = Settings {
-        ping_every: Duration::from_millis(50),
+        ping_interval: Duration::from_millis(50),
         ping_timeout: Duration::from_millis(500),
         probe_timeout: Duration::from_millis(500),
-        voters_every: Duration::from_millis(100),
-        clean_every: Duration::from_millis(200),
+        voters_interval: Duration::from_millis(100),
+        gc_interval: Duration::from_millis(200),
         ..Settings::default()
     };
     settings.membership.down_after = Duration::from_millis(400);
