@@ -94,7 +94,7 @@ impl HealthLoop {
         let now = self.now();
         match outcome {
             Outcome::Answered { request, answer } => {
-                let steps = self.detector.answered(now, request, answer);
+                let steps = self.detector.record_response(now, request, answer);
                 self.execute(steps, nodes).await
             }
             Outcome::Transferred(succeeded) => {
@@ -107,7 +107,7 @@ impl HealthLoop {
     async fn execute(&mut self, steps: Vec<Step>, nodes: &Nodes) -> Result<(), ControllerError> {
         for step in steps {
             match step {
-                Step::Ask(request) => self.spawn_check(request),
+                Step::Send(request) => self.spawn_check(request),
                 Step::Down { node, cause, message } => {
                     self.write(nodes, node, Some((cause, message))).await?;
                 }
@@ -123,7 +123,7 @@ impl HealthLoop {
         Ok(())
     }
 
-    fn spawn_check(&mut self, Request { id: request, question: check }: Request) {
+    fn spawn_check(&mut self, Request { id: request, check }: Request) {
         let term = self.term.clone();
         self.tasks.spawn(async move {
             let answer = run_check(&term, check).await;
@@ -154,7 +154,7 @@ impl HealthLoop {
         if !outcome.succeeded {
             return Ok(());
         }
-        self.detector.written(node, state, cause);
+        self.detector.health_written(node, state, cause);
         let name = self.term.name_of(node);
         match state {
             Health::Down => {

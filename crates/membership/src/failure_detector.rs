@@ -20,11 +20,11 @@ use crate::{
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MemberState {
     /// Its recorded health; `None` if it has never been judged.
-    pub verdict: Option<Health>,
+    pub health: Option<Health>,
     /// Whether it is recorded as down because of its engine.
     pub down_by_engine: bool,
     /// Whether the node reports that its engine does not respond.
-    pub engine_away: bool,
+    pub engine_down: bool,
 }
 
 /// A check that the leader runs against other nodes.
@@ -49,7 +49,7 @@ pub struct Request {
     /// The request id.
     pub id: u64,
     /// The check to run.
-    pub question: Check,
+    pub check: Check,
 }
 
 /// The result of a check. The driver applies timeouts.
@@ -69,9 +69,9 @@ pub enum CheckResult {
 /// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Send the request and pass the result to [`FailureDetector::answered`].
-    Ask(Request),
-    /// Record the node as down, then call [`FailureDetector::written`].
+    /// Send the request and pass the result to [`FailureDetector::record_response`].
+    Send(Request),
+    /// Record the node as down, then call [`FailureDetector::health_written`].
     Down {
         /// The node.
         node: u64,
@@ -80,7 +80,7 @@ pub enum Step {
         /// Human-readable cause.
         message: String,
     },
-    /// Record the node as ready, then call [`FailureDetector::written`].
+    /// Record the node as ready, then call [`FailureDetector::health_written`].
     Ready {
         /// The node.
         node: u64,
@@ -103,24 +103,24 @@ enum Purpose {
 /// Pending requests.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    last: u64,
-    open: BTreeMap<u64, Purpose>,
+    last_id: u64,
+    pending: BTreeMap<u64, Purpose>,
 }
 
 impl Requests {
-    fn ask(&mut self, check: Check, purpose: Purpose) -> Request {
-        self.last += 1;
-        self.open.insert(self.last, purpose);
-        Request { id: self.last, question: check }
+    fn register(&mut self, check: Check, purpose: Purpose) -> Request {
+        self.last_id += 1;
+        self.pending.insert(self.last_id, purpose);
+        Request { id: self.last_id, check }
     }
 
-    pub(crate) fn ask_for_handoff(&mut self, check: Check, it: handoff::Purpose) -> Step {
-        Step::Ask(self.ask(check, Purpose::Handoff(it)))
+    pub(crate) fn register_handoff(&mut self, check: Check, it: handoff::Purpose) -> Step {
+        Step::Send(self.register(check, Purpose::Handoff(it)))
     }
 
     /// Drops all pending handoff requests, so that their responses are ignored.
     pub(crate) fn forget_handoff(&mut self) {
-        self.open.retain(|_, purpose| !matches!(purpose, Purpose::Handoff(_)));
+        self.pending.retain(|_, purpose| !matches!(purpose, Purpose::Handoff(_)));
     }
 }
 
@@ -130,16 +130,16 @@ impl Requests {
 /// the returned actions and reports their results. Times are durations on a monotonic clock.
 #[derive(Debug)]
 pub struct FailureDetector {
-    seen: Observations,
+    observations: Observations,
     requests: Requests,
     /// Nodes with a ping in flight.
     pinging: BTreeSet<u64>,
     /// Time of the last evaluation.
-    evaluated: Duration,
+    evaluated_at: Duration,
     /// The search for a better leader, if one is in progress.
     handoff: Option<Handoff>,
     /// Time the last search ended.
-    compared: Option<Duration>,
+    handoff_ended_at: Option<Duration>,
 }
 
 impl FailureDetector {
@@ -147,62 +147,62 @@ impl FailureDetector {
     #[must_use]
     pub fn new(me: u64, now: Duration) -> Self {
         Self {
-            seen: Observations { me, leading_since: now, nodes: BTreeMap::new() },
+            observations: Observations { me, leading_since: now, nodes: BTreeMap::new() },
             requests: Requests::default(),
             pinging: BTreeSet::new(),
-            evaluated: now,
+            evaluated_at: now,
             handoff: None,
-            compared: None,
+            handoff_ended_at: None,
         }
     }
 
     /// Sets the members, including the leader, and their stored state.
     pub fn set_members(&mut self, now: Duration, members: &BTreeMap<u64, MemberState>) {
-        self.seen.nodes.retain(|id, _| members.contains_key(id));
+        self.observations.nodes.retain(|id, _| members.contains_key(id));
         for (id, state) in members {
-            let observation = self.seen.nodes.entry(*id).or_default();
-            observation.verdict = state.verdict;
+            let observation = self.observations.nodes.entry(*id).or_default();
+            observation.health = state.health;
             observation.down_by_engine = state.down_by_engine;
-            observation.engine_away =
-                state.engine_away.then(|| observation.engine_away.unwrap_or(now));
+            observation.engine_down_since =
+                state.engine_down.then(|| observation.engine_down_since.unwrap_or(now));
         }
     }
 
     /// Returns a ping for every node that has none in flight.
     pub fn ping(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
-        for node in self.seen.nodes.keys().copied() {
-            if node != self.seen.me && self.pinging.insert(node) {
-                requests.push(self.requests.ask(Check::Ping(node), Purpose::Ping(node)));
+        for node in self.observations.nodes.keys().copied() {
+            if node != self.observations.me && self.pinging.insert(node) {
+                requests.push(self.requests.register(Check::Ping(node), Purpose::Ping(node)));
             }
         }
         requests
     }
 
     /// Applies the response to a request and returns the immediate follow-up actions.
-    pub fn answered(&mut self, now: Duration, request: u64, answer: CheckResult) -> Vec<Step> {
+    pub fn record_response(&mut self, now: Duration, request: u64, answer: CheckResult) -> Vec<Step> {
         let mut steps = Vec::new();
-        match self.requests.open.remove(&request) {
+        match self.requests.pending.remove(&request) {
             Some(Purpose::Ping(node)) => {
                 self.pinging.remove(&node);
                 let stalled = match answer {
                     CheckResult::Pong { disk_stalled } => Some(disk_stalled),
                     CheckResult::Probed(_) | CheckResult::None => None,
                 };
-                if let Some(observation) = self.seen.nodes.get_mut(&node) {
+                if let Some(observation) = self.observations.nodes.get_mut(&node) {
                     observation.record_ping(now, stalled.is_some());
                     observation.disk_stalled = stalled.unwrap_or_default();
                 }
             }
             Some(Purpose::Verdict { via, target }) => {
-                if let Some(observation) = self.seen.nodes.get_mut(&target) {
+                if let Some(observation) = self.observations.nodes.get_mut(&target) {
                     observation.record_result(now, via, answer.result());
                 }
             }
             Some(Purpose::Handoff(purpose)) => {
                 if let Some(handoff) = &mut self.handoff {
                     let is_reached = answer.result() == ProbeResult::Reached;
-                    handoff.answered(purpose, is_reached, &mut self.requests, &mut steps);
+                    handoff.record_response(purpose, is_reached, &mut self.requests, &mut steps);
                 }
             }
             // The request was dropped, so this response is stale.
@@ -221,31 +221,31 @@ impl FailureDetector {
     ) -> Vec<Step> {
         // If the detector itself was stalled, by a blocked write or a frozen machine, missing
         // responses prove nothing. Restart the grace period.
-        if now.saturating_sub(self.evaluated) > settings.down_after / 2 {
-            self.seen.leading_since = now;
+        if now.saturating_sub(self.evaluated_at) > settings.down_after / 2 {
+            self.observations.leading_since = now;
         }
-        self.evaluated = now;
+        self.evaluated_at = now;
         let mut steps = Vec::new();
-        for action in decide(now, settings, &self.seen) {
+        for action in decide(now, settings, &self.observations) {
             steps.push(match action {
                 Action::ProbeVia { target, via } => {
-                    if let Some(observation) = self.seen.nodes.get_mut(&target) {
+                    if let Some(observation) = self.observations.nodes.get_mut(&target) {
                         observation.record_indirect_ping(now, via);
                     }
                     let check = Check::IndirectPing { via, target };
-                    Step::Ask(self.requests.ask(check, Purpose::Verdict { via, target }))
+                    Step::Send(self.requests.register(check, Purpose::Verdict { via, target }))
                 }
                 Action::Down { node, cause, message } => Step::Down { node, cause, message },
                 Action::Ready { node } => Step::Ready { node },
             });
         }
-        self.compare(now, settings, could_lead, &mut steps);
+        self.advance_handoff(now, settings, could_lead, &mut steps);
         steps
     }
 
     /// Searches for a better leader if one of this leader's links is broken. Searches are
     /// rate-limited.
-    fn compare(
+    fn advance_handoff(
         &mut self,
         now: Duration,
         settings: &Settings,
@@ -253,11 +253,11 @@ impl FailureDetector {
         steps: &mut Vec<Step>,
     ) {
         let is_recent = |at: Duration| now.saturating_sub(at) < settings.down_after * 2;
-        if self.handoff.is_none() && !self.compared.is_some_and(is_recent) {
-            let candidates = leader_candidates(now, settings, &self.seen);
+        if self.handoff.is_none() && !self.handoff_ended_at.is_some_and(is_recent) {
+            let candidates = leader_candidates(now, settings, &self.observations);
             if !candidates.is_empty() {
-                let mut reachable = responsive_nodes(now, settings, &self.seen);
-                reachable.insert(self.seen.me);
+                let mut reachable = responsive_nodes(now, settings, &self.observations);
+                reachable.insert(self.observations.me);
                 self.handoff = Some(Handoff::new(candidates, reachable));
             }
         }
@@ -265,15 +265,15 @@ impl FailureDetector {
             && !handoff.advance(could_lead, &mut self.requests, steps)
         {
             self.handoff = None;
-            self.compared = Some(now);
+            self.handoff_ended_at = Some(now);
         }
     }
 
     /// Records that a node's health was stored, so that the action is not repeated before the watch
     /// delivers the write.
-    pub fn written(&mut self, node: u64, health: Health, cause: Option<DownCause>) {
-        if let Some(observation) = self.seen.nodes.get_mut(&node) {
-            observation.verdict = Some(health);
+    pub fn health_written(&mut self, node: u64, health: Health, cause: Option<DownCause>) {
+        if let Some(observation) = self.observations.nodes.get_mut(&node) {
+            observation.health = Some(health);
             observation.down_by_engine = cause == Some(DownCause::Engine);
         }
     }
@@ -282,7 +282,7 @@ impl FailureDetector {
     pub fn transfer_finished(&mut self, now: Duration, succeeded: bool) {
         if succeeded {
             self.handoff = None;
-            self.compared = Some(now);
+            self.handoff_ended_at = Some(now);
         } else if let Some(handoff) = &mut self.handoff {
             handoff.try_next(&mut self.requests);
         }

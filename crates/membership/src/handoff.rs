@@ -15,11 +15,11 @@ const REQUIRED_SUCCESSES: u32 = 3;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Purpose {
     /// Checks that the candidate reaches a node that the leader reaches.
-    Same,
+    SharedPeer,
     /// Checks that the candidate reaches this node, which the leader does not.
-    More(u64),
+    ExtraPeer(u64),
     /// Checks that the leader cannot reach this node with the same kind of check either.
-    Own(u64),
+    LeaderReach(u64),
 }
 
 /// A search for a better leader. Candidates are tried in turn, and the first eligible one that
@@ -28,9 +28,9 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub(crate) struct Handoff {
     /// Untried candidates, each with the nodes that it reached and the leader does not.
-    rivals: BTreeMap<u64, BTreeSet<u64>>,
+    candidates: BTreeMap<u64, BTreeSet<u64>>,
     /// The nodes that the leader reaches, including itself.
-    others: BTreeSet<u64>,
+    reachable: BTreeSet<u64>,
     trial: Option<Trial>,
 }
 
@@ -45,11 +45,11 @@ struct Trial {
 enum Stage {
     /// The candidate must reach all of the leader's nodes; `missing` responses are outstanding. The
     /// `unheard` nodes are checked next.
-    Same { missing: usize, unheard: BTreeSet<u64> },
+    SharedPeers { missing: usize, unreachable: BTreeSet<u64> },
     /// The candidate must repeatedly reach a node that the leader cannot.
-    More(BTreeMap<u64, Comparison>),
+    ExtraPeers(BTreeMap<u64, Comparison>),
     /// The candidate should become leader.
-    Lead,
+    Transfer,
     /// The candidate is not better connected.
     Failed,
 }
@@ -59,14 +59,14 @@ enum Stage {
 struct Comparison {
     /// Whether the leader's reachability check failed too. A node that is merely slow, or fails
     /// only pings, does not justify a transfer: the next leader would not hear it either.
-    is_unreached: bool,
+    leader_failed: bool,
     /// Number of consecutive times the candidate reached it.
-    times: u32,
+    successes: u32,
 }
 
 impl Handoff {
     pub(crate) fn new(candidates: BTreeMap<u64, BTreeSet<u64>>, reachable: BTreeSet<u64>) -> Self {
-        Self { rivals: candidates, others: reachable, trial: None }
+        Self { candidates, reachable, trial: None }
     }
 
     /// Starts testing the next candidate unless a test is in progress. Returns `false` if no
@@ -78,16 +78,16 @@ impl Handoff {
         steps: &mut Vec<Step>,
     ) -> bool {
         while self.trial.is_none() {
-            let Some((candidate, unreachable)) = self.rivals.pop_first() else { return false };
+            let Some((candidate, unreachable)) = self.candidates.pop_first() else { return false };
             if could_lead(candidate) {
-                let peers = self.others.iter().copied().filter(|it| *it != candidate);
+                let peers = self.reachable.iter().copied().filter(|it| *it != candidate);
                 let pings = peers.map(|target| {
                     let question = Check::IndirectPing { via: candidate, target };
-                    requests.ask_for_handoff(question, Purpose::Same)
+                    requests.register_handoff(question, Purpose::SharedPeer)
                 });
                 let before = steps.len();
                 steps.extend(pings);
-                let stage = Stage::Same { missing: steps.len() - before, unheard: unreachable };
+                let stage = Stage::SharedPeers { missing: steps.len() - before, unreachable };
                 self.trial = Some(Trial { candidate, stage });
             }
         }
@@ -95,7 +95,7 @@ impl Handoff {
     }
 
     /// Applies a response and adds the resulting actions to `steps`.
-    pub(crate) fn answered(
+    pub(crate) fn record_response(
         &mut self,
         purpose: Purpose,
         is_reached: bool,
@@ -103,7 +103,7 @@ impl Handoff {
         steps: &mut Vec<Step>,
     ) {
         let Some(trial) = &mut self.trial else { return };
-        trial.answered(purpose, is_reached, requests, steps);
+        trial.record_response(purpose, is_reached, requests, steps);
         if matches!(trial.stage, Stage::Failed) {
             self.try_next(requests);
         }
@@ -117,7 +117,7 @@ impl Handoff {
 }
 
 impl Trial {
-    fn answered(
+    fn record_response(
         &mut self,
         purpose: Purpose,
         is_reached: bool,
@@ -126,8 +126,8 @@ impl Trial {
     ) {
         let via = self.candidate;
         match (&mut self.stage, purpose) {
-            (Stage::Same { .. }, Purpose::Same) if !is_reached => self.stage = Stage::Failed,
-            (Stage::Same { missing, unheard: unreachable }, Purpose::Same) => {
+            (Stage::SharedPeers { .. }, Purpose::SharedPeer) if !is_reached => self.stage = Stage::Failed,
+            (Stage::SharedPeers { missing, unreachable }, Purpose::SharedPeer) => {
                 *missing -= 1;
                 if *missing > 0 {
                     return;
@@ -135,14 +135,14 @@ impl Trial {
                 let unreachable = std::mem::take(unreachable);
                 for node in unreachable.iter().copied() {
                     let probe = Check::IndirectPing { via, target: node };
-                    steps.push(requests.ask_for_handoff(Check::Reach(node), Purpose::Own(node)));
-                    steps.push(requests.ask_for_handoff(probe, Purpose::More(node)));
+                    steps.push(requests.register_handoff(Check::Reach(node), Purpose::LeaderReach(node)));
+                    steps.push(requests.register_handoff(probe, Purpose::ExtraPeer(node)));
                 }
                 let comparisons = unreachable.into_iter().map(|node| (node, Comparison::default()));
-                self.stage = Stage::More(comparisons.collect());
+                self.stage = Stage::ExtraPeers(comparisons.collect());
             }
-            (Stage::More(nodes), Purpose::More(node) | Purpose::Own(node)) => {
-                let is_leader = matches!(purpose, Purpose::Own(_));
+            (Stage::ExtraPeers(nodes), Purpose::ExtraPeer(node) | Purpose::LeaderReach(node)) => {
+                let is_leader = matches!(purpose, Purpose::LeaderReach(_));
                 let Some(comparison) = nodes.get_mut(&node) else { return };
                 if is_leader == is_reached {
                     // The leader reaches this node after all, or the candidate does not.
@@ -153,16 +153,16 @@ impl Trial {
                     return;
                 }
                 if is_leader {
-                    comparison.is_unreached = true;
+                    comparison.leader_failed = true;
                 } else {
-                    comparison.times += 1;
-                    if comparison.times < REQUIRED_SUCCESSES {
+                    comparison.successes += 1;
+                    if comparison.successes < REQUIRED_SUCCESSES {
                         let probe = Check::IndirectPing { via, target: node };
-                        steps.push(requests.ask_for_handoff(probe, Purpose::More(node)));
+                        steps.push(requests.register_handoff(probe, Purpose::ExtraPeer(node)));
                     }
                 }
-                if comparison.is_unreached && comparison.times >= REQUIRED_SUCCESSES {
-                    self.stage = Stage::Lead;
+                if comparison.leader_failed && comparison.successes >= REQUIRED_SUCCESSES {
+                    self.stage = Stage::Transfer;
                     requests.forget_handoff();
                     steps.push(Step::TransferLeadership { to: via });
                 }

@@ -27,14 +27,14 @@ pub struct Observations {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observation {
     /// Its recorded health; `None` if it has never been judged.
-    pub verdict: Option<Health>,
+    pub health: Option<Health>,
     /// Time of the last successful ping.
-    pub heard: Option<Duration>,
+    pub last_pong: Option<Duration>,
     /// Current number of consecutive successful pings.
     pub consecutive_pongs: u32,
     /// Since when the node has reported its engine as unresponsive; `None` if the engine works or
     /// the node has not reported yet.
-    pub engine_away: Option<Duration>,
+    pub engine_down_since: Option<Duration>,
     /// Whether it is recorded as down because of its engine.
     pub down_by_engine: bool,
     /// How long its disk has been stalled, as last reported; zero if it is not.
@@ -47,7 +47,7 @@ impl Observation {
     /// Records the outcome of a ping sent by the leader.
     pub fn record_ping(&mut self, now: Duration, answered: bool) {
         if answered {
-            self.heard = Some(now);
+            self.last_pong = Some(now);
             self.consecutive_pongs = self.consecutive_pongs.saturating_add(1);
             self.probes.clear();
         } else {
@@ -132,14 +132,14 @@ pub enum Action {
 #[must_use]
 pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -> Vec<Action> {
     let mut actions = Vec::new();
-    let view = View { now, settings, seen: observations };
+    let view = HealthEvaluator { now, settings, seen: observations };
     if let Some(me) = observations.nodes.get(&observations.me) {
-        match (me.verdict, view.engine_away(observations.me, me)) {
+        match (me.health, view.engine_down_message(observations.me, me)) {
             (Some(Health::Ready), Some(message)) => {
                 actions.push(Action::Down { node: observations.me, cause: DownCause::Engine, message });
             }
             (Some(Health::Ready), None) => {}
-            (Some(Health::Down), _) if me.down_by_engine && me.engine_away.is_some() => {}
+            (Some(Health::Down), _) if me.down_by_engine && me.engine_down_since.is_some() => {}
             (Some(Health::Down) | None, _) => actions.push(Action::Ready { node: observations.me }),
         }
     }
@@ -148,19 +148,19 @@ pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -
     }
     for (&node, observation) in observations.nodes.iter().filter(|(node, _)| **node != observations.me) {
         let stalled = observation.disk_stalled;
-        match observation.verdict {
+        match observation.health {
             Some(Health::Down) if !stalled.is_zero() => {}
             None | Some(Health::Ready) if stalled >= settings.down_after => {
                 let message = format!("its disk has not responded for {} s", stalled.as_secs());
                 actions.push(Action::Down { node, cause: DownCause::Disk, message });
             }
             Some(Health::Down) if observation.consecutive_pongs >= settings.ready_pings.max(1) => {
-                match view.engine_away(node, observation) {
+                match view.engine_down_message(node, observation) {
                     // The node is back, but its engine does not work.
                     Some(message) if !observation.down_by_engine => {
                         actions.push(Action::Down { node, cause: DownCause::Engine, message });
                     }
-                    _ if observation.down_by_engine && observation.engine_away.is_some() => {}
+                    _ if observation.down_by_engine && observation.engine_down_since.is_some() => {}
                     _ => actions.push(Action::Ready { node }),
                 }
             }
@@ -170,7 +170,7 @@ pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -
             }
             Some(Health::Down) => {}
             None if observation.consecutive_pongs > 0 => actions.push(Action::Ready { node }),
-            None | Some(Health::Ready) => match view.engine_away(node, observation) {
+            None | Some(Health::Ready) => match view.engine_down_message(node, observation) {
                 Some(message) if observation.consecutive_pongs > 0 => {
                     actions.push(Action::Down { node, cause: DownCause::Engine, message });
                 }
@@ -194,7 +194,7 @@ pub fn leader_candidates(
     settings: &Settings,
     observations: &Observations,
 ) -> BTreeMap<u64, BTreeSet<u64>> {
-    let view = View { now, settings, seen: observations };
+    let view = HealthEvaluator { now, settings, seen: observations };
     let unresponsive = observations
         .nodes
         .iter()
@@ -215,8 +215,8 @@ pub fn leader_candidates(
 /// Returns the nodes that respond to the leader. A better leader must reach all of them.
 #[must_use]
 pub fn responsive_nodes(now: Duration, settings: &Settings, observations: &Observations) -> BTreeSet<u64> {
-    let view = View { now, settings, seen: observations };
-    let is_responsive = |it: &Observation| it.heard.is_some() && view.silence(it) < settings.down_after;
+    let view = HealthEvaluator { now, settings, seen: observations };
+    let is_responsive = |it: &Observation| it.last_pong.is_some() && view.silence(it) < settings.down_after;
     observations.nodes
         .iter()
         .filter(|(node, it)| **node != observations.me && is_responsive(it))
@@ -230,23 +230,23 @@ fn head_start(settings: &Settings) -> Duration {
     settings.down_after / 5
 }
 
-struct View<'a> {
+struct HealthEvaluator<'a> {
     now: Duration,
     settings: &'a Settings,
     seen: &'a Observations,
 }
 
-impl View<'_> {
+impl HealthEvaluator<'_> {
     /// Returns the message for marking a node down because of its engine, or `None` if the outage
     /// is too short or no other node has a working engine.
-    fn engine_away(&self, node: u64, observation: &Observation) -> Option<String> {
-        let downtime = self.now.saturating_sub(observation.engine_away?);
+    fn engine_down_message(&self, node: u64, observation: &Observation) -> Option<String> {
+        let downtime = self.now.saturating_sub(observation.engine_down_since?);
         let has_engine = |(other, it): (&u64, &Observation)| {
             let responds = *other == self.seen.me || it.consecutive_pongs > 0;
             *other != node
                 && responds
-                && it.engine_away.is_none()
-                && it.verdict == Some(Health::Ready)
+                && it.engine_down_since.is_none()
+                && it.health == Some(Health::Ready)
         };
         let is_long = downtime >= self.settings.engine_down_after.max(self.settings.down_after);
         (is_long && self.seen.nodes.iter().any(has_engine))
@@ -260,7 +260,7 @@ impl View<'_> {
         if silence < self.settings.down_after / 2 {
             return;
         }
-        let others = self.others(node);
+        let others = self.intermediaries(node);
         if others.is_empty() {
             if self.seen.nodes.len() == 2 && silence >= self.settings.down_after * 2 {
                 let message = format!(
@@ -299,7 +299,7 @@ impl View<'_> {
             return;
         }
         let wanted = self.settings.probes.max(1);
-        for via in others.into_iter().filter(|via| self.may_ask(observation, *via)) {
+        for via in others.into_iter().filter(|via| self.is_probe_due(observation, *via)) {
             if sent >= wanted {
                 break;
             }
@@ -311,7 +311,7 @@ impl View<'_> {
     /// Returns how long a node has been unresponsive, counted from the start of the term if it has
     /// not responded since.
     fn silence(&self, observation: &Observation) -> Duration {
-        match observation.heard.filter(|last_pong| *last_pong >= self.seen.leading_since) {
+        match observation.last_pong.filter(|last_pong| *last_pong >= self.seen.leading_since) {
             Some(last_pong) => self.now.saturating_sub(last_pong),
             None => self.now.saturating_sub(self.seen.leading_since) + head_start(self.settings),
         }
@@ -319,10 +319,10 @@ impl View<'_> {
 
     /// Returns the responsive nodes that can ping `target`. The list starts after `target`'s id to
     /// spread the load.
-    fn others(&self, target: u64) -> Vec<u64> {
+    fn intermediaries(&self, target: u64) -> Vec<u64> {
         let eligible = |(&node, observation): (&u64, &Observation)| {
             let is_third_node = node != target && node != self.seen.me;
-            let is_responsive = observation.heard.is_some_and(|is_responsive| is_responsive >= self.seen.leading_since)
+            let is_responsive = observation.last_pong.is_some_and(|is_responsive| is_responsive >= self.seen.leading_since)
                 && self.silence(observation) < self.settings.down_after / 2;
             (is_third_node && is_responsive).then_some(node)
         };
@@ -332,7 +332,7 @@ impl View<'_> {
 
     /// Returns whether a new indirect ping through `via` is due, because the previous one is
     /// absent, stale or was inconclusive.
-    fn may_ask(&self, observation: &Observation, via: u64) -> bool {
+    fn is_probe_due(&self, observation: &Observation, via: u64) -> bool {
         observation.probes.get(&via).is_none_or(|probe| {
             let age = self.now.saturating_sub(probe.at);
             let inconclusive = probe.result == Some(ProbeResult::NoAnswer);

@@ -61,12 +61,12 @@ pub fn voters(now: Timestamp, settings: &Settings, state: &MembershipState) -> O
     if let Some(id) = state.members.keys().find(new) {
         return Some(Change::AddLearner(*id));
     }
-    let desired = state.wanted(now, settings);
+    let desired = state.desired_voters(now, settings);
     if desired == state.voters || desired.is_empty() {
         return None;
     }
     if desired.contains(&state.leader) {
-        return state.is_safe(&desired).then_some(Change::SetVoters(desired));
+        return state.has_ready_majority(&desired).then_some(Change::SetVoters(desired));
     }
     // The leader is demoted last, and only once another voter can take over.
     let successor = desired.iter().copied().find(|id| state.voters.contains(id) && !state.is_down(*id));
@@ -75,7 +75,7 @@ pub fn voters(now: Timestamp, settings: &Settings, state: &MembershipState) -> O
     }
     let mut with_leader = desired;
     with_leader.insert(state.leader);
-    (with_leader != state.voters && state.is_safe(&with_leader)).then_some(Change::SetVoters(with_leader))
+    (with_leader != state.voters && state.has_ready_majority(&with_leader)).then_some(Change::SetVoters(with_leader))
 }
 
 impl MembershipState {
@@ -96,13 +96,13 @@ impl MembershipState {
     }
 
     /// Returns whether a majority of `voters` is ready.
-    fn is_safe(&self, voters: &BTreeSet<u64>) -> bool {
+    fn has_ready_majority(&self, voters: &BTreeSet<u64>) -> bool {
         let ready = voters.iter().filter(|id| !self.is_down(**id)).count();
         ready * 2 > voters.len()
     }
 
     /// Returns the desired set of voters.
-    fn wanted(&self, now: Timestamp, settings: &Settings) -> BTreeSet<u64> {
+    fn desired_voters(&self, now: Timestamp, settings: &Settings) -> BTreeSet<u64> {
         let may_vote = |id: &u64| {
             self.is_member(*id) && self.members.get(id).is_some_and(|it| it.role == NodeRole::Voter)
         };
@@ -129,13 +129,13 @@ impl MembershipState {
             .filter_map(|id| Some((rank(*id)?, *id)))
             .collect();
         ranked.sort_unstable();
-        let count = odd(settings.voters.max(1).min(ranked.len()));
+        let count = round_down_to_odd(settings.voters.max(1).min(ranked.len()));
         ranked.truncate(count);
         ranked.into_iter().map(|(_, id)| id).collect()
     }
 }
 
 /// Rounds down to an odd number; 0 stays 0.
-fn odd(count: usize) -> usize {
+fn round_down_to_odd(count: usize) -> usize {
     if count == 0 { 0 } else { count - (count + 1) % 2 }
 }

@@ -25,9 +25,9 @@ impl Nodes {
         let is_monitored =
             |(id, member): &(&u64, &Member)| member.epoch > 0 && !self.removed.contains(id);
         let state_of = |id: u64| MemberState {
-            verdict: self.health.get(&id).map(|(health, _)| health.state),
+            health: self.health.get(&id).map(|(health, _)| health.state),
             down_by_engine: self.is_down_by_engine(id),
-            engine_away: self.is_engine_down(id),
+            engine_down: self.is_engine_down(id),
         };
         self.members.iter().filter(is_monitored).map(|(id, _)| (*id, state_of(*id))).collect()
     }

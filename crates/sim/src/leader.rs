@@ -104,7 +104,7 @@ impl Leader {
             WriteKind::Verdict(node, state, cause) => {
                 self.judging.remove(node);
                 if outcome == Some(true) {
-                    self.detector.written(*node, *state, *cause);
+                    self.detector.health_written(*node, *state, *cause);
                 }
                 false
             }

@@ -24,7 +24,7 @@ struct World {
 
 impl World {
     fn new(nodes: u64) -> Self {
-        let ready = MemberState { verdict: Some(Health::Ready), ..MemberState::default() };
+        let ready = MemberState { health: Some(Health::Ready), ..MemberState::default() };
         let nodes: BTreeMap<_, _> = (1..=nodes).map(|id| (id, ready)).collect();
         let now = Duration::from_secs(100);
         let mut detector = FailureDetector::new(LEADER, now);
@@ -62,7 +62,7 @@ impl World {
     }
 
     fn second(&mut self) {
-        let pings = self.detector.ping().into_iter().map(Step::Ask);
+        let pings = self.detector.ping().into_iter().map(Step::Send);
         self.carry_out(pings.collect());
         for _ in 0..10 {
             self.now += LOOK_EVERY;
@@ -75,9 +75,9 @@ impl World {
     fn carry_out(&mut self, mut steps: Vec<Step>) {
         while let Some(step) = steps.pop() {
             match step {
-                Step::Ask(Request { id, question }) => {
+                Step::Send(Request { id, check: question }) => {
                     let answer = self.answer(question);
-                    steps.extend(self.detector.answered(self.now, id, answer));
+                    steps.extend(self.detector.record_response(self.now, id, answer));
                 }
                 Step::Down { node, cause, .. } => self.write(node, Health::Down, Some(cause)),
                 Step::Ready { node } => self.write(node, Health::Ready, None),
@@ -90,9 +90,9 @@ impl World {
     }
 
     fn write(&mut self, node: u64, verdict: Health, cause: Option<DownCause>) {
-        self.detector.written(node, verdict, cause);
+        self.detector.health_written(node, verdict, cause);
         let down_by_engine = cause == Some(DownCause::Engine);
-        let standing = MemberState { verdict: Some(verdict), down_by_engine, engine_away: false };
+        let standing = MemberState { health: Some(verdict), down_by_engine, engine_down: false };
         self.nodes.insert(node, standing);
     }
 
@@ -102,7 +102,7 @@ impl World {
 
     fn down(&self) -> Vec<u64> {
         let is_down =
-            |(id, it): (&u64, &MemberState)| (it.verdict == Some(Health::Down)).then_some(*id);
+            |(id, it): (&u64, &MemberState)| (it.health == Some(Health::Down)).then_some(*id);
         self.nodes.iter().filter_map(is_down).collect()
     }
 }
@@ -147,10 +147,10 @@ fn an_answer_that_comes_late_says_nothing() {
     let pings = it.detector.ping();
     assert_eq!((pings.len(), it.detector.ping()), (2, vec![]));
     let late = pings[0].id;
-    it.detector.answered(it.now, late, CheckResult::None);
-    let before = it.detector.seen.clone();
-    it.detector.answered(it.now, late, CheckResult::Pong { disk_stalled: Duration::ZERO });
-    assert_eq!(it.detector.seen, before);
+    it.detector.record_response(it.now, late, CheckResult::None);
+    let before = it.detector.observations.clone();
+    it.detector.record_response(it.now, late, CheckResult::Pong { disk_stalled: Duration::ZERO });
+    assert_eq!(it.detector.observations, before);
 }
 
 #[test]

@@ -23,7 +23,7 @@ impl Story {
     fn new(nodes: u64) -> Self {
         let leading_since = SECOND * 100;
         let nodes = (1..=nodes)
-            .map(|id| (id, Observation { verdict: Some(Health::Ready), ..Default::default() }))
+            .map(|id| (id, Observation { health: Some(Health::Ready), ..Default::default() }))
             .collect();
         let seen = Observations { me: 1, leading_since, nodes };
         let settings = Settings::default();
@@ -42,7 +42,7 @@ impl Story {
         self.now += SECOND;
         for (id, it) in &mut self.seen.nodes {
             let answered = !self.silent.contains(id) && !self.dead.contains(id);
-            it.engine_away = self.away.contains(id).then(|| it.engine_away.unwrap_or(self.now));
+            it.engine_down_since = self.away.contains(id).then(|| it.engine_down_since.unwrap_or(self.now));
             if *id != self.seen.me {
                 it.record_ping(self.now, answered);
             }
@@ -68,12 +68,12 @@ impl Story {
                     }
                     Action::Down { node, cause, .. } => {
                         let it = self.seen.nodes.get_mut(node).unwrap();
-                        it.verdict = Some(Health::Down);
+                        it.health = Some(Health::Down);
                         it.down_by_engine = *cause == DownCause::Engine;
                         given.push(action);
                     }
                     Action::Ready { node } => {
-                        self.seen.nodes.get_mut(node).unwrap().verdict = Some(Health::Ready);
+                        self.seen.nodes.get_mut(node).unwrap().health = Some(Health::Ready);
                         given.push(action);
                     }
                 }
@@ -191,12 +191,12 @@ fn a_flapping_node_stays_down_until_it_is_steady() {
 fn who_never_had_a_verdict_gets_one() {
     let mut it = Story::new(3);
     for node in it.seen.nodes.values_mut() {
-        node.verdict = None;
+        node.health = None;
     }
     let ready = |node| Action::Ready { node };
     assert_eq!(it.seconds(6), [ready(1), ready(2), ready(3)]);
     let mut it = Story::new(3);
-    it.seen.nodes.get_mut(&3).unwrap().verdict = None;
+    it.seen.nodes.get_mut(&3).unwrap().health = None;
     it.dead = vec![3];
     assert_eq!(down(&it.seconds(10)), [3]);
 }
@@ -244,7 +244,7 @@ proptest! {
         prop_assert_eq!(called, if anybody { it.dead.clone() } else { Vec::new() });
         it.dead.clear();
         let back = it.seconds(30);
-        prop_assert!(it.seen.nodes.values().all(|it| it.verdict == Some(Health::Ready)), "{:?}", back);
+        prop_assert!(it.seen.nodes.values().all(|it| it.health == Some(Health::Ready)), "{:?}", back);
     }
 
     /// Isolated ping losses do not change a node's health.

@@ -187,7 +187,7 @@ proptest! {
     #[test]
     fn changes_are_safe_and_come_to_an_end(start in world()) {
         let mut it = start;
-        let ready = |it: &MembershipState| it.is_safe(&it.voters);
+        let ready = |it: &MembershipState| it.has_ready_majority(&it.voters);
         for _ in 0..40 {
             let Some(change) = voters(now(), &Settings::default(), &it) else {
                 prop_assert!(!it.learners.iter().any(|id| it.removed.contains(id)));

@@ -77,7 +77,7 @@ impl Leader {
         cx: &mut Context<'_>,
     ) -> Option<(WriteKind, Command)> {
         let (node, state, cause, message) = match step {
-            Step::Ask(request) => {
+            Step::Send(request) => {
                 self.ask(request, cx);
                 return None;
             }
@@ -96,7 +96,7 @@ impl Leader {
         Some((WriteKind::Verdict(node, state, cause), Command::Txn(txn)))
     }
 
-    fn ask(&mut self, Request { id, question }: Request, cx: &mut Context<'_>) {
+    fn ask(&mut self, Request { id, check: question }: Request, cx: &mut Context<'_>) {
         let (to, message, limit) = match question {
             Check::Ping(node) => (node, Message::Ping { number: id }, PING_EVERY),
             Check::Reach(node) => (node, Message::Ping { number: id }, PROBE),
@@ -127,9 +127,9 @@ impl Leader {
             }
             Check::IndirectPing { .. } | Check::Reach(_) => {}
         }
-        for step in self.detector.answered(Duration::from_millis(cx.now), id, result) {
+        for step in self.detector.record_response(Duration::from_millis(cx.now), id, result) {
             match step {
-                Step::Ask(request) => self.ask(request, cx),
+                Step::Send(request) => self.ask(request, cx),
                 Step::TransferLeadership { to } => self.begin_transfer(to, cx),
                 Step::Down { .. } | Step::Ready { .. } => unreachable!("verdicts come with a look"),
             }
