@@ -215,7 +215,7 @@ impl Services {
                 leases: range.leases,
                 pools: range.pools,
                 services: &services,
-                present: &present.collect(),
+                current: &present.collect(),
                 former: &former.collect(),
             })
         });

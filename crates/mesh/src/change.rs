@@ -77,7 +77,7 @@ pub fn check_change(
     for (subnet, lease) in leases.iter().filter(|(subnet, _)| !subnet.fits(wanted)) {
         match (lease.node(), lease.network()) {
             _ if lease.is_service_lease() => moves.services = true,
-            (None, _) if stays(subnet, wanted) => {}
+            (None, _) if is_within_range(subnet, wanted) => {}
             (None, _) => foreign.push(format!("`{}` at `{}`", subnet.v4, lease.address())),
             (Some(_), Some(name)) => drop(isolated.insert(format!("`{name}`"))),
             (Some(node), None) => drop(moves.nodes.insert(node)),
@@ -88,7 +88,7 @@ pub fn check_change(
             "external peers have subnets outside `{}` and would not be notified ({}): revoke their leases first, and \
              have them acquire new ones afterwards",
             wanted.network,
-            shortened(&foreign)
+            truncated_list(&foreign)
         ));
     }
     if !isolated.is_empty() {
@@ -96,7 +96,7 @@ pub fn check_change(
         reasons.push(format!(
             "isolated networks have subnets outside `{}` ({}): remove them first, and recreate them afterwards",
             wanted.network,
-            shortened(&isolated)
+            truncated_list(&isolated)
         ));
     }
     for fixed in users.fixed {
@@ -120,7 +120,7 @@ pub fn check_change(
         reasons.push(format!(
             "containers would lose their addresses on it: {}; remove them, or remove `cluster` from their `networks`, \
              and restore them afterwards",
-            shortened(users.containers)
+            truncated_list(users.containers)
         ));
     }
     if wanted.enable_ipv6 != current.enable_ipv6 && is_used {
@@ -144,12 +144,12 @@ pub fn check_change(
 }
 
 /// Returns whether a subnet is inside the wanted ranges.
-fn stays(subnet: &SubnetKey, wanted: &NetworkConfig) -> bool {
+fn is_within_range(subnet: &SubnetKey, wanted: &NetworkConfig) -> bool {
     let networks = wanted.networks();
     subnet.networks().all(|net| networks.iter().any(|network| network.contains(&net)))
 }
 
-fn shortened(all: &[String]) -> String {
+fn truncated_list(all: &[String]) -> String {
     const SHOWN: usize = 5;
     let more = match all.len().saturating_sub(SHOWN) {
         0 => String::new(),

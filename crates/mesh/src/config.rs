@@ -169,10 +169,10 @@ impl NetworkConfig {
                 );
             }
         }
-        if self.first() > self.last() {
+        if self.first_subnet_start() > self.last_subnet_start() {
             return invalid(
                 "SubnetMax",
-                format!("is below the first subnet `{}`", Ipv4Addr::from(self.first())),
+                format!("is below the first subnet `{}`", Ipv4Addr::from(self.first_subnet_start())),
             );
         }
         if self.enable_ipv6 {
@@ -186,7 +186,7 @@ impl NetworkConfig {
                     format!("is {len}, but must be longer than the prefix of `{network}`"),
                 );
             }
-            if u64::from(self.count()) > 1_u64 << (len - network.prefix_len()).min(63) {
+            if u64::from(self.subnet_count()) > 1_u64 << (len - network.prefix_len()).min(63) {
                 return invalid(
                     "IPv6Network",
                     format!("`{network}` has fewer subnets than `{}`", self.network),
@@ -221,8 +221,8 @@ impl NetworkConfig {
     }
 
     /// Returns the number of subnets that can be leased.
-    pub fn count(&self) -> u32 {
-        (self.last() - self.first()) / self.subnet_size() + 1
+    pub fn subnet_count(&self) -> u32 {
+        (self.last_subnet_start() - self.first_subnet_start()) / self.subnet_size() + 1
     }
 
     /// Returns the UDP port of peers whose leases specify none.
@@ -236,13 +236,13 @@ impl NetworkConfig {
     }
 
     /// Returns the first address of the first leasable subnet.
-    pub(crate) fn first(&self) -> u32 {
+    pub(crate) fn first_subnet_start(&self) -> u32 {
         self.subnet_min
             .map_or_else(|| u32::from(self.network.network()) + self.subnet_size(), u32::from)
     }
 
     /// Returns the first address of the last leasable subnet.
-    pub(crate) fn last(&self) -> u32 {
+    pub(crate) fn last_subnet_start(&self) -> u32 {
         self.subnet_max.map_or_else(
             || u32::from(self.network.broadcast()) - (self.subnet_size() - 1),
             u32::from,
@@ -268,7 +268,7 @@ mod tests {
         let json = r#"{"Network":"10.0.0.0/8","SubnetLen":20,"SubnetMin":"10.10.0.0","SubnetMax":"10.99.0.0",
             "Backend":{"Type":"udp","Port":7890}}"#;
         let config = NetworkConfig::parse(json.as_bytes()).unwrap();
-        assert_eq!(config.count(), (89 << 16) / 4096 + 1);
+        assert_eq!(config.subnet_count(), (89 << 16) / 4096 + 1);
         assert_eq!(config.backend.port, Some(7890));
     }
 
@@ -277,9 +277,9 @@ mod tests {
         let config =
             NetworkConfig::parse(br#"{"Network":"10.10.0.0/16","Backend":{"Type":"wireguard"}}"#)
                 .unwrap();
-        assert_eq!((config.subnet_len(), config.count(), config.peer_port()), (24, 255, 51820));
+        assert_eq!((config.subnet_len(), config.subnet_count(), config.peer_port()), (24, 255, 51820));
         let small = NetworkConfig::parse(br#"{"Network":"10.10.0.0/25"}"#).unwrap();
-        assert_eq!((small.subnet_len(), small.count()), (26, 1));
+        assert_eq!((small.subnet_len(), small.subnet_count()), (26, 1));
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub struct Conflict {
     /// The overlay's range.
     pub cidr: IpNet,
     /// The conflicting host network.
-    pub with: HostRoute,
+    pub route: HostRoute,
     /// Whether the conflict blocks the overlay.
     pub severity: Severity,
 }
@@ -65,20 +65,20 @@ pub fn conflicts(cidr: IpNet, routes: &[HostRoute], own_interfaces: &[&str]) -> 
         .map(|route| {
             let is_blocking = cidr.contains(&route.network) || route.origin == Origin::Address;
             let severity = if is_blocking { Severity::Blocks } else { Severity::Shadows };
-            Conflict { cidr, with: route.clone(), severity }
+            Conflict { cidr, route: route.clone(), severity }
         })
         .collect();
-    found.sort_by(|conflict, next| next.severity.cmp(&conflict.severity).then_with(|| conflict.with.cmp(&next.with)));
+    found.sort_by(|conflict, next| next.severity.cmp(&conflict.severity).then_with(|| conflict.route.cmp(&next.route)));
     // An interface address implies a route: report only the address.
     let addresses: Vec<HostRoute> = found
         .iter()
-        .map(|conflict| conflict.with.clone())
+        .map(|conflict| conflict.route.clone())
         .filter(|other| other.origin == Origin::Address)
         .collect();
     found.retain(|conflict| {
-        conflict.with.origin == Origin::Address
+        conflict.route.origin == Origin::Address
             || !addresses.iter().any(|other| {
-                other.interface == conflict.with.interface && other.network == conflict.with.network
+                other.interface == conflict.route.interface && other.network == conflict.route.network
             })
     });
     found
@@ -95,10 +95,10 @@ fn is_special(address: IpAddr) -> bool {
 
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cidr, with: route, severity } = self;
+        let Self { cidr, route, severity } = self;
         match route.origin {
             Origin::Address => {
-                write!(f, "interface {} has an address in `{}`", name(route), route.network)?
+                write!(f, "interface {} has an address in `{}`", interface_label(route), route.network)?
             }
             Origin::Route => {
                 write!(f, "there is a route to `{}` ", route.network)?;
@@ -107,7 +107,7 @@ impl fmt::Display for Conflict {
                         write!(f, "via `{gateway}` on interface `{interface}`")?
                     }
                     (Some(gateway), None) => write!(f, "via `{gateway}`")?,
-                    (None, _) => write!(f, "on interface {}", name(route))?,
+                    (None, _) => write!(f, "on interface {}", interface_label(route))?,
                 }
             }
         }
@@ -126,7 +126,7 @@ impl fmt::Display for Conflict {
     }
 }
 
-fn name(route: &HostRoute) -> String {
+fn interface_label(route: &HostRoute) -> String {
     route.interface.as_deref().map_or_else(|| "(unknown)".to_owned(), |name| format!("`{name}`"))
 }
 

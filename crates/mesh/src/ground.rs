@@ -7,13 +7,13 @@ use ipnet::IpNet;
 use crate::subnet::overlap;
 
 /// The maximum number of addresses listed in one message.
-const NAMED: usize = 4;
+const MAX_LISTED: usize = 4;
 
 /// An address that must stay reachable.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EssentialAddress {
     /// The owner of the address.
-    pub what: AddressOwner,
+    pub owner: AddressOwner,
     /// The address.
     pub address: IpAddr,
 }
@@ -37,7 +37,7 @@ pub struct RangeConflict {
     /// The range.
     pub range: IpNet,
     /// The essential addresses in the range.
-    pub by: Vec<EssentialAddress>,
+    pub addresses: Vec<EssentialAddress>,
 }
 
 /// Returns the `essential` that a container network with this range would make unreachable, if any.
@@ -66,7 +66,7 @@ pub fn occupied(
         .collect();
     addresses.sort();
     addresses.dedup();
-    (!addresses.is_empty()).then_some(RangeConflict { range, by: addresses })
+    (!addresses.is_empty()).then_some(RangeConflict { range, addresses })
 }
 
 /// Returns whether two ranges overlap.
@@ -77,13 +77,13 @@ pub fn overlaps(a: IpNet, b: IpNet) -> bool {
 impl fmt::Display for RangeConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}` contains addresses that nodes need: ", self.range)?;
-        for (index, address) in self.by.iter().take(NAMED).enumerate() {
+        for (index, address) in self.addresses.iter().take(MAX_LISTED).enumerate() {
             if index > 0 {
                 f.write_str(", ")?;
             }
             write!(f, "{address}")?;
         }
-        match self.by.len().saturating_sub(NAMED) {
+        match self.addresses.len().saturating_sub(MAX_LISTED) {
             0 => Ok(()),
             more => write!(f, " and {more} more"),
         }?;
@@ -94,7 +94,7 @@ impl fmt::Display for RangeConflict {
 impl fmt::Display for EssentialAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = self.address;
-        match &self.what {
+        match &self.owner {
             AddressOwner::Node(name) => write!(f, "`{address}` of node `{name}`"),
             AddressOwner::Interface(name) => write!(f, "`{address}` of interface `{name}`"),
             AddressOwner::Router => write!(f, "`{address}` of a router"),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     fn at(address: &str, what: AddressOwner) -> EssentialAddress {
-        EssentialAddress { address: address.parse().unwrap(), what }
+        EssentialAddress { address: address.parse().unwrap(), owner: what }
     }
 
     fn host() -> Vec<EssentialAddress> {
@@ -137,18 +137,18 @@ mod tests {
             assert_eq!(occupied(net(free), &host(), &[]), None, "{free}");
         }
         assert_eq!(
-            occupied(net("10.74.0.0/30"), &host(), &[net("10.74.0.0/24")]).unwrap().by.len(),
+            occupied(net("10.74.0.0/30"), &host(), &[net("10.74.0.0/24")]).unwrap().addresses.len(),
             2
         );
-        assert_eq!(occupied(net("192.0.2.0/24"), &host(), &[]).unwrap().by.len(), 1);
+        assert_eq!(occupied(net("192.0.2.0/24"), &host(), &[]).unwrap().addresses.len(), 1);
     }
 
     #[test]
     fn a_narrower_route_leads_past_the_network() {
         let wide = net("10.0.0.0/8");
         assert_eq!(occupied(wide, &host(), &[net("10.74.0.0/24"), net("0.0.0.0/0")]), None);
-        assert_eq!(occupied(wide, &host(), &[net("0.0.0.0/0")]).unwrap().by.len(), 3);
-        assert_eq!(occupied(wide, &host(), &[]).unwrap().by.len(), 3);
+        assert_eq!(occupied(wide, &host(), &[net("0.0.0.0/0")]).unwrap().addresses.len(), 3);
+        assert_eq!(occupied(wide, &host(), &[]).unwrap().addresses.len(), 3);
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub enum PoolError {
     #[error(
         "the network has subnet `{subnet}`, which is outside `{pool}` and in use by containers"
     )]
-    Elsewhere {
+    SubnetOutsidePool {
         /// The pool.
         pool: Ipv4Net,
         /// The subnet.
@@ -94,12 +94,12 @@ pub enum NoSubnet {
 }
 
 /// Returns the configuration restricted to `pool`, or `None` if the pool has no leasable subnet.
-fn within(config: &NetworkConfig, pool: Ipv4Net) -> Option<NetworkConfig> {
+fn restrict_to_pool(config: &NetworkConfig, pool: Ipv4Net) -> Option<NetworkConfig> {
     if pool.prefix_len() > config.subnet_len() {
         return None;
     }
     let last = u32::from(pool.broadcast()) - (config.subnet_size() - 1);
-    let (first, last) = (config.first().max(u32::from(pool.network())), config.last().min(last));
+    let (first, last) = (config.first_subnet_start().max(u32::from(pool.network())), config.last_subnet_start().min(last));
     (first <= last).then(|| NetworkConfig {
         subnet_min: Some(first.into()),
         subnet_max: Some(last.into()),
@@ -120,7 +120,7 @@ pub fn check_pool(
     if !network.contains(&pool) {
         return Err(PoolError::Outside { pool, network });
     }
-    if within(config, pool).is_none() {
+    if restrict_to_pool(config, pool).is_none() {
         return Err(PoolError::TooSmall { pool, len: config.subnet_len() });
     }
     for (other, other_pool) in others.iter().filter(|(other, _)| *other != name) {
@@ -132,16 +132,16 @@ pub fn check_pool(
     for (SubnetKey { v4: subnet, .. }, lease) in leases {
         let (subnet, own) = (*subnet, lease.network() == Some(name));
         if own && !pool.contains(&subnet) {
-            return Err(PoolError::Elsewhere { pool, subnet });
+            return Err(PoolError::SubnetOutsidePool { pool, subnet });
         }
         if !own && overlap(pool.into(), subnet.into()) {
-            return Err(PoolError::Leased { pool, subnet, holder: holder(lease) });
+            return Err(PoolError::Leased { pool, subnet, holder: describe_holder(lease) });
         }
     }
     Ok(())
 }
 
-fn holder(lease: &Lease) -> String {
+fn describe_holder(lease: &Lease) -> String {
     match (lease.node(), lease.network()) {
         (Some(node), Some(network)) => format!("node {node} for network `{network}`"),
         (Some(node), None) => format!("node {node} for the `cluster` network"),
@@ -179,13 +179,13 @@ pub fn choose_isolated(
     if let Some(pool) = pool {
         check_pool(config, leases, pools, name, pool)?;
         narrowed =
-            within(config, pool).ok_or(PoolError::TooSmall { pool, len: config.subnet_len() })?;
+            restrict_to_pool(config, pool).ok_or(PoolError::TooSmall { pool, len: config.subnet_len() })?;
     }
     let taken = reserved(leases, pools, Some(name));
     // Ignore `previous` if it is now leased to another node or for another network.
     let is_mine = |lease: &Lease| lease.node() == Some(node) && lease.network() == Some(name);
     let previous = previous.filter(|subnet| leases.get(subnet).is_none_or(is_mine));
-    let count = narrowed.count();
+    let count = narrowed.subnet_count();
     let lower = if pool.is_some() { 0 } else { count / 2 };
     let spread = u64::from(hash(name)).wrapping_add(node) % u64::from(count - lower);
     // Add one: `choose_subnet` subtracts it, because node IDs start at 1.
@@ -207,7 +207,7 @@ pub fn choose_isolated(
 }
 
 /// The maximum length of an interface name.
-const LONGEST: usize = 15;
+const MAX_INTERFACE_NAME_LEN: usize = 15;
 
 /// Returns the name prefix of isolated bridges for the overlay with this interface.
 fn bridge_prefix(interface: &str) -> String {
@@ -219,7 +219,7 @@ fn bridge_prefix(interface: &str) -> String {
 pub fn isolated_bridge(interface: &str, name: &str) -> String {
     let prefix = bridge_prefix(interface);
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    if prefix.len() + name.len() <= LONGEST && name.chars().all(plain) {
+    if prefix.len() + name.len() <= MAX_INTERFACE_NAME_LEN && name.chars().all(plain) {
         return format!("{prefix}{name}");
     }
     format!("{prefix}{:08x}", hash(name))
@@ -343,7 +343,7 @@ mod tests {
             [("smr0", "a-very-long-name"), ("smr0", "a.b"), ("interface-12", "backend")]
         {
             let bridge = isolated_bridge(interface, name);
-            assert!(bridge.len() <= LONGEST && is_isolated_bridge(interface, &bridge), "{bridge}");
+            assert!(bridge.len() <= MAX_INTERFACE_NAME_LEN && is_isolated_bridge(interface, &bridge), "{bridge}");
             assert!(!bridge.contains('.'), "{bridge}");
         }
         assert_ne!(

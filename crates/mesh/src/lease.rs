@@ -9,10 +9,10 @@ use crate::{NetworkConfig, ParseError, PublicKey, rotation::AnnouncedKeys};
 /// The backend type of isolated network leases. Flannel creates no peer for an unknown type but
 /// still treats the subnet as leased. With the normal type, a second lease for the same key would
 /// replace the first.
-const CLOSED: &str = "smr-closed";
+const ISOLATED_BACKEND: &str = "smr-closed";
 
 /// The backend type of leases for virtual service addresses.
-const SERVICES: &str = "smr-services";
+const SERVICES_BACKEND: &str = "smr-services";
 
 /// A value under [`SUBNETS_PREFIX`](crate::SUBNETS_PREFIX): the holder of the subnet named by the
 /// key.
@@ -119,12 +119,12 @@ impl Lease {
     /// isolated network with an empty name, which no real network has.
     pub fn services() -> Self {
         let data = BackendData { network: Some(String::new()), ..BackendData::default() };
-        Self::new(SERVICES, Ipv4Addr::LOCALHOST.into(), data)
+        Self::new(SERVICES_BACKEND, Ipv4Addr::LOCALHOST.into(), data)
     }
 
     /// Returns whether the subnet is reserved for virtual addresses.
     pub fn is_service_lease(&self) -> bool {
-        self.backend_type == SERVICES
+        self.backend_type == SERVICES_BACKEND
     }
 
     fn new(kind: &str, address: IpAddr, backend_data: BackendData) -> Self {
@@ -175,14 +175,14 @@ impl Lease {
     /// runs containers in, all with the same key and address.
     #[must_use]
     pub fn for_network(mut self, name: &str) -> Self {
-        CLOSED.clone_into(&mut self.backend_type);
+        ISOLATED_BACKEND.clone_into(&mut self.backend_type);
         self.backend_data.network = Some(name.to_owned());
         self
     }
 
     /// Returns the lease with these keys.
     #[must_use]
-    pub fn announcing(mut self, keys: &AnnouncedKeys) -> Self {
+    pub fn with_keys(mut self, keys: &AnnouncedKeys) -> Self {
         self.backend_data.public_key = Some(keys.in_use);
         self.backend_data.next_public_key = keys.next;
         self.backend_data.previous_public_key = keys.previous;

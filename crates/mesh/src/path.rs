@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Reports;
 
 /// The base weight of a link, larger than the sum of all tie-breakers on a path.
-const LINK: u64 = 1 << 48;
+const BASE_LINK_WEIGHT: u64 = 1 << 48;
 
 /// Pairs of nodes that cannot reach each other, lower ID first.
-pub(crate) struct Blocked(BTreeSet<(u64, u64)>);
+pub(crate) struct BlockedLinks(BTreeSet<(u64, u64)>);
 
-impl Blocked {
+impl BlockedLinks {
     /// Collects the blocked pairs. A report from either side blocks the link, so that both decide
     /// alike.
     pub(crate) fn new(reports: &Reports, nodes: &BTreeSet<u64>) -> Self {
@@ -35,7 +35,7 @@ impl Blocked {
         self.0.contains(&(a.min(b), a.max(b)))
     }
 
-    pub(crate) fn concerns(&self, node: u64) -> bool {
+    pub(crate) fn involves(&self, node: u64) -> bool {
         self.0.iter().any(|(a, b)| *a == node || *b == node)
     }
 }
@@ -47,9 +47,9 @@ pub(crate) fn next_hops(
     me: u64,
     nodes: &BTreeSet<u64>,
     relays: &BTreeSet<u64>,
-    blocked: &Blocked,
+    blocked: &BlockedLinks,
 ) -> BTreeMap<u64, u64> {
-    if !blocked.concerns(me) {
+    if !blocked.involves(me) {
         return nodes.iter().filter(|node| **node != me).map(|node| (*node, *node)).collect();
     }
     let all: Vec<u64> = nodes.iter().copied().filter(|node| *node != me).collect();
@@ -59,7 +59,7 @@ pub(crate) fn next_hops(
             if blocked.contains(me, *node) {
                 (*node, u64::MAX, 0)
             } else {
-                (*node, length(me, *node), *node)
+                (*node, link_weight(me, *node), *node)
             }
         })
         .collect();
@@ -77,7 +77,7 @@ pub(crate) fn next_hops(
             if blocked.contains(node, *other) {
                 continue;
             }
-            let new_distance = distance + length(node, *other);
+            let new_distance = distance + link_weight(node, *other);
             if new_distance < *best_distance {
                 (*best_distance, *first_hop) = (new_distance, via);
             }
@@ -87,9 +87,9 @@ pub(crate) fn next_hops(
 }
 
 /// Returns the weight of the link between two nodes.
-fn length(a: u64, b: u64) -> u64 {
+fn link_weight(a: u64, b: u64) -> u64 {
     let (low, high) = (a.min(b), a.max(b));
-    LINK + (mix(mix(low).wrapping_add(high)) >> 24)
+    BASE_LINK_WEIGHT + (mix(mix(low).wrapping_add(high)) >> 24)
 }
 
 /// Mixes the bits of a number (the SplitMix64 finalizer).

@@ -11,11 +11,11 @@ use ipnet::IpNet;
 use crate::{
     Lease, Leases, NetworkConfig, PresharedKey, PublicKey, Reports, SubnetKey,
     config::family,
-    path::{Blocked, next_hops},
+    path::{BlockedLinks, next_hops},
 };
 
 /// The default keepalive interval in seconds. NAT mappings expire after 30 seconds at the earliest.
-const KEEPALIVE: u16 = 25;
+const DEFAULT_KEEPALIVE_SECS: u16 = 25;
 
 /// The input of a plan. It is all committed state, so nodes at the same revision agree.
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +100,7 @@ pub struct VxlanPeer {
 
 /// Returns the usable leases and the problems with the others. Leases for virtual addresses have no
 /// holder and are skipped.
-fn usable<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
+fn usable_leases<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     let networks = view.config.networks();
     let mut used: Vec<(SubnetKey, &Lease)> = Vec::new();
     let mut problems = Vec::new();
@@ -145,9 +145,9 @@ fn usable<'a>(view: &PlanInput<'a>) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn plan(view: &PlanInput<'_>) -> Plan {
-    let (leases, mut problems) = usable(view);
+    let (leases, mut problems) = usable_leases(view);
     let keepalive = match view.config.backend.persistent_keepalive_interval {
-        None | Some(0) => KEEPALIVE,
+        None | Some(0) => DEFAULT_KEEPALIVE_SECS,
         Some(seconds) => seconds,
     };
     let nodes: BTreeSet<u64> = view.leases.values().filter_map(Lease::node).collect();
@@ -180,7 +180,7 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
             continue;
         }
         let (first, peer) = peers.entry(key).or_insert_with(|| {
-            let endpoint = Some(endpoint(view, &nodes, lease));
+            let endpoint = Some(choose_endpoint(view, &nodes, lease));
             let preshared = view.config.backend.psk.clone();
             (
                 subnet,
@@ -231,13 +231,13 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
 
 fn hops(view: &PlanInput<'_>, from: u64, nodes: &BTreeSet<u64>) -> BTreeMap<u64, u64> {
     let relays = nodes.difference(view.down).copied().collect();
-    next_hops(from, nodes, &relays, &Blocked::new(view.reports, nodes))
+    next_hops(from, nodes, &relays, &BlockedLinks::new(view.reports, nodes))
 }
 
 /// Returns the nodes on the path from this node to `to`, including both ends, or `None` if `to` is
 /// unreachable or has no lease.
 pub fn trace(view: &PlanInput<'_>, to: u64) -> Option<Vec<u64>> {
-    let nodes: BTreeSet<u64> = usable(view)
+    let nodes: BTreeSet<u64> = usable_leases(view)
         .0
         .iter()
         .filter(|(_, lease)| lease.backend_data.public_key.is_some())
@@ -258,7 +258,7 @@ pub fn trace(view: &PlanInput<'_>, to: u64) -> Option<Vec<u64>> {
 /// Reports omit endpoints that match the lease, so a node that reports nothing votes for the leased
 /// endpoint, unless it is down or cannot reach the peer. If this node cannot reach the peer, the
 /// leased endpoint is only a last resort.
-fn endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr {
+fn choose_endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> SocketAddr {
     let leased = lease.endpoint(view.config);
     let Some(node) = lease.node() else { return leased };
     let own = view.reports.get(&view.me);
@@ -285,8 +285,8 @@ fn endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -> Socke
 
 /// Returns the other nodes' leases for this backend, and a problem for each lease of another
 /// backend. Leases of isolated networks name no backend and inherit their node's.
-fn others<'a>(view: &PlanInput<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
-    let (leases, mut problems) = usable(view);
+fn peer_leases<'a>(view: &PlanInput<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
+    let (leases, mut problems) = usable_leases(view);
     let others = leases.into_iter().filter(|(_, lease)| lease.node() != Some(view.me));
     let (isolated, shared): (Vec<_>, Vec<_>) =
         others.partition(|(_, lease)| lease.network().is_some());
@@ -305,7 +305,7 @@ fn others<'a>(view: &PlanInput<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease
 /// Returns the other nodes' subnets with their addresses, for on-link routes with the `host-gw`
 /// backend.
 pub fn gateways(view: &PlanInput<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
-    let (leases, problems) = others(view, "host-gw");
+    let (leases, problems) = peer_leases(view, "host-gw");
     let gateways = leases.into_iter().flat_map(|(subnet, lease)| {
         let address = lease.address();
         let is_same_family = move |net: &IpNet| net.addr().is_ipv4() == address.is_ipv4();
@@ -316,7 +316,7 @@ pub fn gateways(view: &PlanInput<'_>) -> (Vec<(IpNet, IpAddr)>, Vec<Problem>) {
 
 /// Returns the peers of a node's VXLAN device.
 pub fn vxlan_peers(view: &PlanInput<'_>) -> (Vec<VxlanPeer>, Vec<Problem>) {
-    let (leases, problems) = others(view, "vxlan");
+    let (leases, problems) = peer_leases(view, "vxlan");
     let peers = leases.into_iter().filter_map(|(subnet, lease)| {
         let mac = lease.backend_data.vtep_address()?;
         let gateway = IpAddr::V4(subnet.v4.network());

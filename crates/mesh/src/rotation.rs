@@ -25,9 +25,9 @@ use crate::{Lease, Leases, PublicKey};
 /// The maximum time that each step waits for a live node to catch up.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the previous key is accepted after all nodes have switched, for packets in flight.
-pub const LINGER: Duration = Duration::from_secs(2);
+pub const OLD_KEY_GRACE: Duration = Duration::from_secs(2);
 /// The same period if there are foreign peers, which do not report when they have switched.
-pub const LINGER_FOREIGN: Duration = Duration::from_secs(30);
+pub const OLD_KEY_GRACE_FOREIGN: Duration = Duration::from_secs(30);
 
 /// A node's keys as published in its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl AnnouncedKeys {
     }
 
     /// Returns whether a rotation is in progress.
-    pub fn is_changing(&self) -> bool {
+    pub fn is_rotating(&self) -> bool {
         self.next.is_some() || self.previous.is_some()
     }
 }
@@ -151,7 +151,7 @@ pub fn step(keys: &OwnKeys, lease: &AnnouncedKeys, due: bool, progress: &PeerPro
     if *lease == AnnouncedKeys::only(second) {
         Step::Finish
     } else if *lease == switched {
-        let grace = if progress.foreign { LINGER_FOREIGN } else { LINGER };
+        let grace = if progress.foreign { OLD_KEY_GRACE_FOREIGN } else { OLD_KEY_GRACE };
         announce_after(grace, AnnouncedKeys::only(second))
     } else if *lease == next_announced {
         announce_after(Duration::ZERO, switched)
@@ -198,7 +198,7 @@ mod tests {
         PublicKey([number; 32])
     }
 
-    const HEARD: PeerProgress = PeerProgress { behind: 0, foreign: false, waited: LINGER };
+    const HEARD: PeerProgress = PeerProgress { behind: 0, foreign: false, waited: OLD_KEY_GRACE };
 
     #[test]
     fn a_key_is_changed_in_four_announcements() {
@@ -241,11 +241,11 @@ mod tests {
         let lease = AnnouncedKeys { in_use: key(2), next: None, previous: Some(key(1)) };
         let last = Step::Announce(AnnouncedKeys::only(key(2)));
         assert_eq!(step(&keys, &lease, false, &HEARD), last);
-        let early = PeerProgress { waited: LINGER / 2, ..HEARD };
+        let early = PeerProgress { waited: OLD_KEY_GRACE / 2, ..HEARD };
         assert_eq!(step(&keys, &lease, false, &early), Step::Wait);
         let foreign = PeerProgress { foreign: true, ..HEARD };
         assert_eq!(step(&keys, &lease, false, &foreign), Step::Wait);
-        let late = PeerProgress { waited: LINGER_FOREIGN, ..foreign };
+        let late = PeerProgress { waited: OLD_KEY_GRACE_FOREIGN, ..foreign };
         assert_eq!(step(&keys, &lease, false, &late), last);
     }
 
@@ -276,7 +276,7 @@ mod tests {
     fn the_other_key_of_a_node_stands_in_for_it_unless_somebody_has_it() {
         let lease = |node: u8, keys: AnnouncedKeys| {
             let address = [10, 77, 0, node].into();
-            Lease::wireguard(node.into(), address, 51820, keys.in_use).announcing(&keys)
+            Lease::wireguard(node.into(), address, 51820, keys.in_use).with_keys(&keys)
         };
         let keys = |in_use, next, previous| AnnouncedKeys { in_use, next, previous };
         let leases: Leases = [
@@ -295,13 +295,13 @@ mod tests {
     #[test]
     fn a_lease_in_change_is_flannels_json_still() {
         let keys = AnnouncedKeys { in_use: key(1), next: Some(key(2)), previous: None };
-        let lease = Lease::wireguard(3, [10, 77, 0, 2].into(), 51820, key(9)).announcing(&keys);
+        let lease = Lease::wireguard(3, [10, 77, 0, 2].into(), 51820, key(9)).with_keys(&keys);
         let json = lease.to_json();
         assert!(json.contains(r#""PublicKey":"AQEB"#), "{json}");
         assert!(json.contains(r#""NextPublicKey":"AgIC"#), "{json}");
         let read =
             Lease::parse("/coreos.com/network/subnets/10.10.3.0-24", json.as_bytes()).unwrap();
         assert_eq!(AnnouncedKeys::from_lease(&read), Some(keys));
-        assert!(!lease.announcing(&AnnouncedKeys::only(key(1))).to_json().contains("Next"));
+        assert!(!lease.with_keys(&AnnouncedKeys::only(key(1))).to_json().contains("Next"));
     }
 }

@@ -15,11 +15,11 @@ use ipnet::Ipv4Net;
 use crate::{Leases, NetworkConfig, Pools, SubnetKey, choose_subnet, isolated::reserved};
 
 /// The prefix length of a block, unless subnets are smaller.
-const BLOCK: u8 = 28;
+const BLOCK_PREFIX_LEN: u8 = 28;
 /// The maximum number of addresses allocated from one subnet.
-const MOST: usize = 16_384;
+const MAX_ADDRESSES_PER_SUBNET: usize = 16_384;
 /// Services get at most one in this many subnets, which leaves the rest for nodes.
-const SHARE: u32 = 4;
+const SUBNET_SHARE_DIVISOR: u32 = 4;
 
 /// Group and name of a service.
 pub type Service = (String, String);
@@ -29,7 +29,7 @@ pub type Addresses = BTreeMap<String, Ipv4Addr>;
 
 /// Returns the block that contains an address.
 pub fn service_block(config: &NetworkConfig, address: Ipv4Addr) -> Ipv4Net {
-    Ipv4Net::new_assert(address, BLOCK.max(config.subnet_len())).trunc()
+    Ipv4Net::new_assert(address, BLOCK_PREFIX_LEN.max(config.subnet_len())).trunc()
 }
 
 /// The input of address allocation.
@@ -44,7 +44,7 @@ pub struct ServiceView<'a> {
     /// The services that need addresses, each with its networks.
     pub services: &'a BTreeMap<Service, BTreeSet<String>>,
     /// The current addresses.
-    pub present: &'a BTreeMap<Service, Addresses>,
+    pub current: &'a BTreeMap<Service, Addresses>,
     /// The addresses of removed services, which clients may have cached.
     pub former: &'a BTreeMap<Service, FormerAddresses>,
 }
@@ -85,11 +85,11 @@ pub fn allocate_addresses(view: &ServiceView<'_>) -> ServicePlan {
         view.services.get(service).is_some_and(|networks| networks.contains(network))
     };
     let mut left = Vec::new();
-    for (service, addresses) in view.present {
+    for (service, addresses) in view.current {
         for (network, address) in addresses {
             if !is_on(service, network) {
                 left.push((service, network, *address, false));
-            } else if subnets.hold(*address) && space.take(network, *address) {
+            } else if subnets.ensure_leased(*address) && space.claim(network, *address) {
                 let kept = plan.addresses.entry(service.clone()).or_default();
                 kept.insert(network.clone(), *address);
             }
@@ -100,13 +100,13 @@ pub fn allocate_addresses(view: &ServiceView<'_>) -> ServicePlan {
         addresses.map(move |(network, address)| (service, network, *address, former.is_old))
     }));
     for (service, network, address, is_old) in left {
-        if subnets.hold(address) && space.take(network, address) {
-            let released = space.left.entry(network.clone()).or_default();
+        if subnets.ensure_leased(address) && space.claim(network, address) {
+            let released = space.released.entry(network.clone()).or_default();
             released.push((service.clone(), address, is_old));
         }
     }
     for subnet in &subnets.leased {
-        space.add(subnet.v4);
+        space.add_subnet(subnet.v4);
     }
     for (service, networks) in view.services {
         let assigned = plan.addresses.entry(service.clone()).or_default();
@@ -114,10 +114,10 @@ pub fn allocate_addresses(view: &ServiceView<'_>) -> ServicePlan {
             if assigned.contains_key(network) {
                 continue;
             }
-            let address = space.next(service, network).or_else(|| space.oldest(network));
+            let address = space.allocate(service, network).or_else(|| space.reuse_old(network));
             let address = address.or_else(|| {
-                space.add(subnets.lease_another()?.v4);
-                space.next(service, network)
+                space.add_subnet(subnets.lease_another()?.v4);
+                space.allocate(service, network)
             });
             plan.is_full |= address.is_none();
             assigned.extend(address.map(|address| (network.clone(), address)));
@@ -154,7 +154,7 @@ impl<'a> Subnets<'a> {
         Self { view, leased, new: Vec::new(), taken: reserved(view.leases, view.pools, None) }
     }
 
-    fn has(&self, address: Ipv4Addr) -> bool {
+    fn is_leased(&self, address: Ipv4Addr) -> bool {
         let len = self.view.config.subnet_len();
         let containing = Ipv4Net::new_assert(address, len).trunc();
         let from = SubnetKey::new(containing);
@@ -163,19 +163,19 @@ impl<'a> Subnets<'a> {
 
     /// Returns whether the address can be kept. If its lease is gone, leases the subnet again if it
     /// is still free.
-    fn hold(&mut self, address: Ipv4Addr) -> bool {
+    fn ensure_leased(&mut self, address: Ipv4Addr) -> bool {
         let config = self.view.config;
-        if self.has(address) {
+        if self.is_leased(address) {
             return true;
         }
-        let offset = u32::from(address).checked_sub(config.first());
-        let offset = offset.map(|it| it / config.subnet_size()).filter(|it| *it < config.count());
+        let offset = u32::from(address).checked_sub(config.first_subnet_start());
+        let offset = offset.map(|it| it / config.subnet_size()).filter(|it| *it < config.subnet_count());
         offset.is_some_and(|offset| self.lease(offset))
     }
 
     /// Leases subnet number `offset`, if it is free.
     fn lease(&mut self, offset: u32) -> bool {
-        let first = config_address(self.view.config, offset);
+        let first = subnet_start(self.view.config, offset);
         let chosen = choose_subnet(self.view.config, &self.taken, None, u64::from(offset) + 1);
         let Ok(subnet) = chosen else { return false };
         if subnet.v4.network() != first {
@@ -190,8 +190,8 @@ impl<'a> Subnets<'a> {
     /// Leases another subnet: the last free one, away from those that nodes get by ID.
     fn lease_another(&mut self) -> Option<SubnetKey> {
         let config = self.view.config;
-        let count = config.count();
-        if self.leased.len() >= (count / SHARE).max(1) as usize
+        let count = config.subnet_count();
+        if self.leased.len() >= (count / SUBNET_SHARE_DIVISOR).max(1) as usize
             || choose_subnet(config, &self.taken, None, 1).is_err()
         {
             return None;
@@ -201,8 +201,8 @@ impl<'a> Subnets<'a> {
     }
 }
 
-fn config_address(config: &NetworkConfig, offset: u32) -> Ipv4Addr {
-    Ipv4Addr::from(config.first() + offset * config.subnet_size())
+fn subnet_start(config: &NetworkConfig, offset: u32) -> Ipv4Addr {
+    Ipv4Addr::from(config.first_subnet_start() + offset * config.subnet_size())
 }
 
 /// The addresses of all subnets.
@@ -214,10 +214,10 @@ struct AddressSpace<'a> {
     /// Free addresses, by the network that owns their block.
     free: BTreeMap<String, BTreeSet<Ipv4Addr>>,
     /// Unassigned blocks, each with its usable addresses.
-    spare: BTreeMap<Ipv4Net, BTreeSet<Ipv4Addr>>,
+    unassigned: BTreeMap<Ipv4Net, BTreeSet<Ipv4Addr>>,
     /// Released addresses by network: the previous service, the address, and whether it may be
     /// reused.
-    left: BTreeMap<String, Vec<(Service, Ipv4Addr, bool)>>,
+    released: BTreeMap<String, Vec<(Service, Ipv4Addr, bool)>>,
 }
 
 impl<'a> AddressSpace<'a> {
@@ -227,14 +227,14 @@ impl<'a> AddressSpace<'a> {
             blocks: BTreeMap::new(),
             taken: BTreeSet::new(),
             free: BTreeMap::new(),
-            spare: BTreeMap::new(),
-            left: BTreeMap::new(),
+            unassigned: BTreeMap::new(),
+            released: BTreeMap::new(),
         }
     }
 
     /// Claims an address for a network. Returns false if it is taken or its block belongs to
     /// another network.
-    fn take(&mut self, network: &str, address: Ipv4Addr) -> bool {
+    fn claim(&mut self, network: &str, address: Ipv4Addr) -> bool {
         let owner = self
             .blocks
             .entry(service_block(self.config, address))
@@ -243,19 +243,19 @@ impl<'a> AddressSpace<'a> {
     }
 
     /// Adds the free addresses of a subnet, except the first and last, which some programs reject.
-    fn add(&mut self, subnet: Ipv4Net) {
-        for address in subnet.hosts().take(MOST).filter(|address| !self.taken.contains(address)) {
+    fn add_subnet(&mut self, subnet: Ipv4Net) {
+        for address in subnet.hosts().take(MAX_ADDRESSES_PER_SUBNET).filter(|address| !self.taken.contains(address)) {
             let block = service_block(self.config, address);
             match self.blocks.get(&block) {
                 Some(network) => self.free.entry(network.clone()).or_default().insert(address),
-                None => self.spare.entry(block).or_default().insert(address),
+                None => self.unassigned.entry(block).or_default().insert(address),
             };
         }
     }
 
     /// Allocates an address for a service on a network, preferring the one it had before.
-    fn next(&mut self, service: &Service, network: &str) -> Option<Ipv4Addr> {
-        if let Some(released) = self.left.get_mut(network)
+    fn allocate(&mut self, service: &Service, network: &str) -> Option<Ipv4Addr> {
+        if let Some(released) = self.released.get_mut(network)
             && let Some(index) = released.iter().position(|(owner, ..)| owner == service)
         {
             return Some(released.swap_remove(index).1);
@@ -263,7 +263,7 @@ impl<'a> AddressSpace<'a> {
         if let Some(address) = self.free.get_mut(network).and_then(BTreeSet::pop_first) {
             return Some(address);
         }
-        let (block, mut addresses) = self.spare.pop_first()?;
+        let (block, mut addresses) = self.unassigned.pop_first()?;
         self.blocks.insert(block, network.to_owned());
         let address = addresses.pop_first();
         self.free.insert(network.to_owned(), addresses);
@@ -271,8 +271,8 @@ impl<'a> AddressSpace<'a> {
     }
 
     /// Takes an address that another service released long enough ago.
-    fn oldest(&mut self, network: &str) -> Option<Ipv4Addr> {
-        let released = self.left.get_mut(network)?;
+    fn reuse_old(&mut self, network: &str) -> Option<Ipv4Addr> {
+        let released = self.released.get_mut(network)?;
         let old = released.iter().position(|(_, _, is_old)| *is_old)?;
         Some(released.swap_remove(old).1)
     }

@@ -45,7 +45,7 @@ impl SubnetKey {
 
     /// Parses a key with or without [`SUBNETS_PREFIX`].
     pub fn parse(key: &str) -> Result<Self, ParseError> {
-        key.rsplit('/').next().and_then(read).ok_or_else(|| ParseError::Key { key: key.to_owned() })
+        key.rsplit('/').next().and_then(parse_key).ok_or_else(|| ParseError::Key { key: key.to_owned() })
     }
 
     /// Returns the full key of the lease in the keyspace.
@@ -88,7 +88,7 @@ impl SubnetKey {
             _ => false,
         };
         self.v4.prefix_len() == config.subnet_len()
-            && (config.first()..=config.last()).contains(&first)
+            && (config.first_subnet_start()..=config.last_subnet_start()).contains(&first)
             && v6
     }
 }
@@ -98,7 +98,7 @@ pub(crate) fn overlap(a: IpNet, b: IpNet) -> bool {
     a.contains(&b) || b.contains(&a)
 }
 
-fn read(text: &str) -> Option<SubnetKey> {
+fn parse_key(text: &str) -> Option<SubnetKey> {
     let (v4, v6) = match text.split_once('&') {
         Some((v4, v6)) => (v4, Some(v6)),
         None => (text, None),
@@ -147,7 +147,7 @@ pub fn choose_subnet(
     previous: Option<SubnetKey>,
     node: u64,
 ) -> Result<SubnetKey, Exhausted> {
-    let occupied = occupied(taken);
+    let occupied = leased_ranges(taken);
     if let Some(previous) = previous.filter(|subnet| subnet.fits(config)) {
         let others =
             taken.iter().filter(|(key, lease)| **key != previous || lease.node() != Some(node));
@@ -155,14 +155,14 @@ pub fn choose_subnet(
             return Ok(previous);
         }
     }
-    let (count, size) = (config.count(), config.subnet_size());
+    let (count, size) = (config.subnet_count(), config.subnet_size());
     let start = u32::try_from(node.wrapping_sub(1) % u64::from(count)).expect("less than count");
     let (mut offset, mut step) = (start, 0_u64);
     while step < u64::from(count) {
-        let first = config.first() + offset * size;
+        let first = config.first_subnet_start() + offset * size;
         let skip = blocked_until(&occupied, first, first + (size - 1))
             .map_or(0, |last| (last - first) / size + 1);
-        let candidate = at(config, offset);
+        let candidate = subnet_at(config, offset);
         let v6_free =
             || candidate.v6.is_none() || taken.keys().all(|key| !key.overlaps(&candidate));
         if skip == 0 && v6_free() {
@@ -176,9 +176,9 @@ pub fn choose_subnet(
 }
 
 /// Returns the leasable subnet at `offset`.
-fn at(config: &NetworkConfig, offset: u32) -> SubnetKey {
+fn subnet_at(config: &NetworkConfig, offset: u32) -> SubnetKey {
     let v4 = Ipv4Net::new_assert(
-        Ipv4Addr::from(config.first() + offset * config.subnet_size()),
+        Ipv4Addr::from(config.first_subnet_start() + offset * config.subnet_size()),
         config.subnet_len(),
     );
     let v6 = config.ipv6_network.filter(|_| config.enable_ipv6).map(|network| {
@@ -191,12 +191,12 @@ fn at(config: &NetworkConfig, offset: u32) -> SubnetKey {
 
 /// Returns the index of a subnet, counted from the first leasable one.
 fn v4_index(config: &NetworkConfig, subnet: Ipv4Net) -> u32 {
-    let offset = u32::from(subnet.network()) - config.first();
+    let offset = u32::from(subnet.network()) - config.first_subnet_start();
     offset / config.subnet_size()
 }
 
 /// Returns the leased ranges, sorted and merged.
-fn occupied(taken: &Leases) -> Vec<(u32, u32)> {
+fn leased_ranges(taken: &Leases) -> Vec<(u32, u32)> {
     let mut ranges: Vec<(u32, u32)> = taken
         .keys()
         .map(|key| (u32::from(key.v4.network()), u32::from(key.v4.broadcast())))

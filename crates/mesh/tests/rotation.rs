@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 use proptest::prelude::*;
 use smr_mesh::{
     PublicKey,
-    rotation::{AnnouncedKeys, LINGER, OwnKeys, PeerProgress, Step, step},
+    rotation::{AnnouncedKeys, OLD_KEY_GRACE, OwnKeys, PeerProgress, Step, step},
 };
 
 fn key(number: u8) -> PublicKey {
@@ -100,7 +100,7 @@ impl World {
             Act::GoAndCrash => self.go(due, true),
             Act::Crash => self.device = None,
             Act::Hear => self.heard = self.lease,
-            Act::Wait => self.waited += LINGER,
+            Act::Wait => self.waited += OLD_KEY_GRACE,
         }
     }
 

@@ -47,7 +47,7 @@ impl Cluster {
             leases: &self.leases,
             pools: &Pools::new(),
             services: &self.services,
-            present: &self.present,
+            current: &self.present,
             former: &self.former,
         })
     }

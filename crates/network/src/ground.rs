@@ -61,11 +61,11 @@ impl HostFacts {
         });
         let own = own.map(|(name, address)| EssentialAddress {
             address: *address,
-            what: AddressOwner::Interface(name.clone()),
+            owner: AddressOwner::Interface(name.clone()),
         });
-        let router = |address| EssentialAddress { address, what: AddressOwner::Router };
+        let router = |address| EssentialAddress { address, owner: AddressOwner::Router };
         let resolver =
-            |address: &IpAddr| EssentialAddress { address: *address, what: AddressOwner::Resolver };
+            |address: &IpAddr| EssentialAddress { address: *address, owner: AddressOwner::Resolver };
         own.chain(self.routers().into_iter().map(router))
             .chain(self.resolvers.iter().map(resolver))
             .collect()

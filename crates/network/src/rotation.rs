@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use smr_control::{OwnAnnouncement, PendingPeers, Reflector, keyspace};
 use smr_mesh::{
     PublicKey,
-    rotation::{LINGER, PeerProgress, Step, lifetime, step},
+    rotation::{OLD_KEY_GRACE, PeerProgress, Step, lifetime, step},
 };
 use smr_store::KeyRange;
 use tokio::sync::watch;
@@ -125,7 +125,7 @@ impl Rotation {
                 let keys = own.keys;
                 self.announce(&own, &keys).await
             }
-            Step::Wait if keys.second.is_some() => Ok(Some(LINGER / 4)),
+            Step::Wait if keys.second.is_some() => Ok(Some(OLD_KEY_GRACE / 4)),
             Step::Wait => Ok(Some(LOOK)),
             Step::GenerateKey => {
                 self.keys.generate_next()?;

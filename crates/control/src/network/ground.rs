@@ -113,7 +113,7 @@ impl Control {
             self.members()?.into_iter().map(|member| (member.id, member.name)).collect();
         let node = |name: &String, address| EssentialAddress {
             address,
-            what: AddressOwner::Node(name.clone()),
+            owner: AddressOwner::Node(name.clone()),
         };
         for member in self.members()? {
             let host = member.peer.rsplit_once(':').map_or("", |(host, _)| host);
@@ -132,14 +132,14 @@ impl Control {
         let mut found = self.node_addresses()?;
         let node = |name: &String, address| EssentialAddress {
             address,
-            what: AddressOwner::Node(name.clone()),
+            owner: AddressOwner::Node(name.clone()),
         };
         for (name, host) in self.grounds()? {
             let Some(host) = host else { continue };
             found.extend(host.addresses.into_iter().map(|address| node(&name, address)));
-            let router = |address| EssentialAddress { address, what: AddressOwner::Router };
+            let router = |address| EssentialAddress { address, owner: AddressOwner::Router };
             found.extend(host.routers.into_iter().map(router));
-            let resolver = |address| EssentialAddress { address, what: AddressOwner::Resolver };
+            let resolver = |address| EssentialAddress { address, owner: AddressOwner::Resolver };
             found.extend(host.resolvers.into_iter().map(resolver));
         }
         Ok(sorted(found))

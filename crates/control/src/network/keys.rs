@@ -95,7 +95,7 @@ impl Control {
     ) -> Result<bool, Error> {
         let mut txn = Txn::new();
         for (key, revision, lease) in &own.leases {
-            let value = lease.clone().announcing(keys).to_json().into_bytes();
+            let value = lease.clone().with_keys(keys).to_json().into_bytes();
             txn = txn.when(unchanged(key.as_str(), *revision)).then(Op::put(key.clone(), value));
         }
         if own.keys.in_use == keys.in_use {
@@ -151,7 +151,7 @@ impl Control {
         let mut awaited = 0;
         for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
             let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
-            let changing = AnnouncedKeys::from_lease(&lease).is_some_and(|keys| keys.is_changing());
+            let changing = AnnouncedKeys::from_lease(&lease).is_some_and(|keys| keys.is_rotating());
             if changing && lease.node().is_some_and(|node| node != self.node_id()) {
                 awaited = awaited.max(kv.mod_revision);
             }

@@ -68,7 +68,7 @@ async fn what_is_applied_is_said_only_while_somebody_waits_for_it() {
     let changing = AnnouncedKeys { in_use: key(2), next: Some(key(12)), previous: None };
     let path = SubnetKey::parse("10.10.2.0-24").unwrap().key();
     let before = it.revision();
-    put(&it, &path, lease(2).announcing(&changing).to_json()).await;
+    put(&it, &path, lease(2).with_keys(&changing).to_json()).await;
     it.put_keys_applied(before).await.unwrap();
     assert_eq!(said(), None, "that is not applied yet");
     let revision = it.revision();
