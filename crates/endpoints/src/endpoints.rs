@@ -67,7 +67,7 @@ pub struct EndpointChanges {
     /// The changed replicas.
     pub replicas: BTreeSet<ReplicaKey>,
     /// The keys of statuses that could not be parsed.
-    pub damaged: Vec<String>,
+    pub unreadable: Vec<String>,
 }
 
 impl Cache for Endpoints {
@@ -87,7 +87,7 @@ impl Cache for Endpoints {
         }
         self.changed = EndpointChanges {
             all: true,
-            damaged: std::mem::take(&mut self.changed.damaged),
+            unreadable: std::mem::take(&mut self.changed.unreadable),
             ..EndpointChanges::default()
         };
     }
@@ -135,7 +135,7 @@ impl Endpoints {
             self.changed.replicas.insert(id.0.clone());
             match serde_json::from_slice(&kv.value) {
                 Ok(status) => drop(self.statuses.insert(id, status)),
-                Err(_) => self.changed.damaged.push(kv.key.clone()),
+                Err(_) => self.changed.unreadable.push(kv.key.clone()),
             }
         } else if let Some(object) = keyspace::parse_object(&kv.key) {
             if object.kind == Kind::Containers {
@@ -174,7 +174,7 @@ impl Endpoints {
             let lease = Lease::parse(&kv.key, &kv.value).ok();
             // Leases of isolated networks only repeat the node's address.
             let lease = lease.filter(|lease| lease.network().is_none());
-            self.node_leases(&kv.key, lease.and_then(|it| Some((it.node()?, it.address()))));
+            self.set_node_lease(&kv.key, lease.and_then(|it| Some((it.node()?, it.address()))));
         } else if kv.key == CONFIG_KEY
             && let Ok(config) = NetworkConfig::parse(&kv.value)
         {
@@ -203,11 +203,11 @@ impl Endpoints {
             self.changed.members = true;
             self.members.remove(&node);
         } else if key.starts_with(SUBNETS_PREFIX) {
-            self.node_leases(key, None);
+            self.set_node_lease(key, None);
         }
     }
 
-    fn node_leases(&mut self, key: &str, lease: Option<(u64, IpAddr)>) {
+    fn set_node_lease(&mut self, key: &str, lease: Option<(u64, IpAddr)>) {
         let previous = match lease {
             Some(lease) => self.leased.insert(key.to_owned(), lease),
             None => self.leased.remove(key),
@@ -237,7 +237,7 @@ impl Endpoints {
         name: &str,
     ) -> impl Iterator<Item = Endpoint<'a>> {
         let key = |index| ReplicaKey::new(group, name, index);
-        self.among(local, key(0)..=key(u32::MAX))
+        self.for_key_range(local, key(0)..=key(u32::MAX))
     }
 
     /// Like `all`, for one replica.
@@ -246,10 +246,10 @@ impl Endpoints {
         local: &'a LocalEndpoints,
         key: &ReplicaKey,
     ) -> impl Iterator<Item = Endpoint<'a>> {
-        self.among(local, key.clone()..=key.clone())
+        self.for_key_range(local, key.clone()..=key.clone())
     }
 
-    fn among<'a>(
+    fn for_key_range<'a>(
         &'a self,
         local: &'a LocalEndpoints,
         keys: RangeInclusive<ReplicaKey>,
@@ -322,13 +322,13 @@ impl Endpoints {
     }
 
     /// Returns the group and name of each object that has virtual addresses.
-    pub fn with_service_addresses(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn objects_with_vips(&self) -> impl Iterator<Item = (&str, &str)> {
         self.service_addresses.keys().map(|(group, name)| (group.as_str(), name.as_str()))
     }
 
     /// Returns the addresses of local containers that use their own DNS servers for names outside
     /// the cluster.
-    pub fn with_resolvers(&self) -> HashSet<IpAddr> {
+    pub fn addresses_with_own_dns(&self) -> HashSet<IpAddr> {
         if self.with_dns.is_empty() {
             return HashSet::new();
         }
@@ -355,7 +355,7 @@ impl Endpoints {
     }
 
     /// Returns a change set with every object and replica that may have endpoints.
-    pub fn everything(&self, local: &LocalEndpoints) -> EndpointChanges {
+    pub fn all_as_changed(&self, local: &LocalEndpoints) -> EndpointChanges {
         let replicas = self.statuses.keys().map(|(key, _)| key).chain(local.replicas.keys());
         EndpointChanges {
             members: true,
@@ -366,12 +366,12 @@ impl Endpoints {
     }
 
     /// Returns the name of a node.
-    pub fn name_of(&self, node: u64) -> String {
+    pub fn node_name(&self, node: u64) -> String {
         self.members.get(&node).map_or_else(|| format!("node {node}"), |(name, _)| name.clone())
     }
 
     /// Returns the ID of the node with this name or ID.
-    pub fn node(&self, text: &str) -> Option<u64> {
+    pub fn find_node(&self, text: &str) -> Option<u64> {
         let by_name = self.members.iter().find(|(_, (name, _))| name == text).map(|(id, _)| *id);
         by_name.or_else(|| text.parse().ok().filter(|id| self.members.contains_key(id)))
     }

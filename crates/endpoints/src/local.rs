@@ -17,7 +17,7 @@ pub struct LocalEndpoints {
 
 impl LocalEndpoints {
     /// Returns the replicas whose addresses differ from those in `previous`.
-    pub fn differing<'o>(&'o self, previous: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
+    pub fn changed_since<'o>(&'o self, previous: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
         let pairs = [(previous, self), (self, previous)];
         let changed = |(this, other): (&'o Self, &'o Self)| {
             this.replicas.iter().filter(|(key, serving)| other.replicas.get(*key) != Some(*serving))

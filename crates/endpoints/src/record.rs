@@ -50,7 +50,7 @@ struct NetworkRef {
 impl Spec {
     /// Returns whether the network mode is the engine's default, which any listed isolated network
     /// replaces.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_default_mode(&self) -> bool {
         matches!(self.network_mode.as_str(), "" | "default" | "bridge")
     }
 

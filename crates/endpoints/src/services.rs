@@ -23,11 +23,11 @@ use crate::{
 };
 
 /// How long the addresses of a removed object are reserved for it.
-const KEPT: SignedDuration = SignedDuration::from_hours(24);
+const RESERVATION_PERIOD: SignedDuration = SignedDuration::from_hours(24);
 /// The age after which those addresses are reused in preference to leasing another subnet.
-const OLD: SignedDuration = SignedDuration::from_hours(1);
+const REUSE_AFTER: SignedDuration = SignedDuration::from_hours(1);
 /// The maximum number of records per transaction.
-const RECORDS: usize = 200;
+const MAX_RECORDS_PER_TXN: usize = 200;
 
 /// The leader's cache of objects and their virtual addresses.
 #[derive(Debug, Default)]
@@ -35,10 +35,10 @@ pub struct Services {
     objects: BTreeMap<Service, ObjectInfo>,
     /// Isolated networks.
     isolated: BTreeSet<String>,
-    present: BTreeMap<Service, (ServiceAddresses, Revision)>,
+    current: BTreeMap<Service, (ServiceAddresses, Revision)>,
     former: BTreeMap<Service, (FormerServiceAddresses, Revision)>,
     /// The definition version that each node supports.
-    nodes: BTreeMap<u64, u64>,
+    node_versions: BTreeMap<u64, u64>,
     revision: Revision,
     has_changed: bool,
 }
@@ -50,7 +50,7 @@ struct ObjectInfo {
     key: String,
     networks: BTreeSet<String>,
     /// Whether the network mode is the engine's default, which isolated networks replace.
-    is_plain: bool,
+    is_default_mode: bool,
     /// The `endpoint` field: `vip`, `dns`, or empty.
     endpoint: String,
 }
@@ -139,7 +139,7 @@ impl Services {
             }
         } else if let Some(service) = keyspace::parse_service_addresses(&kv.key) {
             let record = serde_json::from_slice(&kv.value).unwrap_or_default();
-            self.present.insert(service, (record, kv.mod_revision));
+            self.current.insert(service, (record, kv.mod_revision));
             true
         } else if let Some(service) = keyspace::parse_former_service_addresses(&kv.key) {
             // Treat an unreadable record as expired.
@@ -152,7 +152,7 @@ impl Services {
         } else if let Some(node) = keyspace::parse_node(&kv.key) {
             let status: serde_json::Value = serde_json::from_slice(&kv.value).unwrap_or_default();
             let version = status["definitions"].as_u64().unwrap_or_default();
-            self.nodes.insert(node, version) != Some(version)
+            self.node_versions.insert(node, version) != Some(version)
         } else {
             kv.key.starts_with(Self::PREFIXES[0])
         };
@@ -167,11 +167,11 @@ impl Services {
                 _ => false,
             }
         } else if let Some(service) = keyspace::parse_service_addresses(key) {
-            self.present.remove(&service).is_some()
+            self.current.remove(&service).is_some()
         } else if let Some(service) = keyspace::parse_former_service_addresses(key) {
             self.former.remove(&service).is_some()
         } else if let Some(node) = keyspace::parse_node(key) {
-            self.nodes.remove(&node).is_some()
+            self.node_versions.remove(&node).is_some()
         } else {
             key.starts_with(Self::PREFIXES[0])
         };
@@ -180,11 +180,11 @@ impl Services {
 
     /// Returns the objects that should have virtual addresses, each with its networks.
     fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
-        let is_supported = self.nodes.values().all(|version| *version >= SERVICE_ADDRESSES.into());
+        let is_supported = self.node_versions.values().all(|version| *version >= SERVICE_ADDRESSES.into());
         let needs_vip = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
             "dns" => false,
             "vip" if is_supported => true,
-            _ => self.present.contains_key(service),
+            _ => self.current.contains_key(service),
         };
         let objects = self.objects.iter().filter(|(service, object)| needs_vip(service, object));
         objects.map(|(service, object)| (service.clone(), self.networks(object))).collect()
@@ -193,7 +193,7 @@ impl Services {
     /// Returns the networks of an object's containers.
     fn networks(&self, object: &ObjectInfo) -> BTreeSet<String> {
         let mut networks = object.networks.clone();
-        if object.is_plain && networks.iter().any(|name| self.isolated.contains(name)) {
+        if object.is_default_mode && networks.iter().any(|name| self.isolated.contains(name)) {
             networks.retain(|name| name != "bridge");
         }
         networks
@@ -204,10 +204,10 @@ impl Services {
         let services = self.wanted();
         let age = |since: Timestamp| now.duration_since(since);
         let plan = range.config.map(|config| {
-            let present = self.present.iter();
+            let present = self.current.iter();
             let present = present.map(|(service, (it, _))| (service.clone(), it.addresses.clone()));
             let former = self.former.iter().map(|(service, (it, _))| {
-                let (addresses, is_old) = (it.addresses.clone(), age(it.since) >= OLD);
+                let (addresses, is_old) = (it.addresses.clone(), age(it.since) >= REUSE_AFTER);
                 (service.clone(), FormerAddresses { addresses, is_old })
             });
             allocate_addresses(&ServiceView {
@@ -228,7 +228,7 @@ impl Services {
         };
         let ServicePlan { mut addresses, lease, release, .. } = plan.unwrap_or_default();
         let mut changes = ServiceChanges::default();
-        changes.txns.extend((!lease.is_empty()).then(|| leased(&lease)));
+        changes.txns.extend((!lease.is_empty()).then(|| lease_subnets_txn(&lease)));
         let mut records = Vec::new();
         for (service, networks) in &services {
             let addresses = addresses.remove(service).unwrap_or_default();
@@ -236,24 +236,24 @@ impl Services {
             let problem = if is_incomplete { problem.clone() } else { String::new() };
             records.extend(self.store_txn(service, ServiceAddresses { addresses, problem }, now));
         }
-        let removed = self.present.keys().filter(|service| !services.contains_key(*service));
+        let removed = self.current.keys().filter(|service| !services.contains_key(*service));
         records.extend(removed.map(|service| self.release_txn(service, now)));
         changes.count = records.len();
         if records.is_empty() {
             records.extend(self.former.iter().filter_map(|(service, (former, revision))| {
                 let key = keyspace::former_service_addresses(&service.0, &service.1);
-                let is_expired = age(former.since) >= KEPT;
+                let is_expired = age(former.since) >= RESERVATION_PERIOD;
                 is_expired.then(|| Txn::new().when(unchanged(&key, *revision)).then(Op::delete(key)))
             }));
         }
-        changes.txns.extend(records.chunks(RECORDS).map(|chunk| {
+        changes.txns.extend(records.chunks(MAX_RECORDS_PER_TXN).map(|chunk| {
             chunk.iter().cloned().fold(Txn::new(), |mut merged, txn| {
                 merged.compares.extend(txn.compares);
                 merged.then.extend(txn.then);
                 merged
             })
         }));
-        changes.txns.extend((!release.is_empty()).then(|| released(&release)));
+        changes.txns.extend((!release.is_empty()).then(|| release_subnets_txn(&release)));
         changes
     }
 
@@ -265,7 +265,7 @@ impl Services {
         record: ServiceAddresses,
         now: Timestamp,
     ) -> Option<Txn> {
-        let (previous, revision) = match self.present.get(service) {
+        let (previous, revision) = match self.current.get(service) {
             Some((previous, _)) if *previous == record => return None,
             Some((previous, revision)) => (previous.addresses.clone(), *revision),
             None => (Addresses::new(), 0),
@@ -282,7 +282,7 @@ impl Services {
     /// addresses.
     fn release_txn(&self, service: &Service, now: Timestamp) -> Txn {
         let key = keyspace::service_addresses(&service.0, &service.1);
-        let (previous, revision) = self.present.get(service).cloned().unwrap_or_default();
+        let (previous, revision) = self.current.get(service).cloned().unwrap_or_default();
         let txn = Txn::new().when(unchanged(&key, revision)).then(Op::delete(key));
         self.reserve_former(txn, service, previous.addresses, &Addresses::new(), now)
     }
@@ -319,8 +319,8 @@ impl Services {
 
 impl ObjectInfo {
     fn new(key: String, spec: Spec) -> Self {
-        let (is_default_mode, endpoint) = (spec.is_plain(), spec.endpoint.clone());
-        Self { key, networks: spec.networks(), is_plain: is_default_mode, endpoint }
+        let (is_default_mode, endpoint) = (spec.is_default_mode(), spec.endpoint.clone());
+        Self { key, networks: spec.networks(), is_default_mode, endpoint }
     }
 }
 
@@ -332,14 +332,14 @@ fn encode(record: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(record).expect("records are plain data with string keys")
 }
 
-fn leased(subnets: &[SubnetKey]) -> Txn {
+fn lease_subnets_txn(subnets: &[SubnetKey]) -> Txn {
     subnets.iter().fold(Txn::new(), |txn, subnet| {
         let value = Lease::services().to_json().into_bytes();
         txn.when(Compare::absent(subnet.key())).then(Op::put(subnet.key(), value))
     })
 }
 
-fn released(subnets: &[SubnetKey]) -> Txn {
+fn release_subnets_txn(subnets: &[SubnetKey]) -> Txn {
     subnets.iter().fold(Txn::new(), |txn, subnet| {
         let value = Lease::services().to_json().into_bytes();
         txn.when(Compare::value(subnet.key(), CmpOp::Equal, value)).then(Op::delete(subnet.key()))

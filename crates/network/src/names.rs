@@ -153,7 +153,7 @@ impl DnsService {
             server.set_askers(askers(&local));
             self.containers.clone_from(&local.containers);
         }
-        let cluster_only = endpoints.with_resolvers();
+        let cluster_only = endpoints.addresses_with_own_dns();
         if cluster_only != self.referred {
             server.set_cluster_only_clients(cluster_only.clone());
             self.referred = cluster_only;

@@ -35,10 +35,10 @@ impl ServicePlanner {
         let changed = endpoints.take_changed();
         let objects: BTreeSet<Object> = if changed.all {
             self.objects.clear();
-            let with_addresses = endpoints.with_service_addresses();
+            let with_addresses = endpoints.objects_with_vips();
             with_addresses.map(|(group, name)| (group.to_owned(), name.to_owned())).collect()
         } else {
-            let own = local.differing(&self.local).cloned();
+            let own = local.changed_since(&self.local).cloned();
             let replicas = changed.replicas.into_iter().chain(own);
             changed.objects.into_iter().chain(replicas.map(|key| (key.group, key.name))).collect()
         };

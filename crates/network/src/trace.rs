@@ -23,14 +23,14 @@ pub(crate) fn trace(
     read(control.store(), &mut endpoints)?;
     let routed = shared.routed_addresses().borrow().clone();
     let mut resolution = Names { endpoints: &endpoints, own: local, led: &routed, domain }.explain(host);
-    let is_service = !resolution.steps.is_empty() && endpoints.node(host).is_none();
-    if let Some(node) = endpoints.node(host) {
+    let is_service = !resolution.steps.is_empty() && endpoints.find_node(host).is_none();
+    if let Some(node) = endpoints.find_node(host) {
         let state = control.network()?;
         let is_cluster_lease =
             |lease: &smr_mesh::Lease| lease.node() == Some(node) && lease.network().is_none();
         let lease = state.leases.iter().find(|(_, lease)| is_cluster_lease(lease));
         resolution = Explained::default();
-        resolution.step("node", format!("`{}` is node {node}", endpoints.name_of(node)), true);
+        resolution.step("node", format!("`{}` is node {node}", endpoints.node_name(node)), true);
         resolution.targets.extend(lease.map(|(subnet, _)| IpAddr::from(subnet.gateway())));
     }
     let Explained { mut steps, virtual_address, targets } = resolution;
@@ -76,7 +76,7 @@ pub(crate) fn trace(
         let node = lease.node();
         let owner = node.map_or_else(
             || format!("an external peer at {}", lease.address()),
-            |node| format!("node `{}`", endpoints.name_of(node)),
+            |node| format!("node `{}`", endpoints.node_name(node)),
         );
         step("subnet", format!("{address} is in {}, leased by {owner}", subnet.v4), true);
         if let Some(network) = lease.network() {
@@ -110,7 +110,7 @@ pub(crate) fn trace(
         if peer.node != node {
             let relay = peer.node.map_or_else(
                 || "an external peer".to_owned(),
-                |id| format!("node `{}`", endpoints.name_of(id)),
+                |id| format!("node `{}`", endpoints.node_name(id)),
             );
             step("relay", format!("not directly reachable: relayed through {relay}"), true);
             if let Some(direct) = peers.iter().find(|it| it.node == node && is_unheard(it)) {
@@ -138,7 +138,7 @@ pub(crate) fn trace(
             && is_deaf(&state, control.node_id(), node)
             && peers.iter().any(|peer| peer.node == Some(node) && only_asks(peer))
         {
-            let name = endpoints.name_of(node);
+            let name = endpoints.node_name(node);
             let port = lease.backend_data.port.map_or_else(String::new, |port| format!(" {port}"));
             let text = format!(
                 "UDP{port} is probably blocked on `{name}`: this node receives its packets, but it receives none from \

@@ -135,7 +135,7 @@ impl Names<'_> {
 
     /// Resolves an address, which may be virtual.
     fn address(&self, address: IpAddr, resolution: &mut Explained) {
-        for (group, name) in self.endpoints.with_service_addresses() {
+        for (group, name) in self.endpoints.objects_with_vips() {
             for (network, vip) in self.endpoints.service_addresses(group, name) {
                 if IpAddr::from(vip) == address {
                     let detail = format!(

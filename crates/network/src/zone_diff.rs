@@ -53,7 +53,7 @@ impl ZoneDiff {
         settings: &ZoneSettings,
     ) -> Result<Diff, NameError> {
         let mut changed = endpoints.take_changed();
-        for key in &changed.damaged {
+        for key in &changed.unreadable {
             tracing::error!(key, "the status of a replica cannot be read");
         }
         let current = (settings.clone(), Arc::clone(local));
@@ -67,7 +67,7 @@ impl ZoneDiff {
                 let differs =
                     |address| previous.led.contains(&address) != settings.led.contains(&address);
                 if previous.led != settings.led {
-                    let services = endpoints.with_service_addresses();
+                    let services = endpoints.objects_with_vips();
                     let changes = services.filter(|(group, name)| {
                         endpoints
                             .service_addresses(group, name)
@@ -78,7 +78,7 @@ impl ZoneDiff {
                         .extend(changes.map(|(group, name)| (group.to_owned(), name.to_owned())));
                 }
                 if !Arc::ptr_eq(&previous_local, local) {
-                    changed.replicas.extend(local.differing(&previous_local).cloned());
+                    changed.replicas.extend(local.changed_since(&previous_local).cloned());
                 }
                 if changed.replicas.len() <= SOME {
                     let parts = parts(endpoints, local, settings, changed)?;
@@ -104,7 +104,7 @@ fn whole(
         builder.search_suffix(suffix);
     }
     let mut zone = builder.build();
-    for (key, part) in parts(endpoints, local, settings, endpoints.everything(local))? {
+    for (key, part) in parts(endpoints, local, settings, endpoints.all_as_changed(local))? {
         zone.replace_part(&key, part);
     }
     zone.set_revision(endpoints.revision());

@@ -178,10 +178,10 @@ fn addresses_come_when_the_last_member_knows_them_and_go_with_the_object() {
     cluster.object("b", &json!({"endpoint": "vip"}));
     cluster.settle();
     assert_ne!(cluster.on_bridge("b"), Some(first));
-    cluster.now += KEPT;
+    cluster.now += RESERVATION_PERIOD;
     cluster.remove("b");
     cluster.settle();
-    cluster.now += KEPT;
+    cluster.now += RESERVATION_PERIOD;
     cluster.services.has_changed = true;
     cluster.settle();
     let left: Vec<&String> = cluster.stored.keys().collect();
