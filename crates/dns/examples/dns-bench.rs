@@ -54,7 +54,7 @@ fn main() -> Result<(), AnyError> {
 /// Builds a zone with objects `web-0`, `web-1`, ... in group `bench` on network `cluster`, with 10
 /// replicas each.
 fn zone(replicas: u32) -> Result<Zone, AnyError> {
-    let mut builder = ZoneBuilder::new(smr_dns::DOMAIN)?;
+    let mut builder = ZoneBuilder::new(smr_dns::DEFAULT_DOMAIN)?;
     builder.revision(1).local_node(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
     let ports = [Port { name: Some("http".into()), number: 80, protocol: Protocol::Tcp }];
     for number in 0..replicas {

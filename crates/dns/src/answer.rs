@@ -17,9 +17,9 @@ pub(crate) fn answer(
     limit: usize,
 ) -> bool {
     let (node, apex) = match zone.find(query.name()) {
-        NameLookup::Elsewhere => return false,
+        NameLookup::OutsideZone => return false,
         NameLookup::NotReady => {
-            wire::bare(out, query, packet, 0, rcode::SERVFAIL);
+            wire::write_empty(out, query, packet, 0, rcode::SERVFAIL);
             return true;
         }
         NameLookup::Node { node, apex } => (Some(node), apex),
@@ -60,17 +60,17 @@ fn write(
         wanted => node.set(wanted),
     });
     let code = if node.is_some() { rcode::OK } else { rcode::NXDOMAIN };
-    wire::begin(out, query, packet, flag::AA, code);
+    wire::begin_response(out, query, packet, flag::AA, code);
     let budget = limit.saturating_sub(if query.edns.is_some() { OPT_LENGTH } else { 0 });
     let mut counts = [0; 3];
     if let Some(set) = set {
-        let wanted = if set.one { 1 } else { set.ends.len() };
+        let wanted = if set.pick_one { 1 } else { set.ends.len() };
         counts[0] = push_rotated(out, set, wanted, rotation, budget);
         if usize::from(counts[0]) < wanted {
             out[2] |= (flag::TC >> 8) as u8;
         } else {
             // Additional records are omitted if they do not fit; a client can query them.
-            counts[2] = push_all(out, &set.extra, &set.extra_ends, budget);
+            counts[2] = push_all(out, &set.additional, &set.additional_ends, budget);
         }
     } else {
         counts[1] = push_soa(out, zone, apex, budget);
@@ -82,7 +82,7 @@ fn write(
 /// Appends `wanted` records of a set, starting at one chosen by `rotation`. Returns how many fit.
 fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, rotation: usize, budget: usize) -> u16 {
     let count = set.ends.len();
-    let first = pick(rotation, count);
+    let first = rotation_start(rotation, count);
     let offset = if first == 0 { 0 } else { set.ends[first - 1] as usize };
     if wanted == count && out.len() + set.bytes.len() <= budget {
         out.extend_from_slice(&set.bytes[offset..]);
@@ -105,7 +105,7 @@ fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, rotation: usize, 
 /// Picks an index below `count`. The distribution is even over consecutive turns and also over
 /// every second or third turn, because clients query A and AAAA, or several names, in a fixed
 /// order.
-fn pick(rotation: usize, count: usize) -> usize {
+fn rotation_start(rotation: usize, count: usize) -> usize {
     // 2^64 divided by the golden ratio.
     let hash = (rotation as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((u128::from(hash) * count as u128) >> 64) as usize
@@ -131,7 +131,7 @@ fn push_soa(out: &mut Vec<u8>, zone: &Zone, apex: usize, budget: usize) -> u16 {
     if out.len() + 2 + zone.soa().len() > budget {
         return 0;
     }
-    let pointer = 0xc000 | (wire::HEADER + apex) as u16;
+    let pointer = 0xc000 | (wire::HEADER_LEN + apex) as u16;
     out.extend_from_slice(&pointer.to_be_bytes());
     out.extend_from_slice(zone.soa());
     1
@@ -141,7 +141,7 @@ impl Zone {
     /// Returns the response that a server would send over TCP, or `None` if the name is outside the
     /// zone. `kind` is the record type (A is 1, AAAA 28).
     pub fn answer(&self, name: &str, kind: u16) -> Result<Option<Vec<u8>>, NameError> {
-        let (packet, query) = question(name, kind)?;
+        let (packet, query) = build_query(name, kind)?;
         let mut out = Vec::new();
         Ok(answer(&mut out, &packet, &query, self, 0, wire::TCP_SIZE).then_some(out))
     }
@@ -154,7 +154,7 @@ impl Zone {
         kind: u16,
         client: &ClientContainer,
     ) -> Result<Option<Vec<u8>>, NameError> {
-        let (packet, query) = question(name, kind)?;
+        let (packet, query) = build_query(name, kind)?;
         let mut out = Vec::new();
         let found = self.may_be_short(query.name())
             && answer_short(&mut out, &packet, &query, (self, client), 0, wire::TCP_SIZE);
@@ -162,9 +162,9 @@ impl Zone {
     }
 }
 
-fn question(name: &str, kind: u16) -> Result<(Vec<u8>, Query), NameError> {
+fn build_query(name: &str, kind: u16) -> Result<(Vec<u8>, Query), NameError> {
     let name = name::absolute(name)?;
-    let head = [0; wire::HEADER];
+    let head = [0; wire::HEADER_LEN];
     let packet = [&head, name.as_slice(), &kind.to_be_bytes(), &[0, 1]].concat();
-    Ok((packet, Query::ask(0, &name, kind)))
+    Ok((packet, Query::new(0, &name, kind)))
 }

@@ -19,7 +19,7 @@ pub enum ListenError {
          to listen only on its own addresses",
         port = address.port(), ip = address.ip()
     )]
-    Taken {
+    InUse {
         /// The address.
         address: SocketAddr,
         /// The OS error.
@@ -27,7 +27,7 @@ pub enum ListenError {
     },
     /// The address does not belong to this host.
     #[error("`{address}` is not an address of this host; its interface may not exist yet")]
-    NotHere {
+    NotLocal {
         /// The address.
         address: SocketAddr,
         /// The OS error.
@@ -54,8 +54,8 @@ pub enum ListenError {
 impl ListenError {
     pub(crate) fn new(address: SocketAddr, source: io::Error) -> Self {
         match source.kind() {
-            io::ErrorKind::AddrInUse => Self::Taken { address, source },
-            io::ErrorKind::AddrNotAvailable => Self::NotHere { address, source },
+            io::ErrorKind::AddrInUse => Self::InUse { address, source },
+            io::ErrorKind::AddrNotAvailable => Self::NotLocal { address, source },
             io::ErrorKind::PermissionDenied => Self::Denied { address, source },
             _ => Self::System { address, source },
         }
@@ -65,8 +65,8 @@ impl ListenError {
     pub fn address(&self) -> SocketAddr {
         match self {
             Self::Wildcard { address }
-            | Self::Taken { address, .. }
-            | Self::NotHere { address, .. }
+            | Self::InUse { address, .. }
+            | Self::NotLocal { address, .. }
             | Self::Denied { address, .. }
             | Self::System { address, .. } => *address,
         }

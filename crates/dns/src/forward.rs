@@ -29,16 +29,16 @@ use crate::{
 };
 
 /// The maximum number of attempts per upstream for one query.
-const ROUNDS: usize = 3;
+const ATTEMPTS_PER_UPSTREAM: usize = 3;
 
 /// The maximum probe backoff, as a multiple of the initial interval.
-const SLOWEST: u32 = 16;
+const MAX_PROBE_BACKOFF_FACTOR: u32 = 16;
 
 /// The probe interval while all upstreams are healthy.
-const REGULAR: Duration = Duration::from_mins(1);
+const HEALTHY_PROBE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The domain of probe queries. It does not exist, and no resolver treats it specially.
-const PROBE: &str = "smr-loop-probe.internal";
+const PROBE_DOMAIN: &str = "smr-loop-probe.internal";
 
 /// The forwarder, which queries upstreams and caches their responses.
 #[derive(Debug)]
@@ -48,15 +48,15 @@ pub(crate) struct Forwarder {
     options: ForwardOptions,
     upstreams: RwLock<Arc<[Arc<Upstream>]>>,
     /// The addresses this server listens on, which are never used as upstreams.
-    own: RwLock<BTreeSet<SocketAddr>>,
+    own_addresses: RwLock<BTreeSet<SocketAddr>>,
     /// Other addresses that reach this server.
     aliases: RwLock<BTreeSet<SocketAddr>>,
     in_flight: Mutex<HashMap<Box<[u8]>, watch::Receiver<ForwardState>>>,
     permits: Arc<Semaphore>,
     /// The names of probes in flight, and whether each looped back to us.
     probes: Mutex<HashMap<Vec<u8>, bool>>,
-    sick: Notify,
-    began: Instant,
+    probe_needed: Notify,
+    started_at: Instant,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -79,15 +79,15 @@ impl Forwarder {
         Self {
             cache: Cache::new(cache),
             counters: Counters::default(),
-            permits: Arc::new(Semaphore::new(options.in_flight)),
+            permits: Arc::new(Semaphore::new(options.max_in_flight)),
             options,
             upstreams: RwLock::new(Arc::new([])),
-            own: RwLock::default(),
+            own_addresses: RwLock::default(),
             aliases: RwLock::default(),
             in_flight: Mutex::default(),
             probes: Mutex::default(),
-            sick: Notify::new(),
-            began: Instant::now(),
+            probe_needed: Notify::new(),
+            started_at: Instant::now(),
             tasks,
             stop,
         }
@@ -95,7 +95,7 @@ impl Forwarder {
 
     /// Returns the milliseconds since the server started.
     pub(crate) fn now(&self) -> u64 {
-        self.began.elapsed().as_millis() as u64
+        self.started_at.elapsed().as_millis() as u64
     }
 
     /// Replaces the upstreams, keeping the health state of those that remain.
@@ -111,12 +111,12 @@ impl Forwarder {
             })
             .collect();
         drop(current);
-        self.sick.notify_one();
+        self.probe_needed.notify_one();
     }
 
     /// Sets the addresses that this server listens on.
-    pub(crate) fn set_own(&self, own: BTreeSet<SocketAddr>) {
-        *self.own.write().unwrap_or_else(PoisonError::into_inner) = own;
+    pub(crate) fn set_own_addresses(&self, own: BTreeSet<SocketAddr>) {
+        *self.own_addresses.write().unwrap_or_else(PoisonError::into_inner) = own;
     }
 
     /// Sets the other addresses that reach this server.
@@ -129,11 +129,11 @@ impl Forwarder {
         let is_in = |all: &RwLock<BTreeSet<SocketAddr>>| {
             all.read().unwrap_or_else(PoisonError::into_inner).contains(address)
         };
-        is_in(&self.own) || is_in(&self.aliases)
+        is_in(&self.own_addresses) || is_in(&self.aliases)
     }
 
     pub(crate) fn stats(&self) -> Vec<UpstreamStats> {
-        self.all().iter().map(|upstream| upstream.stats()).collect()
+        self.upstreams().iter().map(|upstream| upstream.stats()).collect()
     }
 
     /// Returns whether a query is one of our probes that looped back, and records it if so.
@@ -146,12 +146,12 @@ impl Forwarder {
         let now = self.now();
         let stale = self.cache.get(query.key()).filter(|entry| entry.is_usable(now));
         // The upstreams failed recently: serve the expired response without retrying.
-        if let Some(entry) = stale.as_ref().filter(|entry| entry.rests(now)) {
+        if let Some(entry) = stale.as_ref().filter(|entry| entry.is_backing_off(now)) {
             self.counters.stale.fetch_add(1, Relaxed);
             return Some(Arc::clone(entry));
         }
         let wait = if stale.is_some() { self.options.stale_after } else { self.options.deadline };
-        let state = match self.join(query) {
+        let state = match self.join_or_start(query) {
             Some(mut receiver) => {
                 let done = receiver.wait_for(|state| !matches!(state, ForwardState::Pending));
                 match timeout(wait, done).await {
@@ -176,7 +176,7 @@ impl Forwarder {
 
     /// Joins an identical query in flight or starts a new one. Returns `None` if too many are in
     /// flight.
-    fn join(self: &Arc<Self>, query: &Query) -> Option<watch::Receiver<ForwardState>> {
+    fn join_or_start(self: &Arc<Self>, query: &Query) -> Option<watch::Receiver<ForwardState>> {
         let mut in_flight = lock(&self.in_flight);
         // If the sender is gone, its task has ended and no response will arrive.
         let alive = |it: &&watch::Receiver<ForwardState>| it.has_changed().is_ok();
@@ -207,9 +207,9 @@ impl Forwarder {
     /// Queries the upstreams and caches the response.
     async fn fetch(&self, query: &Query) -> ForwardState {
         self.counters.forwarded.fetch_add(1, Relaxed);
-        let reply = self.ask(query).await;
+        let reply = self.query_upstreams(query).await;
         let now = self.now();
-        if !reply.as_ref().is_some_and(is_good) {
+        if !reply.as_ref().is_some_and(is_definitive) {
             self.counters.failed.fetch_add(1, Relaxed);
             if let Some(old) = self.cache.get(query.key()).filter(|old| old.is_usable(now)) {
                 old.retry_at.store(now + self.options.failure_backoff.as_millis() as u64, Relaxed);
@@ -217,13 +217,13 @@ impl Forwarder {
             }
         }
         reply.map_or(ForwardState::Failed, |reply| {
-            ForwardState::Answered(self.cache.keep(query.key(), reply, now))
+            ForwardState::Answered(self.cache.insert(query.key(), reply, now))
         })
     }
 
     /// Queries the upstreams in order, starting the next one when the current one fails or is slow.
-    async fn ask(&self, query: &Query) -> Option<Reply> {
-        let mut queue = self.queue();
+    async fn query_upstreams(&self, query: &Query) -> Option<Reply> {
+        let mut queue = self.attempt_order();
         let deadline = Instant::now() + self.options.deadline;
         let mut running = FuturesUnordered::new();
         // The upstreams that have not responded yet, and when each was queried.
@@ -237,10 +237,10 @@ impl Forwarder {
                         let upstream: Arc<Upstream> = upstream;
                         pending.remove(&upstream.address);
                         match result {
-                            Ok(reply) if is_good(&reply) => {
-                                pending.retain(|_, (_, since)| since.elapsed() >= self.options.hedge);
+                            Ok(reply) if is_definitive(&reply) => {
+                                pending.retain(|_, (_, since)| since.elapsed() >= self.options.hedge_delay);
                                 for (slow, _) in pending.values() {
-                self.missed(slow);
+                self.record_failure(slow);
             }
                                 return Some(reply);
                             }
@@ -252,7 +252,7 @@ impl Forwarder {
                             Err(error) => {
                                 let address = upstream.address;
                                 tracing::debug!(%address, %error, "no response from upstream `{address}`");
-                                self.missed(&upstream);
+                                self.record_failure(&upstream);
                             }
                         }
                         next_at = Instant::now();
@@ -267,57 +267,57 @@ impl Forwarder {
                                 (upstream, result)
                             });
                         }
-                        next_at += self.options.hedge;
+                        next_at += self.options.hedge_delay;
                     }
                     () = sleep_until(deadline.into()) => break,
                 }
         }
         for (slow, _) in pending.values() {
-            self.missed(slow);
+            self.record_failure(slow);
         }
         error_reply
     }
 
     /// Returns the upstreams in query order, healthy ones first.
-    fn queue(&self) -> VecDeque<Arc<Upstream>> {
-        let all = self.all();
+    fn attempt_order(&self) -> VecDeque<Arc<Upstream>> {
+        let all = self.upstreams();
         let is_usable = |it: &&Arc<Upstream>| !it.is_looping() && !self.is_own(&it.address);
         let (down, up): (Vec<_>, Vec<_>) = all.iter().filter(is_usable).partition(|it| it.is_down());
         let round: Vec<_> = up.into_iter().chain(down).cloned().collect();
-        (0..ROUNDS).flat_map(|_| round.iter().cloned()).collect()
+        (0..ATTEMPTS_PER_UPSTREAM).flat_map(|_| round.iter().cloned()).collect()
     }
 
-    fn missed(&self, upstream: &Upstream) {
-        if upstream.missed() {
-            self.sick.notify_one();
+    fn record_failure(&self, upstream: &Upstream) {
+        if upstream.record_failure() {
+            self.probe_needed.notify_one();
         }
     }
 
     /// Probes upstreams: new ones immediately, failing or looping ones until they recover, and all
     /// of them periodically.
     pub(crate) async fn probe_upstreams(self: Arc<Self>) {
-        let mut interval = self.options.probe;
+        let mut interval = self.options.probe_interval;
         let mut probe_all = false;
         loop {
             // Add jitter. If two servers that forward to each other probed at the same time, each
             // would conclude that the loop is gone.
-            let jitter = self.options.probe.mul_f64(rand::random::<f64>() / 8.0);
+            let jitter = self.options.probe_interval.mul_f64(rand::random::<f64>() / 8.0);
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = sleep(jitter) => {}
             }
-            let all = self.all();
+            let all = self.upstreams();
             let due = all.iter().filter(|it| probe_all || it.is_suspect());
             join_all(due.map(|upstream| self.probe(upstream))).await;
             let any_suspect = all.iter().any(|it| it.is_suspect());
             tokio::select! {
                 () = self.stop.cancelled() => return,
-                () = self.sick.notified() => {
-                    interval = self.options.probe;
+                () = self.probe_needed.notified() => {
+                    interval = self.options.probe_interval;
                     probe_all = false;
                 }
-                () = sleep(if any_suspect { interval } else { REGULAR }) => {
-                    interval = (interval * 2).min(self.options.probe * SLOWEST);
+                () = sleep(if any_suspect { interval } else { HEALTHY_PROBE_INTERVAL }) => {
+                    interval = (interval * 2).min(self.options.probe_interval * MAX_PROBE_BACKOFF_FACTOR);
                     probe_all = !any_suspect;
                 }
             }
@@ -328,30 +328,30 @@ impl Forwarder {
     /// loop.
     async fn probe(&self, upstream: &Arc<Upstream>) {
         if self.is_own(&upstream.address) {
-            return upstream.probed(true, true);
+            return upstream.record_probe(true, true);
         }
-        let text = format!("{:016x}.{PROBE}", rand::random::<u64>());
+        let text = format!("{:016x}.{PROBE_DOMAIN}", rand::random::<u64>());
         let Ok(name) = name::absolute(&text) else { return };
-        let query = Query::ask(0, &name, kind::TXT);
+        let query = Query::new(0, &name, kind::TXT);
         lock(&self.probes).insert(name.clone(), false);
         let result = tokio::select! {
             result = upstream.exchange(&query, self.options.probe_timeout) => result,
             () = self.stop.cancelled() => return,
         };
         let looped = lock(&self.probes).remove(&name).unwrap_or_default();
-        upstream.probed(result.is_ok(), looped);
+        upstream.record_probe(result.is_ok(), looped);
         if result.is_err() && !looped {
-            upstream.missed();
+            upstream.record_failure();
         }
     }
 
-    fn all(&self) -> Arc<[Arc<Upstream>]> {
+    fn upstreams(&self) -> Arc<[Arc<Upstream>]> {
         Arc::clone(&self.upstreams.read().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// Returns whether the reply is definitive: NOERROR or NXDOMAIN.
-fn is_good(reply: &Reply) -> bool {
+fn is_definitive(reply: &Reply) -> bool {
     matches!(reply.rcode, rcode::OK | rcode::NXDOMAIN)
 }
 

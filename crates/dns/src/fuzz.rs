@@ -42,8 +42,8 @@ fn answering() -> QueryHandler {
     let view = ServerState {
         zone,
         access,
-        elsewhere: std::collections::HashSet::new(),
-        askers: clients,
+        cluster_only: std::collections::HashSet::new(),
+        clients,
         search: Arc::default(),
     };
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
@@ -103,20 +103,20 @@ fn feed(handler: &QueryHandler, packet: &[u8], transport: Transport) {
     let mut out = Vec::new();
     let view = handler.view();
     let counters = Counters::default();
-    let fast = handler.fast(&view, &counters, packet, source, transport, (0, 0), &mut out);
-    if fast == FastOutcome::Later {
-        if !matches!(wire::scan(packet), Scan::Odd) {
+    let fast = handler.answer_fast(&view, &counters, packet, source, transport, (0, 0), &mut out);
+    if fast == FastOutcome::Deferred {
+        if !matches!(wire::scan(packet), Scan::Unusual) {
             return;
         }
         match slow_path::normalize(packet) {
-            SlowPathOutcome::Refused(answer) => out = answer,
-            SlowPathOutcome::Plain(plain) => {
+            SlowPathOutcome::Rejected(answer) => out = answer,
+            SlowPathOutcome::Normalized(plain) => {
                 assert!(matches!(wire::scan(&plain), Scan::Query(_)));
                 return;
             }
         }
     }
-    if fast != FastOutcome::Silent {
+    if fast != FastOutcome::Ignored {
         assert_eq!(out[..2], packet[..2], "the id comes back");
         assert_ne!(out[2] & 0x80, 0, "it is an answer");
         let limit = if transport == Transport::Udp { 1232 } else { 65535 };
@@ -140,7 +140,7 @@ proptest! {
     #[test]
     fn noise_does_no_harm(packet in proptest::collection::vec(any::<u8>(), 0..600)) {
         feed(&ANSWERING, &packet, Transport::Udp);
-        let query = Query::ask(u16::from_be_bytes([1, 2]), b"\x01a\0", 1);
+        let query = Query::new(u16::from_be_bytes([1, 2]), b"\x01a\0", 1);
         let _ = Reply::parse(&packet, &query);
     }
 
@@ -154,14 +154,14 @@ proptest! {
             [head.as_slice(), &question, &answer, &tail, &opt].concat()
         }))
     ) {
-        let query = Query::ask(0x0102, b"\x01a\0", 1);
+        let query = Query::new(0x0102, b"\x01a\0", 1);
         if let Ok(reply) = Reply::parse(&packet, &query) {
             let cache = crate::cache::Cache::new(CacheOptions::default());
             let mut asked = vec![0; 12];
             asked.extend([1, b'A', 0, 0, 1, 0, 1]);
             let mut out = Vec::new();
             let limit = 512;
-            cache.keep(query.key(), reply, 0).write(&mut out, &asked, &query, 5000, limit);
+            cache.insert(query.key(), reply, 0).write(&mut out, &asked, &query, 5000, limit);
             prop_assert!(out.len() <= limit && out[12..19] == asked[12..19]);
         }
     }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 /// Longest name in wire form, with the root label (RFC 1035, 2.3.4).
-pub(crate) const LONGEST: usize = 255;
+pub(crate) const MAX_NAME_LEN: usize = 255;
 
 /// The error for text that is not a valid DNS name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +29,7 @@ pub(crate) fn labels(text: &str) -> Result<Vec<u8>, NameError> {
         out.push(label.len() as u8);
         out.extend(label.bytes().map(|byte| byte.to_ascii_lowercase()));
     }
-    if out.len() + 1 > LONGEST { Err(invalid()) } else { Ok(out) }
+    if out.len() + 1 > MAX_NAME_LEN { Err(invalid()) } else { Ok(out) }
 }
 
 /// Encodes an absolute name: the labels followed by the root label.
@@ -41,7 +41,7 @@ pub(crate) fn absolute(text: &str) -> Result<Vec<u8>, NameError> {
 
 /// Converts a wire-format name to dotted text without a trailing dot.
 #[cfg(test)]
-pub(crate) fn shown(wire: &[u8]) -> String {
+pub(crate) fn to_text(wire: &[u8]) -> String {
     let mut parts = Vec::new();
     let mut rest = wire;
     while let Some((&length, after)) = rest.split_first() {
@@ -103,7 +103,7 @@ mod tests {
     fn names_are_lower_case_labels() {
         assert_eq!(absolute("A.bC.").unwrap(), b"\x01a\x02bc\0");
         assert_eq!(absolute(".").unwrap(), b"\0");
-        assert_eq!(shown(&absolute("A.bC.").unwrap()), "a.bc");
+        assert_eq!(to_text(&absolute("A.bC.").unwrap()), "a.bc");
         assert!(absolute("a..b").is_err() && absolute(&"x".repeat(64)).is_err());
         assert!(absolute(&["x"; 127].join(".")).is_ok());
         assert!(absolute(&["x"; 128].join(".")).is_err());
@@ -121,8 +121,8 @@ mod tests {
 
     #[test]
     fn addresses_read_backwards() {
-        assert_eq!(shown(&reverse("10.1.2.3".parse().unwrap())), "3.2.1.10.in-addr.arpa");
-        let v6 = shown(&reverse("fd00::1".parse().unwrap()));
+        assert_eq!(to_text(&reverse("10.1.2.3".parse().unwrap())), "3.2.1.10.in-addr.arpa");
+        let v6 = to_text(&reverse("fd00::1".parse().unwrap()));
         assert!(v6.starts_with("1.0.0.0.") && v6.ends_with(".0.0.d.f.ip6.arpa"), "{v6}");
     }
 }

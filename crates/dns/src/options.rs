@@ -33,12 +33,12 @@ pub struct CacheOptions {
     /// The approximate memory limit in bytes; 0 disables the cache.
     pub bytes: usize,
     /// The maximum time that a response is cached, regardless of its TTL.
-    pub longest: Duration,
+    pub max_ttl: Duration,
     /// The maximum time that a negative response is cached.
-    pub negative: Duration,
+    pub max_negative_ttl: Duration,
     /// How long an expired response may be served when no upstream responds (RFC 8767); 0 disables
     /// this.
-    pub stale: Duration,
+    pub max_stale: Duration,
 }
 
 /// Settings for querying upstreams.
@@ -49,17 +49,17 @@ pub struct ForwardOptions {
     /// The overall timeout across all upstreams. Clients retry after 5 s.
     pub deadline: Duration,
     /// The delay after which the next upstream is queried in parallel.
-    pub hedge: Duration,
+    pub hedge_delay: Duration,
     /// The delay after which an expired response is served, if there is one.
     pub stale_after: Duration,
     /// How long an expired response is served without retrying after all upstreams failed for it.
     pub failure_backoff: Duration,
     /// The initial probe interval for an unresponsive upstream.
-    pub probe: Duration,
+    pub probe_interval: Duration,
     /// The maximum number of forwarded queries in flight; further ones get SERVFAIL.
-    pub in_flight: usize,
+    pub max_in_flight: usize,
     /// The maximum number of waiting clients across all queries.
-    pub waiting: usize,
+    pub max_waiting: usize,
 }
 
 /// Limits for TCP connections.
@@ -94,9 +94,9 @@ impl Default for CacheOptions {
     fn default() -> Self {
         Self {
             bytes: 8 << 20,
-            longest: Duration::from_hours(24),
-            negative: Duration::from_mins(5),
-            stale: Duration::from_hours(24),
+            max_ttl: Duration::from_hours(24),
+            max_negative_ttl: Duration::from_mins(5),
+            max_stale: Duration::from_hours(24),
         }
     }
 }
@@ -106,12 +106,12 @@ impl Default for ForwardOptions {
         Self {
             probe_timeout: Duration::from_secs(2),
             deadline: Duration::from_millis(4500),
-            hedge: Duration::from_millis(400),
+            hedge_delay: Duration::from_millis(400),
             stale_after: Duration::from_millis(1800),
             failure_backoff: Duration::from_secs(5),
-            probe: Duration::from_secs(2),
-            in_flight: 512,
-            waiting: 4096,
+            probe_interval: Duration::from_secs(2),
+            max_in_flight: 512,
+            max_waiting: 4096,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use hickory_proto::op::Message;
 
-use crate::wire::{self, HEADER, OPT_LENGTH, Query, flag, kind, rcode, u16_at, u32_at};
+use crate::wire::{self, HEADER_LEN, OPT_LENGTH, Query, flag, kind, rcode, u16_at, u32_at};
 
 /// The TTL of an expired response (RFC 8767, section 5).
 const STALE_TTL: u32 = 30;
@@ -42,7 +42,7 @@ pub(crate) struct Entry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mismatch {
     /// The ID or question differs, or it is not a response: it is spoofed or late.
-    Foreign,
+    Unrelated,
     /// The ID and question match, but the rest is malformed.
     Malformed,
 }
@@ -50,9 +50,9 @@ pub(crate) enum Mismatch {
 impl Reply {
     /// Parses the response to `query`.
     pub(crate) fn parse(packet: &[u8], query: &Query) -> Result<Self, Mismatch> {
-        let flags = u16_at(packet, 2).ok_or(Mismatch::Foreign)?;
+        let flags = u16_at(packet, 2).ok_or(Mismatch::Unrelated)?;
         if u16_at(packet, 0) != Some(query.id) || flags & (flag::QR | flag::OPCODE) != flag::QR {
-            return Err(Mismatch::Foreign);
+            return Err(Mismatch::Unrelated);
         }
         let code = flags & 15;
         // A server that does not understand the question may omit it.
@@ -60,36 +60,36 @@ impl Reply {
             return Ok(Self::without_records(code));
         }
         let end = query.question_end();
-        let question = packet.get(HEADER..end).ok_or(Mismatch::Foreign)?;
+        let question = packet.get(HEADER_LEN..end).ok_or(Mismatch::Unrelated)?;
         let (name, tail) = question.split_at(query.name().len());
         let is_match = u16_at(packet, 4) == Some(1)
             && name.eq_ignore_ascii_case(query.name())
             && tail[..2] == query.kind.to_be_bytes()
             && tail[2..] == wire::CLASS_IN.to_be_bytes();
         if !is_match {
-            return Err(Mismatch::Foreign);
+            return Err(Mismatch::Unrelated);
         }
-        match Records::walk(packet, end).ok_or(Mismatch::Malformed)? {
-            Records { opt: Some(opt), .. } if opt.1 != packet.len() => {
+        match RecordSummary::walk(packet, end).ok_or(Mismatch::Malformed)? {
+            RecordSummary { opt: Some(opt), .. } if opt.1 != packet.len() => {
                 // The OPT record is not the last one: re-encode the message without it.
                 let mut message = Message::from_vec(packet).map_err(|_| Mismatch::Malformed)?;
                 message.edns = None;
                 let bytes = message.to_vec().map_err(|_| Mismatch::Malformed)?;
-                let records = Records::walk(&bytes, end).ok_or(Mismatch::Malformed)?;
+                let records = RecordSummary::walk(&bytes, end).ok_or(Mismatch::Malformed)?;
                 Ok(Self::new(&bytes, flags, &records))
             }
             records => Ok(Self::new(packet, flags, &records)),
         }
     }
 
-    fn new(packet: &[u8], flags: u16, records: &Records) -> Self {
+    fn new(packet: &[u8], flags: u16, records: &RecordSummary) -> Self {
         let end = records.opt.map_or(packet.len(), |(start, _)| start);
         let mut wire: Box<[u8]> = packet[..end].into();
         if records.opt.is_some() {
             let additional = u16_at(packet, 10).unwrap_or_default().saturating_sub(1);
             wire[10..12].copy_from_slice(&additional.to_be_bytes());
         }
-        let rcode = (flags & 15) | u16::from(records.high) << 4;
+        let rcode = (flags & 15) | u16::from(records.extended_rcode) << 4;
         let ttl = match rcode {
             rcode::OK | rcode::NXDOMAIN => records.lifetime(rcode),
             // Cache a failure briefly (RFC 9520).
@@ -100,7 +100,7 @@ impl Reply {
             wire,
             ttls: records.ttls.as_slice().into(),
             rcode,
-            negative: rcode != rcode::OK || !records.answers,
+            negative: rcode != rcode::OK || !records.has_answers,
             truncated,
             lifetime: if truncated { 0 } else { ttl },
         }
@@ -138,9 +138,9 @@ impl Entry {
         let opt = if query.edns.is_some() { OPT_LENGTH } else { 0 };
         let body = reply.wire.get(query.question_end()..).unwrap_or_default();
         if query.question_end() + body.len() + opt > limit {
-            return wire::bare(out, query, packet, flag::TC, reply.rcode);
+            return wire::write_empty(out, query, packet, flag::TC, reply.rcode);
         }
-        wire::begin(out, query, packet, 0, reply.rcode);
+        wire::begin_response(out, query, packet, 0, reply.rcode);
         out.extend_from_slice(body);
         let age = u32::try_from(now.saturating_sub(self.stored) / 1000).unwrap_or(u32::MAX);
         // An uncacheable reply goes unchanged to the clients that waited for it.
@@ -164,25 +164,25 @@ impl Entry {
     }
 
     /// Returns whether retries are suspended because the upstreams failed recently.
-    pub(crate) fn rests(&self, now: u64) -> bool {
+    pub(crate) fn is_backing_off(&self, now: u64) -> bool {
         now < self.retry_at.load(Relaxed)
     }
 }
 
 /// A summary of the records after the question.
 #[derive(Debug, Default)]
-struct Records {
+struct RecordSummary {
     ttls: Vec<u16>,
-    least: Option<u32>,
+    min_ttl: Option<u32>,
     /// The negative caching TTL, from the SOA record.
-    negative: Option<u32>,
-    answers: bool,
+    negative_ttl: Option<u32>,
+    has_answers: bool,
     /// Start and end of the OPT record.
     opt: Option<(usize, usize)>,
-    high: u8,
+    extended_rcode: u8,
 }
 
-impl Records {
+impl RecordSummary {
     fn walk(packet: &[u8], mut at: usize) -> Option<Self> {
         let mut summary = Self::default();
         for section in 0..3 {
@@ -196,17 +196,17 @@ impl Records {
                     if section != 2 || summary.opt.replace((start, end)).is_some() {
                         return None;
                     }
-                    summary.high = packet[at + 4];
+                    summary.extended_rcode = packet[at + 4];
                 } else {
                     // A TTL above 31 bits counts as zero (RFC 2181, section 8).
                     let ttl = if ttl > i32::MAX as u32 { 0 } else { ttl };
                     summary.ttls.push(u16::try_from(at + 4).ok()?);
-                    summary.answers |= section == 0;
+                    summary.has_answers |= section == 0;
                     if section < 2 {
-                        summary.least = Some(summary.least.map_or(ttl, |min_ttl| min_ttl.min(ttl)));
+                        summary.min_ttl = Some(summary.min_ttl.map_or(ttl, |min_ttl| min_ttl.min(ttl)));
                     }
                     if section == 1 && kind == kind::SOA {
-                        summary.negative = Some(ttl.min(u32_at(packet, end.checked_sub(4)?)?));
+                        summary.negative_ttl = Some(ttl.min(u32_at(packet, end.checked_sub(4)?)?));
                     }
                 }
                 at = end;
@@ -216,12 +216,12 @@ impl Records {
     }
 
     fn lifetime(&self, code: u16) -> u32 {
-        let min_ttl = self.least.unwrap_or_default();
-        match self.negative {
-            Some(negative) if code == rcode::NXDOMAIN || !self.answers => negative.min(min_ttl),
+        let min_ttl = self.min_ttl.unwrap_or_default();
+        match self.negative_ttl {
+            Some(negative) if code == rcode::NXDOMAIN || !self.has_answers => negative.min(min_ttl),
             Some(_) => min_ttl,
             // A negative response without an SOA record has no TTL and is not cached.
-            None if code == rcode::NXDOMAIN || !self.answers => 0,
+            None if code == rcode::NXDOMAIN || !self.has_answers => 0,
             None => min_ttl,
         }
     }
@@ -237,7 +237,7 @@ fn skip_name(packet: &[u8], mut at: usize) -> Option<usize> {
             length if length >= 0xc0 => return packet.get(at + 1).map(|_| at + 2),
             _ => return None,
         }
-        if at - start > crate::name::LONGEST {
+        if at - start > crate::name::MAX_NAME_LEN {
             return None;
         }
     }
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn times_are_those_of_the_records() {
-        let query = Query::ask(7, NAME, kind::A);
+        let query = Query::new(7, NAME, kind::A);
         let lifetime = |packet: &[u8]| Reply::parse(packet, &query).unwrap().lifetime;
         assert_eq!(lifetime(&message([0x81, 0x80], [1, 0, 0], &[A])), 100);
         assert_eq!(lifetime(&message([0x81, 0x80], [0, 1, 0], &[&soa(50, 20)])), 20);
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn an_entry_says_the_time_that_is_left() {
-        let query = Query::ask(7, NAME, kind::A);
+        let query = Query::new(7, NAME, kind::A);
         for records in [[A, OPT].concat(), [OPT, A].concat()] {
             let mut packet = message([0x81, 0x80], [0, 0, 2], &[&records]);
             if records.starts_with(A) {
@@ -305,17 +305,17 @@ mod tests {
 
     #[test]
     fn lies_and_garbage_are_told_apart() {
-        let query = Query::ask(7, NAME, kind::A);
+        let query = Query::new(7, NAME, kind::A);
         let good = message([0x81, 0x80], [1, 0, 0], &[A]);
         let check = |at: usize, value: u8, found: Mismatch| {
             let mut packet = good.clone();
             packet[at] = value;
             assert_eq!(Reply::parse(&packet, &query).unwrap_err(), found, "{at}");
         };
-        check(1, 8, Mismatch::Foreign);
-        check(2, 1, Mismatch::Foreign);
-        check(13, b'x', Mismatch::Foreign);
-        check(19, 28, Mismatch::Foreign);
+        check(1, 8, Mismatch::Unrelated);
+        check(2, 1, Mismatch::Unrelated);
+        check(13, b'x', Mismatch::Unrelated);
+        check(19, 28, Mismatch::Unrelated);
         check(7, 2, Mismatch::Malformed);
         check(good.len() - 5, 9, Mismatch::Malformed);
         let mut upper = good.clone();

@@ -30,12 +30,12 @@ use answering::{QueryHandler, ServerState};
 use udp::Worker;
 
 /// The default maximum number of UDP threads.
-const WORKERS: usize = 4;
+const DEFAULT_MAX_WORKERS: usize = 4;
 
 /// A running server. Dropping it stops it; [`Server::stop`] also waits for that.
 #[derive(Debug)]
 pub struct Server {
-    answering: Arc<QueryHandler>,
+    handler: Arc<QueryHandler>,
     workers: Vec<Worker>,
     listeners: Mutex<BTreeMap<SocketAddr, Listener>>,
     runtime: Handle,
@@ -68,20 +68,20 @@ impl Server {
         let forwarder = Arc::new(forwarder);
         tasks.spawn_on(Arc::clone(&forwarder).probe_upstreams(), &runtime);
         let count = match options.workers {
-            0 => thread::available_parallelism().map_or(1, NonZero::get).min(WORKERS),
+            0 => thread::available_parallelism().map_or(1, NonZero::get).min(DEFAULT_MAX_WORKERS),
             count => count,
         };
         let access = Access::new(&options.allow);
         let view = ServerState {
             zone: options.zone,
             access,
-            elsewhere: HashSet::new(),
-            askers: HashMap::new(),
+            cluster_only: HashSet::new(),
+            clients: HashMap::new(),
             search: Arc::default(),
         };
         let handler = Arc::new(QueryHandler::new(view, forwarder, options.forward, options.tcp));
         let mut server = Self {
-            answering: handler,
+            handler,
             workers: Vec::new(),
             listeners: Mutex::default(),
             runtime,
@@ -89,7 +89,7 @@ impl Server {
             stop,
         };
         for number in 0..count {
-            let worker = Worker::start(number, &server.answering, &server.runtime, &server.tasks)
+            let worker = Worker::start(number, &server.handler, &server.runtime, &server.tasks)
                 .map_err(|source| StartError::Threads { source })?;
             server.workers.push(worker);
         }
@@ -99,7 +99,7 @@ impl Server {
     /// Replaces the zone. Blocks, usually for microseconds, until responses in progress are sent.
     /// After this returns, no ordinary UDP query is answered from the previous zone.
     pub fn set_zone(&self, zone: Zone) {
-        let previous = self.answering.change(|view| std::mem::replace(&mut view.zone, zone));
+        let previous = self.handler.change(|view| std::mem::replace(&mut view.zone, zone));
         // Drop the old zone outside the lock; freeing it is too slow to block queries for.
         drop(previous);
     }
@@ -107,26 +107,26 @@ impl Server {
     /// Modifies the zone in place, with the same guarantee as `zone`. Queries are blocked
     /// meanwhile, so prepare as much as possible beforehand.
     pub fn change_zone(&self, change: impl FnOnce(&mut Zone)) {
-        self.answering.change(|view| change(&mut view.zone));
+        self.handler.change(|view| change(&mut view.zone));
     }
 
     /// Replaces the networks whose clients are served; loopback always is. Single-address entries
     /// denote the host.
     pub fn allow(&self, networks: &[IpNet]) {
-        self.answering.change(|view| view.access = Access::new(networks));
+        self.handler.change(|view| view.access = Access::new(networks));
     }
 
     /// Replaces the clients that are served cluster names only. They have their own resolvers for
     /// other names and fall back to those on REFUSED.
     pub fn set_cluster_only_clients(&self, addresses: HashSet<IpAddr>) {
-        self.answering.change(|view| view.elsewhere = addresses);
+        self.handler.change(|view| view.cluster_only = addresses);
     }
 
     /// Replaces the containers that may use short names, by address.
-    pub fn set_askers(&self, clients: HashMap<IpAddr, Arc<ClientContainer>>) {
-        let previous = self.answering.change(|view| std::mem::replace(&mut view.askers, clients));
+    pub fn set_clients(&self, clients: HashMap<IpAddr, Arc<ClientContainer>>) {
+        let previous = self.handler.change(|view| std::mem::replace(&mut view.clients, clients));
         drop(previous);
-        self.answering.askers_changed.send_replace(());
+        self.handler.clients_changed.send_replace(());
     }
 
     /// Replaces the host's search domains. A container's single-label name that is not in the
@@ -134,17 +134,17 @@ impl Server {
     pub fn set_search(&self, domains: &[String]) {
         let domains = domains.iter().filter_map(|domain| name::absolute(domain).ok());
         let domains: Arc<[Vec<u8>]> = domains.filter(|domain| domain.len() > 1).collect();
-        self.answering.change(|view| view.search = domains);
+        self.handler.change(|view| view.search = domains);
     }
 
     /// Replaces the upstreams, keeping the cache and the health state of those that remain.
     pub fn set_upstreams(&self, addresses: &[SocketAddr]) {
-        self.answering.forwarder.set_upstreams(addresses);
+        self.handler.forwarder.set_upstreams(addresses);
     }
 
     /// Clears the cache.
     pub fn flush(&self) {
-        self.answering.forwarder.cache.clear();
+        self.handler.forwarder.cache.clear();
     }
 
     /// Listens on exactly these addresses, over UDP and TCP. Existing listeners are kept. A failing
@@ -172,13 +172,13 @@ impl Server {
             }
         }
         let own = listeners.values().map(|it| it.address).collect();
-        self.answering.forwarder.set_own(own);
+        self.handler.forwarder.set_own_addresses(own);
         errors
     }
 
     /// Sets other addresses that reach this server, which would loop if used as upstreams.
     pub fn set_aliases(&self, addresses: BTreeSet<SocketAddr>) {
-        self.answering.forwarder.set_aliases(addresses);
+        self.handler.forwarder.set_aliases(addresses);
     }
 
     /// Returns the bound addresses.
@@ -190,14 +190,14 @@ impl Server {
     pub fn stats(&self) -> Stats {
         let mut stats = Stats::default();
         let counters = self.workers.iter().map(Worker::counters);
-        let forwarder = &self.answering.forwarder;
-        let shared: [&Counters; 2] = [&self.answering.counters, &forwarder.counters];
+        let forwarder = &self.handler.forwarder;
+        let shared: [&Counters; 2] = [&self.handler.counters, &forwarder.counters];
         for counters in counters.chain(shared) {
             counters.add_to(&mut stats);
         }
         stats.cache_entries = forwarder.cache.len() as u64;
         stats.cache_bytes = forwarder.cache.bytes();
-        stats.revision = self.answering.view().zone.revision();
+        stats.revision = self.handler.view().zone.revision();
         stats.listening = self.listening().into_iter().collect();
         stats.upstreams = forwarder.stats();
         stats
@@ -205,7 +205,7 @@ impl Server {
 
     /// Closes all sockets and stops all threads, connections and queries in flight.
     pub async fn stop(mut self) {
-        self.end();
+        self.signal_stop();
         let workers = std::mem::take(&mut self.workers);
         // Each thread exits after sending its current batch.
         let joined =
@@ -226,7 +226,7 @@ impl Server {
         let entered = self.runtime.enter();
         let tcp = tokio::net::TcpListener::from_std(bound.tcp).map_err(failed)?;
         drop(entered);
-        let serve = tcp::serve(Arc::clone(&self.answering), tcp, self.tasks.clone(), stop.clone());
+        let serve = tcp::serve(Arc::clone(&self.handler), tcp, self.tasks.clone(), stop.clone());
         self.tasks.spawn_on(serve, &self.runtime);
         for (worker, socket) in self.workers.iter().zip(bound.udp) {
             worker.add(bound.address, socket).map_err(failed)?;
@@ -241,12 +241,12 @@ impl Server {
         }
     }
 
-    fn end(&self) {
+    fn signal_stop(&self) {
         self.stop.cancel();
         self.tasks.close();
         self.listeners().clear();
         for worker in &self.workers {
-            worker.end();
+            worker.signal_stop();
         }
     }
 
@@ -257,6 +257,6 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.end();
+        self.signal_stop();
     }
 }

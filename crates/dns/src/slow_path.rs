@@ -5,15 +5,15 @@ use hickory_proto::{
     rr::DNSClass,
 };
 
-use crate::wire::{self, Edns, HEADER, Scan, flag, kind, rcode, u16_at};
+use crate::wire::{self, Edns, HEADER_LEN, Scan, flag, kind, rcode, u16_at};
 
 /// The outcome for an unusual query.
 #[derive(Debug)]
 pub(crate) enum SlowPathOutcome {
     /// The same query in normalized form.
-    Plain(Vec<u8>),
+    Normalized(Vec<u8>),
     /// An error response.
-    Refused(Vec<u8>),
+    Rejected(Vec<u8>),
 }
 
 /// Rejects or normalizes a message that [`wire::scan`] classified as odd. The message has a header
@@ -54,7 +54,7 @@ pub(crate) fn normalize(packet: &[u8]) -> SlowPathOutcome {
     }
     match normalized.to_vec() {
         // A query for an unsupported type is still odd after normalizing.
-        Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => SlowPathOutcome::Plain(bytes),
+        Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => SlowPathOutcome::Normalized(bytes),
         _ => refuse(packet, rcode::FORMERR, edns),
     }
 }
@@ -72,7 +72,7 @@ fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> SlowPathOutcome {
     }
     let opt = wire::push_opt(&mut out, edns, (code >> 4) as u8);
     wire::set_counts(&mut out, [0, 0, opt]);
-    SlowPathOutcome::Refused(out)
+    SlowPathOutcome::Rejected(out)
 }
 
 /// Returns the single question of a message, if its name is not compressed.
@@ -80,16 +80,16 @@ fn question(packet: &[u8]) -> Option<&[u8]> {
     if u16_at(packet, 4)? != 1 {
         return None;
     }
-    let mut at = HEADER;
+    let mut at = HEADER_LEN;
     loop {
         let label = usize::from(*packet.get(at)?);
         at += 1 + label;
-        if label > 63 || at > HEADER + crate::name::LONGEST {
+        if label > 63 || at > HEADER_LEN + crate::name::MAX_NAME_LEN {
             return None;
         }
         if label == 0 {
             break;
         }
     }
-    packet.get(HEADER..at + 4)
+    packet.get(HEADER_LEN..at + 4)
 }

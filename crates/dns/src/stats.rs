@@ -27,9 +27,9 @@ pub struct Stats {
     /// Refused queries and connections, such as those from unauthorized clients.
     pub refused: u64,
     /// Messages that were not queries and were ignored.
-    pub noise: u64,
+    pub ignored: u64,
     /// Unusual queries that took the slow path.
-    pub odd: u64,
+    pub slow_path: u64,
     /// Queries that looped back from an upstream.
     pub looped: u64,
     /// Queries answered with SERVFAIL because too many were in flight.
@@ -61,8 +61,8 @@ pub(crate) struct Counters {
     pub(crate) coalesced: AtomicU64,
     pub(crate) stale: AtomicU64,
     pub(crate) refused: AtomicU64,
-    pub(crate) noise: AtomicU64,
-    pub(crate) odd: AtomicU64,
+    pub(crate) ignored: AtomicU64,
+    pub(crate) slow_path: AtomicU64,
     pub(crate) looped: AtomicU64,
     pub(crate) overloaded: AtomicU64,
     pub(crate) unsent: AtomicU64,
@@ -80,8 +80,8 @@ impl Counters {
         sum.coalesced += self.coalesced.load(Relaxed);
         sum.stale += self.stale.load(Relaxed);
         sum.refused += self.refused.load(Relaxed);
-        sum.noise += self.noise.load(Relaxed);
-        sum.odd += self.odd.load(Relaxed);
+        sum.ignored += self.ignored.load(Relaxed);
+        sum.slow_path += self.slow_path.load(Relaxed);
         sum.looped += self.looped.load(Relaxed);
         sum.overloaded += self.overloaded.load(Relaxed);
         sum.unsent += self.unsent.load(Relaxed);

@@ -1,13 +1,13 @@
 //! The DNS wire format: parses ordinary queries and writes response headers and OPT records.
 
-use crate::name::LONGEST;
+use crate::name::MAX_NAME_LEN;
 
 /// The Internet class, IN.
 pub(crate) const CLASS_IN: u16 = 1;
 /// Length of a message's header.
-pub(crate) const HEADER: usize = 12;
+pub(crate) const HEADER_LEN: usize = 12;
 /// The UDP payload limit for clients without EDNS (RFC 1035).
-pub(crate) const PLAIN_SIZE: u16 = 512;
+pub(crate) const NON_EDNS_UDP_SIZE: u16 = 512;
 /// The largest UDP payload that we send or advertise; it fits every link (DNS Flag Day 2020).
 pub(crate) const UDP_SIZE: u16 = 1232;
 /// Longest message over TCP.
@@ -70,8 +70,8 @@ pub(crate) struct Query {
     pub(crate) kind: u16,
     pub(crate) edns: Option<Edns>,
     /// The cache key: lowercase name, type and flags.
-    key: [u8; LONGEST + 3],
-    name: u8,
+    key: [u8; MAX_NAME_LEN + 3],
+    name_len: u8,
 }
 
 /// The classification of a received message.
@@ -81,38 +81,38 @@ pub(crate) enum Scan {
     /// An ordinary query that the fast path can handle.
     Query(Query),
     /// An unusual or malformed query.
-    Odd,
+    Unusual,
     /// A message that must not be answered.
-    Noise,
+    Ignored,
 }
 
 impl Query {
     /// Creates a query of our own. `name` must be absolute, lowercase and at most 255 bytes.
-    pub(crate) fn ask(id: u16, name: &[u8], kind: u16) -> Self {
-        let name = &name[..name.len().min(LONGEST)];
-        let mut key = [0; LONGEST + 3];
+    pub(crate) fn new(id: u16, name: &[u8], kind: u16) -> Self {
+        let name = &name[..name.len().min(MAX_NAME_LEN)];
+        let mut key = [0; MAX_NAME_LEN + 3];
         key[..name.len()].copy_from_slice(name);
-        let mut query = Self { id, flags: flag::RD, kind, edns: None, key, name: name.len() as u8 };
-        query.close_key();
+        let mut query = Self { id, flags: flag::RD, kind, edns: None, key, name_len: name.len() as u8 };
+        query.finish_key();
         query
     }
 
     /// Returns the absolute name in lowercase.
     pub(crate) fn name(&self) -> &[u8] {
-        &self.key[..usize::from(self.name)]
+        &self.key[..usize::from(self.name_len)]
     }
 
     /// Returns the cache key: name, type and the flags that affect the response.
     pub(crate) fn key(&self) -> &[u8] {
-        &self.key[..usize::from(self.name) + 3]
+        &self.key[..usize::from(self.name_len) + 3]
     }
 
     /// Returns the offset after the question in the message.
     pub(crate) fn question_end(&self) -> usize {
-        HEADER + usize::from(self.name) + 4
+        HEADER_LEN + usize::from(self.name_len) + 4
     }
 
-    pub(crate) fn has(&self, bit: u16) -> bool {
+    pub(crate) fn has_flag(&self, bit: u16) -> bool {
         self.flags & bit != 0
     }
 
@@ -122,14 +122,14 @@ impl Query {
 
     /// Returns the maximum size of a UDP response.
     pub(crate) fn udp_limit(&self) -> usize {
-        let size = self.edns.map_or(PLAIN_SIZE, |it| it.size.clamp(PLAIN_SIZE, UDP_SIZE));
+        let size = self.edns.map_or(NON_EDNS_UDP_SIZE, |it| it.size.clamp(NON_EDNS_UDP_SIZE, UDP_SIZE));
         usize::from(size)
     }
 
-    fn close_key(&mut self) {
-        let end = usize::from(self.name);
+    fn finish_key(&mut self) {
+        let end = usize::from(self.name_len);
         self.key[end..end + 2].copy_from_slice(&self.kind.to_be_bytes());
-        self.key[end + 2] = u8::from(self.dnssec()) | u8::from(self.has(flag::CD)) << 1;
+        self.key[end + 2] = u8::from(self.dnssec()) | u8::from(self.has_flag(flag::CD)) << 1;
     }
 }
 
@@ -146,27 +146,27 @@ pub(crate) fn u32_at(packet: &[u8], at: usize) -> Option<u32> {
 /// Classifies and parses a message, copying only the name.
 pub(crate) fn scan(packet: &[u8]) -> Scan {
     let (Some(id), Some(flags)) = (u16_at(packet, 0), u16_at(packet, 2)) else {
-        return Scan::Noise;
+        return Scan::Ignored;
     };
-    if packet.len() < HEADER || flags & flag::QR != 0 {
-        return Scan::Noise;
+    if packet.len() < HEADER_LEN || flags & flag::QR != 0 {
+        return Scan::Ignored;
     }
     // One question, at most an OPT record; opcode QUERY.
     let plain = packet[4..11] == [0, 1, 0, 0, 0, 0, 0] && packet[11] <= 1;
     if !plain || flags & (flag::OPCODE | flag::TC) != 0 {
-        return Scan::Odd;
+        return Scan::Unusual;
     }
-    question(packet, id, flags).map_or(Scan::Odd, Scan::Query)
+    parse_question(packet, id, flags).map_or(Scan::Unusual, Scan::Query)
 }
 
-fn question(packet: &[u8], id: u16, flags: u16) -> Option<Query> {
-    let mut key = [0; LONGEST + 3];
+fn parse_question(packet: &[u8], id: u16, flags: u16) -> Option<Query> {
+    let mut key = [0; MAX_NAME_LEN + 3];
     let mut length = 0;
-    let body = &packet[HEADER..];
+    let body = &packet[HEADER_LEN..];
     loop {
         let label = usize::from(*body.get(length)?);
         let end = length + 1 + label;
-        if label > 63 || end > LONGEST {
+        if label > 63 || end > MAX_NAME_LEN {
             return None;
         }
         for (to, from) in key[length..end].iter_mut().zip(body.get(length..end)?) {
@@ -186,18 +186,18 @@ fn question(packet: &[u8], id: u16, flags: u16) -> Option<Query> {
     let rest = &body[length + 4..];
     let edns = match packet[11] {
         0 if rest.is_empty() => None,
-        1 => Some(edns(rest)?),
+        1 => Some(parse_edns(rest)?),
         _ => return None,
     };
     let flags = flags & (flag::RD | flag::CD);
-    let mut query = Query { id, flags, kind, edns, key, name: length as u8 };
-    query.close_key();
+    let mut query = Query { id, flags, kind, edns, key, name_len: length as u8 };
+    query.finish_key();
     Some(query)
 }
 
 /// Parses a version 0 OPT record that fills `rest`. Options are checked for well-formedness and
 /// ignored.
-fn edns(rest: &[u8]) -> Option<Edns> {
+fn parse_edns(rest: &[u8]) -> Option<Edns> {
     let is_valid = *rest.first()? == 0 && u16_at(rest, 1)? == kind::OPT && *rest.get(6)? == 0;
     let options = rest.get(OPT_LENGTH..)?;
     if !is_valid || usize::from(u16_at(rest, 9)?) != options.len() {
@@ -212,14 +212,14 @@ fn edns(rest: &[u8]) -> Option<Edns> {
 }
 
 /// Writes the header and question of a response to `query`. [`set_counts`] fills in the counts.
-pub(crate) fn begin(out: &mut Vec<u8>, query: &Query, packet: &[u8], flags: u16, rcode: u16) {
+pub(crate) fn begin_response(out: &mut Vec<u8>, query: &Query, packet: &[u8], flags: u16, rcode: u16) {
     out.clear();
     out.extend_from_slice(&query.id.to_be_bytes());
     let flags = flag::QR | flag::RA | query.flags | flags | (rcode & 15);
     out.extend_from_slice(&flags.to_be_bytes());
     out.extend_from_slice(&[0, 1, 0, 0, 0, 0, 0, 0]);
     // Echo the question with its original case, which clients verify (0x20 randomization).
-    out.extend_from_slice(&packet[HEADER..query.question_end()]);
+    out.extend_from_slice(&packet[HEADER_LEN..query.question_end()]);
 }
 
 /// Sets the record counts of the answer, authority and additional sections.
@@ -240,8 +240,8 @@ pub(crate) fn push_opt(out: &mut Vec<u8>, edns: Option<Edns>, high: u8) -> u16 {
 }
 
 /// Writes a response without records.
-pub(crate) fn bare(out: &mut Vec<u8>, query: &Query, packet: &[u8], flags: u16, rcode: u16) {
-    begin(out, query, packet, flags, rcode);
+pub(crate) fn write_empty(out: &mut Vec<u8>, query: &Query, packet: &[u8], flags: u16, rcode: u16) {
+    begin_response(out, query, packet, flags, rcode);
     let opt = push_opt(out, query.edns, (rcode >> 4) as u8);
     set_counts(out, [0, 0, opt]);
 }
@@ -270,7 +270,7 @@ mod tests {
         let found = query(&plain(b"\x02Ab\0", kind::A));
         assert_eq!((found.id, found.kind, found.name()), (0x0102, 1, b"\x02ab\0".as_slice()));
         assert_eq!((found.question_end(), found.udp_limit()), (20, 512));
-        assert!(found.has(flag::RD) && !found.has(flag::CD));
+        assert!(found.has_flag(flag::RD) && !found.has_flag(flag::CD));
     }
 
     #[test]
@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(found.udp_limit(), 1232);
         assert_ne!(found.key(), query(&plain(b"\0", kind::NS)).key());
         packet.pop();
-        assert!(matches!(scan(&packet), Scan::Odd));
+        assert!(matches!(scan(&packet), Scan::Unusual));
     }
 
     #[test]
@@ -293,12 +293,12 @@ mod tests {
         for (at, value) in [(2, 0x09), (5, 2), (7, 1), (12, 0xc0), (17, 252), (19, 3)] {
             let mut packet = good.clone();
             packet[at] = value;
-            assert!(matches!(scan(&packet), Scan::Odd), "{at}");
+            assert!(matches!(scan(&packet), Scan::Unusual), "{at}");
         }
         let mut answer = good.clone();
         answer[2] |= 0x80;
-        assert!(matches!(scan(&answer), Scan::Noise));
-        assert!(matches!(scan(&good[..11]), Scan::Noise));
-        assert!(matches!(scan(&good[..15]), Scan::Odd));
+        assert!(matches!(scan(&answer), Scan::Ignored));
+        assert!(matches!(scan(&good[..11]), Scan::Ignored));
+        assert!(matches!(scan(&good[..15]), Scan::Unusual));
     }
 }

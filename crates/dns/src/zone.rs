@@ -20,14 +20,14 @@ use table::Table;
 use crate::{name, wire::kind};
 
 /// The default domain.
-pub const DOMAIN: &str = "private";
+pub const DEFAULT_DOMAIN: &str = "private";
 
 /// The label for names that are found through search domains:
 /// `<name>.<group>.<network>.svc.private`.
-pub const SHORT: &str = "svc";
+pub const SVC_LABEL: &str = "svc";
 
 /// The prefix label that selects a single replica of an object: `any.<network>.<group>.<name>`.
-pub(crate) const ANY: &str = "any";
+pub(crate) const ANY_LABEL: &str = "any";
 
 /// All cluster names at one revision. Built by a [`ZoneBuilder`] and updated part by part.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub struct Zone {
 /// The result of looking up a name.
 pub(crate) enum NameLookup<'z> {
     /// The name is outside the zone.
-    Elsewhere,
+    OutsideZone,
     /// The name is in the zone, but the cluster state has not been loaded yet.
     NotReady,
     /// The name exists. `apex` is the offset of the zone name within it.
@@ -89,9 +89,9 @@ impl Zone {
     /// of them.
     pub fn replace_part(&mut self, key: &str, part: ZonePart) {
         let key = Arc::from(key);
-        self.names.exchange(&key, part.names);
-        self.reverse.exchange(&key, part.reverse);
-        self.groups.exchange(&key, part.objects);
+        self.names.replace_part(&key, part.names);
+        self.reverse.replace_part(&key, part.reverse);
+        self.groups.replace_part(&key, part.objects);
         if part.problems.is_empty() {
             self.problems.remove(&key);
         } else {
@@ -116,7 +116,7 @@ impl Zone {
             ..Records::default()
         };
         let apex_records = apex_records.encode(self.ttl, apex);
-        self.names.exchange(&Arc::from(""), vec![(Box::default(), apex_records)]);
+        self.names.replace_part(&Arc::from(""), vec![(Box::default(), apex_records)]);
     }
 
     /// Returns the revision of the cluster state that the zone reflects.
@@ -164,7 +164,7 @@ impl Zone {
         match self.reverse.get(name) {
             // We own only this one name of the reverse zone, so it is its own apex.
             Some(node) => NameLookup::Node { node, apex: 0 },
-            None => NameLookup::Elsewhere,
+            None => NameLookup::OutsideZone,
         }
     }
 }
@@ -172,7 +172,7 @@ impl Zone {
 /// Returns a container's search domains, most specific first. With them, `name` resolves in the
 /// same group and network, and `name.group` in another group.
 pub fn search_domains(domain: &str, network: &str, group: &str) -> Vec<String> {
-    vec![format!("{group}.{network}.{SHORT}.{domain}"), format!("{network}.{SHORT}.{domain}")]
+    vec![format!("{group}.{network}.{SVC_LABEL}.{domain}"), format!("{network}.{SVC_LABEL}.{domain}")]
 }
 
 /// Returns the name for all ready replicas of an object on a network.

@@ -150,7 +150,7 @@ impl DnsService {
             }
         }
         if self.containers != local.containers {
-            server.set_askers(askers(&local));
+            server.set_clients(askers(&local));
             self.containers.clone_from(&local.containers);
         }
         let cluster_only = endpoints.addresses_with_own_dns();

@@ -121,7 +121,7 @@ fn parts(
     let mut add_part = |key: String, fill: &dyn Fn(&mut ZoneBuilder)| {
         let mut builder = ZoneBuilder::new(&settings.domain)?;
         fill(&mut builder);
-        parts.push((key, builder.part()));
+        parts.push((key, builder.build_part()));
         Ok(())
     };
     if changed.members {
@@ -137,7 +137,7 @@ fn parts(
         let part = format!("{}/{}/{}", key.group, key.name, key.index);
         add_part(part, &|zone| {
             name(endpoints, endpoints.for_replica(local, &key), |it| {
-                zone.own(it);
+                zone.own_records(it);
             });
         })?;
         objects.insert((key.group, key.name));
@@ -160,7 +160,7 @@ fn parts(
             let all = endpoints.for_object(local, &group, &object);
             name(endpoints, all, |it| {
                 for name in names() {
-                    zone.shared(&Replica { name, ..*it });
+                    zone.shared_records(&Replica { name, ..*it });
                 }
             });
         })?;

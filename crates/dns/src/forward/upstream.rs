@@ -71,7 +71,7 @@ pub struct UpstreamStats {
 pub(crate) enum ExchangeError {
     /// The query timed out.
     #[error("timed out")]
-    Silent,
+    Timeout,
     /// A network error occurred.
     #[error("network error: {0}")]
     Network(#[from] io::Error),
@@ -119,7 +119,7 @@ impl Upstream {
     }
 
     /// Records the result of a probe. `looped` means that it looped back to this server.
-    pub(crate) fn probed(&self, answered: bool, looped: bool) {
+    pub(crate) fn record_probe(&self, answered: bool, looped: bool) {
         let address = self.address;
         let mut health = self.health();
         // An unanswered probe proves nothing, so it is repeated.
@@ -138,7 +138,7 @@ impl Upstream {
 
     /// Records a query that was unanswered or overtaken by another upstream. Returns whether that
     /// marked the upstream down.
-    pub(crate) fn missed(&self) -> bool {
+    pub(crate) fn record_failure(&self) -> bool {
         self.failed.fetch_add(1, Relaxed);
         let mut health = self.health();
         health.failures = health.failures.saturating_add(1);
@@ -150,7 +150,7 @@ impl Upstream {
         went_down
     }
 
-    fn served(&self, elapsed: Duration) {
+    fn record_success(&self, elapsed: Duration) {
         self.answered.fetch_add(1, Relaxed);
         let mut health = self.health();
         health.failures = 0;
@@ -171,9 +171,9 @@ impl Upstream {
         let started = Instant::now();
         let attempt = timeout(limit, async {
             let use_edns = !self.health().without_edns;
-            let reply = self.once(query, use_edns).await?;
+            let reply = self.exchange_once(query, use_edns).await?;
             if use_edns && matches!(reply.rcode, rcode::FORMERR | rcode::NOTIMP) {
-                let plain = self.once(query, false).await?;
+                let plain = self.exchange_once(query, false).await?;
                 if !matches!(plain.rcode, rcode::FORMERR | rcode::NOTIMP) {
                     self.health().without_edns = true;
                 }
@@ -181,18 +181,18 @@ impl Upstream {
             }
             Ok(reply)
         });
-        let result = attempt.await.unwrap_or(Err(ExchangeError::Silent));
+        let result = attempt.await.unwrap_or(Err(ExchangeError::Timeout));
         if result.is_ok() {
-            self.served(started.elapsed());
+            self.record_success(started.elapsed());
         }
         result
     }
 
-    async fn once(&self, query: &Query, use_edns: bool) -> Result<Reply, ExchangeError> {
+    async fn exchange_once(&self, query: &Query, use_edns: bool) -> Result<Reply, ExchangeError> {
         let mut query = query.clone();
         // Use a random ID and port for each query to resist spoofing.
         query.id = rand::random();
-        let message = question(&query, use_edns);
+        let message = encode_query(&query, use_edns);
         match self.over_udp(&query, &message).await? {
             Some(reply) if !reply.truncated => Ok(reply),
             _ => self.over_tcp(&query, &message).await,
@@ -219,7 +219,7 @@ impl Upstream {
             match Reply::parse(&buffer[..length], query) {
                 Ok(reply) => return Ok(Some(reply)),
                 Err(Mismatch::Malformed) => return Err(ExchangeError::Malformed),
-                Err(Mismatch::Foreign) => self.lied.fetch_add(1, Relaxed),
+                Err(Mismatch::Unrelated) => self.lied.fetch_add(1, Relaxed),
             };
         }
         Ok(None)
@@ -234,7 +234,7 @@ impl Upstream {
         let mut buffer = vec![0; usize::from(length)];
         stream.read_exact(&mut buffer).await?;
         Reply::parse(&buffer, query).map_err(|mismatch| {
-            if mismatch == Mismatch::Foreign {
+            if mismatch == Mismatch::Unrelated {
                 self.lied.fetch_add(1, Relaxed);
             }
             ExchangeError::Malformed
@@ -247,7 +247,7 @@ impl Upstream {
 }
 
 /// Encodes the query message.
-fn question(query: &Query, use_edns: bool) -> Vec<u8> {
+fn encode_query(query: &Query, use_edns: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(&query.id.to_be_bytes());
     out.extend_from_slice(&(query.flags | wire::flag::RD).to_be_bytes());

@@ -32,11 +32,11 @@ pub(crate) struct QueryHandler {
     pub(crate) counters: Counters,
     pub(crate) tcp: TcpOptions,
     /// One permit per client that may wait.
-    waiting: Arc<Semaphore>,
-    turn: AtomicUsize,
+    wait_permits: Arc<Semaphore>,
+    rotation: AtomicUsize,
     /// Signalled when the set of known containers changes.
-    pub(super) askers_changed: watch::Sender<()>,
-    pub(super) strangers: UnmanagedClients,
+    pub(super) clients_changed: watch::Sender<()>,
+    pub(super) unmanaged: UnmanagedClients,
 }
 
 /// The state that can be replaced at runtime.
@@ -45,16 +45,16 @@ pub(crate) struct ServerState {
     pub(crate) zone: Zone,
     pub(crate) access: Access,
     /// The clients that are served cluster names only.
-    pub(crate) elsewhere: HashSet<IpAddr>,
+    pub(crate) cluster_only: HashSet<IpAddr>,
     /// The containers by address, for resolving short names.
-    pub(crate) askers: HashMap<IpAddr, Arc<ClientContainer>>,
+    pub(crate) clients: HashMap<IpAddr, Arc<ClientContainer>>,
     /// Search domains of the host, absolute.
     pub(crate) search: Arc<[Vec<u8>]>,
 }
 
 impl ServerState {
-    pub(super) fn refers(&self, source: SocketAddr) -> bool {
-        !self.elsewhere.is_empty() && self.elsewhere.contains(&source.ip().to_canonical())
+    pub(super) fn is_cluster_only(&self, source: SocketAddr) -> bool {
+        !self.cluster_only.is_empty() && self.cluster_only.contains(&source.ip().to_canonical())
     }
 }
 
@@ -84,9 +84,9 @@ pub(crate) enum FastOutcome {
     /// The response has been written.
     Answered,
     /// No response is sent.
-    Silent,
-    /// The query needs [`QueryHandler::slow`].
-    Later,
+    Ignored,
+    /// The query needs [`QueryHandler::answer_slow`].
+    Deferred,
 }
 
 impl QueryHandler {
@@ -101,10 +101,10 @@ impl QueryHandler {
             forwarder,
             counters: Counters::default(),
             tcp,
-            waiting: Arc::new(Semaphore::new(forward.waiting)),
-            turn: AtomicUsize::new(0),
-            askers_changed: watch::Sender::default(),
-            strangers: UnmanagedClients::default(),
+            wait_permits: Arc::new(Semaphore::new(forward.max_waiting)),
+            rotation: AtomicUsize::new(0),
+            clients_changed: watch::Sender::default(),
+            unmanaged: UnmanagedClients::default(),
         }
     }
 
@@ -119,7 +119,7 @@ impl QueryHandler {
     }
 
     /// Answers from the zone or the cache, without waiting. `now` is on the forwarder's clock.
-    pub(crate) fn fast(
+    pub(crate) fn answer_fast(
         &self,
         view: &ServerState,
         counters: &Counters,
@@ -132,13 +132,13 @@ impl QueryHandler {
         counters.queries.fetch_add(1, Relaxed);
         // Source port 0 is invalid and cannot be replied to.
         if source.port() == 0 {
-            counters.noise.fetch_add(1, Relaxed);
-            return FastOutcome::Silent;
+            counters.ignored.fetch_add(1, Relaxed);
+            return FastOutcome::Ignored;
         }
         let scan = wire::scan(packet);
-        if matches!(scan, Scan::Noise) {
-            counters.noise.fetch_add(1, Relaxed);
-            return FastOutcome::Silent;
+        if matches!(scan, Scan::Ignored) {
+            counters.ignored.fetch_add(1, Relaxed);
+            return FastOutcome::Ignored;
         }
         if !view.access.admits(source.ip()) {
             counters.refused.fetch_add(1, Relaxed);
@@ -150,9 +150,9 @@ impl QueryHandler {
                 let from = (source, transport);
                 self.look_up(view, counters, packet, &query, from, (rotation, now), out)
             }
-            Scan::Odd | Scan::Noise => {
-                counters.odd.fetch_add(1, Relaxed);
-                FastOutcome::Later
+            Scan::Unusual | Scan::Ignored => {
+                counters.slow_path.fetch_add(1, Relaxed);
+                FastOutcome::Deferred
             }
         }
     }
@@ -173,19 +173,19 @@ impl QueryHandler {
             return FastOutcome::Answered;
         }
         if view.zone.may_be_short(query.name()) {
-            if let Some(client) = view.asker(source)
+            if let Some(client) = view.client(source)
                 && answer::answer_short(out, packet, query, (&view.zone, client), rotation, limit)
             {
                 counters.local.fetch_add(1, Relaxed);
                 return FastOutcome::Answered;
             }
-            if view.takes_longer(query, source, (&self.strangers, now)) {
-                return FastOutcome::Later;
+            if view.needs_slow_path(query, source, (&self.unmanaged, now)) {
+                return FastOutcome::Deferred;
             }
         }
-        if view.refers(source) {
+        if view.is_cluster_only(source) {
             counters.refused.fetch_add(1, Relaxed);
-            wire::bare(out, query, packet, 0, rcode::REFUSED);
+            wire::write_empty(out, query, packet, 0, rcode::REFUSED);
             return FastOutcome::Answered;
         }
         match self.forwarder.cache.get(query.key()).filter(|entry| entry.is_fresh(now)) {
@@ -195,12 +195,12 @@ impl QueryHandler {
                 FastOutcome::Answered
             }
             // The client disabled recursion, and there is no local answer.
-            None if !query.has(flag::RD) => {
+            None if !query.has_flag(flag::RD) => {
                 counters.refused.fetch_add(1, Relaxed);
-                wire::bare(out, query, packet, 0, rcode::REFUSED);
+                wire::write_empty(out, query, packet, 0, rcode::REFUSED);
                 FastOutcome::Answered
             }
-            None => FastOutcome::Later,
+            None => FastOutcome::Deferred,
         }
     }
 
@@ -211,20 +211,20 @@ impl QueryHandler {
         packet: &[u8],
         out: &mut Vec<u8>,
     ) -> Option<WaitPermit> {
-        if let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() {
+        if let Ok(permit) = Arc::clone(&self.wait_permits).try_acquire_owned() {
             return Some(WaitPermit(permit));
         }
         self.counters.overloaded.fetch_add(1, Relaxed);
         match wire::scan(packet) {
-            Scan::Query(query) => wire::bare(out, &query, packet, 0, rcode::SERVFAIL),
-            Scan::Odd | Scan::Noise => refuse(out, packet),
+            Scan::Query(query) => wire::write_empty(out, &query, packet, 0, rcode::SERVFAIL),
+            Scan::Unusual | Scan::Ignored => refuse(out, packet),
         }
         None
     }
 
-    /// Answers a query that [`QueryHandler::fast`] could not. Returns `None` if there is no response
+    /// Answers a query that [`QueryHandler::answer_fast`] could not. Returns `None` if there is no response
     /// to send.
-    pub(crate) async fn slow(
+    pub(crate) async fn answer_slow(
         &self,
         packet: &[u8],
         (source, transport): (SocketAddr, Transport),
@@ -234,13 +234,13 @@ impl QueryHandler {
         let normalized;
         let (packet, query) = match wire::scan(packet) {
             Scan::Query(query) => (packet, query),
-            Scan::Noise => return None,
-            Scan::Odd => match slow_path::normalize(packet) {
-                SlowPathOutcome::Refused(answer) => return Some(answer),
-                SlowPathOutcome::Plain(bytes) => {
+            Scan::Ignored => return None,
+            Scan::Unusual => match slow_path::normalize(packet) {
+                SlowPathOutcome::Rejected(answer) => return Some(answer),
+                SlowPathOutcome::Normalized(bytes) => {
                     normalized = bytes;
                     let Scan::Query(query) = wire::scan(&normalized) else { return None };
-                    let rotation = self.turn.fetch_add(1, Relaxed);
+                    let rotation = self.rotation.fetch_add(1, Relaxed);
                     let at = (rotation, self.forwarder.now());
                     let view = self.view();
                     let done = self.look_up(
@@ -262,14 +262,14 @@ impl QueryHandler {
         };
         if self.forwarder.is_own_probe(&query) {
             self.counters.looped.fetch_add(1, Relaxed);
-            wire::bare(&mut out, &query, packet, 0, rcode::REFUSED);
+            wire::write_empty(&mut out, &query, packet, 0, rcode::REFUSED);
             return Some(out);
         }
-        if let Some(answer) = self.short(packet, &query, (source, transport)).await {
+        if let Some(answer) = self.resolve_short_name(packet, &query, (source, transport)).await {
             return Some(answer);
         }
-        if self.view().refers(source) {
-            wire::bare(&mut out, &query, packet, 0, rcode::REFUSED);
+        if self.view().is_cluster_only(source) {
+            wire::write_empty(&mut out, &query, packet, 0, rcode::REFUSED);
             return Some(out);
         }
         match self.forwarder.resolve(&query).await {
@@ -277,14 +277,14 @@ impl QueryHandler {
                 let limit = transport.limit(&query);
                 entry.write(&mut out, packet, &query, self.forwarder.now(), limit);
             }
-            None => wire::bare(&mut out, &query, packet, 0, rcode::SERVFAIL),
+            None => wire::write_empty(&mut out, &query, packet, 0, rcode::SERVFAIL),
         }
         Some(out)
     }
 
     /// Returns the next record rotation counter, for callers without their own.
-    pub(crate) fn next_turn(&self) -> usize {
-        self.turn.fetch_add(1, Relaxed)
+    pub(crate) fn next_rotation(&self) -> usize {
+        self.rotation.fetch_add(1, Relaxed)
     }
 }
 

@@ -10,35 +10,35 @@ use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 /// The receive buffer size, large enough to absorb bursts.
-const RECEIVE: usize = 4 << 20;
+const RECV_BUFFER_BYTES: usize = 4 << 20;
 
 /// The TCP listen backlog.
 const BACKLOG: i32 = 256;
 
 /// The number of attempts to find an ephemeral port that is free for both UDP and TCP.
-const ATTEMPTS: usize = 16;
+const MAX_BIND_ATTEMPTS: usize = 16;
 
 /// How long a response may wait for space in the send buffer.
-const SEND: Duration = Duration::from_millis(200);
+const SEND_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The sockets bound to one address.
 #[derive(Debug)]
-pub(super) struct Bound {
+pub(super) struct BoundSockets {
     pub(super) address: SocketAddr,
     pub(super) udp: Vec<UdpSocket>,
     pub(super) tcp: TcpListener,
 }
 
 /// Binds `count` sockets for UDP and one for TCP.
-pub(super) fn bind(requested: SocketAddr, count: usize) -> io::Result<Bound> {
+pub(super) fn bind(requested: SocketAddr, count: usize) -> io::Result<BoundSockets> {
     let mut attempt = 0;
     loop {
-        let udp = udp(requested, count)?;
+        let udp = bind_udp(requested, count)?;
         let address = udp[0].local_addr()?;
         attempt += 1;
-        match tcp(address) {
-            Ok(tcp) => return Ok(Bound { address, udp, tcp }),
-            Err(error) if requested.port() != 0 || attempt == ATTEMPTS => return Err(error),
+        match bind_tcp(address) {
+            Ok(tcp) => return Ok(BoundSockets { address, udp, tcp }),
+            Err(error) if requested.port() != 0 || attempt == MAX_BIND_ATTEMPTS => return Err(error),
             Err(_) => {}
         }
     }
@@ -46,7 +46,7 @@ pub(super) fn bind(requested: SocketAddr, count: usize) -> io::Result<Bound> {
 
 /// Binds `count` UDP sockets. The first is bound without `SO_REUSEPORT`, to detect another process
 /// on the port even if that would share it.
-fn udp(requested: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
+fn bind_udp(requested: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
     let make = || Socket::new(Domain::for_address(requested), Type::DGRAM, Some(Protocol::UDP));
     let first = make()?;
     first.bind(&requested.into())?;
@@ -60,22 +60,22 @@ fn udp(requested: SocketAddr, count: usize) -> io::Result<Vec<UdpSocket>> {
         sockets.push(socket);
     }
     for socket in &sockets {
-        enlarge(socket);
-        socket.set_write_timeout(Some(SEND))?;
+        grow_recv_buffer(socket);
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     }
     Ok(sockets.into_iter().map(UdpSocket::from).collect())
 }
 
-fn enlarge(socket: &Socket) {
+fn grow_recv_buffer(socket: &Socket) {
     // Exceed the system limit if permitted; otherwise the size is capped.
-    if setsockopt(socket, sockopt::RcvBufForce, &RECEIVE).is_err()
-        && let Err(error) = SockRef::from(socket).set_recv_buffer_size(RECEIVE)
+    if setsockopt(socket, sockopt::RcvBufForce, &RECV_BUFFER_BYTES).is_err()
+        && let Err(error) = SockRef::from(socket).set_recv_buffer_size(RECV_BUFFER_BYTES)
     {
         tracing::debug!(%error, "cannot increase the receive buffer size");
     }
 }
 
-fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // Allow binding while a previous server's connections are still closing.
     socket.set_reuse_address(true)?;

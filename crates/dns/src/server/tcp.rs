@@ -22,11 +22,11 @@ use tokio_util::{
 use super::answering::{FastOutcome, QueryHandler, Transport};
 
 /// The number of connections per client address.
-type Clients = Arc<Mutex<HashMap<IpAddr, usize>>>;
+type ConnectionCounts = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
 /// A guard that counts one connection against the limits.
 struct ConnectionSlot {
-    clients: Clients,
+    clients: ConnectionCounts,
     client: IpAddr,
 }
 
@@ -37,14 +37,14 @@ pub(super) async fn serve(
     tasks: TaskTracker,
     stop: CancellationToken,
 ) {
-    let clients = Clients::default();
+    let clients = ConnectionCounts::default();
     loop {
         let (stream, source) = tokio::select! {
             accepted = accept(&listener) => accepted,
             () = stop.cancelled() => return,
         };
         let admitted = handler.view().access.admits(source.ip());
-        let slot = admitted.then(|| ConnectionSlot::take(&clients, source.ip(), &handler));
+        let slot = admitted.then(|| ConnectionSlot::acquire(&clients, source.ip(), &handler));
         let Some(Some(slot)) = slot else {
             handler.counters.refused.fetch_add(1, Relaxed);
             continue;
@@ -97,24 +97,24 @@ async fn answer(
 ) -> Option<Vec<u8>> {
     handler.counters.tcp.fetch_add(1, Relaxed);
     let mut out = Vec::new();
-    let at = (handler.next_turn(), handler.forwarder.now());
+    let at = (handler.next_rotation(), handler.forwarder.now());
     let fast = {
         let view = handler.view();
         let counters = &handler.counters;
-        handler.fast(&view, counters, &query, source, Transport::Tcp, at, &mut out)
+        handler.answer_fast(&view, counters, &query, source, Transport::Tcp, at, &mut out)
     };
     match fast {
         FastOutcome::Answered => Some(out),
-        FastOutcome::Silent => None,
-        FastOutcome::Later => match handler.acquire_wait_permit(&query, &mut out) {
-            Some(permit) => handler.slow(&query, (source, Transport::Tcp), &permit).await,
+        FastOutcome::Ignored => None,
+        FastOutcome::Deferred => match handler.acquire_wait_permit(&query, &mut out) {
+            Some(permit) => handler.answer_slow(&query, (source, Transport::Tcp), &permit).await,
             None => Some(out),
         },
     }
 }
 
 impl ConnectionSlot {
-    fn take(clients: &Clients, client: IpAddr, handler: &QueryHandler) -> Option<Self> {
+    fn acquire(clients: &ConnectionCounts, client: IpAddr, handler: &QueryHandler) -> Option<Self> {
         let mut counts = clients.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = counts.values().sum();
         let own = counts.get(&client).copied().unwrap_or_default();

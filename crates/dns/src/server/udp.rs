@@ -25,16 +25,16 @@ use super::answering::{FastOutcome, QueryHandler, Transport, WaitPermit, source_
 use crate::stats::Counters;
 
 /// Datagrams per system call.
-const BATCH: usize = 32;
+const BATCH_SIZE: usize = 32;
 
 /// The maximum query size; ordinary queries are under 300 bytes.
-const LONGEST: usize = 4096;
+const MAX_QUERY_BYTES: usize = 4096;
 
 /// The number of batches read from one socket before the next is served.
-const TURNS: usize = 8;
+const MAX_BATCHES_PER_SOCKET: usize = 8;
 
 /// Token of the descriptor that wakes the thread.
-const WAKE: u64 = u64::MAX;
+const WAKE_TOKEN: u64 = u64::MAX;
 
 /// A thread with a socket on each address.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ struct Inner {
     sockets: Mutex<Sockets>,
     epoll: OwnedFd,
     wake: OwnedFd,
-    ended: AtomicBool,
+    stopped: AtomicBool,
     runtime: Handle,
     tasks: TaskTracker,
 }
@@ -58,12 +58,12 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Sockets {
     next: u64,
-    by_token: HashMap<u64, Bound>,
+    by_token: HashMap<u64, BoundSocket>,
 }
 
 /// A socket and its address.
 #[derive(Debug, Clone)]
-struct Bound {
+struct BoundSocket {
     address: SocketAddr,
     socket: Arc<UdpSocket>,
 }
@@ -77,14 +77,14 @@ impl Worker {
     ) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        epoll::add(&epoll, &wake, epoll::EventData::new_u64(WAKE), epoll::EventFlags::IN)?;
+        epoll::add(&epoll, &wake, epoll::EventData::new_u64(WAKE_TOKEN), epoll::EventFlags::IN)?;
         let inner = Arc::new(Inner {
             answering: Arc::clone(handler),
             counters: Counters::default(),
             sockets: Mutex::default(),
             epoll,
             wake,
-            ended: AtomicBool::new(false),
+            stopped: AtomicBool::new(false),
             runtime: runtime.clone(),
             tasks: tasks.clone(),
         });
@@ -104,7 +104,7 @@ impl Worker {
         sockets.next += 1;
         let data = epoll::EventData::new_u64(token);
         epoll::add(&self.inner.epoll, &socket, data, epoll::EventFlags::IN)?;
-        sockets.by_token.insert(token, Bound { address, socket: Arc::new(socket) });
+        sockets.by_token.insert(token, BoundSocket { address, socket: Arc::new(socket) });
         Ok(())
     }
 
@@ -120,8 +120,8 @@ impl Worker {
     }
 
     /// Stops the thread after its current batch.
-    pub(super) fn end(&self) {
-        self.inner.ended.store(true, Relaxed);
+    pub(super) fn signal_stop(&self) {
+        self.inner.stopped.store(true, Relaxed);
         // Cannot fail: the counter cannot overflow in the lifetime of a process.
         let _ = rustix::io::write(&self.inner.wake, &1_u64.to_ne_bytes());
     }
@@ -141,10 +141,10 @@ impl Inner {
     fn run(self: Arc<Self>) {
         // Close the sockets however the thread exits, so that the kernel sends its queries to the
         // other threads.
-        let _open = Open(&self);
+        let _open = CloseSocketsOnDrop(&self);
         let mut events = Vec::with_capacity(16);
         let mut batch = Batch::new();
-        while !self.ended.load(Relaxed) {
+        while !self.stopped.load(Relaxed) {
             events.clear();
             match epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut events), None) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
@@ -163,8 +163,8 @@ impl Inner {
     }
 
     /// Answers the queries pending on a socket.
-    fn drain(&self, bound: &Bound, batch: &mut Batch) {
-        for _ in 0..TURNS {
+    fn drain(&self, bound: &BoundSocket, batch: &mut Batch) {
+        for _ in 0..MAX_BATCHES_PER_SOCKET {
             let received = match batch.receive(bound) {
                 Ok(received) => received,
                 Err(nix::errno::Errno::EAGAIN) => return,
@@ -179,9 +179,9 @@ impl Inner {
             let now = self.answering.forwarder.now();
             for index in 0..received {
                 let Some(source) = batch.begin(index) else { continue };
-                let rotation = batch.turn;
-                let (packet, out) = batch.slot(index);
-                let fast = self.answering.fast(
+                let rotation = batch.rotation;
+                let (packet, out) = batch.buffers(index);
+                let fast = self.answering.answer_fast(
                     &view,
                     &self.counters,
                     packet,
@@ -191,25 +191,25 @@ impl Inner {
                     out,
                 );
                 match fast {
-                    FastOutcome::Answered => batch.finish(index, source),
-                    FastOutcome::Silent => {}
-                    FastOutcome::Later => match self.answering.acquire_wait_permit(packet, out) {
-                        Some(permit) => self.later(&bound.socket, packet.to_vec(), source, permit),
-                        None => batch.finish(index, source),
+                    FastOutcome::Answered => batch.queue_response(index, source),
+                    FastOutcome::Ignored => {}
+                    FastOutcome::Deferred => match self.answering.acquire_wait_permit(packet, out) {
+                        Some(permit) => self.spawn_slow(&bound.socket, packet.to_vec(), source, permit),
+                        None => batch.queue_response(index, source),
                     },
                 }
             }
             let unsent = batch.send(&bound.socket);
             drop(view);
             self.counters.unsent.fetch_add(unsent as u64, Relaxed);
-            if received < BATCH {
+            if received < BATCH_SIZE {
                 return;
             }
         }
     }
 
     /// Spawns a task for a query that has to wait.
-    fn later(
+    fn spawn_slow(
         &self,
         socket: &Arc<UdpSocket>,
         packet: Vec<u8>,
@@ -218,7 +218,7 @@ impl Inner {
     ) {
         let (handler, socket) = (Arc::clone(&self.answering), Arc::clone(socket));
         let task = async move {
-            let answer = handler.slow(&packet, (source, Transport::Udp), &permit).await;
+            let answer = handler.answer_slow(&packet, (source, Transport::Udp), &permit).await;
             let Some(answer) = answer else { return };
             let flags = MsgFlags::MSG_DONTWAIT.bits();
             let sent = SockRef::from(&*socket).send_to_with_flags(&answer, &source.into(), flags);
@@ -231,9 +231,9 @@ impl Inner {
 }
 
 /// A guard that closes a thread's sockets when it exits.
-struct Open<'a>(&'a Inner);
+struct CloseSocketsOnDrop<'a>(&'a Inner);
 
-impl Drop for Open<'_> {
+impl Drop for CloseSocketsOnDrop<'_> {
     fn drop(&mut self) {
         self.0.sockets().by_token.clear();
     }
@@ -242,30 +242,30 @@ impl Drop for Open<'_> {
 /// One thread's buffers, so that nothing is allocated per datagram.
 struct Batch {
     queries: Vec<Box<[u8]>>,
-    answers: Vec<Vec<u8>>,
+    responses: Vec<Vec<u8>>,
     /// Separate headers for IPv4 and IPv6 sockets, because they retain the address length.
     headers: [MultiHeaders<SockaddrStorage>; 2],
     /// The length and source of each received datagram. One without a source is not answered.
     received: Vec<(usize, Option<SocketAddr>)>,
     /// The responses to send, with their destinations.
     ready: Vec<(usize, SocketAddrAny)>,
-    turn: usize,
+    rotation: usize,
 }
 
 impl Batch {
     fn new() -> Self {
         Self {
-            queries: (0..BATCH).map(|_| vec![0; LONGEST].into()).collect(),
-            answers: (0..BATCH).map(|_| Vec::with_capacity(1500)).collect(),
-            headers: [(); 2].map(|()| MultiHeaders::preallocate(BATCH, None)),
-            received: Vec::with_capacity(BATCH),
-            ready: Vec::with_capacity(BATCH),
-            turn: 0,
+            queries: (0..BATCH_SIZE).map(|_| vec![0; MAX_QUERY_BYTES].into()).collect(),
+            responses: (0..BATCH_SIZE).map(|_| Vec::with_capacity(1500)).collect(),
+            headers: [(); 2].map(|()| MultiHeaders::preallocate(BATCH_SIZE, None)),
+            received: Vec::with_capacity(BATCH_SIZE),
+            ready: Vec::with_capacity(BATCH_SIZE),
+            rotation: 0,
         }
     }
 
     /// Receives the available datagrams without blocking. Returns their number.
-    fn receive(&mut self, bound: &Bound) -> nix::Result<usize> {
+    fn receive(&mut self, bound: &BoundSocket) -> nix::Result<usize> {
         self.received.clear();
         self.ready.clear();
         let mut slices: Vec<[IoSliceMut<'_>; 1]> =
@@ -287,22 +287,22 @@ impl Batch {
 
     /// Advances the rotation counter and returns the datagram's source, if it can be answered.
     fn begin(&mut self, index: usize) -> Option<SocketAddr> {
-        self.turn = self.turn.wrapping_add(1);
+        self.rotation = self.rotation.wrapping_add(1);
         self.received[index].1
     }
 
-    fn slot(&mut self, index: usize) -> (&[u8], &mut Vec<u8>) {
-        (&self.queries[index][..self.received[index].0], &mut self.answers[index])
+    fn buffers(&mut self, index: usize) -> (&[u8], &mut Vec<u8>) {
+        (&self.queries[index][..self.received[index].0], &mut self.responses[index])
     }
 
-    fn finish(&mut self, index: usize, to: SocketAddr) {
+    fn queue_response(&mut self, index: usize, to: SocketAddr) {
         self.ready.push((index, to.into()));
     }
 
     /// Sends the responses. Returns how many the kernel rejected.
     fn send(&mut self, socket: &UdpSocket) -> usize {
         let slices: Vec<[IoSlice<'_>; 1]> =
-            self.ready.iter().map(|(index, _)| [IoSlice::new(&self.answers[*index])]).collect();
+            self.ready.iter().map(|(index, _)| [IoSlice::new(&self.responses[*index])]).collect();
         let mut controls: Vec<_> =
             self.ready.iter().map(|_| SendAncillaryBuffer::default()).collect();
         let mut messages: Vec<MMsgHdr<'_>> = (self.ready.iter().zip(&slices))

@@ -7,14 +7,14 @@ use std::{
 };
 
 use super::{
-    ANY, SHORT, Zone,
+    ANY_LABEL, SVC_LABEL, Zone,
     records::{Node, Records},
     short::ObjectName,
 };
-use crate::name::{self, LONGEST, NameError};
+use crate::name::{self, MAX_NAME_LEN, NameError};
 
 /// The default TTL.
-const TTL: Duration = Duration::from_secs(5);
+const DEFAULT_TTL: Duration = Duration::from_secs(5);
 
 /// A ready replica on one network.
 #[derive(Debug, Clone, Copy)]
@@ -67,7 +67,7 @@ impl Protocol {
     }
 }
 
-/// A set of names that is replaced as a unit in a [`Zone`]; see [`ZoneBuilder::part`].
+/// A set of names that is replaced as a unit in a [`Zone`]; see [`ZoneBuilder::build_part`].
 #[derive(Debug, Default)]
 pub struct ZonePart {
     pub(super) names: Vec<(Box<[u8]>, Node)>,
@@ -101,7 +101,7 @@ impl ZoneBuilder {
             domain: domain.trim_end_matches('.').to_ascii_lowercase(),
             apex,
             suffixes: BTreeSet::new(),
-            ttl: TTL.as_secs() as u32,
+            ttl: DEFAULT_TTL.as_secs() as u32,
             revision: 0,
             names: BTreeMap::new(),
             reverse: BTreeMap::new(),
@@ -128,24 +128,24 @@ impl ZoneBuilder {
         match name::absolute(&format!("{}.{}", self.domain, suffix.trim_matches('.'))) {
             Ok(wire) if wire != self.apex => drop(self.suffixes.insert(wire)),
             Ok(_) => {}
-            Err(error) => self.problem(&error),
+            Err(error) => self.record_problem(&error),
         }
         self
     }
 
-    /// Adds a ready replica under all its names: its [`own`](Self::own) and the
-    /// [`shared`](Self::shared) ones.
+    /// Adds a ready replica under all its names: its [`own_records`](Self::own_records) and the
+    /// [`shared_records`](Self::shared_records) ones.
     pub fn replica(&mut self, replica: &Replica<'_>) -> &mut Self {
-        self.own(replica).shared(replica)
+        self.own_records(replica).shared_records(replica)
     }
 
     /// Adds the records that are unique to a ready replica: its own name, its ports and its reverse
     /// names.
-    pub fn own(&mut self, replica: &Replica<'_>) -> &mut Self {
+    pub fn own_records(&mut self, replica: &Replica<'_>) -> &mut Self {
         if let Some(own) = self.own_path(replica) {
-            self.enter(&own, replica, Some(&own));
+            self.add_replica_to(&own, replica, Some(&own));
             for address in replica.addresses {
-                self.pointer(*address, &own);
+                self.add_pointer(*address, &own);
             }
         }
         self
@@ -153,12 +153,12 @@ impl ZoneBuilder {
 
     /// Adds a ready replica to the names that it shares with its object's other replicas: the
     /// headless name, the `svc` name, their `any` names, and ports.
-    pub fn shared(&mut self, replica: &Replica<'_>) -> &mut Self {
+    pub fn shared_records(&mut self, replica: &Replica<'_>) -> &mut Self {
         let own = self.own_path(replica);
         for path in
             self.shared_paths(replica.network, replica.group, replica.name).into_iter().flatten()
         {
-            self.enter(&path, replica, own.as_deref());
+            self.add_replica_to(&path, replica, own.as_deref());
             if let Some(any_name) = self.any_path(&path) {
                 let records = self.names.entry(any_name).or_default();
                 add_addresses(records, replica.addresses);
@@ -191,7 +191,7 @@ impl ZoneBuilder {
             let Some(svc_path) = svc_path else { continue };
             self.names.entry(svc_path.clone()).or_default().service_addresses.insert(address);
             if index == 0 {
-                self.pointer(address.into(), &svc_path);
+                self.add_pointer(address.into(), &svc_path);
             }
         }
         self
@@ -199,16 +199,16 @@ impl ZoneBuilder {
 
     /// Adds this node as `node.<domain>`.
     pub fn local_node(&mut self, addresses: &[IpAddr]) -> &mut Self {
-        self.records("node", |records| add_addresses(records, addresses));
+        self.edit_records("node", |records| add_addresses(records, addresses));
         self
     }
 
     /// Adds a cluster node as `<name>.node.<domain>`.
     pub fn node(&mut self, name: &str, addresses: &[IpAddr]) -> &mut Self {
-        let path = self.records(&format!("{name}.node"), |it| add_addresses(it, addresses));
+        let path = self.edit_records(&format!("{name}.node"), |it| add_addresses(it, addresses));
         if let Some(path) = path {
             for address in addresses {
-                self.pointer(*address, &path);
+                self.add_pointer(*address, &path);
             }
         }
         self
@@ -218,13 +218,13 @@ impl ZoneBuilder {
     pub fn build(&self) -> Zone {
         let apexes = std::iter::once(&self.apex).chain(&self.suffixes);
         let mut zone = Zone::new(apexes.map(|it| it.as_slice().into()).collect(), self.ttl);
-        zone.replace_part("all", self.part());
+        zone.replace_part("all", self.build_part());
         zone.set_revision(self.revision);
         zone
     }
 
     /// Builds the names as a separately replaceable part of a zone with the same domain.
-    pub fn part(&self) -> ZonePart {
+    pub fn build_part(&self) -> ZonePart {
         let encoded = |names: &BTreeMap<Vec<u8>, Records>| {
             let entries = names.iter();
             entries.map(|(path, it)| (path.as_slice().into(), it.encode(self.ttl, &self.apex)))
@@ -240,7 +240,7 @@ impl ZoneBuilder {
 
     /// Returns the path of a replica's own name.
     fn own_path(&mut self, replica: &Replica<'_>) -> Option<Vec<u8>> {
-        self.path(&format!("{}.{}", replica.network, replica.replica))
+        self.encode_path(&format!("{}.{}", replica.network, replica.replica))
     }
 
     /// Creates the headless and `svc` names and returns their paths.
@@ -248,22 +248,22 @@ impl ZoneBuilder {
         if let (Ok(name), Ok(group)) = (name::labels(name), name::labels(group)) {
             self.objects.insert(ObjectName { name: name.into(), group: group.into() });
         }
-        [format!("{network}.{group}.{name}"), format!("{name}.{group}.{network}.{SHORT}")]
-            .map(|text| self.records(&text, |_| {}))
+        [format!("{network}.{group}.{name}"), format!("{name}.{group}.{network}.{SVC_LABEL}")]
+            .map(|text| self.edit_records(&text, |_| {}))
     }
 
     /// Creates the `any` name for `path` and returns its path, or `None` if it would be too long.
     fn any_path(&mut self, path: &[u8]) -> Option<Vec<u8>> {
-        let any = [&[ANY.len() as u8], ANY.as_bytes(), path].concat();
-        if any.len() + self.apex.len() > LONGEST {
+        let any = [&[ANY_LABEL.len() as u8], ANY_LABEL.as_bytes(), path].concat();
+        if any.len() + self.apex.len() > MAX_NAME_LEN {
             return None;
         }
-        self.names.entry(any.clone()).or_default().one = true;
+        self.names.entry(any.clone()).or_default().pick_one = true;
         Some(any)
     }
 
     /// Adds a replica to a name: addresses, revision, ports. `target` is the replica's own name.
-    fn enter(&mut self, path: &[u8], replica: &Replica<'_>, target: Option<&[u8]>) {
+    fn add_replica_to(&mut self, path: &[u8], replica: &Replica<'_>, target: Option<&[u8]>) {
         let records = self.names.entry(path.to_vec()).or_default();
         add_addresses(records, replica.addresses);
         if !replica.revision.is_empty() {
@@ -275,48 +275,48 @@ impl ZoneBuilder {
             for label in port.name.as_deref().into_iter().chain([number.as_str()]) {
                 let prefix = format!("_{label}.{}", port.protocol.label());
                 match name::labels(&prefix) {
-                    Ok(prefix) if prefix.len() + path.len() + self.apex.len() <= LONGEST => {
+                    Ok(prefix) if prefix.len() + path.len() + self.apex.len() <= MAX_NAME_LEN => {
                         let service = self.names.entry([&prefix, path].concat()).or_default();
                         let target = (port.number, target.to_vec());
                         let addresses = replica.addresses.iter().map(IpAddr::to_canonical);
                         service.services.entry(target).or_default().extend(addresses);
                     }
-                    Ok(_) => self.problem(&NameError { text: prefix }),
-                    Err(error) => self.problem(&error),
+                    Ok(_) => self.record_problem(&NameError { text: prefix }),
+                    Err(error) => self.record_problem(&error),
                 }
             }
         }
     }
 
     /// Creates a name under the domain, modifies its records and returns its path.
-    fn records(&mut self, text: &str, change: impl FnOnce(&mut Records)) -> Option<Vec<u8>> {
-        let path = self.path(text)?;
+    fn edit_records(&mut self, text: &str, change: impl FnOnce(&mut Records)) -> Option<Vec<u8>> {
+        let path = self.encode_path(text)?;
         change(self.names.entry(path.clone()).or_default());
         Some(path)
     }
 
     /// Encodes a name relative to the domain. Records a problem and returns `None` if it is
     /// invalid.
-    fn path(&mut self, text: &str) -> Option<Vec<u8>> {
+    fn encode_path(&mut self, text: &str) -> Option<Vec<u8>> {
         match name::labels(text) {
-            Ok(path) if !path.is_empty() && path.len() + self.apex.len() <= LONGEST => Some(path),
+            Ok(path) if !path.is_empty() && path.len() + self.apex.len() <= MAX_NAME_LEN => Some(path),
             Ok(_) => {
-                self.problem(&NameError { text: format!("{text}.{}", self.domain) });
+                self.record_problem(&NameError { text: format!("{text}.{}", self.domain) });
                 None
             }
             Err(error) => {
-                self.problem(&error);
+                self.record_problem(&error);
                 None
             }
         }
     }
 
-    fn pointer(&mut self, address: IpAddr, path: &[u8]) {
+    fn add_pointer(&mut self, address: IpAddr, path: &[u8]) {
         let records = self.reverse.entry(name::reverse(address)).or_default();
         records.pointers.insert([path, &self.apex].concat());
     }
 
-    fn problem(&mut self, error: &NameError) {
+    fn record_problem(&mut self, error: &NameError) {
         self.problems.insert(error.to_string());
     }
 }

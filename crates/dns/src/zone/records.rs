@@ -17,11 +17,11 @@ pub(crate) struct RrSet {
     /// The end offset of each record.
     pub(crate) ends: Box<[u32]>,
     /// Additional records with the addresses of targets. Their owner names are not compressed.
-    pub(crate) extra: Box<[u8]>,
+    pub(crate) additional: Box<[u8]>,
     /// The end offset of each additional record.
-    pub(crate) extra_ends: Box<[u32]>,
+    pub(crate) additional_ends: Box<[u32]>,
     /// Whether a response contains only one of the records, in rotation.
-    pub(crate) one: bool,
+    pub(crate) pick_one: bool,
 }
 
 /// All records at one name.
@@ -45,16 +45,16 @@ pub(super) struct Records {
     pub(super) pointers: BTreeSet<Vec<u8>>,
     pub(super) servers: BTreeSet<Vec<u8>>,
     /// Whether a response contains only one record per type.
-    pub(super) one: bool,
+    pub(super) pick_one: bool,
     /// Data of the SOA record; only at the apex.
     pub(super) soa: Option<Vec<u8>>,
 }
 
 /// An address record of a target: absolute name, type and data.
-type Address = (Vec<u8>, u16, Vec<u8>);
+type AddressRecord = (Vec<u8>, u16, Vec<u8>);
 
 /// The order in which the record types of a name are stored.
-const ORDER: [u16; 7] = [kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::SOA, kind::NS, kind::TXT];
+const TYPE_ORDER: [u16; 7] = [kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::SOA, kind::NS, kind::TXT];
 
 /// The TTL of a virtual address, in seconds. DNS is unavailable while the node restarts, so a proxy
 /// that resolved every few seconds would fail then. The long TTL is safe because the address is not
@@ -62,7 +62,7 @@ const ORDER: [u16; 7] = [kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::SOA, k
 const VIRTUAL_ADDRESS_TTL: u32 = 600;
 
 /// The SRV weight, which is equal for all replicas.
-const WEIGHT: u16 = 1;
+const SRV_WEIGHT: u16 = 1;
 
 impl Node {
     pub(crate) fn set(&self, kind: u16) -> Option<&RrSet> {
@@ -79,12 +79,12 @@ impl Node {
     }
 
     /// Merges the records of these nodes.
-    pub(super) fn of_all<'n>(nodes: impl Iterator<Item = &'n Self> + Clone) -> Self {
+    pub(super) fn merge<'n>(nodes: impl Iterator<Item = &'n Self> + Clone) -> Self {
         let merge_kind = |kind: u16| {
             let sets = nodes.clone().filter_map(move |node| node.set(kind));
-            sets.clone().next().is_some().then(|| RrSet::of_all(kind, sets))
+            sets.clone().next().is_some().then(|| RrSet::merge(kind, sets))
         };
-        Self { sets: ORDER.into_iter().filter_map(merge_kind).collect() }
+        Self { sets: TYPE_ORDER.into_iter().filter_map(merge_kind).collect() }
     }
 }
 
@@ -92,11 +92,11 @@ impl Records {
     /// Encodes the records. `apex` is the name of the zone.
     pub(super) fn encode(&self, ttl: u32, apex: &[u8]) -> Node {
         let mut sets = Vec::new();
-        let mut add = |kind: u16, datas: Vec<Vec<u8>>, extra: Vec<Address>| {
+        let mut add = |kind: u16, datas: Vec<Vec<u8>>, extra: Vec<AddressRecord>| {
             let is_virtual = kind == kind::A && !self.service_addresses.is_empty();
             let ttl = if is_virtual { VIRTUAL_ADDRESS_TTL } else { ttl };
             if !datas.is_empty() {
-                sets.push(RrSet { one: self.one, ..RrSet::new(kind, ttl, &datas, &extra) });
+                sets.push(RrSet { pick_one: self.pick_one, ..RrSet::new(kind, ttl, &datas, &extra) });
             }
         };
         let (services, empty) = (&self.service_addresses, &BTreeSet::new());
@@ -113,7 +113,7 @@ impl Records {
                     IpAddr::V4(v4) => (name.clone(), kind::A, v4.octets().to_vec()),
                     IpAddr::V6(v6) => (name.clone(), kind::AAAA, v6.octets().to_vec()),
                 }));
-                let head = [[0, 0], WEIGHT.to_be_bytes(), port.to_be_bytes()].concat();
+                let head = [[0, 0], SRV_WEIGHT.to_be_bytes(), port.to_be_bytes()].concat();
                 [head, name].concat()
             })
             .collect();
@@ -127,7 +127,7 @@ impl Records {
 }
 
 impl RrSet {
-    fn new(kind: u16, ttl: u32, datas: &[Vec<u8>], extra: &[Address]) -> Self {
+    fn new(kind: u16, ttl: u32, datas: &[Vec<u8>], extra: &[AddressRecord]) -> Self {
         let (mut bytes, mut ends) = (Vec::new(), Vec::new());
         for data in datas {
             bytes.extend_from_slice(&[0xc0, 12]);
@@ -144,14 +144,14 @@ impl RrSet {
             kind,
             bytes: bytes.into(),
             ends: ends.into(),
-            extra: extra_bytes.into(),
-            extra_ends: extra_ends.into(),
-            one: false,
+            additional: extra_bytes.into(),
+            additional_ends: extra_ends.into(),
+            pick_one: false,
         }
     }
 
     /// Merges these sets, removing duplicate records.
-    fn of_all<'s>(kind: u16, sets: impl Iterator<Item = &'s Self> + Clone) -> Self {
+    fn merge<'s>(kind: u16, sets: impl Iterator<Item = &'s Self> + Clone) -> Self {
         let joined = |records: fn(&'s Self) -> Vec<&'s [u8]>| {
             let all: BTreeSet<&[u8]> = sets.clone().flat_map(records).collect();
             let mut end = 0;
@@ -162,14 +162,14 @@ impl RrSet {
             let ends: Box<[u32]> = ends.collect();
             (all.into_iter().flatten().copied().collect::<Box<[u8]>>(), ends)
         };
-        let (bytes, ends) = joined(|set| pieces(&set.bytes, &set.ends));
-        let (extra, extra_ends) = joined(|set| pieces(&set.extra, &set.extra_ends));
-        Self { kind, bytes, ends, extra, extra_ends, one: sets.clone().any(|set| set.one) }
+        let (bytes, ends) = joined(|set| split_records(&set.bytes, &set.ends));
+        let (extra, extra_ends) = joined(|set| split_records(&set.additional, &set.additional_ends));
+        Self { kind, bytes, ends, additional: extra, additional_ends: extra_ends, pick_one: sets.clone().any(|set| set.pick_one) }
     }
 }
 
 /// Splits `bytes` at the offsets in `ends`.
-fn pieces<'b>(bytes: &'b [u8], ends: &[u32]) -> Vec<&'b [u8]> {
+fn split_records<'b>(bytes: &'b [u8], ends: &[u32]) -> Vec<&'b [u8]> {
     let starts = std::iter::once(0).chain(ends.iter().copied());
     starts.zip(ends).map(|(start, end)| &bytes[start as usize..*end as usize]).collect()
 }

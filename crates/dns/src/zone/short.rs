@@ -10,11 +10,11 @@ use std::{
     sync::Arc,
 };
 
-use super::{SHORT, Zone, records::Node};
-use crate::name::{self, LONGEST, NameError};
+use super::{SVC_LABEL, Zone, records::Node};
+use crate::name::{self, MAX_NAME_LEN, NameError};
 
 /// The prefix label that selects an object's ready replicas instead of its virtual address.
-const TASKS: &[u8] = b"\x05tasks";
+const TASKS_LABEL: &[u8] = b"\x05tasks";
 
 /// Part of a name in wire form, without the root label.
 type Labels = Box<[u8]>;
@@ -53,12 +53,12 @@ pub(super) struct Groups {
     by_name: HashMap<Labels, BTreeMap<Labels, u32>>,
     parts: HashMap<Arc<str>, Vec<ObjectName>>,
     /// The largest label count of any name since the zone was built.
-    most_labels: usize,
+    max_labels: usize,
 }
 
 impl Groups {
     /// Replaces the names of `part`.
-    pub(super) fn exchange(&mut self, part: &Arc<str>, names: Vec<ObjectName>) {
+    pub(super) fn replace_part(&mut self, part: &Arc<str>, names: Vec<ObjectName>) {
         for ObjectName { name, group } in self.parts.remove(part).unwrap_or_default() {
             let Some(groups) = self.by_name.get_mut(&name) else { continue };
             if let Some(count) = groups.get_mut(&group) {
@@ -75,7 +75,7 @@ impl Groups {
             return;
         }
         for ObjectName { name, group } in &names {
-            self.most_labels = self.most_labels.max(count_labels(name));
+            self.max_labels = self.max_labels.max(count_labels(name));
             *self.by_name.entry(name.clone()).or_default().entry(group.clone()).or_default() += 1;
         }
         self.parts.insert(Arc::clone(part), names);
@@ -98,7 +98,7 @@ impl Zone {
     /// Returns whether an absolute name has few enough labels to be a short name. This cheaply
     /// rules out most names.
     pub(crate) fn may_be_short(&self, name: &[u8]) -> bool {
-        let max_labels = self.groups.most_labels;
+        let max_labels = self.groups.max_labels;
         max_labels > 0 && count_labels(name) <= max_labels + 1
     }
 
@@ -108,31 +108,31 @@ impl Zone {
         let is_name = |name: &[u8]| self.groups.by_name.contains_key(name);
         is_name(name)
             || split_last(name).is_some_and(|(name, group)| self.groups.has(name, group))
-            || name.strip_prefix(TASKS).is_some_and(is_name)
+            || name.strip_prefix(TASKS_LABEL).is_some_and(is_name)
     }
 
     /// Resolves an absolute lowercase name outside the domain for a container. Returns `None` if no
     /// object matches, or if objects in several other groups do.
     pub(crate) fn find_short(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
         let name = name.strip_suffix(&[0]).filter(|name| !name.is_empty())?;
-        let own = self.object(name, &client.group, client, Lookup::Service);
+        let own = self.find_object(name, &client.group, client, Lookup::Service);
         let Some((first, group)) = split_last(name) else {
-            return own.or_else(|| self.of_other_group(name, client, Lookup::Service));
+            return own.or_else(|| self.find_in_other_group(name, client, Lookup::Service));
         };
-        own.or_else(|| self.object(first, group, client, Lookup::Service)).or_else(|| {
-            let object = name.strip_prefix(TASKS)?;
-            if self.groups.has(TASKS, object) {
+        own.or_else(|| self.find_object(first, group, client, Lookup::Service)).or_else(|| {
+            let object = name.strip_prefix(TASKS_LABEL)?;
+            if self.groups.has(TASKS_LABEL, object) {
                 return None;
             }
-            self.object(object, &client.group, client, Lookup::Replicas)
-                .or_else(|| self.of_other_group(object, client, Lookup::Replicas))
+            self.find_object(object, &client.group, client, Lookup::Replicas)
+                .or_else(|| self.find_in_other_group(object, client, Lookup::Replicas))
         })
     }
 
     /// Returns the object with this name if exactly one other group has one on the container's
     /// networks. Dotted names are excluded: an alias such as `api.example.com` must not divert the
     /// traffic of other groups.
-    fn of_other_group(
+    fn find_in_other_group(
         &self,
         name: &[u8],
         client: &ClientContainer,
@@ -142,14 +142,14 @@ impl Zone {
             return None;
         }
         let groups = self.groups.by_name.get(name)?.keys();
-        let mut found = groups.filter_map(|group| self.object(name, group, client, lookup));
+        let mut found = groups.filter_map(|group| self.find_object(name, group, client, lookup));
         let node = found.next()?;
         found.next().is_none().then_some(node)
     }
 
     /// Looks up an object on the first of the container's networks where it has addresses, or else
     /// the first where it exists.
-    fn object(
+    fn find_object(
         &self,
         name: &[u8],
         group: &[u8],
@@ -163,9 +163,9 @@ impl Zone {
         for network in &client.networks {
             let node = match lookup {
                 Lookup::Service => {
-                    self.at(&[name, group, network, &[SHORT.len() as u8], SHORT.as_bytes()])
+                    self.node_at(&[name, group, network, &[SVC_LABEL.len() as u8], SVC_LABEL.as_bytes()])
                 }
-                Lookup::Replicas => self.at(&[network, group, name]),
+                Lookup::Replicas => self.node_at(&[network, group, name]),
             };
             match node {
                 Some(node) if node.has_addresses() => return Some(node),
@@ -176,8 +176,8 @@ impl Zone {
     }
 
     /// Returns the records at a name relative to the domain.
-    fn at(&self, labels: &[&[u8]]) -> Option<&Node> {
-        let mut path = [0; LONGEST];
+    fn node_at(&self, labels: &[&[u8]]) -> Option<&Node> {
+        let mut path = [0; MAX_NAME_LEN];
         let mut end = 0;
         for part in labels {
             path.get_mut(end..end + part.len())?.copy_from_slice(part);
@@ -236,7 +236,7 @@ mod tests {
             let name = object.trim_end_matches(|it: char| it.is_ascii_digit());
             builder.headless(network, group, name);
             let Ok(number) = object[name.len()..].parse::<u8>() else { continue };
-            builder.shared(&Replica {
+            builder.shared_records(&Replica {
                 network,
                 group,
                 name,

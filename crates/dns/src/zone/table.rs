@@ -19,9 +19,9 @@ pub(super) struct Table {
 struct Entry {
     /// The records that are served.
     node: Node,
-    by: Owners,
+    owners: Owners,
     /// The number of direct children.
-    below: u32,
+    children: u32,
 }
 
 /// The parts that contain a name.
@@ -29,7 +29,7 @@ struct Entry {
 enum Owners {
     /// No part: the name exists only because it has children.
     #[default]
-    Nobody,
+    Unowned,
     One(Arc<str>),
     /// Several parts. This is rare: `a-b-c-1` is the first replica of both `b-c` in group `a` and
     /// `c` in group `a-b`.
@@ -50,7 +50,7 @@ impl Table {
     }
 
     /// Replaces the names of `part`.
-    pub(super) fn exchange(&mut self, part: &Arc<str>, names: Vec<(Box<[u8]>, Node)>) {
+    pub(super) fn replace_part(&mut self, part: &Arc<str>, names: Vec<(Box<[u8]>, Node)>) {
         for name in self.parts.remove(part).unwrap_or_default() {
             self.remove(&name, part);
         }
@@ -66,21 +66,21 @@ impl Table {
     }
 
     fn add(&mut self, name: Box<[u8]>, part: &Arc<str>, node: Node) {
-        self.exist(&name);
+        self.ensure_entry(&name);
         let entry = self.entries.entry(name).or_default();
-        entry.by = match std::mem::take(&mut entry.by) {
-            Owners::Nobody => {
+        entry.owners = match std::mem::take(&mut entry.owners) {
+            Owners::Unowned => {
                 entry.node = node;
                 Owners::One(Arc::clone(part))
             }
             Owners::One(other) => {
                 let owners = vec![(other, std::mem::take(&mut entry.node)), (Arc::clone(part), node)];
-                entry.node = Node::of_all(owners.iter().map(|(_, node)| node));
+                entry.node = Node::merge(owners.iter().map(|(_, node)| node));
                 Owners::Several(owners)
             }
             Owners::Several(mut owners) => {
                 owners.push((Arc::clone(part), node));
-                entry.node = Node::of_all(owners.iter().map(|(_, node)| node));
+                entry.node = Node::merge(owners.iter().map(|(_, node)| node));
                 Owners::Several(owners)
             }
         };
@@ -88,7 +88,7 @@ impl Table {
 
     fn remove(&mut self, name: &[u8], part: &Arc<str>) {
         let Some(entry) = self.entries.get_mut(name) else { return };
-        entry.by = match std::mem::take(&mut entry.by) {
+        entry.owners = match std::mem::take(&mut entry.owners) {
             Owners::Several(mut owners) => {
                 owners.retain(|(other, _)| other != part);
                 if let [_] = owners.as_slice()
@@ -97,42 +97,42 @@ impl Table {
                     entry.node = node;
                     Owners::One(other)
                 } else {
-                    entry.node = Node::of_all(owners.iter().map(|(_, node)| node));
+                    entry.node = Node::merge(owners.iter().map(|(_, node)| node));
                     Owners::Several(owners)
                 }
             }
             Owners::One(other) if other != *part => Owners::One(other),
-            Owners::One(_) | Owners::Nobody => {
+            Owners::One(_) | Owners::Unowned => {
                 entry.node = Node::default();
-                Owners::Nobody
+                Owners::Unowned
             }
         };
-        self.forget(name);
+        self.prune(name);
     }
 
     /// Creates a name and its ancestors.
-    fn exist(&mut self, name: &[u8]) {
+    fn ensure_entry(&mut self, name: &[u8]) {
         if self.entries.contains_key(name) {
             return;
         }
         self.entries.insert(name.into(), Entry::default());
-        if let Some(above) = above(name).filter(|_| self.is_tree) {
-            self.exist(above);
-            self.entries.entry(above.into()).or_default().below += 1;
+        if let Some(above) = parent(name).filter(|_| self.is_tree) {
+            self.ensure_entry(above);
+            self.entries.entry(above.into()).or_default().children += 1;
         }
     }
 
     /// Removes a name that has no part and no children, and then any ancestors left in that state.
-    fn forget(&mut self, name: &[u8]) {
+    fn prune(&mut self, name: &[u8]) {
         let mut name = name;
         while let Some(entry) = self.entries.get(name)
-            && matches!(entry.by, Owners::Nobody)
-            && entry.below == 0
+            && matches!(entry.owners, Owners::Unowned)
+            && entry.children == 0
         {
             self.entries.remove(name);
-            let Some(above) = above(name).filter(|_| self.is_tree) else { return };
+            let Some(above) = parent(name).filter(|_| self.is_tree) else { return };
             if let Some(entry) = self.entries.get_mut(above) {
-                entry.below -= 1;
+                entry.children -= 1;
             }
             name = above;
         }
@@ -140,7 +140,7 @@ impl Table {
 }
 
 /// Returns the name without its first label.
-fn above(name: &[u8]) -> Option<&[u8]> {
+fn parent(name: &[u8]) -> Option<&[u8]> {
     let length = usize::from(*name.first()?);
     name.get(1 + length..)
 }

@@ -180,7 +180,7 @@ fn answers_rotate_and_every_replica_is_first() {
         replica(&mut builder, index, &[&format!("10.10.0.{index}")]);
     }
     let zone = builder.build();
-    let query = crate::wire::Query::ask(1, b"\x07cluster\x04shop\x03web\x07private\0", kind::A);
+    let query = crate::wire::Query::new(1, b"\x07cluster\x04shop\x03web\x07private\0", kind::A);
     let packet = [vec![0; 12], query.name().to_vec(), vec![0, 1, 0, 1]].concat();
     let first = |turn: usize| {
         let mut out = Vec::new();
@@ -214,7 +214,7 @@ fn one_of_all_is_another_one_each_time() {
     check("any.cluster.shop-web-1.private", kind::A, "NXDOMAIN SOA of private.");
     check("any.web.shop.cluster.svc.private", kind::AAAA, "fd00::2");
     let name = b"\x03any\x07cluster\x04shop\x03web\x07private\0";
-    let query = crate::wire::Query::ask(1, name, kind::A);
+    let query = crate::wire::Query::new(1, name, kind::A);
     let packet = [vec![0; 12], query.name().to_vec(), vec![0, 1, 0, 1]].concat();
     let mut seen = BTreeSet::new();
     for turn in 0..1000 {
@@ -234,7 +234,7 @@ fn what_does_not_fit_is_cut_at_a_record_and_marked() {
         replica(&mut builder, index, &[&format!("10.10.0.{index}")]);
     }
     let zone = builder.build();
-    let query = crate::wire::Query::ask(1, b"\x07cluster\x04shop\x03web\x07private\0", kind::A);
+    let query = crate::wire::Query::new(1, b"\x07cluster\x04shop\x03web\x07private\0", kind::A);
     let packet = [vec![0; 12], query.name().to_vec(), vec![0, 1, 0, 1]].concat();
     for turn in 0..100 {
         let mut out = Vec::new();
@@ -254,7 +254,7 @@ const OBJECTS: [(&str, &str); 3] = [("a", "b-c"), ("a-b", "c"), ("a", "d")];
 fn part_of(object: usize, replicas: &BTreeMap<u8, u8>) -> ZonePart {
     let mut builder = ZoneBuilder::new("private").unwrap();
     add(&mut builder, object, replicas);
-    builder.part()
+    builder.build_part()
 }
 
 fn add(builder: &mut ZoneBuilder, object: usize, replicas: &BTreeMap<u8, u8>) {

@@ -115,9 +115,9 @@ async fn a_dead_upstream_costs_little_and_is_left_out_until_it_answers() {
     let well = good().await;
     let (server, address) = serve(|it| {
         it.upstreams = vec![dead.address, well.address];
-        it.forward.hedge = Duration::from_millis(100);
+        it.forward.hedge_delay = Duration::from_millis(100);
         it.forward.probe_timeout = Duration::from_secs(1);
-        it.forward.probe = Duration::from_millis(50);
+        it.forward.probe_interval = Duration::from_millis(50);
     });
     let began = Instant::now();
     assert_eq!(said(&ask(address, "a0.example.").await).1, here());
@@ -258,7 +258,7 @@ async fn too_many_questions_are_refused_and_take_no_memory() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let (server, address) = serve(|it| {
         it.upstreams = vec![silent.local_addr().unwrap()];
-        it.forward.in_flight = 4;
+        it.forward.max_in_flight = 4;
         it.forward.deadline = Duration::from_millis(500);
     });
     let names: Vec<String> = (0..20).map(|number| format!("a{number}.example.")).collect();

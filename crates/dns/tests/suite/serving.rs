@@ -75,9 +75,9 @@ async fn what_cannot_be_listened_on_is_explained() {
     assert_eq!(errors.len(), 3, "{text:?}");
     for error in &errors {
         match error {
-            ListenError::Taken { address, .. } => assert_eq!(*address, taken),
+            ListenError::InUse { address, .. } => assert_eq!(*address, taken),
             ListenError::Wildcard { address } => assert_eq!(*address, wildcard),
-            ListenError::NotHere { address, .. } => assert_eq!(*address, elsewhere),
+            ListenError::NotLocal { address, .. } => assert_eq!(*address, elsewhere),
             other => panic!("{other}"),
         }
     }
@@ -86,7 +86,7 @@ async fn what_cannot_be_listened_on_is_explained() {
     assert!(server.listen(&one(taken)).is_empty());
     // A second server fails instead of silently sharing the port.
     let (second, _) = serve(|_| {});
-    assert!(matches!(second.listen(&one(taken)).as_slice(), [ListenError::Taken { .. }]));
+    assert!(matches!(second.listen(&one(taken)).as_slice(), [ListenError::InUse { .. }]));
     assert_ne!(first, taken);
 }
 

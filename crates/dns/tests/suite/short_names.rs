@@ -22,7 +22,7 @@ async fn upstream() -> Upstream {
 /// Registers the test process as a container in a group.
 fn asks(server: &Server, group: &str) {
     let asker = Arc::new(ClientContainer::new(group, ["cluster"]).unwrap());
-    server.set_askers(HashMap::from([(IpAddr::from([127, 0, 0, 1]), asker)]));
+    server.set_clients(HashMap::from([(IpAddr::from([127, 0, 0, 1]), asker)]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn a_container_that_nobody_knows_yet_is_waited_for() {
     let (code, addresses) = asked.await.unwrap();
     assert_eq!((code, addresses.len()), (ResponseCode::NoError, 1));
     assert_eq!(upstream.asked(), 0);
-    server.set_askers(HashMap::new());
+    server.set_clients(HashMap::new());
     // An unmanaged container is never reported. Its query is forwarded after the wait, and
     // immediately from then on.
     for asked in 1..=5 {
@@ -57,7 +57,7 @@ async fn a_word_is_looked_for_below_the_search_domains_of_the_host() {
     assert_eq!(found, (ResponseCode::NoError, vec![("192.0.2.7".to_owned(), 60)]));
     assert_eq!(said(&ask(address, "nobody.").await).0, ResponseCode::NXDomain);
     assert_eq!(said(&ask(address, "web.").await).1.len(), 1, "the cluster comes first");
-    server.set_askers(HashMap::new());
+    server.set_clients(HashMap::new());
     assert_eq!(said(&ask(address, "intranet.").await).0, ResponseCode::NXDomain);
     server.stop().await;
 }
