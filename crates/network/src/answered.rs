@@ -5,20 +5,20 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// The maximum time to wait for DNS and service rules to catch up.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that one component has applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Applied {
     /// The version of the local endpoints:
     /// [`LocalEndpoints::version`](smr_endpoints::LocalEndpoints::number).
-    own: u64,
+    local_version: u64,
     /// The keyspace revision.
     revision: u64,
 }
 
 impl Applied {
-    const ALWAYS: Self = Self { own: u64::MAX, revision: u64::MAX };
+    const MAX: Self = Self { local_version: u64::MAX, revision: u64::MAX };
 }
 
 /// The progress of one component: DNS or service rules.
@@ -27,18 +27,18 @@ pub(crate) struct Progress(Arc<watch::Sender<Applied>>);
 
 impl Progress {
     fn new(is_running: bool) -> Self {
-        let applied = if is_running { Applied::default() } else { Applied::ALWAYS };
+        let applied = if is_running { Applied::default() } else { Applied::MAX };
         Self(Arc::new(watch::Sender::new(applied)))
     }
 
     /// Records that no answer is older than this state any more.
-    pub(crate) fn reached(&self, local_version: u64, revision: u64) {
-        self.0.send_replace(Applied { own: local_version, revision });
+    pub(crate) fn set_applied(&self, local_version: u64, revision: u64) {
+        self.0.send_replace(Applied { local_version, revision });
     }
 
     /// Marks the component as stopped, so that callers no longer wait for it.
-    pub(crate) fn ended(&self) {
-        self.0.send_replace(Applied::ALWAYS);
+    pub(crate) fn set_stopped(&self) {
+        self.0.send_replace(Applied::MAX);
     }
 
     async fn wait_for(&self, is_new: impl Fn(&Applied) -> bool) {
@@ -50,37 +50,37 @@ impl Progress {
 /// A handle for waiting until this node's DNS and service rules have caught up.
 #[derive(Debug, Clone)]
 pub struct AppliedRevisions {
-    pub(crate) names: Progress,
+    pub(crate) dns: Progress,
     pub(crate) services: Progress,
     /// The group and name of each object that this node routes through a virtual address.
-    pub(crate) led: Arc<watch::Sender<BTreeSet<(String, String)>>>,
+    pub(crate) routed_objects: Arc<watch::Sender<BTreeSet<(String, String)>>>,
 }
 
 impl AppliedRevisions {
     /// Creates the tracker. The flags say which components are running.
     pub(crate) fn new(dns: bool, services: bool) -> Self {
         let routed_objects = Arc::new(watch::Sender::default());
-        Self { names: Progress::new(dns), services: Progress::new(services), led: routed_objects }
+        Self { dns: Progress::new(dns), services: Progress::new(services), routed_objects }
     }
 
     /// Waits up to a second for both components to apply `revision`. Returns the revision that both
     /// have reached.
     pub async fn wait_for_revision(&self, revision: u64) -> u64 {
-        self.both(|applied| applied.revision >= revision).await;
-        self.names.0.borrow().revision.min(self.services.0.borrow().revision)
+        self.wait_for_both(|applied| applied.revision >= revision).await;
+        self.dns.0.borrow().revision.min(self.services.0.borrow().revision)
     }
 
     /// Waits up to a second for both components to apply this version of the local endpoints.
     pub(crate) async fn wait_for_local(&self, version: u64) {
-        self.both(|applied| applied.own >= version).await;
+        self.wait_for_both(|applied| applied.local_version >= version).await;
     }
 
-    async fn both(&self, is_new: impl Fn(&Applied) -> bool) {
+    async fn wait_for_both(&self, is_new: impl Fn(&Applied) -> bool) {
         let caught_up = async {
-            self.names.wait_for(&is_new).await;
+            self.dns.wait_for(&is_new).await;
             self.services.wait_for(&is_new).await;
         };
-        let _ = tokio::time::timeout(PATIENCE, caught_up).await;
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
     }
 }
 
@@ -91,11 +91,11 @@ mod tests {
     #[tokio::test]
     async fn answers_are_as_new_as_the_older_part() {
         let answered = AppliedRevisions::new(true, true);
-        answered.names.reached(0, 7);
+        answered.dns.set_applied(0, 7);
         assert_eq!(answered.wait_for_revision(0).await, 0);
-        answered.services.reached(0, 5);
+        answered.services.set_applied(0, 5);
         assert_eq!(answered.wait_for_revision(5).await, 5);
-        answered.services.ended();
+        answered.services.set_stopped();
         assert_eq!(answered.wait_for_revision(5).await, 7);
         assert_eq!(AppliedRevisions::new(false, false).wait_for_revision(9).await, u64::MAX);
     }

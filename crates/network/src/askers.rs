@@ -10,17 +10,17 @@ use smr_dns::ClientContainer;
 use smr_endpoints::{CLUSTER, LocalEndpoints};
 
 /// The engine's default network, which is local to the node.
-const BRIDGE: &str = "bridge";
+const DEFAULT_BRIDGE: &str = "bridge";
 
 /// Returns this node's containers by address.
-pub(crate) fn askers(local: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContainer>> {
+pub(crate) fn clients_by_address(local: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContainer>> {
     let mut clients: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
     let mut ambiguous = HashSet::new();
     for (key, containers) in &local.containers {
         for addresses in containers {
             // smr does not create such names; treat the container as unmanaged.
             let Ok(client) =
-                ClientContainer::new(&key.group, in_order(addresses.keys().map(String::as_str)))
+                ClientContainer::new(&key.group, in_search_order(addresses.keys().map(String::as_str)))
             else {
                 continue;
             };
@@ -41,9 +41,9 @@ pub(crate) fn askers(local: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContai
 
 /// Sorts a container's networks in search domain order: `cluster` first and the node-local `bridge`
 /// last.
-pub(crate) fn in_order<'n>(networks: impl IntoIterator<Item = &'n str>) -> Vec<&'n str> {
+pub(crate) fn in_search_order<'n>(networks: impl IntoIterator<Item = &'n str>) -> Vec<&'n str> {
     let mut networks: Vec<&str> = networks.into_iter().collect();
-    networks.sort_by_key(|network| (*network != CLUSTER, *network == BRIDGE));
+    networks.sort_by_key(|network| (*network != CLUSTER, *network == DEFAULT_BRIDGE));
     networks
 }
 
@@ -74,7 +74,7 @@ mod tests {
             .into(),
             ..LocalEndpoints::default()
         };
-        let found = askers(&own);
+        let found = clients_by_address(&own);
         let of = |ip: &str| found.get(&ip.parse().unwrap()).map(|it| (**it).clone());
         let all = ClientContainer::new("shop", ["cluster", "back", "bridge"]).unwrap();
         assert_eq!(of("172.17.0.2"), Some(all.clone()));

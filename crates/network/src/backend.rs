@@ -89,8 +89,8 @@ pub(crate) fn for_kind(kind: Word) -> &'static dyn Backend {
     match kind {
         Word::Wireguard => &wireguard::Wireguard { in_kernel: false },
         Word::WireguardKernel => &wireguard::Wireguard { in_kernel: true },
-        Word::Vxlan => &vxlan::Kernel,
-        Word::HostGw => &host_gw::Routes,
+        Word::Vxlan => &vxlan::VxlanBackend,
+        Word::HostGw => &host_gw::HostGwBackend,
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn compatible_names(network: &NetworkConfig) -> &str {
 }
 
 /// Logs a startup warning if the backend does not encrypt.
-pub(crate) fn warn(kind: Word) {
+pub(crate) fn warn_if_unencrypted(kind: Word) {
     if !for_kind(kind).is_encrypted() {
         tracing::warn!(
             "overlay backend `{}` does not encrypt traffic: anyone on the path between two nodes can read and modify \
@@ -130,7 +130,7 @@ pub(crate) fn lost_bridges(outcome: &Ensured) -> BTreeSet<String> {
 }
 
 /// Describes a peer that is reached through a kernel route.
-fn routed(view: &PlanInput<'_>, subnet: &ipnet::IpNet, endpoint: String) -> NetworkPeer {
+fn routed_peer(view: &PlanInput<'_>, subnet: &ipnet::IpNet, endpoint: String) -> NetworkPeer {
     let key = SubnetKey::parse(&subnet.to_string().replace('/', "-")).ok();
     NetworkPeer {
         node: key.and_then(|key| view.leases.get(&key)).and_then(Lease::node),

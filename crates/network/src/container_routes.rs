@@ -8,12 +8,12 @@ use smr_overlay::container_routes::{ContainerRoute, ensure};
 use crate::{overlay::error_chain, status::NetworkShared};
 
 /// The implementation of `smr_agent::RouteInstaller`.
-pub(crate) struct Interior {
+pub(crate) struct ContainerRouteInstaller {
     pub(crate) shared: Arc<NetworkShared>,
 }
 
 #[async_trait::async_trait]
-impl smr_agent::RouteInstaller for Interior {
+impl smr_agent::RouteInstaller for ContainerRouteInstaller {
     async fn ensure(&self, requests: Vec<RequiredRoute>) -> Vec<Result<(), String>> {
         let route = |request: RequiredRoute| ContainerRoute {
             process: request.process,

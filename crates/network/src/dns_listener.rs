@@ -11,13 +11,13 @@ use smr_dns::{ListenError, Server};
 use smr_overlay::host::{Protocol, Redirect, Redirects};
 
 /// The port that containers send queries to.
-const DNS: u16 = 53;
+const DNS_PORT: u16 = 53;
 
 /// Addresses of the resolver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DnsAddresses {
     /// The addresses that containers send queries to.
-    pub(crate) asked: BTreeSet<SocketAddr>,
+    pub(crate) advertised: BTreeSet<SocketAddr>,
     /// The addresses that the resolver listens on.
     pub(crate) sockets: BTreeSet<SocketAddr>,
 }
@@ -36,7 +36,7 @@ impl DnsListener {
     /// on the host.
     pub(crate) fn new(interface: &str) -> Self {
         let redirects = Redirects::new(interface);
-        Self { redirects, port: DNS, direct: BTreeSet::new() }
+        Self { redirects, port: DNS_PORT, direct: BTreeSet::new() }
     }
 
     /// Serves DNS on exactly these bridge addresses. Returns the resulting addresses, and errors
@@ -58,16 +58,16 @@ impl DnsListener {
         }
         let sockets = server.listening();
         let is_open = |it: &SocketAddr| sockets.contains(it);
-        let bound_directly = self.direct.iter().map(at(DNS)).filter(is_open);
-        let advertised: BTreeSet<SocketAddr> = redirected.iter().map(at(DNS)).chain(bound_directly).collect();
+        let bound_directly = self.direct.iter().map(with_port(DNS_PORT)).filter(is_open);
+        let advertised: BTreeSet<SocketAddr> = redirected.iter().map(with_port(DNS_PORT)).chain(bound_directly).collect();
         server.set_aliases(advertised.clone());
         errors.retain(|it| !advertised.iter().any(|at| at.ip() == it.address().ip()));
-        (DnsAddresses { asked: advertised, sockets }, errors)
+        (DnsAddresses { advertised, sockets }, errors)
     }
 
     fn sockets(&self, bridges: &BTreeSet<Ipv4Addr>) -> BTreeSet<SocketAddr> {
-        let own = bridges.iter().map(at(self.port));
-        own.chain(self.direct.iter().map(at(DNS))).collect()
+        let own = bridges.iter().map(with_port(self.port));
+        own.chain(self.direct.iter().map(with_port(DNS_PORT))).collect()
     }
 
     /// Redirects port 53 on these addresses to the listen port. Returns the addresses for which
@@ -78,7 +78,7 @@ impl DnsListener {
             [Protocol::Udp, Protocol::Tcp].map(|protocol| Redirect {
                 to,
                 protocol,
-                port: DNS,
+                port: DNS_PORT,
                 served: target_port,
             })
         };
@@ -86,14 +86,14 @@ impl DnsListener {
             Ok(()) => to.clone(),
             // The caller falls back to binding port 53 directly.
             Err(error) => {
-                tracing::debug!(%error, "port {DNS} cannot be redirected");
+                tracing::debug!(%error, "port {DNS_PORT} cannot be redirected");
                 BTreeSet::new()
             }
         }
     }
 }
 
-fn at(port: u16) -> impl Fn(&Ipv4Addr) -> SocketAddr {
+fn with_port(port: u16) -> impl Fn(&Ipv4Addr) -> SocketAddr {
     move |address| SocketAddr::from((*address, port))
 }
 
@@ -103,7 +103,7 @@ fn redirectable(
     port: u16,
     open: &BTreeSet<SocketAddr>,
 ) -> BTreeSet<Ipv4Addr> {
-    let is_open = |it: &&Ipv4Addr| port != DNS && open.contains(&at(port)(it));
+    let is_open = |it: &&Ipv4Addr| port != DNS_PORT && open.contains(&with_port(port)(it));
     bridges.iter().filter(is_open).copied().collect()
 }
 
@@ -114,9 +114,9 @@ mod tests {
     #[test]
     fn only_to_a_port_that_is_listened_on_is_redirected() {
         let bridges = [Ipv4Addr::new(172, 17, 0, 1), Ipv4Addr::new(172, 18, 0, 1)];
-        let open = at(10_053)(&bridges[0]);
+        let open = with_port(10_053)(&bridges[0]);
         let found = |port| redirectable(&bridges.into(), port, &[open].into());
         assert_eq!(found(10_053), [bridges[0]].into());
-        assert!(found(DNS).is_empty() && found(10_054).is_empty());
+        assert!(found(DNS_PORT).is_empty() && found(10_054).is_empty());
     }
 }

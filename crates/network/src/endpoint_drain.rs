@@ -13,35 +13,35 @@ use smr_peer::Peers;
 use crate::{AppliedRevisions, overlay::error_chain};
 
 /// The maximum time that a stop waits for other nodes.
-const PATIENCE: Duration = Duration::from_millis(1000);
+const PEER_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The maximum time that a stop waits for requests in progress.
-const LONGEST_REQUEST: Duration = Duration::from_secs(5);
+const IDLE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval; the kernel sends no notification when a connection becomes idle.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The implementation of `smr_agent::DrainBarrier`, which queries the other nodes.
 pub(crate) struct DrainBarrier {
     pub(crate) control: Control,
     pub(crate) peers: Peers,
-    pub(crate) answered: AppliedRevisions,
+    pub(crate) applied: AppliedRevisions,
 }
 
 #[async_trait::async_trait]
 impl smr_agent::DrainBarrier for DrainBarrier {
     async fn drained(&self, withdrawn: Withdrawn) {
         let Withdrawn { replica, addresses, sequence, revision } = withdrawn;
-        self.answered.wait_for_local(number).await;
-        self.others_reached(revision).await;
+        self.applied.wait_for_local(number).await;
+        self.wait_for_peers(revision).await;
         // Only clients of a virtual address reconnect to another replica automatically.
-        if self.answered.led.borrow().contains(&(replica.group, replica.name)) {
-            let _ = tokio::time::timeout(LONGEST_REQUEST, quiet(&addresses)).await;
+        if self.applied.routed_objects.borrow().contains(&(replica.group, replica.name)) {
+            let _ = tokio::time::timeout(IDLE_WAIT_TIMEOUT, wait_until_idle(&addresses)).await;
         }
     }
 }
 
 /// Waits until all connections to these addresses have been idle for a second.
-async fn quiet(addresses: &[IpAddr]) {
-    let mut ticker = tokio::time::interval(LOOK);
+async fn wait_until_idle(addresses: &[IpAddr]) {
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticker.tick().await;
         match has_busy_connections(addresses) {
@@ -57,9 +57,9 @@ async fn quiet(addresses: &[IpAddr]) {
 
 impl DrainBarrier {
     /// Waits until the other nodes have applied this revision.
-    async fn others_reached(&self, revision: Option<u64>) {
+    async fn wait_for_peers(&self, revision: Option<u64>) {
         let Some(revision) = revision.filter(|revision| *revision > 0) else { return };
-        let others = match self.others() {
+        let others = match self.live_peers() {
             Ok(others) => others,
             Err(error) => {
                 tracing::warn!(%error, "cannot check with the other nodes before stopping a container");
@@ -76,11 +76,11 @@ impl DrainBarrier {
                 Err(error) => tracing::debug!(node, %error, "cannot check with a node before stopping a container"),
             }
         });
-        let _ = tokio::time::timeout(PATIENCE, join_all(requests)).await;
+        let _ = tokio::time::timeout(PEER_TIMEOUT, join_all(requests)).await;
     }
 
     /// Returns the other members that are not down.
-    fn others(&self) -> Result<Vec<u64>, smr_control::Error> {
+    fn live_peers(&self) -> Result<Vec<u64>, smr_control::Error> {
         let health = self.control.node_health()?;
         let members = self.control.members()?.into_iter().map(|member| member.id);
         let up = |id: &u64| health.get(id).is_none_or(|health| health.state == Health::Ready);

@@ -17,7 +17,7 @@ use crate::NetworkContext;
 /// Port at which containers expect etcd.
 pub(crate) const PORT: u16 = 2379;
 /// The delay before retrying addresses that could not be bound.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Serves until the node stops. In a container with its own network, also serves the restricted
 /// view on the container's addresses, so that a published port reaches it.
@@ -55,7 +55,7 @@ pub(crate) async fn run(
             }
             match Etcd::start(options(&context, address, full)).await {
                 Ok(etcd) => drop(running.insert(address, etcd)),
-                Err(error) => problems.push(explained(&error)),
+                Err(error) => problems.push(error_chain(&error)),
             }
         }
         let needs_retry = !problems.is_empty();
@@ -64,7 +64,7 @@ pub(crate) async fn run(
         tokio::select! {
             () = stop.cancelled() => break,
             Ok(()) = networks.changed() => {}
-            () = tokio::time::sleep(RETRY), if needs_retry => {}
+            () = tokio::time::sleep(RETRY_DELAY), if needs_retry => {}
         }
     }
     context.shared.set_etcd(Vec::new());
@@ -73,7 +73,7 @@ pub(crate) async fn run(
     }
 }
 
-fn explained(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

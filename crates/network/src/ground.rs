@@ -22,8 +22,8 @@ use crate::{
 };
 
 /// The polling interval: the host's addresses and name servers can change without notification.
-const LOOK: Duration = Duration::from_mins(1);
-const RETRY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The host's addresses, routes and name servers.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ struct HostFacts {
 }
 
 impl HostFacts {
-    async fn look(host: &HostNet) -> Result<Self, HostError> {
+    async fn read(host: &HostNet) -> Result<Self, HostError> {
         let resolvers = host_resolver().upstreams.into_iter().map(|server| server.ip());
         let resolvers = resolvers.filter(|it| !it.is_loopback()).collect();
         Ok(Self { addresses: host.addresses().await?, routes: host.routes().await?, resolvers })
@@ -55,7 +55,7 @@ impl HostFacts {
 
     /// Returns the addresses that must stay reachable, other than those of cluster nodes. Addresses
     /// of the interface `except` are omitted.
-    fn landmarks(&self, except: Option<&str>) -> Vec<EssentialAddress> {
+    fn essential_addresses(&self, except: Option<&str>) -> Vec<EssentialAddress> {
         let own = self.addresses.iter().filter(|(name, address)| {
             name != "lo" && Some(name.as_str()) != except && !address.is_loopback()
         });
@@ -121,7 +121,7 @@ pub(crate) async fn run(context: NetworkContext) {
     };
     loop {
         let resolver = bridge_sockets(&addresses.borrow_and_update());
-        let host = async { HostFacts::look(&HostNet::new(&context.config.overlay.interface)?).await };
+        let host = async { HostFacts::read(&HostNet::new(&context.config.overlay.interface)?).await };
         let host_facts = host.await.unwrap_or_else(|error| {
             tracing::debug!(error = %error_chain(&error), "cannot read the host's network configuration");
             HostFacts::default()
@@ -136,7 +136,7 @@ pub(crate) async fn run(context: NetworkContext) {
         let stored = context.control.put_host_reservations(&reservations).await;
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(if stored.is_ok() { LOOK } else { RETRY }) => {}
+            () = tokio::time::sleep(if stored.is_ok() { POLL_INTERVAL } else { RETRY_DELAY }) => {}
             Ok(_) = addresses.wait_for(|all| bridge_sockets(all) != resolver) => {}
         }
     }
@@ -158,12 +158,12 @@ pub(crate) struct HostAccess {
 impl smr_agent::Host for HostAccess {
     async fn range_conflict(&self, range: IpNet, except: Option<&str>) -> Option<String> {
         let mut landmarks = self.control.node_addresses().unwrap_or_default();
-        let read_facts = async { HostFacts::look(&HostNet::new(&self.config.overlay.interface)?).await };
+        let read_facts = async { HostFacts::read(&HostNet::new(&self.config.overlay.interface)?).await };
         let mut routes = Vec::new();
         match read_facts.await {
             Ok(facts) => {
                 let known: BTreeSet<IpAddr> = landmarks.iter().map(|it| it.address).collect();
-                let own = facts.landmarks(except).into_iter();
+                let own = facts.essential_addresses(except).into_iter();
                 landmarks.extend(own.filter(|it| !known.contains(&it.address)));
                 let others = facts
                     .routes
@@ -221,7 +221,7 @@ mod tests {
         let found = surroundings();
         assert_eq!(found.uplinks(), BTreeSet::from(["192.0.2.7".parse().unwrap()]));
         let texts = |besides| {
-            let landmarks = found.landmarks(besides).into_iter();
+            let landmarks = found.essential_addresses(besides).into_iter();
             landmarks.map(|it| it.address.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(texts(None), ["192.0.2.7", "172.18.0.1", "192.0.2.1", "198.51.100.53"]);

@@ -38,7 +38,7 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
     let follow = async {
         loop {
             let resolver = addresses.borrow_and_update().sockets.clone();
-            let all = asked(&context.config, &resolver, &networks.borrow_and_update());
+            let all = required_rules(&context.config, &resolver, &networks.borrow_and_update());
             wanted.send_if_modified(|current| {
                 let changed = *current != all;
                 *current = all;
@@ -63,7 +63,7 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
 }
 
 /// Returns the host ports that containers on these networks need, given the resolver's sockets.
-fn asked(config: &Config, resolver: &BTreeSet<SocketAddr>, networks: &Networks) -> Vec<Ingress> {
+fn required_rules(config: &Config, resolver: &BTreeSet<SocketAddr>, networks: &Networks) -> Vec<Ingress> {
     let etcd = (config.etcd.enabled && config.etcd.containers).then_some(etcd_api::PORT);
     let ports = |to: Ipv4Addr| {
         let own = resolver.iter().filter(move |it| it.ip() == IpAddr::V4(to)).map(SocketAddr::port);
@@ -101,7 +101,7 @@ mod tests {
         let resolver = ["172.18.0.1:10053", "172.19.0.1:10053"].map(|it| it.parse().unwrap());
         let told = |config: &Config, resolver: &[SocketAddr]| {
             let resolver = resolver.iter().copied().collect();
-            let all = asked(config, &resolver, &networks);
+            let all = required_rules(config, &resolver, &networks);
             all.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let names =

@@ -17,9 +17,9 @@ use smr_overlay::device::PrivateKey;
 use smr_pki::{PkiError, write_private};
 
 /// The file of the primary key.
-const FIRST: &str = "overlay.key";
+const KEY_FILE: &str = "overlay.key";
 /// The file of the next key.
-const SECOND: &str = "overlay.key.next";
+const NEXT_KEY_FILE: &str = "overlay.key.next";
 
 /// The keys and the directory that stores them.
 pub(crate) struct Keys {
@@ -30,18 +30,18 @@ pub(crate) struct Keys {
 struct Inner {
     first: PrivateKey,
     second: Option<PrivateKey>,
-    made: Timestamp,
+    created_at: Timestamp,
 }
 
 impl Keys {
     /// Loads the keys, generating the primary key on first start.
     pub(crate) fn load(dir: &Path) -> anyhow::Result<Self> {
-        let (first, second) = (dir.join(FIRST), dir.join(SECOND));
+        let (first, second) = (dir.join(KEY_FILE), dir.join(NEXT_KEY_FILE));
         let first = match read(&first)? {
             Some(key) => key,
             None => {
                 // A next key without a primary key is left over from a manual deletion.
-                forget(&second)?;
+                remove_if_exists(&second)?;
                 let key = PrivateKey::generate();
                 write(&first, &key)?;
                 key
@@ -49,7 +49,7 @@ impl Keys {
         };
         let second = match read(&second) {
             Ok(Some(key)) if key.public() == first.public() => {
-                forget(&second)?;
+                remove_if_exists(&second)?;
                 None
             }
             Ok(key) => key,
@@ -57,12 +57,12 @@ impl Keys {
             Err(error) if error.is::<PkiError>() => return Err(error),
             Err(error) => {
                 tracing::warn!("{error:#}; restarting the key rotation");
-                forget(&second)?;
+                remove_if_exists(&second)?;
                 None
             }
         };
-        let made = made(&dir.join(FIRST));
-        let inner = Mutex::new(Inner { first, second, made });
+        let made = modified_at(&dir.join(KEY_FILE));
+        let inner = Mutex::new(Inner { first, second, created_at: made });
         Ok(Self { dir: dir.to_owned(), inner })
     }
 
@@ -79,7 +79,7 @@ impl Keys {
 
     /// Returns when the primary key was created, according to its file.
     pub(crate) fn created_at(&self) -> Timestamp {
-        self.inner().made
+        self.inner().created_at
     }
 
     /// Returns the key that the device must send with and the other key it must accept, according
@@ -102,21 +102,21 @@ impl Keys {
     /// Generates the next key and persists it before returning.
     pub(crate) fn generate_next(&self) -> anyhow::Result<()> {
         let key = PrivateKey::generate();
-        write(&self.dir.join(SECOND), &key)?;
+        write(&self.dir.join(NEXT_KEY_FILE), &key)?;
         self.inner().second = Some(key);
         Ok(())
     }
 
     /// Replaces the primary key with the next key, destroying the old one.
     pub(crate) fn finish(&self) -> anyhow::Result<()> {
-        let (first, second) = (self.dir.join(FIRST), self.dir.join(SECOND));
+        let (first, second) = (self.dir.join(KEY_FILE), self.dir.join(NEXT_KEY_FILE));
         let failed = || format!("cannot replace `{}`", first.display());
         fs::rename(&second, &first).with_context(failed)?;
         {
             let mut inner = self.inner();
             if let Some(key) = inner.second.take() {
                 inner.first = key;
-                inner.made = made(&first);
+                inner.created_at = modified_at(&first);
             }
         }
         File::open(&self.dir).and_then(|dir| dir.sync_all()).with_context(failed)
@@ -143,7 +143,7 @@ fn write(file: &Path, key: &PrivateKey) -> anyhow::Result<()> {
         .with_context(|| format!("cannot write `{}`", file.display()))
 }
 
-fn forget(file: &Path) -> anyhow::Result<()> {
+fn remove_if_exists(file: &Path) -> anyhow::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("cannot remove `{}`", file.display()))
@@ -153,7 +153,7 @@ fn forget(file: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns a file's modification time, capped at the current time.
-fn made(file: &Path) -> Timestamp {
+fn modified_at(file: &Path) -> Timestamp {
     let now = Timestamp::now();
     let modified = fs::metadata(file).and_then(|metadata| metadata.modified());
     modified.ok().and_then(|at| Timestamp::try_from(at).ok()).map_or(now, |at| at.min(now))
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(Keys::load(dir.path()).unwrap().own(), OwnKeys { first, second: None });
         keys.generate_next().unwrap();
         let second = keys.own().second.unwrap();
-        for name in [FIRST, SECOND] {
+        for name in [KEY_FILE, NEXT_KEY_FILE] {
             let mode = fs::metadata(dir.path().join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
         }
@@ -187,14 +187,14 @@ mod tests {
         let alone = OwnKeys { first: second, second: None };
         assert_eq!(again.own(), alone);
         assert_eq!(Keys::load(dir.path()).unwrap().own(), alone);
-        assert!(!dir.path().join(SECOND).exists(), "nothing of the former key is left");
+        assert!(!dir.path().join(NEXT_KEY_FILE).exists(), "nothing of the former key is left");
     }
 
     #[test]
     fn a_key_that_cannot_be_read_now_is_not_thrown_away() {
         let dir = tempfile::tempdir().unwrap();
         drop(Keys::load(dir.path()).unwrap());
-        let second = dir.path().join(SECOND);
+        let second = dir.path().join(NEXT_KEY_FILE);
         std::os::unix::fs::symlink(&second, &second).unwrap();
         assert!(Keys::load(dir.path()).is_err());
         assert!(fs::symlink_metadata(second).is_ok());
@@ -203,17 +203,17 @@ mod tests {
     #[test]
     fn what_is_no_key_is_told_and_never_shown() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join(FIRST), "hunter2\n").unwrap();
+        fs::write(dir.path().join(KEY_FILE), "hunter2\n").unwrap();
         let told = Keys::load(dir.path()).err().unwrap().to_string();
         assert!(
             told.contains("does not contain a WireGuard key") && !told.contains("hunter2"),
             "{told}"
         );
-        fs::remove_file(dir.path().join(FIRST)).unwrap();
-        fs::write(dir.path().join(SECOND), "hunter2\n").unwrap();
+        fs::remove_file(dir.path().join(KEY_FILE)).unwrap();
+        fs::write(dir.path().join(NEXT_KEY_FILE), "hunter2\n").unwrap();
         let keys = Keys::load(dir.path()).unwrap();
         assert_eq!(keys.own().second, None);
-        fs::write(dir.path().join(SECOND), "hunter2\n").unwrap();
+        fs::write(dir.path().join(NEXT_KEY_FILE), "hunter2\n").unwrap();
         assert_eq!(Keys::load(dir.path()).unwrap().own(), keys.own(), "the first one stays");
     }
 }

@@ -35,11 +35,11 @@ pub(crate) struct NodeSubnet {
 const SUBNET_FILE: &str = "overlay.subnet";
 
 /// An unassigned address from the documentation range.
-const DOCUMENTATION: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
+const DOCUMENTATION_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 
 /// Fallback ranges for a new network if the host already uses the default range, as with some
 /// providers.
-const OTHERS: [Ipv4Net; 4] = [
+const FALLBACK_RANGES: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 66, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(10, 142, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 29, 0, 0), 16),
@@ -47,7 +47,7 @@ const OTHERS: [Ipv4Net; 4] = [
 ];
 
 /// Returns the network configuration that this node's settings specify, with this range.
-fn wanted(config: &Config, range: Ipv4Net) -> NetworkConfig {
+fn configured_network(config: &Config, range: Ipv4Net) -> NetworkConfig {
     let overlay = &config.overlay;
     let backend = backend::for_kind(overlay.backend);
     let mut network = NetworkConfig::new(range, overlay.subnet_len, backend.kind());
@@ -63,7 +63,7 @@ pub(crate) async fn acquire_at_startup(
     keys: &Keys,
 ) -> anyhow::Result<NodeSubnet> {
     let usable_range = async || match host {
-        Some(host) => range(config, control, host).await,
+        Some(host) => choose_range(config, control, host).await,
         None => Ok(config.overlay.cidr),
     };
     let range = usable_range().await?;
@@ -104,7 +104,7 @@ async fn resume(
     if state.leases.get(&subnet) != Some(&lease) || !network.network.contains(&subnet.v4) {
         return Ok(None);
     }
-    Ok(Some(NodeSubnet { network, subnet, public, mtu: mtu_of(config, host, public).await }))
+    Ok(Some(NodeSubnet { network, subnet, public, mtu: overlay_mtu(config, host, public).await }))
 }
 
 /// Leases the subnet. If the network does not exist yet, creates it with this range.
@@ -115,7 +115,7 @@ pub(crate) async fn acquire(
     keys: &Keys,
     range: Ipv4Net,
 ) -> anyhow::Result<NodeSubnet> {
-    let network = control.init_network(&wanted(config, range)).await?;
+    let network = control.init_network(&configured_network(config, range)).await?;
     check_settings(config, &network)?;
     let public = public_address(config, host).await?;
     let lease = own_lease(config, control, keys, &network, public)?;
@@ -127,12 +127,12 @@ pub(crate) async fn acquire(
             .with_context(|| format!("cannot write `{}`", file.display()))?;
         tracing::info!(%subnet, "this node leased subnet `{}`", subnet.v4);
     }
-    Ok(NodeSubnet { network, subnet, public, mtu: mtu_of(config, host, public).await })
+    Ok(NodeSubnet { network, subnet, public, mtu: overlay_mtu(config, host, public).await })
 }
 
 /// Fails if this node's settings contradict the cluster's network.
 fn check_settings(config: &Config, network: &NetworkConfig) -> anyhow::Result<()> {
-    let wanted = wanted(config, network.network);
+    let wanted = configured_network(config, network.network);
     let differs = (config.overlay.is_cidr_set && network.network != config.overlay.cidr)
         || (config.overlay.is_subnet_len_set && network.subnet_len() != wanted.subnet_len())
         || network.backend.family() != wanted.backend.family();
@@ -173,7 +173,7 @@ fn remembered_subnet(config: &Config) -> Option<SubnetKey> {
 
 /// Publishes this node's subnet and range to the status and the agent.
 pub(crate) fn publish_subnet(context: &NetworkContext, node_subnet: &NodeSubnet) {
-    context.shared.set_place(node_subnet.clone());
+    context.shared.set_node_subnet(node_subnet.clone());
     let cluster = ClusterNetwork::Configured {
         subnet: node_subnet.subnet.v4.to_string(),
         bridge: context.config.overlay.bridge(),
@@ -191,7 +191,7 @@ pub(crate) fn publish_subnet(context: &NetworkContext, node_subnet: &NodeSubnet)
 
 /// Returns the network's range: the cluster's, else the configured one, else the first free
 /// fallback. Fails if it conflicts with the host.
-async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Result<Ipv4Net> {
+async fn choose_range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Result<Ipv4Net> {
     let known = control.network()?.config.map(|config| config.network);
     let range = known.unwrap_or(config.overlay.cidr);
     let Ok(mut routes) = host.routes().await else { return Ok(range) };
@@ -200,7 +200,7 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
     routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
     let bridge = config.overlay.bridge();
     let interfaces = routes.iter().filter_map(|route| route.interface.as_deref());
-    let isolated = networks::ours(&config.overlay.interface, interfaces);
+    let isolated = networks::isolated_bridges(&config.overlay.interface, interfaces);
     let own_interfaces: Vec<&str> =
         isolated.chain([config.overlay.interface.as_str(), bridge.as_str()]).collect();
     let blocking = |range: Ipv4Net| {
@@ -213,7 +213,7 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
         return Ok(range);
     }
     let may_choose = known.is_none() && !config.overlay.is_cidr_set;
-    match OTHERS.into_iter().find(|other| may_choose && blocking(*other).is_empty()) {
+    match FALLBACK_RANGES.into_iter().find(|other| may_choose && blocking(*other).is_empty()) {
         Some(other) => {
             tracing::warn!("using `{other}` as the network range because {}", found.join("; "));
             Ok(other)
@@ -222,7 +222,7 @@ async fn range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Re
     }
 }
 
-async fn mtu_of(config: &Config, host: Option<&HostNet>, public: IpAddr) -> u16 {
+async fn overlay_mtu(config: &Config, host: Option<&HostNet>, public: IpAddr) -> u16 {
     const ETHERNET: u32 = 1500;
     if let Some(mtu) = config.overlay.mtu {
         return mtu;
@@ -269,7 +269,7 @@ async fn public_address(config: &Config, host: Option<&HostNet>) -> anyhow::Resu
         return Ok(ip);
     }
     // A standalone node: use the source address for outgoing traffic.
-    let targets = [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(DOCUMENTATION)];
+    let targets = [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(DOCUMENTATION_V6)];
     for target in targets {
         let Some(host) = host else { break };
         if let Ok(Some(uplink)) = host.uplink(target).await {

@@ -59,5 +59,5 @@ pub use network::Network;
 pub(crate) use network::NetworkContext;
 pub use own_network::has_own_network;
 pub use purge::{purge_network, remove_rules};
-pub use runtime::OtherNodes;
+pub use runtime::NodeClientFactory;
 pub use status::NetworkShared;

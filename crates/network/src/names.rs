@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::{
     AppliedRevisions, NetworkContext,
-    askers::askers,
+    askers::clients_by_address,
     dns_listener::DnsListener,
     zone_diff::{Diff, ZoneDiff, ZoneSettings},
 };
@@ -26,19 +26,19 @@ use crate::{
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The upstream configuration of systemd-resolved. With resolved, `/etc/resolv.conf` lists only a
 /// loopback address, which containers cannot reach.
-const BEHIND_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+const RESOLVED_UPSTREAMS_CONF: &str = "/run/systemd/resolve/resolv.conf";
 /// The interval for retrying after a failure and for rereading the files.
-const RETRY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The DNS component.
 pub(crate) struct DnsService {
-    pub(crate) part: NetworkContext,
-    pub(crate) own: watch::Receiver<Arc<LocalEndpoints>>,
+    pub(crate) context: NetworkContext,
+    pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
     pub(crate) networks: watch::Receiver<Networks>,
-    pub(crate) answered: AppliedRevisions,
+    pub(crate) applied: AppliedRevisions,
     /// The clients that get answers for cluster names only.
-    pub(crate) referred: HashSet<IpAddr>,
+    pub(crate) cluster_only: HashSet<IpAddr>,
     /// The virtual addresses that are currently routed to replicas.
-    pub(crate) led: watch::Receiver<Arc<BTreeSet<Ipv4Addr>>>,
+    pub(crate) routed: watch::Receiver<Arc<BTreeSet<Ipv4Addr>>>,
     /// The containers last given to the server for identifying clients.
     pub(crate) containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
     pub(crate) diff: ZoneDiff,
@@ -53,28 +53,28 @@ impl DnsService {
         let server = match self.start() {
             Ok(server) => Arc::new(server),
             Err(error) => {
-                self.part.shared.set_problems("dns", vec![error]);
-                self.part.shared.facts.send_modify(|facts| facts.resolver_pending = false);
-                self.answered.names.ended();
+                self.context.shared.set_problems("dns", vec![error]);
+                self.context.shared.facts.send_modify(|facts| facts.resolver_pending = false);
+                self.applied.dns.set_stopped();
                 return;
             }
         };
-        self.part.shared.set_server(Some(Arc::clone(&server)));
-        let stop = self.part.stop.clone();
+        self.context.shared.set_dns_server(Some(Arc::clone(&server)));
+        let stop = self.context.stop.clone();
         tokio::select! {
             () = stop.cancelled() => {}
-            () = self.answer(&server) => {}
+            () = self.serve(&server) => {}
         }
-        self.part.shared.set_server(None);
+        self.context.shared.set_dns_server(None);
         // Release callers that are waiting for DNS to catch up.
-        self.answered.names.ended();
+        self.applied.dns.set_stopped();
         if let Some(server) = Arc::into_inner(server) {
             server.stop().await;
         }
     }
 
     fn start(&self) -> Result<Server, String> {
-        let dns = &self.part.config.dns;
+        let dns = &self.context.config.dns;
         let zone = Zone::unready(&dns.domain).map_err(|error| error.to_string())?;
         let mut options = Options::new(zone);
         let bytes = usize::try_from(dns.cache_size).unwrap_or(usize::MAX);
@@ -82,20 +82,20 @@ impl DnsService {
         Server::start(options).map_err(|error| error.to_string())
     }
 
-    async fn answer(&mut self, server: &Server) {
+    async fn serve(&mut self, server: &Server) {
         let mut host = HostResolver::default();
         let mut addresses = own_addresses().await;
-        let mut ticker = tokio::time::interval(RETRY);
-        let mut endpoints = Endpoints::new(self.part.control.node_id());
-        let mut changes = Reflector::for_cache::<Endpoints>(self.part.control.store());
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
+        let mut endpoints = Endpoints::new(self.context.control.node_id());
+        let mut changes = Reflector::for_cache::<Endpoints>(self.context.control.store());
         // Load the full state before answering for the zone.
         changes.update(&mut endpoints).await;
         self.publish(server, &mut endpoints, &host);
         loop {
             tokio::select! {
                 () = changes.update(&mut endpoints) => {}
-                Ok(()) = self.own.changed() => {}
-                Ok(()) = self.led.changed() => {}
+                Ok(()) = self.local.changed() => {}
+                Ok(()) = self.routed.changed() => {}
                 Ok(()) = self.networks.changed() => self.listen(server, &host, &addresses),
                 Ok(()) = self.published.changed() => self.listen(server, &host, &addresses),
                 _ = ticker.tick() => {
@@ -118,7 +118,7 @@ impl DnsService {
     }
 
     fn upstreams(&self, host: &HostResolver) -> Vec<SocketAddr> {
-        match self.part.config.dns.upstreams.as_slice() {
+        match self.context.config.dns.upstreams.as_slice() {
             [] => host.upstreams.clone(),
             configured => configured.to_vec(),
         }
@@ -127,18 +127,18 @@ impl DnsService {
     /// Updates the served zone from `endpoints`.
     fn publish(&mut self, server: &Server, endpoints: &mut Endpoints, host: &HostResolver) {
         // The network may be set up after DNS, and its range may change.
-        let subnet = self.part.shared.place();
-        let cidr = subnet.map_or(self.part.config.overlay.cidr, |it| it.network.network);
+        let subnet = self.context.shared.node_subnet();
+        let cidr = subnet.map_or(self.context.config.overlay.cidr, |it| it.network.network);
         endpoints.add_range(cidr.into());
-        let local = Arc::clone(&self.own.borrow_and_update());
+        let local = Arc::clone(&self.local.borrow_and_update());
         let settings = ZoneSettings {
-            domain: self.part.config.dns.domain.clone(),
+            domain: self.context.config.dns.domain.clone(),
             suffixes: host.search.clone(),
-            here: server.listening().iter().map(SocketAddr::ip).collect(),
-            led: Arc::clone(&self.led.borrow_and_update()),
+            listen_addresses: server.listening().iter().map(SocketAddr::ip).collect(),
+            routed: Arc::clone(&self.routed.borrow_and_update()),
         };
         match self.diff.next(endpoints, &local, &settings) {
-            Ok(Diff::Whole(zone)) => server.set_zone(*zone),
+            Ok(Diff::Full(zone)) => server.set_zone(*zone),
             Ok(Diff::Parts(parts, revision)) => server.change_zone(|zone| {
                 for (key, part) in parts {
                     zone.replace_part(&key, part);
@@ -146,19 +146,19 @@ impl DnsService {
                 zone.set_revision(revision);
             }),
             Err(error) => {
-                self.part.shared.set_problems("names", vec![error.to_string()]);
+                self.context.shared.set_problems("names", vec![error.to_string()]);
             }
         }
         if self.containers != local.containers {
-            server.set_clients(askers(&local));
+            server.set_clients(clients_by_address(&local));
             self.containers.clone_from(&local.containers);
         }
         let cluster_only = endpoints.addresses_with_own_dns();
-        if cluster_only != self.referred {
+        if cluster_only != self.cluster_only {
             server.set_cluster_only_clients(cluster_only.clone());
-            self.referred = cluster_only;
+            self.cluster_only = cluster_only;
         }
-        self.answered.names.reached(local.version, endpoints.revision());
+        self.applied.dns.set_applied(local.version, endpoints.revision());
     }
 
     /// Listens on the existing bridges and publishes the resolver settings for containers.
@@ -181,30 +181,30 @@ impl DnsService {
         allowed.extend(addresses.iter().copied().map(IpNet::from));
         server.allow(&allowed);
         let port =
-            crate::own_ports::dns_port(&self.part.config.dns, &self.published.borrow_and_update());
+            crate::own_ports::dns_port(&self.context.config.dns, &self.published.borrow_and_update());
         let (addresses, errors) =
             self.listener.listen(server, &bridges.keys().copied().collect(), port);
         let failed: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        self.part.shared.set_problems("dns", failed);
+        self.context.shared.set_problems("dns", failed);
         let listens =
-            addresses.asked.iter().map(SocketAddr::ip).filter_map(|address| match address {
+            addresses.advertised.iter().map(SocketAddr::ip).filter_map(|address| match address {
                 IpAddr::V4(bridge) => Some((bridges.get(&bridge)?.clone(), address)),
                 IpAddr::V6(_) => None,
             });
         let listens: BTreeMap<String, IpAddr> = listens.collect();
         let resolver = (!listens.is_empty()).then(|| Resolver {
             listen_addresses: listens,
-            domain: self.part.config.dns.domain.clone(),
+            domain: self.context.config.dns.domain.clone(),
             search: host.search.clone(),
-            fallback: reachable(host, || resolver_of(BEHIND_RESOLVED)),
+            fallback: reachable_resolvers(host, || read_resolv_conf(RESOLVED_UPSTREAMS_CONF)),
         });
-        self.part.shared.facts.send_if_modified(|facts| {
+        self.context.shared.facts.send_if_modified(|facts| {
             let changed = facts.resolver_pending || facts.resolver != resolver;
             facts.resolver_pending = false;
             facts.resolver = resolver;
             changed
         });
-        self.part.shared.set_dns_addresses(addresses);
+        self.context.shared.set_dns_addresses(addresses);
     }
 }
 
@@ -220,16 +220,16 @@ async fn own_addresses() -> Vec<IpAddr> {
 }
 
 pub(crate) fn host_resolver() -> HostResolver {
-    resolver_of(RESOLV_CONF)
+    read_resolv_conf(RESOLV_CONF)
 }
 
-fn resolver_of(path: &str) -> HostResolver {
+fn read_resolv_conf(path: &str) -> HostResolver {
     HostResolver::parse(&std::fs::read_to_string(path).unwrap_or_default())
 }
 
 /// Returns the host's resolvers that containers can reach, or else the upstreams of its loopback
 /// resolver.
-fn reachable(host: &HostResolver, upstream_conf: impl FnOnce() -> HostResolver) -> Vec<IpAddr> {
+fn reachable_resolvers(host: &HostResolver, upstream_conf: impl FnOnce() -> HostResolver) -> Vec<IpAddr> {
     let non_loopback = |resolver: &HostResolver| -> Vec<IpAddr> {
         let all = resolver.upstreams.iter().map(SocketAddr::ip);
         all.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).collect()
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn containers_get_resolvers_that_they_reach() {
         let behind = || HostResolver::parse("nameserver 192.0.2.53");
-        let told = |text: &str| reachable(&HostResolver::parse(text), behind);
+        let told = |text: &str| reachable_resolvers(&HostResolver::parse(text), behind);
         assert_eq!(told("nameserver 198.51.100.1"), [IpAddr::from([198, 51, 100, 1])]);
         assert_eq!(told("nameserver 127.0.0.53"), [IpAddr::from([192, 0, 2, 53])]);
     }

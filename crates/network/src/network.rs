@@ -13,9 +13,9 @@ use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    AppliedRevisions, NetworkShared, OtherNodes, container_routes, dns_listener,
+    AppliedRevisions, NetworkShared, NodeClientFactory, container_routes, dns_listener,
     endpoint_drain::DrainBarrier, etcd_api, ground, ingress, names, networks, overlay,
-    own_network::REMEDY, runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
+    own_network::NO_HOST_NETWORK_MESSAGE, runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
 };
 
 /// The network components of a node.
@@ -24,7 +24,7 @@ pub struct Network {
     control: Control,
     peers: Peers,
     shared: Arc<NetworkShared>,
-    answered: AppliedRevisions,
+    applied: AppliedRevisions,
     /// Whether this process is outside the host's network namespace.
     has_own_network: bool,
     tasks: Vec<JoinHandle<()>>,
@@ -44,7 +44,7 @@ impl Network {
     ) -> Self {
         let has_dns = config.dns.enabled && !has_own_network;
         let cluster = if has_own_network && config.overlay.enabled {
-            ClusterNetwork::Missing(REMEDY.to_owned())
+            ClusterNetwork::Missing(NO_HOST_NETWORK_MESSAGE.to_owned())
         } else if config.overlay.enabled {
             ClusterNetwork::Missing("this node has no subnet yet".to_owned())
         } else {
@@ -59,7 +59,7 @@ impl Network {
             control: control.clone(),
             peers: peers.clone(),
             shared: Arc::new(NetworkShared::new(initial)),
-            answered: applied,
+            applied,
             has_own_network,
             tasks: Vec::new(),
             stop: CancellationToken::new(),
@@ -77,13 +77,13 @@ impl Network {
         Arc::new(DrainBarrier {
             control: self.control.clone(),
             peers: self.peers.clone(),
-            answered: self.answered.clone(),
+            applied: self.applied.clone(),
         })
     }
 
     /// Returns the handle that adds routes inside containers.
-    pub fn interior(&self) -> Arc<dyn smr_agent::RouteInstaller> {
-        Arc::new(container_routes::Interior { shared: Arc::clone(&self.shared) })
+    pub fn route_installer(&self) -> Arc<dyn smr_agent::RouteInstaller> {
+        Arc::new(container_routes::ContainerRouteInstaller { shared: Arc::clone(&self.shared) })
     }
 
     /// Returns the handle that checks ranges against the host and restores deleted bridges.
@@ -96,13 +96,13 @@ impl Network {
     }
 
     /// Returns the implementation of the network API for the frontends.
-    pub fn control(&self, agent: &Agent, others: OtherNodes) -> Arc<dyn NetworkControl> {
+    pub fn control(&self, agent: &Agent, others: NodeClientFactory) -> Arc<dyn NetworkControl> {
         Arc::new(NodeNetworkControl {
             config: self.config.clone(),
             control: self.control.clone(),
             shared: Arc::clone(&self.shared),
             local: agent.local_endpoints(),
-            others,
+            node_client: others,
         })
     }
 
@@ -120,7 +120,7 @@ impl Network {
             stop: self.stop.clone(),
         };
         if self.has_own_network {
-            self.shared.set_problems("container", vec![REMEDY.to_owned()]);
+            self.shared.set_problems("container", vec![NO_HOST_NETWORK_MESSAGE.to_owned()]);
             if self.config.etcd.enabled {
                 self.tasks.push(tokio::spawn(etcd_api::run(context, agent.networks(), true)));
             }
@@ -128,16 +128,16 @@ impl Network {
         }
         self.tasks.push(tokio::spawn(ground::run(context.clone())));
         let services = services::Services {
-            part: context.clone(),
-            own: agent.local_endpoints(),
+            context: context.clone(),
+            local: agent.local_endpoints(),
             networks: agent.networks(),
-            answered: self.answered.clone(),
+            applied: self.applied.clone(),
         };
         self.tasks.push(tokio::spawn(services.run()));
         if self.config.overlay.enabled {
             self.tasks.push(tokio::spawn(overlay::run(context.clone(), agent.published_ports())));
             let isolated = networks::IsolatedNetworks {
-                part: context.clone(),
+                context: context.clone(),
                 asked: agent.needed_networks(),
                 there: agent.networks(),
                 missing: BTreeMap::new(),
@@ -146,12 +146,12 @@ impl Network {
         }
         if self.config.dns.enabled {
             let names = names::DnsService {
-                part: context.clone(),
-                own: agent.local_endpoints(),
+                context: context.clone(),
+                local: agent.local_endpoints(),
                 networks: agent.networks(),
-                answered: self.answered.clone(),
-                referred: HashSet::new(),
-                led: self.shared.routed_addresses(),
+                applied: self.applied.clone(),
+                cluster_only: HashSet::new(),
+                routed: self.shared.routed_addresses(),
                 containers: BTreeMap::new(),
                 diff: ZoneDiff::default(),
                 published: agent.published_ports(),

@@ -25,13 +25,13 @@ use tokio::sync::watch;
 use crate::{NetworkContext, lease::NodeSubnet, status::NetworkShared};
 
 /// The retry delay after a failure.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The key prefix of all leases and the configuration.
-const NETWORK: &str = "/coreos.com/network/";
+const NETWORK_PREFIX: &str = "/coreos.com/network/";
 
 /// The component that leases subnets for isolated networks.
 pub(crate) struct IsolatedNetworks {
-    pub(crate) part: NetworkContext,
+    pub(crate) context: NetworkContext,
     /// The names of the networks that local replicas need.
     pub(crate) asked: watch::Receiver<BTreeSet<String>>,
     /// The engine's networks.
@@ -54,7 +54,7 @@ struct LeaseDiff {
 impl IsolatedNetworks {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
-        let stop = self.part.stop.clone();
+        let stop = self.context.stop.clone();
         tokio::select! {
             () = stop.cancelled() => {}
             () = self.follow() => {}
@@ -62,10 +62,10 @@ impl IsolatedNetworks {
     }
 
     async fn follow(&mut self) {
-        let mut facts = self.part.shared.facts.subscribe();
+        let mut facts = self.context.shared.facts.subscribe();
         let services = keyspace::SERVICE_ADDRESSES.to_owned();
-        let ranges = [NETWORK.to_owned(), network_objects(), services];
-        let store = self.part.control.store();
+        let ranges = [NETWORK_PREFIX.to_owned(), network_objects(), services];
+        let store = self.context.control.store();
         let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
         let mut needs_retry = false;
         loop {
@@ -74,7 +74,7 @@ impl IsolatedNetworks {
                 Ok(()) = self.asked.changed() => {}
                 Ok(()) = self.there.changed() => {}
                 Ok(()) = facts.changed() => {}
-                () = tokio::time::sleep(RETRY), if needs_retry => {}
+                () = tokio::time::sleep(RETRY_DELAY), if needs_retry => {}
             }
             needs_retry = self.reconcile().await;
         }
@@ -82,8 +82,8 @@ impl IsolatedNetworks {
 
     /// Reconciles the leases and publishes the result. Returns whether a retry is needed.
     async fn reconcile(&mut self) -> bool {
-        let Some(node_subnet) = self.part.shared.place() else { return false };
-        let control = self.part.control.clone();
+        let Some(node_subnet) = self.context.shared.node_subnet() else { return false };
+        let control = self.context.control.clone();
         let me = control.node_id();
         if control.is_removed(me) {
             return false;
@@ -114,7 +114,7 @@ impl IsolatedNetworks {
                 Err(error) => {
                     needs_retry = true;
                     held.extend(
-                        previous.filter(|it| is_mine(me, &state, it)).map(|it| (name.clone(), it)),
+                        previous.filter(|it| is_own_lease(me, &state, it)).map(|it| (name.clone(), it)),
                     );
                     self.missing.insert(name, super::overlay::error_chain(&error));
                 }
@@ -134,7 +134,7 @@ impl IsolatedNetworks {
     }
 
     fn service_blocks(&self, state: &NetworkState) -> BTreeSet<(String, IpNet)> {
-        let services = self.part.control.service_addresses().unwrap_or_default();
+        let services = self.context.control.service_addresses().unwrap_or_default();
         state.config.as_ref().map(|config| blocks(config, &services)).unwrap_or_default()
     }
 
@@ -147,7 +147,7 @@ impl IsolatedNetworks {
         held: &BTreeMap<String, SubnetKey>,
     ) {
         let missing = &self.missing;
-        let interface = &self.part.config.overlay.interface;
+        let interface = &self.context.config.overlay.interface;
         let mut overlays: BTreeMap<String, ClusterNetwork> = missing
             .iter()
             .map(|(name, why)| (name.clone(), ClusterNetwork::Missing(why.clone())))
@@ -161,7 +161,7 @@ impl IsolatedNetworks {
             Some((name.clone(), network))
         }));
         let problems = missing.iter().map(|(name, why)| format!("network `{name}`: {why}")).collect();
-        self.part.shared.set_problems("networks", problems);
+        self.context.shared.set_problems("networks", problems);
         let subnets_by_name = |name: &String| {
             let subnets = subnets_of(&state.leases, Some(name)).into_iter().collect();
             (name.clone(), subnets)
@@ -173,7 +173,7 @@ impl IsolatedNetworks {
                 ranges.entry(network).or_default().insert(block);
             }
         }
-        self.part.shared.facts.send_if_modified(|facts| {
+        self.context.shared.facts.send_if_modified(|facts| {
             let cluster = facts.ranges.get(CLUSTER).cloned();
             ranges.extend(cluster.map(|range| (CLUSTER.to_owned(), range)));
             let changed = facts.overlays != overlays || facts.ranges != ranges;
@@ -197,7 +197,7 @@ fn blocks(
         .collect()
 }
 
-fn is_mine(me: u64, state: &NetworkState, subnet: &SubnetKey) -> bool {
+fn is_own_lease(me: u64, state: &NetworkState, subnet: &SubnetKey) -> bool {
     state.leases.get(subnet).and_then(Lease::node) == Some(me)
 }
 
@@ -264,7 +264,7 @@ pub(crate) fn bridges(
 }
 
 /// Filters the host's interface names to current or former bridges of isolated networks.
-pub(crate) fn ours<'a>(
+pub(crate) fn isolated_bridges<'a>(
     interface: &'a str,
     interfaces: impl Iterator<Item = &'a str>,
 ) -> impl Iterator<Item = &'a str> {
@@ -304,7 +304,7 @@ pub(crate) fn subnets(
 }
 
 /// The maximum number of objects listed in one message.
-const NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 /// Returns the virtual addresses of services, and messages for the services that have none.
 pub(crate) fn services(
@@ -326,11 +326,11 @@ pub(crate) fn services(
         }
     }
     let describe = |(why, objects): (String, Vec<String>)| {
-        let more = match objects.len().saturating_sub(NAMED) {
+        let more = match objects.len().saturating_sub(MAX_LISTED) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        let listed = objects[..objects.len().min(NAMED)].join(", ");
+        let listed = objects[..objects.len().min(MAX_LISTED)].join(", ");
         format!("no virtual IP for {listed}{more} (DNS returns replica addresses instead): {why}")
     };
     (found, by_problem.into_iter().map(describe).collect())
@@ -467,7 +467,7 @@ mod tests {
         };
         assert_eq!(bridges, [expected]);
         assert_eq!(
-            ours("smr0", ["eth0", "smr0-back", "br-smr0"].into_iter()).collect::<Vec<_>>(),
+            isolated_bridges("smr0", ["eth0", "smr0-back", "br-smr0"].into_iter()).collect::<Vec<_>>(),
             ["smr0-back"]
         );
     }

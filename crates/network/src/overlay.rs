@@ -32,25 +32,25 @@ use crate::{
 };
 
 /// The retry delay after a failure.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The debounce delay for link reports.
-const GATHER: Duration = Duration::from_millis(100);
+const REPORT_DEBOUNCE: Duration = Duration::from_millis(100);
 /// The polling interval for kernel WireGuard's peer counters.
-const LOOK: Duration = Duration::from_secs(5);
+const KERNEL_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The key prefix of the overlay's configuration and leases.
-pub(crate) const NETWORK: &str = "/coreos.com/network/";
+pub(crate) const NETWORK_PREFIX: &str = "/coreos.com/network/";
 
 /// Runs until the node stops.
 pub(crate) async fn run(context: NetworkContext, published: watch::Receiver<HostPorts>) {
     tokio::select! {
-        () = carry(&context, published) => {}
+        () = run_overlay(&context, published) => {}
         // Create the object even before there is a subnet, so that containers wait for it instead
         // of joining another network with that name.
-        () = keep_object(&context.control) => {}
+        () = maintain_cluster_object(&context.control) => {}
     }
 }
 
-async fn carry(configured: &NetworkContext, mut published: watch::Receiver<HostPorts>) {
+async fn run_overlay(configured: &NetworkContext, mut published: watch::Receiver<HostPorts>) {
     let stop = configured.stop.clone();
     loop {
         let choose_port =
@@ -59,17 +59,17 @@ async fn carry(configured: &NetworkContext, mut published: watch::Receiver<HostP
         let context = &with_port(configured, port);
         let mut mesh = tokio::select! {
             () = stop.cancelled() => return,
-            mesh = begin(context) => mesh,
+            mesh = start_mesh(context) => mesh,
         };
         // Without a device, retry periodically: the missing module or port can become available
         // without notification.
         let lacks_device =
-            mesh.carrier.is_none() && backend::for_kind(context.config.overlay.backend).is_encrypted();
+            mesh.tunnel.is_none() && backend::for_kind(context.config.overlay.backend).is_encrypted();
         let deleted = Arc::clone(&mesh.deleted);
         let is_stopped = tokio::select! {
             () = stop.cancelled() => true,
             () = mesh.follow() => true,
-            () = tokio::time::sleep(RETRY * 10), if lacks_device => false,
+            () = tokio::time::sleep(RETRY_DELAY * 10), if lacks_device => false,
             true = async { published.wait_for(|it| choose_port(it) != port).await.is_ok() } => false,
             () = deleted.notified() => {
                 let interface = &context.config.overlay.interface;
@@ -77,7 +77,7 @@ async fn carry(configured: &NetworkContext, mut published: watch::Receiver<HostP
                 false
             }
         };
-        mesh.end().await;
+        mesh.shutdown().await;
         if is_stopped {
             return;
         }
@@ -102,7 +102,7 @@ fn with_port(configured: &NetworkContext, port: u16) -> NetworkContext {
 }
 
 /// Leases the subnet and sets up as much of the overlay as the machine supports.
-async fn begin(context: &NetworkContext) -> Mesh {
+async fn start_mesh(context: &NetworkContext) -> Mesh {
     let overlay = &context.config.overlay;
     let host = match HostNet::new(&overlay.interface) {
         Ok(host) => Some(Arc::new(host)),
@@ -116,7 +116,7 @@ async fn begin(context: &NetworkContext) -> Mesh {
             Ok(keys) => break Arc::new(keys),
             Err(error) => context.shared.set_problems("key", vec![format!("{error:#}")]),
         }
-        tokio::time::sleep(RETRY * 10).await;
+        tokio::time::sleep(RETRY_DELAY * 10).await;
     };
     let node_subnet = loop {
         match lease::acquire_at_startup(&context.config, &context.control, host.as_deref(), &keys).await {
@@ -132,7 +132,7 @@ async fn begin(context: &NetworkContext) -> Mesh {
                 context.shared.set_problems("lease", vec![text]);
             }
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     };
     context.shared.set_problems("lease", Vec::new());
     context.shared.set_host(host.clone());
@@ -141,9 +141,9 @@ async fn begin(context: &NetworkContext) -> Mesh {
     let (key, other) = keys.device_keys(announced.as_ref());
     let backend = backend::for_kind(overlay.backend);
     let tunnel = backend.create_device(context, host.as_deref(), &node_subnet, &key).await;
-    backend::warn(overlay.backend);
+    backend::warn_if_unencrypted(overlay.backend);
     let events = match tunnel.as_deref() {
-        Some(TunnelDevice::Device(device)) => {
+        Some(TunnelDevice::Userspace(device)) => {
             device.keys(key, other);
             Some(device.events())
         }
@@ -154,7 +154,7 @@ async fn begin(context: &NetworkContext) -> Mesh {
         let (keys, tunnel) = (Arc::clone(&keys), tunnel.clone());
         tokio::spawn(Rotation::new(context.clone(), keys, tunnel, applied_rx).run())
     });
-    context.shared.set_carrier(tunnel.clone());
+    context.shared.set_tunnel(tunnel.clone());
     let (plans, plans_rx) = watch::channel(None);
     let deleted = Arc::new(Notify::new());
     let (on_deleted, has_device) = (Arc::clone(&deleted), tunnel.is_some());
@@ -170,7 +170,7 @@ async fn begin(context: &NetworkContext) -> Mesh {
             }
             let report = |outcome: Result<smr_overlay::host::Ensured, _>| {
                 if !backend.is_encrypted() {
-                    shared.set_carrier(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
+                    shared.set_tunnel(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
                 }
                 let problems = match outcome {
                     Ok(result) => {
@@ -194,37 +194,37 @@ async fn begin(context: &NetworkContext) -> Mesh {
         })
     });
     Mesh {
-        part: context.clone(),
-        place: node_subnet,
+        context: context.clone(),
+        node_subnet,
         keys,
         rotation,
         applied,
-        stand_ins: BTreeMap::new(),
-        is_unsettled: false,
+        secondary_keys: BTreeMap::new(),
+        needs_lease_retry: false,
         host,
-        carrier: tunnel,
+        tunnel,
         events,
         plans,
-        keeper: host_task,
+        host_task,
         deleted,
         report: LinkReport::default(),
         silent: BTreeSet::new(),
         roamed: BTreeMap::new(),
         down: BTreeSet::new(),
         plan: Plan::default(),
-        reported: false,
+        is_report_stored: false,
     }
 }
 
 /// Creates the object of the `cluster` network, and recreates it whenever it is deleted.
-async fn keep_object(control: &Control) {
+async fn maintain_cluster_object(control: &Control) {
     let key = keyspace::object(&smr_agent::cluster_network());
     let mut changes = Reflector::new(control.store(), [KeyRange::key(key)]);
     loop {
         changes.changed().await;
         while let Err(error) = control.ensure_cluster_network(CLUSTER_GROUP, CLUSTER).await {
             tracing::debug!(%error, "cannot create the `cluster` network object yet");
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -241,21 +241,21 @@ pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
 
 /// The state of the running overlay.
 struct Mesh {
-    part: NetworkContext,
-    place: NodeSubnet,
+    context: NetworkContext,
+    node_subnet: NodeSubnet,
     keys: Arc<Keys>,
     rotation: Option<JoinHandle<()>>,
     /// The revision last applied to the device.
     applied: watch::Sender<u64>,
     /// The second keys of nodes that are rotating, mapped to their current keys.
-    stand_ins: BTreeMap<PublicKey, PublicKey>,
+    secondary_keys: BTreeMap<PublicKey, PublicKey>,
     /// Whether the last attempt to retake the lease failed.
-    is_unsettled: bool,
+    needs_lease_retry: bool,
     host: Option<Arc<HostNet>>,
-    carrier: Option<Arc<TunnelDevice>>,
+    tunnel: Option<Arc<TunnelDevice>>,
     events: Option<broadcast::Receiver<Event>>,
     plans: watch::Sender<Option<HostPlan>>,
-    keeper: Option<JoinHandle<()>>,
+    host_task: Option<JoinHandle<()>>,
     /// Notified when another program deletes the device.
     deleted: Arc<Notify>,
     report: LinkReport,
@@ -266,16 +266,16 @@ struct Mesh {
     down: BTreeSet<u64>,
     plan: Plan,
     /// Whether `report` has been stored.
-    reported: bool,
+    is_report_stored: bool,
 }
 
 impl Mesh {
     async fn follow(&mut self) {
-        let mut ticker = tokio::time::interval(LOOK);
-        let is_kernel = matches!(self.carrier.as_deref(), Some(TunnelDevice::Kernel(_)));
+        let mut ticker = tokio::time::interval(KERNEL_POLL_INTERVAL);
+        let is_kernel = matches!(self.tunnel.as_deref(), Some(TunnelDevice::Kernel(_)));
         let objects = smr_control::network_objects();
-        let ranges = [NETWORK, smr_mesh::REPORTS_PREFIX, keyspace::HEALTH, objects.as_str()];
-        let store = self.part.control.store();
+        let ranges = [NETWORK_PREFIX, smr_mesh::REPORTS_PREFIX, keyspace::HEALTH, objects.as_str()];
+        let store = self.context.control.store();
         let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
         let mut storing: Option<BoxFuture<'static, Option<LinkReport>>> = None;
         loop {
@@ -297,14 +297,14 @@ impl Mesh {
                     if self.handle_event(event) {
                         self.update().await;
                     }
-                    self.look_at_port().await;
+                    self.diagnose_blocked_port().await;
                 }
-                () = tokio::time::sleep(RETRY), if self.is_unsettled => self.update().await,
+                () = tokio::time::sleep(RETRY_DELAY), if self.needs_lease_retry => self.update().await,
                 stored = stored => {
                     storing = None;
-                    self.reported = stored.as_ref() == Some(&self.report);
+                    self.is_report_stored = stored.as_ref() == Some(&self.report);
                 }
-                () = tokio::time::sleep(GATHER), if !self.reported && is_idle => {
+                () = tokio::time::sleep(REPORT_DEBOUNCE), if !self.is_report_stored && is_idle => {
                     storing = Some(self.store_link_report());
                 }
             }
@@ -315,14 +315,14 @@ impl Mesh {
     /// report. The local report is needed because a node that is partitioned from the leader cannot
     /// store it.
     async fn update(&mut self) {
-        self.follow_plan().await;
+        self.reconcile().await;
         if self.update_link_report() {
-            self.follow_plan().await;
+            self.reconcile().await;
         }
     }
 
-    async fn follow_plan(&mut self) {
-        let (state, health) = match (self.part.control.network(), self.part.control.node_health()) {
+    async fn reconcile(&mut self) {
+        let (state, health) = match (self.context.control.network(), self.context.control.node_health()) {
             (Ok(state), Ok(health)) => (state, health),
             (Err(error), _) | (_, Err(error)) => {
                 tracing::warn!(%error, "the overlay cannot read the cluster state");
@@ -334,9 +334,9 @@ impl Mesh {
             .filter(|(_, health)| health.state == Health::Down)
             .map(|(id, _)| *id)
             .collect();
-        self.keep_lease(&state).await;
-        let config = state.config.clone().unwrap_or_else(|| self.place.network.clone());
-        let me = self.part.control.node_id();
+        self.ensure_lease(&state).await;
+        let config = state.config.clone().unwrap_or_else(|| self.node_subnet.network.clone());
+        let me = self.context.control.node_id();
         let mut reports = state.reports.clone();
         if !self.report.unreachable.is_empty() {
             // Only add to the stored report. A link counts as restored once the keyspace says so,
@@ -357,17 +357,17 @@ impl Mesh {
         self.applied.send_replace(state.revision);
         let routes = config.networks();
         let mut bridges = vec![Bridge {
-            name: self.part.config.overlay.bridge(),
-            subnets: self.place.subnet.networks().collect(),
+            name: self.context.config.overlay.bridge(),
+            subnets: self.node_subnet.subnet.networks().collect(),
             ..Bridge::default()
         }];
-        let overlays = self.part.control.overlay_networks().unwrap_or_default();
-        let interface = &self.part.config.overlay.interface;
+        let overlays = self.context.control.overlay_networks().unwrap_or_default();
+        let interface = &self.context.config.overlay.interface;
         bridges.extend(networks::bridges(interface, me, &state, &overlays));
         let mut host_plan = HostPlan {
-            device: self.part.config.overlay.interface.clone(),
-            addresses: self.place.subnet.device_addresses(),
-            mtu: self.place.mtu,
+            device: self.context.config.overlay.interface.clone(),
+            addresses: self.node_subnet.subnet.device_addresses(),
+            mtu: self.node_subnet.mtu,
             routes: plan.routes.clone(),
             cidrs: routes,
             bridges,
@@ -376,19 +376,19 @@ impl Mesh {
             vxlan: None,
             gateways: Vec::new(),
         };
-        let backend = backend::for_kind(self.part.config.overlay.backend);
-        let routed = backend.adapt_plan(self.place.public, &view, &mut plan, &mut host_plan);
-        self.part.shared.set_routed(routed);
+        let backend = backend::for_kind(self.context.config.overlay.backend);
+        let routed = backend.adapt_plan(self.node_subnet.public, &view, &mut plan, &mut host_plan);
+        self.context.shared.set_routed_peers(routed);
         self.plans.send_if_modified(|current| {
             let changed = current.as_ref() != Some(&host_plan);
             *current = Some(host_plan);
             changed
         });
-        self.part.shared.set_plan(plan.clone());
+        self.context.shared.set_plan(plan.clone());
         self.plan = plan;
         self.down = down;
-        if self.stand_ins != secondary {
-            self.stand_ins = secondary;
+        if self.secondary_keys != secondary {
+            self.secondary_keys = secondary;
             // Events for a key that was not yet current matched no node, so reread the device's
             // status.
             self.handle_event(None);
@@ -396,10 +396,10 @@ impl Mesh {
     }
 
     fn apply(&self, plan: &Plan, secondary: &BTreeMap<PublicKey, PublicKey>, down: &BTreeSet<u64>) {
-        let Some(tunnel) = self.carrier.as_deref() else { return };
+        let Some(tunnel) = self.tunnel.as_deref() else { return };
         match tunnel {
-            TunnelDevice::Device(device) => {
-                if *plan != self.plan || *secondary != self.stand_ins {
+            TunnelDevice::Userspace(device) => {
+                if *plan != self.plan || *secondary != self.secondary_keys {
                     device.apply(&PeerConfig::with_stand_ins(plan, secondary));
                 }
                 // Handshake immediately with nodes that have come back up.
@@ -413,9 +413,9 @@ impl Mesh {
             TunnelDevice::Kernel(kernel) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 match kernel.apply(plan) {
-                    Ok(()) => self.part.shared.set_problems("device", Vec::new()),
+                    Ok(()) => self.context.shared.set_problems("device", Vec::new()),
                     Err(error) => {
-                        self.part.shared.set_problems("device", vec![error_chain(&error)])
+                        self.context.shared.set_problems("device", vec![error_chain(&error)])
                     }
                 }
             }
@@ -425,47 +425,47 @@ impl Mesh {
 
     /// Retakes the lease if it was removed or the configuration changed, keeping the subnet if it
     /// is still free.
-    async fn keep_lease(&mut self, state: &NetworkState) {
-        let me = self.part.control.node_id();
-        let is_held = state.leases.get(&self.place.subnet).and_then(smr_mesh::Lease::node) == Some(me);
-        let changed = state.config.as_ref().filter(|config| **config != self.place.network);
-        if (is_held && changed.is_none()) || self.part.control.is_removed(me) {
+    async fn ensure_lease(&mut self, state: &NetworkState) {
+        let me = self.context.control.node_id();
+        let is_held = state.leases.get(&self.node_subnet.subnet).and_then(smr_mesh::Lease::node) == Some(me);
+        let changed = state.config.as_ref().filter(|config| **config != self.node_subnet.network);
+        if (is_held && changed.is_none()) || self.context.control.is_removed(me) {
             // An attempt that seemed to fail may have been committed after all.
-            if std::mem::take(&mut self.is_unsettled) {
-                self.part.shared.set_problems("lease", Vec::new());
+            if std::mem::take(&mut self.needs_lease_retry) {
+                self.context.shared.set_problems("lease", Vec::new());
             }
             return;
         }
         if changed.is_none() {
-            tracing::warn!(subnet = %self.place.subnet, "this node's subnet lease was lost, reacquiring it");
+            tracing::warn!(subnet = %self.node_subnet.subnet, "this node's subnet lease was lost, reacquiring it");
         }
-        let (config, host) = (&self.part.config, self.host.as_deref());
-        let range = self.place.network.network;
-        let acquiring = lease::acquire(config, &self.part.control, host, &self.keys, range);
+        let (config, host) = (&self.context.config, self.host.as_deref());
+        let range = self.node_subnet.network.network;
+        let acquiring = lease::acquire(config, &self.context.control, host, &self.keys, range);
         match acquiring.await {
             Ok(acquired) => {
-                self.part.shared.set_problems("lease", Vec::new());
-                lease::publish_subnet(&self.part, &acquired);
-                if acquired.network != self.place.network {
+                self.context.shared.set_problems("lease", Vec::new());
+                lease::publish_subnet(&self.context, &acquired);
+                if acquired.network != self.node_subnet.network {
                     let (range, subnet) = (acquired.network.network, acquired.subnet.v4);
                     tracing::info!(
                         "the network range changed to `{range}`; this node's subnet is `{subnet}`"
                     );
                 }
-                self.place = acquired;
-                self.is_unsettled = false;
+                self.node_subnet = acquired;
+                self.needs_lease_retry = false;
             }
             Err(error) => {
-                self.is_unsettled = true;
+                self.needs_lease_retry = true;
                 let text = format!("{error:#}");
                 if changed.is_some() {
                     // Hold back new containers: addresses from the previous range would reach
                     // nothing.
-                    self.part.shared.facts.send_modify(|facts| {
+                    self.context.shared.facts.send_modify(|facts| {
                         facts.cluster = ClusterNetwork::Missing(text.clone());
                     });
                 }
-                self.part.shared.set_problems("lease", vec![text]);
+                self.context.shared.set_problems("lease", vec![text]);
             }
         }
     }
@@ -494,7 +494,7 @@ impl Mesh {
             }
             // Events were missed: read the state from the device.
             None => {
-                let Some(TunnelDevice::Device(device)) = self.carrier.as_deref() else {
+                let Some(TunnelDevice::Userspace(device)) = self.tunnel.as_deref() else {
                     return false;
                 };
                 self.silent = device
@@ -510,9 +510,9 @@ impl Mesh {
     }
 
     /// If nothing arrives from peers, reports the firewall chains that probably block the port.
-    async fn look_at_port(&self) {
-        let (Some(TunnelDevice::Device(device)), Some(host)) =
-            (self.carrier.as_deref(), self.host.as_deref())
+    async fn diagnose_blocked_port(&self) {
+        let (Some(TunnelDevice::Userspace(device)), Some(host)) =
+            (self.tunnel.as_deref(), self.host.as_deref())
         else {
             return;
         };
@@ -520,7 +520,7 @@ impl Mesh {
         let is_silent = |peer: &PeerStatus| peer.alive == Some(false);
         let receives_nothing = peers.iter().any(|peer| is_silent(peer) && peer.rx_bytes == 0)
             || (!peers.is_empty() && peers.iter().all(is_silent));
-        let port = self.part.config.overlay.port;
+        let port = self.context.config.overlay.port;
         let found = if receives_nothing { host.closed_port(port).await } else { Ok(Vec::new()) };
         let closed = found.unwrap_or_else(|error| {
             tracing::debug!(error = %error_chain(&error), "cannot inspect the host firewall");
@@ -533,12 +533,12 @@ impl Mesh {
                 it.chain, it.command
             )
         };
-        self.part.shared.set_problems("port", closed.iter().map(text).collect());
+        self.context.shared.set_problems("port", closed.iter().map(text).collect());
     }
 
     /// Polls kernel WireGuard, which emits no events. Returns whether the link report changed.
     fn poll_kernel_peers(&mut self) -> bool {
-        let Some(TunnelDevice::Kernel(kernel)) = self.carrier.as_deref() else { return false };
+        let Some(TunnelDevice::Kernel(kernel)) = self.tunnel.as_deref() else { return false };
         let peers = kernel.lock().unwrap_or_else(PoisonError::into_inner).status();
         for peer in peers.unwrap_or_default() {
             let Some(node) = self.plan.peers.get(&peer.key).and_then(|peer| peer.node) else {
@@ -563,10 +563,10 @@ impl Mesh {
         let known = |node: &u64| peers.contains_key(node);
         self.silent.retain(known);
         self.roamed.retain(|node, _| known(node));
-        let leases = self.part.control.network().map(|state| state.leases).unwrap_or_default();
+        let leases = self.context.control.network().map(|state| state.leases).unwrap_or_default();
         let announced: BTreeMap<u64, std::net::SocketAddr> = leases
             .values()
-            .filter_map(|lease| Some((lease.node()?, lease.endpoint(&self.place.network))))
+            .filter_map(|lease| Some((lease.node()?, lease.endpoint(&self.node_subnet.network))))
             .collect();
         let endpoints = self.roamed.iter().filter(|(node, at)| announced.get(*node) != Some(*at));
         let report = LinkReport {
@@ -577,7 +577,7 @@ impl Mesh {
         let changed = report != self.report;
         if changed {
             self.report = report;
-            self.reported = false;
+            self.is_report_stored = false;
         }
         changed
     }
@@ -585,13 +585,13 @@ impl Mesh {
     /// Returns a future that stores the report and yields it on success. It runs concurrently with
     /// link handling, because it can take long without a leader.
     fn store_link_report(&self) -> BoxFuture<'static, Option<LinkReport>> {
-        let (control, report) = (self.part.control.clone(), self.report.clone());
+        let (control, report) = (self.context.control.clone(), self.report.clone());
         Box::pin(async move {
             match control.put_link_report(&report).await {
                 Ok(()) => Some(report),
                 Err(error) => {
                     tracing::debug!(%error, "cannot store the link report yet");
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     None
                 }
             }
@@ -599,21 +599,21 @@ impl Mesh {
     }
 
     /// Releases the device. The host configuration stays for the next start.
-    async fn end(self) {
+    async fn shutdown(self) {
         drop(self.plans);
         // The rotation task holds a reference to the device.
         if let Some(rotation) = self.rotation {
             rotation.abort();
             let _ = rotation.await;
         }
-        if let Some(host_task) = self.keeper {
+        if let Some(host_task) = self.host_task {
             host_task.abort();
             let _ = host_task.await;
         }
-        self.part.shared.set_carrier(None);
-        self.part.shared.set_host(None);
+        self.context.shared.set_tunnel(None);
+        self.context.shared.set_host(None);
         drop(self.events);
-        let tunnel = self.carrier;
+        let tunnel = self.tunnel;
         // Dropping the device blocks until its threads exit.
         let _ = tokio::task::spawn_blocking(move || drop(tunnel)).await;
     }

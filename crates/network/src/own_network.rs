@@ -7,17 +7,17 @@ use smr_config::Config;
 use smr_engine::{NodeContainer, container_of};
 
 /// The message that explains the limitation and its remedy.
-pub(crate) const REMEDY: &str = "smr runs in a container without host networking, so containers get neither the \
+pub(crate) const NO_HOST_NETWORK_MESSAGE: &str = "smr runs in a container without host networking, so containers get neither the \
     `cluster` network nor cluster DNS; recreate it with `docker run --network host --pid host --privileged ...`";
 /// The timeout for asking the engine. A working engine replies at once, and without one no
 /// containers can run anyway.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether this process runs in a container that does not use the host's network.
 pub async fn has_own_network(config: &Config) -> bool {
     let own = i32::try_from(std::process::id()).ok().and_then(container_of);
     let Some(id) = own else { return false };
     let container = NodeContainer::named(&config.docker.host, &id);
-    let response = tokio::time::timeout(PATIENCE, container.network_mode()).await;
+    let response = tokio::time::timeout(ENGINE_TIMEOUT, container.network_mode()).await;
     matches!(response, Ok(Ok(Some(mode))) if mode != "host")
 }

@@ -10,7 +10,7 @@ use smr_mesh::is_isolated_bridge;
 use smr_overlay::host::HostNet;
 
 /// The Docker bridge option that holds the interface name.
-pub(crate) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
+pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 
 /// Removes the overlay's rules, routes and links. With an `owner`, also removes that owner's
 /// `cluster` and `overlay` networks from the engine, which fails while containers use them. The
@@ -46,7 +46,7 @@ async fn remove_bridge(config: &Config, owner: Owner) -> anyhow::Result<()> {
     let found = engine.network(CLUSTER).await.context("the engine is not responding")?;
     let owned = engine.list_networks().await.context("the engine is not responding")?;
     let is_isolated = |network: &&smr_engine::Network| {
-        let bridge = network.options.get(BRIDGE_NAME);
+        let bridge = network.options.get(BRIDGE_NAME_OPTION);
         bridge.is_some_and(|name| is_isolated_bridge(&config.overlay.interface, name))
     };
     for network in owned.iter().filter(is_isolated) {

@@ -16,15 +16,15 @@ use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, Networ
 use crate::{backend, overlay::error_chain};
 
 /// The timeout for a node's conflict check.
-const ANSWER: Duration = Duration::from_secs(15);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns this node's conflicts with the range.
-pub(crate) async fn fit(
+pub(crate) async fn check_fit(
     config: &Config,
     node: &str,
     range: &NetworkRange,
 ) -> Result<NetworkFit, ApiError> {
-    let (cidr, subnet_len) = read(range)?;
+    let (cidr, subnet_len) = parse_range(range)?;
     let overlay = &config.overlay;
     let mut fit = NetworkFit { node: node.to_owned(), ..NetworkFit::default() };
     if !overlay.enabled {
@@ -79,7 +79,7 @@ pub(crate) async fn change(
     actor: &Actor,
     client: impl Fn(u64) -> Result<(Client, String), ApiError>,
 ) -> Result<NetworkChanged, ApiError> {
-    let (cidr, subnet_len) = read(&change.to)?;
+    let (cidr, subnet_len) = parse_range(&change.to)?;
     let mut plan = control.plan_range_change(cidr, subnet_len).await?;
     let to = NetworkRange {
         cidr: plan.wanted.network.to_string(),
@@ -93,7 +93,7 @@ pub(crate) async fn change(
         let to = &to;
         async move {
             let fit = match other {
-                None => fit(config, &member.name, to).await.map_err(|error| error.message),
+                None => check_fit(config, &member.name, to).await.map_err(|error| error.message),
                 Some(_) if is_down => Err(format!(
                     "it is down and cannot be checked for conflicts; bring it back up, or remove it (`smrctl node rm \
                      {}`)",
@@ -101,7 +101,7 @@ pub(crate) async fn change(
                 )),
                 Some(Err(error)) => Err(error.message),
                 Some(Ok((client, _))) => {
-                    let answer = tokio::time::timeout(ANSWER, client.network_fit(to)).await;
+                    let answer = tokio::time::timeout(CHECK_TIMEOUT, client.network_fit(to)).await;
                     let answer = answer.map_err(|_| "it is not responding".to_owned());
                     answer.and_then(|answer| {
                         answer.map_err(|error| format!("the request failed: {}", error_chain(&error)))
@@ -150,7 +150,7 @@ pub(crate) async fn change(
 }
 
 /// Parses and validates the range in a request.
-fn read(range: &NetworkRange) -> Result<(Ipv4Net, Option<u8>), ApiError> {
+fn parse_range(range: &NetworkRange) -> Result<(Ipv4Net, Option<u8>), ApiError> {
     let bad_request = |text: String| ApiError::new(Code::BadRequest, text);
     let cidr = overlay_range(&range.cidr).map_err(|text| bad_request(format!("the range {text}")))?;
     if let Some(len) = range.subnet_len.filter(|len| !(16..=29).contains(len)) {
@@ -171,7 +171,7 @@ mod tests {
 
     async fn refusals(text: &str, cidr: &str, subnet_len: Option<u8>) -> Vec<String> {
         let range = NetworkRange { cidr: cidr.to_owned(), subnet_len };
-        let fit = fit(&config(text), "n1", &range).await.unwrap();
+        let fit = check_fit(&config(text), "n1", &range).await.unwrap();
         assert_eq!(fit.node, "n1");
         fit.refusals
     }
@@ -192,7 +192,7 @@ mod tests {
     async fn ranges_that_cannot_be_are_explained() {
         let said = |cidr: &str, subnet_len| {
             let range = NetworkRange { cidr: cidr.to_owned(), subnet_len };
-            read(&range).unwrap_err().message
+            parse_range(&range).unwrap_err().message
         };
         assert_eq!(
             said("10.20.0.0", None),

@@ -18,16 +18,16 @@ use tokio::sync::watch;
 use crate::{
     NetworkContext,
     keys::Keys,
-    overlay::NETWORK,
-    status::{KeyFacts, TunnelDevice},
+    overlay::NETWORK_PREFIX,
+    status::{KeyStatus, TunnelDevice},
 };
 
 /// The retry delay after a failure.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay before rereading the local copy after a conflicting write.
-const BEHIND: Duration = Duration::from_millis(50);
+const CONFLICT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The maximum interval between checks whether rotation is due.
-const LOOK: Duration = Duration::from_secs(600);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The key rotation task.
 pub(crate) struct Rotation {
@@ -37,9 +37,9 @@ pub(crate) struct Rotation {
     /// The revision of the peer configuration last applied to the device.
     applied: watch::Receiver<u64>,
     /// The revision of the last announcement, and when this process first saw it.
-    seen: Option<(u64, Instant)>,
+    last_announcement: Option<(u64, Instant)>,
     /// The keys last set on the device.
-    told: Option<(PublicKey, Option<PublicKey>)>,
+    configured_keys: Option<(PublicKey, Option<PublicKey>)>,
 }
 
 impl Rotation {
@@ -49,12 +49,12 @@ impl Rotation {
         tunnel: Option<Arc<TunnelDevice>>,
         applied: watch::Receiver<u64>,
     ) -> Self {
-        Self { part: context, keys, carrier: tunnel, applied, seen: None, told: None }
+        Self { part: context, keys, carrier: tunnel, applied, last_announcement: None, configured_keys: None }
     }
 
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) {
-        let ranges = [NETWORK, keyspace::KEYS_APPLIED, keyspace::KEY_REQUESTS, keyspace::HEALTH];
+        let ranges = [NETWORK_PREFIX, keyspace::KEYS_APPLIED, keyspace::KEY_REQUESTS, keyspace::HEALTH];
         let store = self.part.control.store();
         let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
         let mut pause = Duration::ZERO;
@@ -68,16 +68,16 @@ impl Rotation {
                 }
                 () = tokio::time::sleep(pause) => {}
             }
-            pause = self.turn().await;
+            pause = self.advance().await;
         }
     }
 
     /// Performs all steps that are possible now. Returns how long to sleep if nothing changes.
-    async fn turn(&mut self) -> Duration {
+    async fn advance(&mut self) -> Duration {
         let applied = *self.applied.borrow_and_update();
         if let Err(error) = self.part.control.put_keys_applied(applied).await {
             tracing::debug!(%error, "cannot report the applied keys yet");
-            return RETRY;
+            return RETRY_DELAY;
         }
         loop {
             match self.step().await {
@@ -89,7 +89,7 @@ impl Rotation {
                 Err(error) => {
                     let text = format!("cannot rotate the WireGuard key: {error:#}");
                     self.part.shared.set_problems("key", vec![text]);
-                    return RETRY;
+                    return RETRY_DELAY;
                 }
             }
         }
@@ -99,13 +99,13 @@ impl Rotation {
     async fn step(&mut self) -> anyhow::Result<Option<Duration>> {
         let control = &self.part.control;
         // Without a lease, no peer knows this node, and taking the lease announces the key.
-        let Some(own) = control.own_announcement()? else { return Ok(Some(LOOK)) };
+        let Some(own) = control.own_announcement()? else { return Ok(Some(MAX_CHECK_INTERVAL)) };
         let now = Instant::now();
-        let at = match self.seen {
+        let at = match self.last_announcement {
             Some((revision, at)) if revision == own.revision => at,
             _ => now,
         };
-        self.seen = Some((own.revision, at));
+        self.last_announcement = Some((own.revision, at));
         let keys = self.keys.own();
         let pending = match keys.second {
             Some(_) => control.pending_peers(own.revision)?,
@@ -116,17 +116,17 @@ impl Rotation {
             foreign: pending.foreign,
             waited: now - at,
         };
-        let due = self.due();
+        let due = self.next_due();
         let is_due = control.is_asked_for_key() || due.is_some_and(|due| due <= Timestamp::now());
-        self.tell_device(&own)?;
-        self.show(&own, &pending, due);
+        self.configure_device(&own)?;
+        self.publish_status(&own, &pending, due);
         match step(&keys, &own.keys, is_due, &progress) {
             Step::Wait if !own.is_same => {
                 let keys = own.keys;
                 self.announce(&own, &keys).await
             }
             Step::Wait if keys.second.is_some() => Ok(Some(OLD_KEY_GRACE / 4)),
-            Step::Wait => Ok(Some(LOOK)),
+            Step::Wait => Ok(Some(MAX_CHECK_INTERVAL)),
             Step::GenerateKey => {
                 self.keys.generate_next()?;
                 tracing::info!("rotating this node's WireGuard key");
@@ -147,32 +147,32 @@ impl Rotation {
         keys: &smr_mesh::rotation::AnnouncedKeys,
     ) -> anyhow::Result<Option<Duration>> {
         let is_done = self.part.control.announce_keys(own, keys).await?;
-        Ok((!is_done).then_some(BEHIND))
+        Ok((!is_done).then_some(CONFLICT_RETRY_DELAY))
     }
 
     /// Returns when the next rotation is due.
-    fn due(&self) -> Option<Timestamp> {
+    fn next_due(&self) -> Option<Timestamp> {
         let interval = self.part.config.overlay.key_rotation?;
         self.keys.created_at().checked_add(lifetime(interval, &self.keys.own().first)).ok()
     }
 
     /// Configures the device to send with the lease's current key and accept the other one.
-    fn tell_device(&mut self, own: &OwnAnnouncement) -> anyhow::Result<()> {
+    fn configure_device(&mut self, own: &OwnAnnouncement) -> anyhow::Result<()> {
         let (current, other) = self.keys.device_keys(Some(&own.keys));
         let public = |key: &smr_overlay::device::PrivateKey| PublicKey::from(key.public());
         let wanted = (public(&current), other.as_ref().map(public));
-        let previous = self.told.replace(wanted);
+        let previous = self.configured_keys.replace(wanted);
         if previous == Some(wanted) {
             return Ok(());
         }
         match self.carrier.as_deref() {
-            Some(TunnelDevice::Device(device)) => device.keys(current, other),
+            Some(TunnelDevice::Userspace(device)) => device.keys(current, other),
             // A kernel device has only one key: it switches immediately, and peers establish new
             // sessions.
             Some(TunnelDevice::Kernel(kernel)) if previous.map(|(key, _)| key) != Some(wanted.0) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Err(error) = kernel.configure(&current, self.part.config.overlay.port) {
-                    self.told = previous;
+                    self.configured_keys = previous;
                     return Err(error.into());
                 }
             }
@@ -181,7 +181,7 @@ impl Rotation {
         Ok(())
     }
 
-    fn show(&self, own: &OwnAnnouncement, pending: &PendingPeers, due: Option<Timestamp>) {
+    fn publish_status(&self, own: &OwnAnnouncement, pending: &PendingPeers, due: Option<Timestamp>) {
         let stage = match (own.keys.next, own.keys.previous, self.keys.own().second) {
             (None, None, None) => "",
             (Some(_), ..) => "the new key has been announced",
@@ -198,6 +198,6 @@ impl Rotation {
                 .collect();
             change = format!("{change}; waiting for {}", names.join(", "));
         }
-        self.part.shared.set_key(KeyFacts { made: Some(self.keys.created_at()), due, change });
+        self.part.shared.set_key(KeyStatus { created_at: Some(self.keys.created_at()), due, stage: change });
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::{NetworkShared, range, trace::trace};
 
 /// A function that returns a control API client for a node, and the node's name.
-pub type OtherNodes = Arc<dyn Fn(u64) -> Result<(Client, String), ApiError> + Send + Sync>;
+pub type NodeClientFactory = Arc<dyn Fn(u64) -> Result<(Client, String), ApiError> + Send + Sync>;
 
 /// The implementation of `NetworkControl` for this node.
 pub(crate) struct NodeNetworkControl {
@@ -23,7 +23,7 @@ pub(crate) struct NodeNetworkControl {
     pub(crate) control: Control,
     pub(crate) shared: Arc<NetworkShared>,
     pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
-    pub(crate) others: OtherNodes,
+    pub(crate) node_client: NodeClientFactory,
 }
 
 #[async_trait]
@@ -39,7 +39,7 @@ impl NetworkControl for NodeNetworkControl {
     }
 
     async fn fit(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError> {
-        range::fit(&self.config, self.control.node_name(), range).await
+        range::check_fit(&self.config, self.control.node_name(), range).await
     }
 
     async fn change(
@@ -47,7 +47,7 @@ impl NetworkControl for NodeNetworkControl {
         change: &NetworkChange,
         actor: &Actor,
     ) -> Result<NetworkChanged, ApiError> {
-        let client = |node| (self.others)(node);
+        let client = |node| (self.node_client)(node);
         range::change(&self.config, &self.control, change, actor, client).await
     }
 }

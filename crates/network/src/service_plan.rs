@@ -10,7 +10,7 @@ use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_overlay::host::{Service, ServiceBridge, ServiceRouting};
 
 /// Group and name.
-pub(crate) type Object = (String, String);
+pub(crate) type ObjectName = (String, String);
 
 /// The inputs of the service rules other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub(crate) struct HostInterfaces {
 #[derive(Debug, Default)]
 pub(crate) struct ServicePlanner {
     /// For each object with virtual addresses: the network name and replicas of each address.
-    objects: BTreeMap<Object, BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)>>,
+    objects: BTreeMap<ObjectName, BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)>>,
     local: Arc<LocalEndpoints>,
 }
 
@@ -33,7 +33,7 @@ impl ServicePlanner {
     /// Applies the changes since the last call.
     pub(crate) fn update(&mut self, endpoints: &mut Endpoints, local: &Arc<LocalEndpoints>) {
         let changed = endpoints.take_changed();
-        let objects: BTreeSet<Object> = if changed.all {
+        let objects: BTreeSet<ObjectName> = if changed.all {
             self.objects.clear();
             let with_addresses = endpoints.objects_with_vips();
             with_addresses.map(|(group, name)| (group.to_owned(), name.to_owned())).collect()
@@ -54,7 +54,7 @@ impl ServicePlanner {
     }
 
     /// Returns the group and name of each object that has virtual addresses.
-    pub(crate) fn objects(&self) -> BTreeSet<Object> {
+    pub(crate) fn objects(&self) -> BTreeSet<ObjectName> {
         self.objects.keys().cloned().collect()
     }
 
@@ -83,7 +83,7 @@ impl ServicePlanner {
 fn services(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
-    (group, name): &Object,
+    (group, name): &ObjectName,
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
     let addresses = endpoints.service_addresses(group, name);
     let service = |(network, address): (&str, Ipv4Addr)| {

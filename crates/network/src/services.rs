@@ -21,42 +21,42 @@ use tokio::sync::watch;
 use crate::{
     AppliedRevisions, NetworkContext,
     overlay::error_chain,
-    purge::BRIDGE_NAME,
+    purge::BRIDGE_NAME_OPTION,
     service_plan::{HostInterfaces, ServicePlanner},
 };
 
 /// The retry delay after a failure.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The service routing component.
 pub(crate) struct Services {
-    pub(crate) part: NetworkContext,
-    pub(crate) own: watch::Receiver<Arc<LocalEndpoints>>,
+    pub(crate) context: NetworkContext,
+    pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
     pub(crate) networks: watch::Receiver<Networks>,
-    pub(crate) answered: AppliedRevisions,
+    pub(crate) applied: AppliedRevisions,
 }
 
 impl Services {
     /// Runs until the node stops. The rules remain afterwards, so that connections survive.
     pub(crate) async fn run(mut self) {
-        let stop = self.part.stop.clone();
-        match ServiceRules::new(&self.part.config.overlay.interface) {
+        let stop = self.context.stop.clone();
+        match ServiceRules::new(&self.context.config.overlay.interface) {
             Ok(rules) => tokio::select! {
                 () = stop.cancelled() => {}
                 () = self.follow(rules) => {}
             },
-            Err(error) => self.refused(&error),
+            Err(error) => self.report_failure(&error),
         }
-        self.answered.services.ended();
+        self.applied.services.set_stopped();
     }
 
-    fn refused(&self, error: &HostError) {
+    fn report_failure(&self, error: &HostError) {
         let text = format!(
             "service names resolve to replica addresses instead of virtual IPs: {}",
             error_chain(error)
         );
-        self.part.shared.set_problems("services", vec![text]);
-        self.part.shared.set_routed_addresses(BTreeSet::new());
+        self.context.shared.set_problems("services", vec![text]);
+        self.context.shared.set_routed_addresses(BTreeSet::new());
     }
 
     /// Applies the rules and publishes the routed addresses. Returns the plan on success.
@@ -67,62 +67,62 @@ impl Services {
     ) -> Option<ServiceRouting> {
         match rules.ensure(&plan).await {
             Ok(masqueraded) => {
-                self.part.shared.set_problems("services", hidden(&masqueraded));
-                self.part.shared.set_routed_addresses(plan.services.keys().copied().collect());
+                self.context.shared.set_problems("services", masquerade_warnings(&masqueraded));
+                self.context.shared.set_routed_addresses(plan.services.keys().copied().collect());
                 Some(plan)
             }
             Err(error) => {
-                self.refused(&error);
+                self.report_failure(&error);
                 None
             }
         }
     }
 
     async fn follow(&mut self, mut rules: ServiceRules) {
-        let mut endpoints = Endpoints::new(self.part.control.node_id());
-        let mut changes = Reflector::for_cache::<Endpoints>(self.part.control.store());
-        let mut facts = self.part.shared.facts.subscribe();
+        let mut endpoints = Endpoints::new(self.context.control.node_id());
+        let mut changes = Reflector::for_cache::<Endpoints>(self.context.control.store());
+        let mut facts = self.context.shared.facts.subscribe();
         let mut planner = ServicePlanner::default();
         // Keep the previous process's rules until the full state is loaded.
         changes.update(&mut endpoints).await;
         let mut installed: Option<ServiceRouting> = None;
         loop {
-            let node_subnet = self.part.shared.place();
+            let node_subnet = self.context.shared.node_subnet();
             let cidr =
-                node_subnet.as_ref().map_or(self.part.config.overlay.cidr, |it| it.network.network);
+                node_subnet.as_ref().map_or(self.context.config.overlay.cidr, |it| it.network.network);
             endpoints.add_range(cidr.into());
-            let local = Arc::clone(&self.own.borrow_and_update());
+            let local = Arc::clone(&self.local.borrow_and_update());
             planner.update(&mut endpoints, &local);
             let networks = self.networks.borrow_and_update().clone();
             let device = node_subnet.iter().flat_map(|it| it.subnet.device_addresses()).find_map(|it| {
-                let interface = self.part.config.overlay.interface.clone();
+                let interface = self.context.config.overlay.interface.clone();
                 if let IpAddr::V4(address) = it.addr() { Some((interface, address)) } else { None }
             });
-            let interfaces = HostInterfaces { bridges: bridges(&self.part.config, &networks), device };
+            let interfaces = HostInterfaces { bridges: bridges(&self.context.config, &networks), device };
             let plan = planner.plan(&interfaces);
             // Keep the previous process's rules until the engine's networks and the overlay are
             // known.
             let is_loaded =
-                !networks.is_empty() && (node_subnet.is_some() || !self.part.config.overlay.enabled);
+                !networks.is_empty() && (node_subnet.is_some() || !self.context.config.overlay.enabled);
             if is_loaded && installed.as_ref() != Some(&plan) {
                 installed = self.apply(&mut rules, plan).await;
             }
             if is_loaded {
-                self.answered.led.send_replace(planner.objects());
+                self.applied.routed_objects.send_replace(planner.objects());
                 // Report progress even if the kernel rejected the rules: DNS then returns replica
                 // addresses instead.
-                self.answered.services.reached(local.version, endpoints.revision());
+                self.applied.services.set_applied(local.version, endpoints.revision());
             }
             tokio::select! {
                 () = changes.update(&mut endpoints) => {}
-                Ok(()) = self.own.changed() => {}
+                Ok(()) = self.local.changed() => {}
                 Ok(()) = self.networks.changed() => {}
                 Ok(()) = facts.changed() => {}
-                () = tokio::time::sleep(RETRY), if installed.is_none() => {}
+                () = tokio::time::sleep(RETRY_DELAY), if installed.is_none() => {}
                 disturbed = rules.wait_for_drift() => {
                     if let Err(error) = disturbed {
                         tracing::warn!(error = %error_chain(&error), "cannot watch the service rules");
-                        tokio::time::sleep(RETRY).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     } else {
                         tracing::warn!("another program changed the service rules; restoring them");
                     }
@@ -133,7 +133,7 @@ impl Services {
     }
 }
 
-fn hidden(bridges: &BTreeSet<String>) -> Vec<String> {
+fn masquerade_warnings(bridges: &BTreeSet<String>) -> Vec<String> {
     let text = |name: &String| {
         format!(
             "connections from containers on `{name}` to a service on the same node appear to come from the gateway: \
@@ -148,7 +148,7 @@ fn hidden(bridges: &BTreeSet<String>) -> Vec<String> {
 fn bridges(config: &Config, networks: &Networks) -> BTreeMap<String, (String, ServiceBridge)> {
     let interface = &config.overlay.interface;
     let bridge = |network: &Network| {
-        let chosen = network.options.get(BRIDGE_NAME).cloned();
+        let chosen = network.options.get(BRIDGE_NAME_OPTION).cloned();
         // Docker's default bridge name.
         let name = chosen.or_else(|| Some(format!("br-{}", network.id.get(..12)?)))?;
         let subnets = network.subnets.iter().filter_map(|it| it.parse::<Ipv4Net>().ok());
@@ -172,7 +172,7 @@ mod tests {
             name: name.to_owned(),
             driver: driver.to_owned(),
             subnets: vec!["172.18.0.0/16".to_owned(), "fd00::/64".to_owned()],
-            options: bridge.map(|it| (BRIDGE_NAME.to_owned(), it.to_owned())).into_iter().collect(),
+            options: bridge.map(|it| (BRIDGE_NAME_OPTION.to_owned(), it.to_owned())).into_iter().collect(),
             ..Network::default()
         };
         let all = [

@@ -26,7 +26,7 @@ use crate::{backend, dns_listener::DnsAddresses, lease::NodeSubnet};
 /// The transport that carries packets to other nodes.
 pub(crate) enum TunnelDevice {
     /// Userspace WireGuard.
-    Device(Device),
+    Userspace(Device),
     /// Kernel WireGuard.
     Kernel(Mutex<KernelWireGuard>),
     /// Kernel routes, with or without a VXLAN device.
@@ -38,35 +38,35 @@ pub struct NetworkShared {
     /// The network settings for containers.
     pub(crate) facts: watch::Sender<NodeNetwork>,
     dns_addresses: watch::Sender<DnsAddresses>,
-    led_addresses: watch::Sender<Arc<BTreeSet<Ipv4Addr>>>,
+    routed_addresses: watch::Sender<Arc<BTreeSet<Ipv4Addr>>>,
     state: Mutex<State>,
 }
 
 /// The status of this node's WireGuard key, for display.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct KeyFacts {
-    pub(crate) made: Option<Timestamp>,
+pub(crate) struct KeyStatus {
+    pub(crate) created_at: Option<Timestamp>,
     /// When the next automatic rotation is due.
     pub(crate) due: Option<Timestamp>,
     /// The stage of the current rotation; empty if there is none.
-    pub(crate) change: String,
+    pub(crate) stage: String,
 }
 
 #[derive(Default)]
 struct State {
-    place: Option<NodeSubnet>,
+    node_subnet: Option<NodeSubnet>,
     /// The port that the overlay uses, once it has started.
     overlay_port: Option<u16>,
-    key: KeyFacts,
-    carrier: Option<Arc<TunnelDevice>>,
+    key: KeyStatus,
+    tunnel: Option<Arc<TunnelDevice>>,
     /// The manager of the host's network configuration.
     host: Option<Arc<HostNet>>,
     plan: Plan,
     /// The peers reached through kernel routes, without their names.
-    routed: Vec<NetworkPeer>,
+    routed_peers: Vec<NetworkPeer>,
     /// The current problems by component.
     problems: BTreeMap<&'static str, Vec<String>>,
-    server: Option<Arc<smr_dns::Server>>,
+    dns_server: Option<Arc<smr_dns::Server>>,
     etcd: Vec<SocketAddr>,
 }
 
@@ -75,7 +75,7 @@ impl NetworkShared {
         Self {
             facts: watch::Sender::new(initial),
             dns_addresses: watch::Sender::default(),
-            led_addresses: watch::Sender::default(),
+            routed_addresses: watch::Sender::default(),
             state: Mutex::default(),
         }
     }
@@ -97,17 +97,17 @@ impl NetworkShared {
         self.state().problems.get(component).is_some_and(|problems| !problems.is_empty())
     }
 
-    pub(crate) fn set_routed(&self, peers: Vec<NetworkPeer>) {
-        self.state().routed = peers;
+    pub(crate) fn set_routed_peers(&self, peers: Vec<NetworkPeer>) {
+        self.state().routed_peers = peers;
     }
 
-    pub(crate) fn place(&self) -> Option<NodeSubnet> {
-        self.state().place.clone()
+    pub(crate) fn node_subnet(&self) -> Option<NodeSubnet> {
+        self.state().node_subnet.clone()
     }
 
-    pub(crate) fn set_place(&self, node_subnet: NodeSubnet) {
+    pub(crate) fn set_node_subnet(&self, node_subnet: NodeSubnet) {
         let range = BTreeSet::from([IpNet::from(node_subnet.network.network)]);
-        self.state().place = Some(node_subnet);
+        self.state().node_subnet = Some(node_subnet);
         self.facts.send_if_modified(|facts| {
             facts.ranges.insert(CLUSTER.to_owned(), range.clone()).as_ref() != Some(&range)
         });
@@ -117,12 +117,12 @@ impl NetworkShared {
         self.state().overlay_port = Some(port);
     }
 
-    pub(crate) fn set_key(&self, key: KeyFacts) {
+    pub(crate) fn set_key(&self, key: KeyStatus) {
         self.state().key = key;
     }
 
-    pub(crate) fn set_carrier(&self, tunnel: Option<Arc<TunnelDevice>>) {
-        self.state().carrier = tunnel;
+    pub(crate) fn set_tunnel(&self, tunnel: Option<Arc<TunnelDevice>>) {
+        self.state().tunnel = tunnel;
     }
 
     pub(crate) fn set_host(&self, host: Option<Arc<HostNet>>) {
@@ -166,7 +166,7 @@ impl NetworkShared {
     /// Sets the virtual addresses that this node's kernel rules route to replicas. DNS returns a
     /// virtual address only while it is in this set, so call this after changing the rules.
     pub fn set_routed_addresses(&self, addresses: BTreeSet<Ipv4Addr>) {
-        self.led_addresses.send_if_modified(|known| {
+        self.routed_addresses.send_if_modified(|known| {
             let changed = **known != addresses;
             if changed {
                 *known = Arc::new(addresses);
@@ -177,11 +177,11 @@ impl NetworkShared {
 
     /// Subscribes to the virtual addresses that this node routes to replicas.
     pub fn routed_addresses(&self) -> watch::Receiver<Arc<BTreeSet<Ipv4Addr>>> {
-        self.led_addresses.subscribe()
+        self.routed_addresses.subscribe()
     }
 
-    pub(crate) fn set_server(&self, server: Option<Arc<smr_dns::Server>>) {
-        self.state().server = server;
+    pub(crate) fn set_dns_server(&self, server: Option<Arc<smr_dns::Server>>) {
+        self.state().dns_server = server;
     }
 
     pub(crate) fn set_etcd(&self, listening: Vec<SocketAddr>) {
@@ -192,16 +192,16 @@ impl NetworkShared {
     pub fn peers(&self, names: &BTreeMap<u64, String>) -> Vec<NetworkPeer> {
         let (tunnel, plan, routed) = {
             let state = self.state();
-            (state.carrier.clone(), state.plan.clone(), state.routed.clone())
+            (state.tunnel.clone(), state.plan.clone(), state.routed_peers.clone())
         };
         let Some(tunnel) = tunnel else { return Vec::new() };
         let planned = |key: smr_mesh::PublicKey| plan.peers.get(&key);
         let mut peers: Vec<NetworkPeer> = match tunnel.as_ref() {
-            TunnelDevice::Device(device) => {
+            TunnelDevice::Userspace(device) => {
                 let peers = device.status().peers.into_iter();
                 // Hide the entry for a rotating peer's second key.
                 let peers = peers.filter(|peer| peer.stands_for.is_none());
-                peers.map(|peer| of_device(&peer, planned)).collect()
+                peers.map(|peer| peer_from_device(&peer, planned)).collect()
             }
             TunnelDevice::Kernel(kernel) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
@@ -232,9 +232,9 @@ impl NetworkShared {
     pub fn counters(&self, text: &mut String) {
         let (tunnel, server) = {
             let state = self.state();
-            (state.carrier.clone(), state.server.clone())
+            (state.tunnel.clone(), state.dns_server.clone())
         };
-        if let Some(TunnelDevice::Device(device)) = tunnel.as_deref() {
+        if let Some(TunnelDevice::Userspace(device)) = tunnel.as_deref() {
             let _ = writeln!(text, "# TYPE smr_overlay_dropped_packets_total counter");
             for (reason, count) in device.status().drops {
                 let reason = reason.label();
@@ -275,11 +275,11 @@ impl NetworkShared {
             .map(|member| (member.id, member.name))
             .collect();
         let peers = self.peers(&names);
-        let advertised = self.dns_addresses.borrow().asked.clone();
+        let advertised = self.dns_addresses.borrow().advertised.clone();
         let own = self.state();
-        let node_subnet = own.place.as_ref();
-        let device = own.carrier.as_deref().and_then(|tunnel| match tunnel {
-            TunnelDevice::Device(device) => Some(device.status()),
+        let node_subnet = own.node_subnet.as_ref();
+        let device = own.tunnel.as_deref().and_then(|tunnel| match tunnel {
+            TunnelDevice::Userspace(device) => Some(device.status()),
             TunnelDevice::Kernel(_) | TunnelDevice::Routes => None,
         });
         let own_key = node_subnet
@@ -300,7 +300,7 @@ impl NetworkShared {
             own.problems.values().flatten().chain(&state.problems).cloned().collect();
         problems.extend(vip_problems);
         problems.extend(own.plan.problems.iter().map(ToString::to_string));
-        problems.extend(peers.iter().filter(|peer| is_unheard(peer)).map(unheard));
+        problems.extend(peers.iter().filter(|peer| never_replied(peer)).map(blocked_port_message));
         NetworkStatus {
             node: control.node_name().to_owned(),
             enabled: overlay.enabled,
@@ -319,13 +319,13 @@ impl NetworkShared {
                 .map(|it| it.public_key.to_string())
                 .or_else(|| own_key.map(|key| key.to_string()))
                 .unwrap_or_default(),
-            key_made: own.key.made,
+            key_made: own.key.created_at,
             key_due: own.key.due,
-            key_change: own.key.change.clone(),
+            key_change: own.key.stage.clone(),
             interface: overlay.interface.clone(),
             bridge: overlay.bridge(),
             mtu: node_subnet.map_or(0, |node_subnet| node_subnet.mtu),
-            carries: own.carrier.is_some(),
+            carries: own.tunnel.is_some(),
             drops: device
                 .map(|device| device.drops)
                 .unwrap_or_default()
@@ -337,7 +337,7 @@ impl NetworkShared {
             networks,
             services,
             peers,
-            dns: own.server.as_ref().map(|server| {
+            dns: own.dns_server.as_ref().map(|server| {
                 let stats = server.stats();
                 NetworkDns {
                     listening: advertised.iter().map(ToString::to_string).collect(),
@@ -353,12 +353,12 @@ impl NetworkShared {
 }
 
 /// Returns whether handshakes were sent to a peer but nothing was ever received from it.
-pub(crate) fn is_unheard(peer: &NetworkPeer) -> bool {
+pub(crate) fn never_replied(peer: &NetworkPeer) -> bool {
     peer.alive == Some(false) && peer.rx_bytes == 0 && peer.tx_bytes > 0
 }
 
 /// Returns the diagnostic message for such a peer.
-pub(crate) fn unheard(peer: &NetworkPeer) -> String {
+pub(crate) fn blocked_port_message(peer: &NetworkPeer) -> String {
     let port = peer.endpoint.rsplit_once(':').map_or("", |(_, port)| port);
     let peer_name = if peer.name.is_empty() { &peer.public_key } else { &peer.name };
     format!(
@@ -368,7 +368,7 @@ pub(crate) fn unheard(peer: &NetworkPeer) -> String {
     )
 }
 
-fn of_device<'a>(
+fn peer_from_device<'a>(
     peer: &PeerStatus,
     planned: impl Fn(smr_mesh::PublicKey) -> Option<&'a smr_mesh::Peer>,
 ) -> NetworkPeer {

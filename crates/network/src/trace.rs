@@ -7,8 +7,8 @@ use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_wire::{NetworkPeer, NetworkTrace, TraceStep};
 
 use crate::{
-    status::{NetworkShared, is_unheard, unheard},
-    trace_names::{Explained, Names},
+    status::{NetworkShared, never_replied, blocked_port_message},
+    trace_names::{Resolution, NameTracer},
 };
 
 /// Resolves a host name or address and traces the path to each target.
@@ -22,18 +22,18 @@ pub(crate) fn trace(
     let mut endpoints = Endpoints::new(control.node_id());
     read(control.store(), &mut endpoints)?;
     let routed = shared.routed_addresses().borrow().clone();
-    let mut resolution = Names { endpoints: &endpoints, own: local, led: &routed, domain }.explain(host);
+    let mut resolution = NameTracer { endpoints: &endpoints, local, routed: &routed, domain }.explain(host);
     let is_service = !resolution.steps.is_empty() && endpoints.find_node(host).is_none();
     if let Some(node) = endpoints.find_node(host) {
         let state = control.network()?;
         let is_cluster_lease =
             |lease: &smr_mesh::Lease| lease.node() == Some(node) && lease.network().is_none();
         let lease = state.leases.iter().find(|(_, lease)| is_cluster_lease(lease));
-        resolution = Explained::default();
+        resolution = Resolution::default();
         resolution.step("node", format!("`{}` is node {node}", endpoints.node_name(node)), true);
         resolution.targets.extend(lease.map(|(subnet, _)| IpAddr::from(subnet.gateway())));
     }
-    let Explained { mut steps, virtual_address, targets } = resolution;
+    let Resolution { mut steps, virtual_address, targets } = resolution;
     let all_ok = steps.iter().all(|step| step.ok);
     let mut step = |what: &str, detail: String, ok: bool| {
         steps.push(TraceStep { what: what.to_owned(), detail, ok });
@@ -50,7 +50,7 @@ pub(crate) fn trace(
     let names: BTreeMap<u64, String> =
         control.members()?.into_iter().map(|member| (member.id, member.name)).collect();
     let peers = shared.peers(&names);
-    let node_subnet = shared.place();
+    let node_subnet = shared.node_subnet();
     for address in &targets {
         if is_service {
             step("replica", format!("{address} is ready"), true);
@@ -113,8 +113,8 @@ pub(crate) fn trace(
                 |id| format!("node `{}`", endpoints.node_name(id)),
             );
             step("relay", format!("not directly reachable: relayed through {relay}"), true);
-            if let Some(direct) = peers.iter().find(|it| it.node == node && is_unheard(it)) {
-                step("direct", unheard(direct), false);
+            if let Some(direct) = peers.iter().find(|it| it.node == node && never_replied(it)) {
+                step("direct", blocked_port_message(direct), false);
             }
         }
         match peers.iter().find(|it| it.public_key == key.to_string()) {
@@ -129,14 +129,14 @@ pub(crate) fn trace(
                 );
                 let ok = peer.alive != Some(false);
                 step("peer", format!("{} at {}, {age}", peer.public_key, peer.endpoint), ok);
-                if is_unheard(peer) {
-                    step("direct", unheard(peer), false);
+                if never_replied(peer) {
+                    step("direct", blocked_port_message(peer), false);
                 }
             }
         }
         if let Some(node) = node
-            && is_deaf(&state, control.node_id(), node)
-            && peers.iter().any(|peer| peer.node == Some(node) && only_asks(peer))
+            && is_one_way_link(&state, control.node_id(), node)
+            && peers.iter().any(|peer| peer.node == Some(node) && sent_only_initiations(peer))
         {
             let name = endpoints.node_name(node);
             let port = lease.backend_data.port.map_or_else(String::new, |port| format!(" {port}"));
@@ -155,16 +155,16 @@ pub(crate) fn trace(
 }
 
 /// The size of a handshake initiation in bytes.
-const INITIATION: u64 = 148;
+const HANDSHAKE_INITIATION_BYTES: u64 = 148;
 
 /// Returns whether a peer has sent only handshake initiations, which means that our responses do
 /// not reach it.
-fn only_asks(peer: &NetworkPeer) -> bool {
-    peer.alive == Some(true) && peer.rx_bytes > 0 && peer.rx_bytes.is_multiple_of(INITIATION)
+fn sent_only_initiations(peer: &NetworkPeer) -> bool {
+    peer.alive == Some(true) && peer.rx_bytes > 0 && peer.rx_bytes.is_multiple_of(HANDSHAKE_INITIATION_BYTES)
 }
 
 /// Returns whether `node` reports `me` as unreachable, but not the other way round.
-fn is_deaf(state: &NetworkState, me: u64, node: u64) -> bool {
+fn is_one_way_link(state: &NetworkState, me: u64, node: u64) -> bool {
     let cannot_reach = |from: u64, to: u64| {
         state.reports.get(&from).is_some_and(|report| report.unreachable.contains(&to))
     };

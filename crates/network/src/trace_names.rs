@@ -8,11 +8,11 @@ use std::{
 use smr_endpoints::{Endpoint, Endpoints, LocalEndpoints};
 use smr_wire::TraceStep;
 
-use crate::askers::in_order;
+use crate::askers::in_search_order;
 
 /// The result of resolving a host, before tracing the paths to its addresses.
 #[derive(Debug, Default)]
-pub(crate) struct Explained {
+pub(crate) struct Resolution {
     pub(crate) steps: Vec<TraceStep>,
     /// The virtual address that the name resolves to on this node.
     pub(crate) virtual_address: Option<Ipv4Addr>,
@@ -20,27 +20,27 @@ pub(crate) struct Explained {
     pub(crate) targets: Vec<IpAddr>,
 }
 
-impl Explained {
+impl Resolution {
     pub(crate) fn step(&mut self, what: &str, detail: String, ok: bool) {
         self.steps.push(TraceStep { what: what.to_owned(), detail, ok });
     }
 }
 
 /// The data that names are resolved against.
-pub(crate) struct Names<'a> {
+pub(crate) struct NameTracer<'a> {
     pub(crate) endpoints: &'a Endpoints,
-    pub(crate) own: &'a LocalEndpoints,
+    pub(crate) local: &'a LocalEndpoints,
     /// The virtual addresses that this node routes to replicas.
-    pub(crate) led: &'a BTreeSet<Ipv4Addr>,
+    pub(crate) routed: &'a BTreeSet<Ipv4Addr>,
     pub(crate) domain: &'a str,
 }
 
-impl Names<'_> {
+impl NameTracer<'_> {
     /// Resolves a host name or virtual address and records the steps.
-    pub(crate) fn explain(&self, host: &str) -> Explained {
-        let mut resolution = Explained::default();
+    pub(crate) fn explain(&self, host: &str) -> Resolution {
+        let mut resolution = Resolution::default();
         if let Ok(address) = host.parse::<IpAddr>() {
-            self.address(address, &mut resolution);
+            self.resolve_address(address, &mut resolution);
             return resolution;
         }
         let host = host.trim_end_matches('.').to_ascii_lowercase();
@@ -54,11 +54,11 @@ impl Names<'_> {
             {
                 let found = self.endpoints.objects_named(name).filter(|(it, _)| *it == group);
                 for (group, object) in found {
-                    self.service(&host, (group, object), Some(network), &mut resolution);
+                    self.resolve_service(&host, (group, object), Some(network), &mut resolution);
                 }
             }
         } else if relative.is_none() {
-            self.short(&host, &mut resolution);
+            self.resolve_short_name(&host, &mut resolution);
         }
         if resolution.steps.is_empty() {
             resolution.targets = self.replicas(path);
@@ -67,7 +67,7 @@ impl Names<'_> {
     }
 
     /// Resolves a short name, whose meaning depends on the querying container.
-    fn short(&self, host: &str, resolution: &mut Explained) {
+    fn resolve_short_name(&self, host: &str, resolution: &mut Resolution) {
         let mut objects: Vec<(&str, &str)> = self.endpoints.objects_named(host).collect();
         if objects.is_empty()
             && let Some((name, group)) = host.rsplit_once('.')
@@ -103,22 +103,22 @@ impl Names<'_> {
                     "`{host}` resolves to all ready replicas of `containers/{group}/{name}`"
                 );
                 resolution.step("name", detail, true);
-                self.add_replicas(object, self.network(object), resolution);
+                self.add_replicas(object, self.default_network(object), resolution);
             } else {
-                self.service(host, object, None, resolution);
+                self.resolve_service(host, object, None, resolution);
             }
         }
     }
 
     /// Resolves an object to its virtual address and replicas.
-    fn service(
+    fn resolve_service(
         &self,
         host: &str,
         (group, name): (&str, &str),
         network: Option<&str>,
-        resolution: &mut Explained,
+        resolution: &mut Resolution,
     ) {
-        let network = network.or_else(|| self.network((group, name)));
+        let network = network.or_else(|| self.default_network((group, name)));
         let mut addresses = self.endpoints.service_addresses(group, name);
         let address = addresses.find(|(it, _)| Some(*it) == network).map(|(_, address)| address);
         let object = format!("`containers/{group}/{name}`");
@@ -127,14 +127,14 @@ impl Names<'_> {
             Some(address) => {
                 let detail = format!("`{host}` is {object}, with virtual IP {address}");
                 resolution.step("name", detail, true);
-                self.leads(address, resolution);
+                self.explain_routing(address, resolution);
             }
         }
         self.add_replicas((group, name), network, resolution);
     }
 
     /// Resolves an address, which may be virtual.
-    fn address(&self, address: IpAddr, resolution: &mut Explained) {
+    fn resolve_address(&self, address: IpAddr, resolution: &mut Resolution) {
         for (group, name) in self.endpoints.objects_with_vips() {
             for (network, vip) in self.endpoints.service_addresses(group, name) {
                 if IpAddr::from(vip) == address {
@@ -142,7 +142,7 @@ impl Names<'_> {
                         "{address} is the virtual IP of `containers/{group}/{name}` on `{network}`"
                     );
                     resolution.step("name", detail, true);
-                    self.leads(vip, resolution);
+                    self.explain_routing(vip, resolution);
                     self.add_replicas((group, name), Some(network), resolution);
                 }
             }
@@ -152,8 +152,8 @@ impl Names<'_> {
         }
     }
 
-    fn leads(&self, address: Ipv4Addr, resolution: &mut Explained) {
-        if self.led.contains(&address) {
+    fn explain_routing(&self, address: Ipv4Addr, resolution: &mut Resolution) {
+        if self.routed.contains(&address) {
             resolution.virtual_address = Some(address);
             let detail = "this node forwards connections to ready replicas".to_owned();
             resolution.step("service", detail, true);
@@ -167,17 +167,17 @@ impl Names<'_> {
     }
 
     /// Returns the network that is tried first for a name that specifies none.
-    fn network(&self, (group, name): (&str, &str)) -> Option<&str> {
-        in_order(self.endpoints.networks(group, name)).into_iter().next()
+    fn default_network(&self, (group, name): (&str, &str)) -> Option<&str> {
+        in_search_order(self.endpoints.networks(group, name)).into_iter().next()
     }
 
     fn add_replicas(
         &self,
         (group, name): (&str, &str),
         network: Option<&str>,
-        resolution: &mut Explained,
+        resolution: &mut Resolution,
     ) {
-        let found = self.endpoints.for_object(self.own, group, name);
+        let found = self.endpoints.for_object(self.local, group, name);
         let found = found.filter(|it| Some(it.network) == network);
         resolution.targets.extend(found.map(|it| it.address));
     }
@@ -185,7 +185,7 @@ impl Names<'_> {
     /// Returns the addresses for the name of one replica or of all replicas of an object.
     fn replicas(&self, path: &str) -> Vec<IpAddr> {
         let found =
-            self.endpoints.all(self.own).filter(|Endpoint { replica: key, network, .. }| {
+            self.endpoints.all(self.local).filter(|Endpoint { replica: key, network, .. }| {
                 let replica = key.generated_name();
                 path == format!("{network}.{replica}")
                     || path == format!("{network}.{}.{}", key.group, key.name)
@@ -234,8 +234,8 @@ mod tests {
     /// Returns whether all steps succeed, their text, and the targets.
     fn explain(host: &str, led: &BTreeSet<Ipv4Addr>) -> (bool, String, Vec<String>) {
         let (endpoints, own) = (endpoints(), LocalEndpoints::default());
-        let names = Names { endpoints: &endpoints, own: &own, led, domain: "private" };
-        let Explained { steps, targets, .. } = names.explain(host);
+        let names = NameTracer { endpoints: &endpoints, local: &own, routed: led, domain: "private" };
+        let Resolution { steps, targets, .. } = names.explain(host);
         let text: Vec<&str> = steps.iter().map(|step| step.detail.as_str()).collect();
         let targets = targets.iter().map(ToString::to_string).collect();
         (steps.iter().all(|step| step.ok), text.join("; "), targets)

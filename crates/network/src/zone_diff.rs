@@ -11,11 +11,11 @@ use smr_endpoints::{Endpoint, EndpointChanges, Endpoints, LocalEndpoints};
 use smr_model::PortMapping;
 
 /// The key of the zone part that holds node names. Keys of objects contain a slash.
-const NODES: &str = "nodes";
+const NODES_PART: &str = "nodes";
 
 /// The maximum number of changed replicas for an incremental update. Beyond it the zone is rebuilt,
 /// because queries are blocked while parts are replaced.
-const SOME: usize = 256;
+const MAX_INCREMENTAL_REPLICAS: usize = 256;
 
 /// The inputs of the zone other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,15 +25,15 @@ pub(crate) struct ZoneSettings {
     /// Search domains of the host.
     pub(crate) suffixes: Vec<String>,
     /// The addresses that the resolver listens on.
-    pub(crate) here: Vec<IpAddr>,
+    pub(crate) listen_addresses: Vec<IpAddr>,
     /// The virtual addresses that this node routes to replicas. Others are never returned.
-    pub(crate) led: Arc<BTreeSet<Ipv4Addr>>,
+    pub(crate) routed: Arc<BTreeSet<Ipv4Addr>>,
 }
 
 /// An update to the zone.
 pub(crate) enum Diff {
     /// A full zone that replaces the current one.
-    Whole(Box<Zone>),
+    Full(Box<Zone>),
     /// Replacements for these parts; the rest is unchanged at this revision.
     Parts(Vec<(String, ZonePart)>, u64),
 }
@@ -41,7 +41,7 @@ pub(crate) enum Diff {
 /// The inputs of the last update, for computing the next one.
 #[derive(Debug, Default)]
 pub(crate) struct ZoneDiff {
-    told: Option<(ZoneSettings, Arc<LocalEndpoints>)>,
+    previous: Option<(ZoneSettings, Arc<LocalEndpoints>)>,
 }
 
 impl ZoneDiff {
@@ -61,12 +61,12 @@ impl ZoneDiff {
             (&last.domain, &last.suffixes) == (&settings.domain, &settings.suffixes)
         };
         // Taking `last` forces a full rebuild after an error.
-        let diff = match self.told.take().filter(|(last, _)| is_same(last) && !changed.all) {
+        let diff = match self.previous.take().filter(|(last, _)| is_same(last) && !changed.all) {
             Some((previous, previous_local)) => {
-                changed.members |= previous.here != settings.here;
+                changed.members |= previous.listen_addresses != settings.listen_addresses;
                 let differs =
-                    |address| previous.led.contains(&address) != settings.led.contains(&address);
-                if previous.led != settings.led {
+                    |address| previous.routed.contains(&address) != settings.routed.contains(&address);
+                if previous.routed != settings.routed {
                     let services = endpoints.objects_with_vips();
                     let changes = services.filter(|(group, name)| {
                         endpoints
@@ -80,21 +80,21 @@ impl ZoneDiff {
                 if !Arc::ptr_eq(&previous_local, local) {
                     changed.replicas.extend(local.changed_since(&previous_local).cloned());
                 }
-                if changed.replicas.len() <= SOME {
-                    let parts = parts(endpoints, local, settings, changed)?;
+                if changed.replicas.len() <= MAX_INCREMENTAL_REPLICAS {
+                    let parts = build_parts(endpoints, local, settings, changed)?;
                     Diff::Parts(parts, endpoints.revision())
                 } else {
-                    Diff::Whole(Box::new(whole(endpoints, local, settings)?))
+                    Diff::Full(Box::new(build_zone(endpoints, local, settings)?))
                 }
             }
-            None => Diff::Whole(Box::new(whole(endpoints, local, settings)?)),
+            None => Diff::Full(Box::new(build_zone(endpoints, local, settings)?)),
         };
-        self.told = Some(current);
+        self.previous = Some(current);
         Ok(diff)
     }
 }
 
-fn whole(
+fn build_zone(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
     settings: &ZoneSettings,
@@ -104,14 +104,14 @@ fn whole(
         builder.search_suffix(suffix);
     }
     let mut zone = builder.build();
-    for (key, part) in parts(endpoints, local, settings, endpoints.all_as_changed(local))? {
+    for (key, part) in build_parts(endpoints, local, settings, endpoints.all_as_changed(local))? {
         zone.replace_part(&key, part);
     }
     zone.set_revision(endpoints.revision());
     Ok(zone)
 }
 
-fn parts(
+fn build_parts(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
     settings: &ZoneSettings,
@@ -125,8 +125,8 @@ fn parts(
         Ok(())
     };
     if changed.members {
-        add_part(NODES.to_owned(), &|zone| {
-            zone.local_node(&settings.here);
+        add_part(NODES_PART.to_owned(), &|zone| {
+            zone.local_node(&settings.listen_addresses);
             for (name, address) in endpoints.nodes() {
                 zone.node(name, address.as_slice());
             }
@@ -136,7 +136,7 @@ fn parts(
     for key in changed.replicas {
         let part = format!("{}/{}/{}", key.group, key.name, key.index);
         add_part(part, &|zone| {
-            name(endpoints, endpoints.for_replica(local, &key), |it| {
+            for_each_replica(endpoints, endpoints.for_replica(local, &key), |it| {
                 zone.own_records(it);
             });
         })?;
@@ -153,12 +153,12 @@ fn parts(
                 }
             }
             let addresses = endpoints.service_addresses(&group, &object);
-            for (network, address) in addresses.filter(|(_, it)| settings.led.contains(it)) {
+            for (network, address) in addresses.filter(|(_, it)| settings.routed.contains(it)) {
                 let names: Vec<&str> = names().collect();
                 zone.service_address(network, &group, &names, address);
             }
             let all = endpoints.for_object(local, &group, &object);
-            name(endpoints, all, |it| {
+            for_each_replica(endpoints, all, |it| {
                 for name in names() {
                     zone.shared_records(&Replica { name, ..*it });
                 }
@@ -168,7 +168,7 @@ fn parts(
     Ok(parts)
 }
 
-fn name<'a>(
+fn for_each_replica<'a>(
     endpoints: &Endpoints,
     selected: impl Iterator<Item = Endpoint<'a>>,
     mut visit: impl FnMut(&Replica<'_>),
@@ -453,7 +453,7 @@ mod tests {
             take(&mut endpoints, revision, step);
         }
         let around = ZoneSettings { domain: "private".to_owned(), ..ZoneSettings::default() };
-        let zone = whole(&endpoints, &LocalEndpoints::default(), &around).unwrap();
+        let zone = build_zone(&endpoints, &LocalEndpoints::default(), &around).unwrap();
         for (node, address) in
             [(1, Some([192, 0, 2, 1])), (2, Some([198, 51, 100, 2])), (3, None::<[u8; 4]>)]
         {
@@ -478,7 +478,7 @@ mod tests {
             );
         }
         let next = diff.next(&mut endpoints, &own, &around).unwrap();
-        assert!(matches!(next, Diff::Whole(_)));
+        assert!(matches!(next, Diff::Full(_)));
         take(&mut endpoints, 4, &Step::Status { object: 0, index: 2, node: 2, address: None });
         let Ok(Diff::Parts(parts, 4)) = diff.next(&mut endpoints, &own, &around) else { panic!() };
         let keys: Vec<&str> = parts.iter().map(|(key, _)| key.as_str()).collect();
@@ -522,8 +522,8 @@ mod tests {
                             None => own.replicas.remove(&replica(object, index)),
                         };
                     }
-                    Step::Led(led) => around.led = Arc::new(led.into_iter().map(service_address).collect()),
-                    Step::Here(address) => around.here = vec![[192, 0, 2, address].into()],
+                    Step::Led(led) => around.routed = Arc::new(led.into_iter().map(service_address).collect()),
+                    Step::Here(address) => around.listen_addresses = vec![[192, 0, 2, address].into()],
                     Step::Suffix(is) => {
                         around.suffixes = is.then(|| "example.com".to_owned()).into_iter().collect();
                     }
@@ -533,7 +533,7 @@ mod tests {
                     continue;
                 }
                 match diff.next(&mut endpoints, &Arc::new(own.clone()), &around).unwrap() {
-                    Diff::Whole(whole) => zone = *whole,
+                    Diff::Full(whole) => zone = *whole,
                     Diff::Parts(parts, revision) => {
                         for (key, part) in parts {
                             zone.replace_part(&key, part);
@@ -541,7 +541,7 @@ mod tests {
                         zone.set_revision(revision);
                     }
                 }
-                let all = whole(&endpoints, &own, &around).unwrap();
+                let all = build_zone(&endpoints, &own, &around).unwrap();
                 prop_assert_eq!(answers(&zone), answers(&all));
                 prop_assert_eq!(zone.len(), all.len());
             }

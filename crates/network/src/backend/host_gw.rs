@@ -6,13 +6,13 @@ use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, gateways};
 use smr_overlay::host::HostPlan;
 use smr_wire::NetworkPeer;
 
-use super::{Backend, LeaseInput, routed};
+use super::{Backend, LeaseInput, routed_peer};
 
 /// The backend that adds routes to on-link nodes. Routes to other nodes are up to the
 /// administrator.
-pub(super) struct Routes;
+pub(super) struct HostGwBackend;
 
-impl Backend for Routes {
+impl Backend for HostGwBackend {
     fn kind(&self) -> &'static str {
         "host-gw"
     }
@@ -39,7 +39,7 @@ impl Backend for Routes {
         host: &mut HostPlan,
     ) -> Vec<NetworkPeer> {
         let (routes, problems) = gateways(view);
-        let routed_peers = routes.iter().map(|(subnet, at)| routed(view, subnet, at.to_string())).collect();
+        let routed_peers = routes.iter().map(|(subnet, at)| routed_peer(view, subnet, at.to_string())).collect();
         plan.problems = problems;
         host.device.clear();
         host.addresses.clear();

@@ -6,21 +6,21 @@ use smr_mesh::{DEFAULT_PORT, Lease, NetworkConfig, Plan, PlanInput, vxlan_peers}
 use smr_overlay::host::{HostPlan, Vxlan};
 use smr_wire::NetworkPeer;
 
-use super::{Backend, LeaseInput, routed};
+use super::{Backend, LeaseInput, routed_peer};
 
 /// The default VXLAN network identifier, the same as flannel's.
-const VNI: u32 = 1;
+const DEFAULT_VNI: u32 = 1;
 /// The default UDP port, the same as flannel's.
-const PORT: u16 = 8472;
+const DEFAULT_VXLAN_PORT: u16 = 8472;
 
 /// The VXLAN backend, whose kernel device is created as part of the host plan.
-pub(super) struct Kernel;
+pub(super) struct VxlanBackend;
 
 fn vni(network: &NetworkConfig) -> u32 {
-    network.backend.vni.unwrap_or(VNI)
+    network.backend.vni.unwrap_or(DEFAULT_VNI)
 }
 
-impl Backend for Kernel {
+impl Backend for VxlanBackend {
     fn kind(&self) -> &'static str {
         "vxlan"
     }
@@ -33,7 +33,7 @@ impl Backend for Kernel {
     }
 
     fn port(&self, _: u16, network: Option<&NetworkConfig>) -> u16 {
-        network.and_then(|it| it.backend.port).unwrap_or(PORT)
+        network.and_then(|it| it.backend.port).unwrap_or(DEFAULT_VXLAN_PORT)
     }
 
     fn lease(&self, input: &LeaseInput<'_>) -> Lease {
@@ -51,7 +51,7 @@ impl Backend for Kernel {
         let port = self.port(0, Some(view.config));
         let routed_peers = peers
             .iter()
-            .map(|it| routed(view, &it.subnet, SocketAddr::new(it.remote, port).to_string()))
+            .map(|it| routed_peer(view, &it.subnet, SocketAddr::new(it.remote, port).to_string()))
             .collect();
         plan.problems = problems;
         host.routes.clear();

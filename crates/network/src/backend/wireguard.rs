@@ -50,14 +50,14 @@ impl Backend for Wireguard {
         key: &PrivateKey,
     ) -> Option<Arc<TunnelDevice>> {
         if self.in_kernel {
-            kernel(context, host, key).await
+            start_kernel_device(context, host, key).await
         } else {
-            device(context, host, subnet, key).await
+            start_userspace_device(context, host, subnet, key).await
         }
     }
 }
 
-async fn device(
+async fn start_userspace_device(
     context: &NetworkContext,
     host: Option<&HostNet>,
     subnet: &NodeSubnet,
@@ -89,7 +89,7 @@ async fn device(
                 "the overlay interface is up"
             );
             context.shared.set_problems("device", Vec::new());
-            Some(Arc::new(TunnelDevice::Device(device)))
+            Some(Arc::new(TunnelDevice::Userspace(device)))
         }
         Err(error) => {
             let text = format!(
@@ -102,7 +102,7 @@ async fn device(
     }
 }
 
-async fn kernel(
+async fn start_kernel_device(
     context: &NetworkContext,
     host: Option<&HostNet>,
     key: &PrivateKey,

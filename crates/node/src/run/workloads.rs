@@ -50,7 +50,7 @@ impl Workloads {
             parallelism: config.docker.parallelism,
             network: network.facts(),
             drain_barrier: Some(network.drain_barrier()),
-            route_installer: Some(network.interior()),
+            route_installer: Some(network.route_installer()),
             host: Some(network.host()),
             past_logs: past_logs.clone(),
             volume_seeds,
