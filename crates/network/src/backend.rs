@@ -11,7 +11,7 @@ use smr_config::Backend as Word;
 use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, SubnetKey, rotation::AnnouncedKeys};
 use smr_overlay::{
     device::PrivateKey,
-    host::{Ensured, HostNet, HostPlan, Warning},
+    host::{EnsureOutcome, HostNet, HostPlan, Warning},
 };
 use smr_wire::NetworkPeer;
 
@@ -115,13 +115,13 @@ pub(crate) fn warn_if_unencrypted(kind: Word) {
 
 /// Returns the host's warnings. A missing device is omitted if the failure to create it was already
 /// reported.
-pub(crate) fn warnings(outcome: &Ensured, is_device_missing: bool) -> Vec<String> {
+pub(crate) fn warnings(outcome: &EnsureOutcome, is_device_missing: bool) -> Vec<String> {
     let is_reported = |it: &&Warning| !(is_device_missing && matches!(it, Warning::NoDevice(_)));
     outcome.warnings.iter().filter(is_reported).map(ToString::to_string).collect()
 }
 
 /// Returns the names of planned bridges that are missing on the host.
-pub(crate) fn lost_bridges(outcome: &Ensured) -> BTreeSet<String> {
+pub(crate) fn lost_bridges(outcome: &EnsureOutcome) -> BTreeSet<String> {
     let lost = outcome.warnings.iter().filter_map(|warning| match warning {
         Warning::NoBridge(name) => Some(name.clone()),
         _ => None,

@@ -79,7 +79,7 @@ impl DnsListener {
                 to,
                 protocol,
                 port: DNS_PORT,
-                served: target_port,
+                target_port,
             })
         };
         match self.redirects.ensure(&to.iter().flat_map(udp_and_tcp).collect()) {

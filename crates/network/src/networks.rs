@@ -255,7 +255,7 @@ pub(crate) fn bridges(
         let bridge = bridges.entry(name).or_insert_with(|| Bridge {
             name: isolated_bridge(interface, name),
             subnets: Vec::new(),
-            only: subnets_of(&state.leases, Some(name)),
+            allowed_subnets: subnets_of(&state.leases, Some(name)),
             internal: networks.get(name).is_some_and(|network| network.spec.internal),
         });
         bridge.subnets.extend(subnet.networks());
@@ -462,7 +462,7 @@ mod tests {
         let expected = Bridge {
             name: "smr0-back".to_owned(),
             subnets: vec![net("10.10.130.0/24")],
-            only: vec![net("10.10.130.0/24"), net("10.10.131.0/24")],
+            allowed_subnets: vec![net("10.10.130.0/24"), net("10.10.131.0/24")],
             internal: true,
         };
         assert_eq!(bridges, [expected]);

@@ -144,7 +144,7 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
     backend::warn_if_unencrypted(overlay.backend);
     let events = match tunnel.as_deref() {
         Some(TunnelDevice::Userspace(device)) => {
-            device.keys(key, other);
+            device.set_keys(key, other);
             Some(device.events())
         }
         _ => None,
@@ -168,7 +168,7 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
             {
                 tracing::warn!(error = %error_chain(&error), "cannot remove interface `{interface}`");
             }
-            let report = |outcome: Result<smr_overlay::host::Ensured, _>| {
+            let report = |outcome: Result<smr_overlay::host::EnsureOutcome, _>| {
                 if !backend.is_encrypted() {
                     shared.set_tunnel(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
                 }
@@ -188,7 +188,7 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
                 };
                 shared.set_problems("host", problems);
             };
-            if let Err(error) = host.keep(plans_rx, report).await {
+            if let Err(error) = host.maintain(plans_rx, report).await {
                 shared.set_problems("host", vec![error_chain(&error)]);
             }
         })
@@ -400,14 +400,14 @@ impl Mesh {
         match tunnel {
             TunnelDevice::Userspace(device) => {
                 if *plan != self.plan || *secondary != self.secondary_keys {
-                    device.apply(&PeerConfig::with_stand_ins(plan, secondary));
+                    device.apply(&PeerConfig::with_secondary_keys(plan, secondary));
                 }
                 // Handshake immediately with nodes that have come back up.
                 let recovered = plan.peers.iter().filter(|(_, peer)| {
                     peer.node.is_some_and(|node| self.down.contains(&node) && !down.contains(&node))
                 });
                 for (key, _) in recovered {
-                    device.kick(&(*key).into());
+                    device.force_handshake(&(*key).into());
                 }
             }
             TunnelDevice::Kernel(kernel) => {

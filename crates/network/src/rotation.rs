@@ -166,7 +166,7 @@ impl Rotation {
             return Ok(());
         }
         match self.carrier.as_deref() {
-            Some(TunnelDevice::Userspace(device)) => device.keys(current, other),
+            Some(TunnelDevice::Userspace(device)) => device.set_keys(current, other),
             // A kernel device has only one key: it switches immediately, and peers establish new
             // sessions.
             Some(TunnelDevice::Kernel(kernel)) if previous.map(|(key, _)| key) != Some(wanted.0) => {

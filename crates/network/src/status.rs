@@ -200,7 +200,7 @@ impl NetworkShared {
             TunnelDevice::Userspace(device) => {
                 let peers = device.status().peers.into_iter();
                 // Hide the entry for a rotating peer's second key.
-                let peers = peers.filter(|peer| peer.stands_for.is_none());
+                let peers = peers.filter(|peer| peer.primary_key.is_none());
                 peers.map(|peer| peer_from_device(&peer, planned)).collect()
             }
             TunnelDevice::Kernel(kernel) => {
@@ -382,7 +382,7 @@ fn peer_from_device<'a>(
         alive: peer.alive,
         rx_bytes: peer.rx_bytes,
         tx_bytes: peer.tx_bytes,
-        loss_percent: f64::from(peer.lost) * 100.0,
+        loss_percent: f64::from(peer.loss) * 100.0,
         round_trip_micros: peer
             .round_trip
             .map(|it| u64::try_from(it.as_micros()).unwrap_or(u64::MAX)),

@@ -44,7 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             ["apply"] => device.apply(&std::mem::take(&mut peers)),
             ["rotate", key] => device.rotate(key.parse()?),
             ["kick", key] => {
-                device.kick(&key.parse()?);
+                device.force_handshake(&key.parse()?);
             }
             ["status"] => writeln!(out, "{:#?}", device.status())?,
             _ => return Err(format!("`{line}` is no command").into()),
@@ -67,6 +67,6 @@ fn peer(words: &[&str]) -> Result<PeerConfig, Box<dyn Error>> {
         allowed_ips: networks,
         keepalive: given(keepalive).map(|text| text.parse()).transpose()?,
         preshared: None,
-        stands_for: None,
+        primary_key: None,
     })
 }

@@ -36,7 +36,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let _ = stdin().read_to_end(&mut Vec::new()).await;
         drop(sender);
     };
-    let keep = host.keep(plans, |outcome| match outcome {
+    let keep = host.maintain(plans, |outcome| match outcome {
         Ok(ensured) => {
             ensured.changes.iter().for_each(|change| println!("{change}"));
             ensured.warnings.iter().for_each(|warning| println!("warning: {warning}"));

@@ -16,7 +16,7 @@ use rtnetlink::{
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use thiserror::Error;
 
-use crate::host::{PROTOCOL, read_address};
+use crate::host::{ROUTE_PROTOCOL, read_address};
 
 /// A route to add inside a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub enum ContainerRouteError {
     #[error(
         "process `{process}` does not have the address `{address}`: if smr runs in a container, it needs `--pid host`"
     )]
-    NotInside {
+    WrongNamespace {
         /// The PID.
         process: u32,
         /// The expected address.
@@ -59,7 +59,7 @@ pub enum ContainerRouteError {
     },
     /// The kernel rejected a request.
     #[error("cannot {action}: the kernel rejected the request")]
-    Refused {
+    Rejected {
         /// The attempted operation.
         action: String,
         /// The OS error.
@@ -74,7 +74,7 @@ pub async fn ensure(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRout
     // Use a dedicated thread: one that has switched network namespaces cannot be reused.
     let thread = std::thread::Builder::new().name("inside".to_owned());
     let started = thread.spawn(move || {
-        let _ = sender.send(routes.iter().map(enter).collect());
+        let _ = sender.send(routes.iter().map(add_in_namespace).collect());
     });
     let outcomes = match started {
         Ok(_) => receiver.await.map_err(|_| io::ErrorKind::Other),
@@ -93,7 +93,7 @@ pub async fn own_addresses() -> Result<BTreeSet<IpAddr>, ContainerRouteError> {
 }
 
 /// Moves the calling thread into the container's network namespace and adds the route.
-fn enter(route: &ContainerRoute) -> Result<(), ContainerRouteError> {
+fn add_in_namespace(route: &ContainerRoute) -> Result<(), ContainerRouteError> {
     let runtime = || -> io::Result<tokio::runtime::Runtime> {
         let network = File::open(format!("/proc/{}/ns/net", route.process))?;
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -110,7 +110,7 @@ async fn with_netlink<T>(
     work: impl AsyncFnOnce(Handle) -> Result<T, ContainerRouteError>,
 ) -> Result<T, ContainerRouteError> {
     let (connection, handle, _) = rtnetlink::new_connection().map_err(|source| {
-        ContainerRouteError::Refused { action: "open a netlink socket".to_owned(), source }
+        ContainerRouteError::Rejected { action: "open a netlink socket".to_owned(), source }
     })?;
     let connection = tokio::spawn(connection);
     let done = work(handle).await;
@@ -126,8 +126,8 @@ async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRou
         let own = read_address(&message).filter(|net| net.addr() == address);
         std::future::ready(Ok(found.or(own.map(|net| (message.header.index, net)))))
     });
-    let found = found.await.map_err(|error| refused("list addresses".to_owned(), error))?;
-    let (link, own) = found.ok_or(ContainerRouteError::NotInside { process, address })?;
+    let found = found.await.map_err(|error| netlink_error("list addresses".to_owned(), error))?;
+    let (link, own) = found.ok_or(ContainerRouteError::WrongNamespace { process, address })?;
     // The whole range is on-link, so no route is needed.
     if own.trunc().contains(&range) {
         return Ok(());
@@ -136,15 +136,15 @@ async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRou
         .destination_prefix(range.network(), range.prefix_len())
         .and_then(|builder| builder.gateway(gateway))
         .and_then(|builder| builder.pref_source(address))
-        .map_err(|error| ContainerRouteError::Refused {
+        .map_err(|error| ContainerRouteError::Rejected {
             action: format!("create a route to `{range}` via `{gateway}`"),
             source: io::Error::other(error),
         })?
         .output_interface(link)
-        .protocol(RouteProtocol::from(PROTOCOL))
+        .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .build();
     let added = kernel.route().add(message).replace().execute().await;
-    added.map_err(|error| refused(format!("add route `{range}` for process `{process}`"), error))
+    added.map_err(|error| netlink_error(format!("add route `{range}` for process `{process}`"), error))
 }
 
 /// Returns all addresses with their interface indexes.
@@ -155,17 +155,17 @@ async fn addresses(kernel: &Handle) -> Result<Vec<(u32, IpNet)>, ContainerRouteE
         .execute()
         .try_collect()
         .await
-        .map_err(|error| refused("list addresses".to_owned(), error))?;
+        .map_err(|error| netlink_error("list addresses".to_owned(), error))?;
     Ok(found
         .iter()
         .filter_map(|message| Some((message.header.index, read_address(message)?)))
         .collect())
 }
 
-fn refused(action: String, error: rtnetlink::Error) -> ContainerRouteError {
+fn netlink_error(action: String, error: rtnetlink::Error) -> ContainerRouteError {
     let source = match error {
         rtnetlink::Error::NetlinkError(message) => message.to_io(),
         other => io::Error::other(other),
     };
-    ContainerRouteError::Refused { action, source }
+    ContainerRouteError::Rejected { action, source }
 }

@@ -62,14 +62,14 @@ pub use self::{
 };
 
 /// The default maximum number of decryption threads.
-const WORKERS: usize = 4;
+const DEFAULT_MAX_WORKERS: usize = 4;
 /// The length of the TUN transmit queue. One entry holds up to 64 KiB of TCP, so this is ample.
-const QUEUE: u32 = 1000;
+const TUN_QUEUE_LEN: u32 = 1000;
 
 /// A running device. It stops on [`Device::stop`] or when dropped, which also removes its interface
 /// unless that is persistent.
 pub struct Device {
-    parts: DeviceContext,
+    context: DeviceContext,
     interface: String,
     port: u16,
     grace: Duration,
@@ -81,7 +81,7 @@ impl Device {
     /// peers; the caller sets the interface's addresses and routes.
     pub fn start(options: DeviceOptions) -> Result<Self, Error> {
         let workers = match options.workers {
-            0 => std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS),
+            0 => std::thread::available_parallelism().map_or(1, usize::from).min(DEFAULT_MAX_WORKERS),
             workers => workers,
         };
         // With two cores the second is needed for receiving; waking a third thread costs more than
@@ -93,7 +93,7 @@ impl Device {
             .name(&options.interface)
             .mtu(options.mtu)
             .with(|builder| {
-                builder.offload(true).tx_queue_len(QUEUE);
+                builder.offload(true).tx_queue_len(TUN_QUEUE_LEN);
             })
             .build_sync()
             .map_err(failed)?;
@@ -112,18 +112,18 @@ impl Device {
             tun: Arc::new(tun),
             sockets: Arc::new(sockets),
             stop: signal()?,
-            look: signal()?,
+            wake_timers: signal()?,
         };
         let uapi = match &options.uapi {
             Some(directory) => Some(Uapi::bind(directory, &interface)?),
             None => None,
         };
         let threads = Vec::new();
-        let mut device = Self { parts: context, interface, port, grace: options.grace, threads };
-        device.threads = device.parts.start(crypto_workers)?;
+        let mut device = Self { context, interface, port, grace: options.grace, threads };
+        device.threads = device.context.start(crypto_workers)?;
         if let Some(uapi) = uapi {
             let thread = device
-                .parts
+                .context
                 .spawn("smr-wg-uapi", move |context| uapi.serve(&context.plane, port, &context.stop))?;
             device.threads.push(thread);
         }
@@ -134,37 +134,37 @@ impl Device {
     /// endpoints; new ones get a handshake as soon as their endpoint is known. If two peers claim
     /// the same network, the later one wins.
     pub fn apply(&self, peers: &[PeerConfig]) {
-        self.parts.plane.apply(peers);
-        self.parts.look.raise();
+        self.context.plane.apply(peers);
+        self.context.wake_timers.raise();
     }
 
     /// Switches to a new key. The previous key is accepted for the configured grace period, so that
     /// peers can learn the new one; existing sessions continue.
     pub fn rotate(&self, key: PrivateKey) {
-        self.parts.plane.rotate(key, Instant::now() + self.grace);
-        self.parts.look.raise();
+        self.context.plane.rotate(key, Instant::now() + self.grace);
+        self.context.wake_timers.raise();
     }
 
     /// Sets the node's keys: `current` is used for sending, and `other` is also accepted until the
     /// next call. Sessions of retained keys continue, and sending switches to an established
     /// session without a pause.
-    pub fn keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
-        self.parts.plane.set_keys(current, other);
-        self.parts.look.raise();
+    pub fn set_keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
+        self.context.plane.set_keys(current, other);
+        self.context.wake_timers.raise();
     }
 
     /// Initiates a handshake immediately with a peer that is reported to be back. Returns false if
     /// the peer or its endpoint is unknown.
-    pub fn kick(&self, peer: &PublicKey) -> bool {
-        let table = self.parts.plane.table();
-        let mut out = self.via();
-        table.keyed(peer).is_some_and(|peer| timers::kick(peer, Instant::now(), &mut out))
+    pub fn force_handshake(&self, peer: &PublicKey) -> bool {
+        let table = self.context.plane.table();
+        let mut out = self.sink();
+        table.by_key(peer).is_some_and(|peer| timers::kick(peer, Instant::now(), &mut out))
     }
 
     /// Initiates a handshake with all peers immediately, for when this host's own link is restored.
-    pub fn kick_all(&self) {
-        let table = self.parts.plane.table();
-        let (now, mut out) = (Instant::now(), self.via());
+    pub fn force_handshakes(&self) {
+        let table = self.context.plane.table();
+        let (now, mut out) = (Instant::now(), self.sink());
         for peer in &table.peers {
             timers::kick(peer, now, &mut out);
         }
@@ -173,14 +173,14 @@ impl Device {
     /// Returns the device's current state and counters.
     pub fn status(&self) -> DeviceStatus {
         let now = Instant::now();
-        let identities = self.parts.plane.identities();
+        let identities = self.context.plane.identities();
         DeviceStatus {
             interface: self.interface.clone(),
             port: self.port,
             public_key: identities.current.public,
             previous_key: identities.previous.as_ref().map(|(identity, _)| identity.public),
-            peers: self.parts.plane.table().peers.iter().map(|peer| peer.status(now)).collect(),
-            drops: self.parts.plane.drops.read(),
+            peers: self.context.plane.table().peers.iter().map(|peer| peer.status(now)).collect(),
+            drops: self.context.plane.drops.read(),
             healthy: !self.threads.iter().any(JoinHandle::is_finished),
         }
     }
@@ -188,7 +188,7 @@ impl Device {
     /// Subscribes to future events. A receiver that lags gets an error and should read
     /// [`Self::status`].
     pub fn events(&self) -> broadcast::Receiver<Event> {
-        self.parts.plane.subscribe()
+        self.context.plane.subscribe()
     }
 
     /// Returns the interface name.
@@ -207,18 +207,18 @@ impl Device {
         drop(self);
     }
 
-    fn via(&self) -> SocketSink<'_> {
+    fn sink(&self) -> SocketSink<'_> {
         SocketSink {
-            udp: &self.parts.sockets[0],
-            stop: &self.parts.stop,
-            drops: &self.parts.plane.drops,
+            udp: &self.context.sockets[0],
+            stop: &self.context.stop,
+            drops: &self.context.plane.drops,
         }
     }
 }
 
 impl std::ops::Drop for Device {
     fn drop(&mut self) {
-        self.parts.stop.raise();
+        self.context.stop.raise();
         for thread in self.threads.drain(..) {
             // A panic in the thread has already been reported.
             let _ = thread.join();

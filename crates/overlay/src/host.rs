@@ -1,6 +1,6 @@
 //! Host configuration for the overlay: addresses, routes, firewall rules and kernel devices.
 //!
-//! Start reading at [`HostNet`]: [`HostNet::ensure`] applies a [`HostPlan`], [`HostNet::keep`]
+//! Start reading at [`HostNet`]: [`HostNet::ensure`] applies a [`HostPlan`], [`HostNet::maintain`]
 //! reapplies it whenever another program changes the host, and [`HostNet::remove`] removes
 //! everything we created.
 //!
@@ -10,7 +10,7 @@
 //! pass Docker's `FORWARD` policy.
 //!
 //! Everything we create is marked: the tag names our table, prefixes our rule comments and is the
-//! alias of our links, and our routes have protocol [`PROTOCOL`]. Unmarked objects are never
+//! alias of our links, and our routes have protocol [`ROUTE_PROTOCOL`]. Unmarked objects are never
 //! touched.
 
 mod bridges;
@@ -44,10 +44,10 @@ use tokio::sync::Mutex;
 pub use conntrack::has_busy_connections;
 pub use error::HostError;
 pub use facts::Uplink;
-pub use firewall::{Dropped, Warning};
+pub use firewall::{DropCounter, Warning};
 pub use ingress::{Ingress, Protocol, keep_ingress};
 pub use input::ClosedPort;
-pub use ip::PROTOCOL;
+pub use ip::ROUTE_PROTOCOL;
 pub(crate) use ip::read_address;
 pub use redirect::{Redirect, Redirects};
 pub use services::{Service, ServiceBridge, ServiceRouting, ServiceRules};
@@ -97,7 +97,7 @@ pub struct Bridge {
     /// An isolated network lists its subnets on all nodes ([`smr_mesh::subnets_of`]), plus the
     /// nodes' device addresses if the hosts should reach its containers. It is also isolated from
     /// the host's other bridges, except those that carry a default route.
-    pub only: Vec<IpNet>,
+    pub allowed_subnets: Vec<IpNet>,
     /// Whether an isolated network is also cut off from everything outside the overlay, in both
     /// directions.
     pub internal: bool,
@@ -105,7 +105,7 @@ pub struct Bridge {
 
 /// The result of [`HostNet::ensure`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Ensured {
+pub struct EnsureOutcome {
     /// Descriptions of the changes made; empty if the host already matched the plan.
     pub changes: Vec<String>,
     /// Problems that can only be resolved later or by the administrator.
@@ -126,7 +126,7 @@ pub struct HostNet {
     device: AtomicU32,
     /// The installed rules. The lock also serializes netlink requests: the kernel rejects a second
     /// dump on a socket while one is in progress (`EBUSY`).
-    firewall: Mutex<firewall::Installed>,
+    firewall: Mutex<firewall::InstalledFirewall>,
     /// The last seen state of the bridges, for restoring one that is deleted.
     bridges: Mutex<ip::BridgeSnapshots>,
 }
@@ -143,7 +143,7 @@ impl HostNet {
         {
             return Err(HostError::Tag { tag: tag.to_owned() });
         }
-        let firewall = Mutex::new(firewall::Installed::default());
+        let firewall = Mutex::new(firewall::InstalledFirewall::default());
         Ok(Self {
             tag: tag.to_owned(),
             ip: ip::RouteNetlink::open()?,
@@ -167,8 +167,8 @@ impl HostNet {
     /// The firewall and a blackhole route are installed first, so that no overlay packet leaves
     /// unencrypted while the device is missing. A device or bridge that does not exist yet results
     /// in a warning; [`keep`](Self::keep) detects when it appears.
-    pub async fn ensure(&self, plan: &HostPlan) -> Result<Ensured, HostError> {
-        let mut outcome = Ensured::default();
+    pub async fn ensure(&self, plan: &HostPlan) -> Result<EnsureOutcome, HostError> {
+        let mut outcome = EnsureOutcome::default();
         let mut guard = self.firewall.lock().await;
         guard.ensure(&self.tag, plan, &self.ip, &mut outcome).await?;
         self.ip.ensure_fallback(plan, &mut outcome).await?;
@@ -198,7 +198,7 @@ impl HostNet {
             }
         }
         let interfaces = device.into_iter().chain(plan.bridges.iter().map(|bridge| &bridge.name));
-        sysctl::forward(interfaces, &mut outcome);
+        sysctl::enable_forwarding(interfaces, &mut outcome);
         if plan.cidrs.iter().any(|cidr| cidr.addr().is_ipv6()) {
             sysctl::warn_ipv6(&mut outcome);
         }
@@ -216,8 +216,8 @@ impl HostNet {
     }
 
     /// Returns the drop counters of our rules, for metrics.
-    pub fn dropped(&self) -> Result<Vec<Dropped>, HostError> {
-        firewall::dropped(&self.tag)
+    pub fn dropped(&self) -> Result<Vec<DropCounter>, HostError> {
+        firewall::drop_counters(&self.tag)
     }
 
     /// Removes everything that carries our tag, including leftovers of earlier processes: rules,
@@ -228,7 +228,7 @@ impl HostNet {
         let mut guard = self.firewall.lock().await;
         self.ip.remove(&self.tag).await?;
         ingress::ensure(&self.tag, &[]).await?;
-        redirect::remove_left(&self.tag)?;
+        redirect::remove_leftover(&self.tag)?;
         services::remove_all(&self.tag, &self.ip).await?;
         guard.remove(&self.tag).await
     }

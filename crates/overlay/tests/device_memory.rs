@@ -71,7 +71,7 @@ fn peer(at: usize) -> PeerConfig {
         allowed_ips: vec![format!("10.88.{at}.0/24").parse().unwrap()],
         keepalive: Some(25),
         preshared: None,
-        stands_for: None,
+        primary_key: None,
     }
 }
 

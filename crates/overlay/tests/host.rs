@@ -45,7 +45,7 @@ fn plan() -> HostPlan {
         bridges: vec![Bridge {
             name: "br0".into(),
             subnets: vec!["10.10.1.0/24".parse().unwrap()],
-            only: vec![],
+            allowed_subnets: vec![],
             internal: false,
         }],
         confine: true,
@@ -169,7 +169,7 @@ fn what_is_flushed_is_made_again() {
         let (sender, receiver) = watch::channel(Some(plan()));
         let keeper = {
             let host = host.clone();
-            tokio::spawn(async move { host.keep(receiver, lab::told).await })
+            tokio::spawn(async move { host.maintain(receiver, lab::told).await })
         };
         eventually("the first time", || lab.container.ping("10.10.2.2")).await;
         let rules = || run("nft -s list table inet smr");
@@ -233,7 +233,7 @@ fn a_new_process_goes_on_and_cleans_up() {
         other.bridges.push(Bridge {
             name: "br1".into(),
             subnets: vec!["10.10.7.0/24".parse().unwrap()],
-            only: vec![],
+            allowed_subnets: vec![],
             internal: false,
         });
         other.routes = vec!["10.10.8.0/24".parse().unwrap(), "10.10.9.0/24".parse().unwrap()];
@@ -294,7 +294,7 @@ fn a_closed_network_is_reached_from_its_own_only() {
         lab.far.sh("ip addr add 10.10.5.2/32 dev eth0; ip addr add 10.10.6.2/32 dev eth0");
         let host = HostNet::new("smr").unwrap();
         let mut plan = plan();
-        plan.bridges[0].only =
+        plan.bridges[0].allowed_subnets =
             ["10.10.1.0/24", "10.10.5.0/24", "10.10.4.0/24"].map(|net| net.parse().unwrap()).into();
         host.ensure(&plan).await.unwrap();
         let set = run("nft list set inet smr only4-br0");
@@ -317,7 +317,7 @@ fn a_closed_network_is_reached_from_its_own_only() {
         run("nft flush set inet smr only4-br0");
         assert_eq!(host.ensure(&plan).await.unwrap().changes.len(), 1);
         assert!(from("10.10.5.2"));
-        plan.bridges[0].only.pop();
+        plan.bridges[0].allowed_subnets.pop();
         host.ensure(&plan).await.unwrap();
         assert!(run("nft list set inet smr only4-br0").contains("{ 10.10.1.0/24, 10.10.5.0/24 }"));
     });
@@ -492,7 +492,7 @@ fn two_hosts_talk_through_the_kernels_vxlan() {
         let (sender, plans) = watch::channel(Some(plan.clone()));
         let keeper = tokio::spawn({
             let host = host.clone();
-            async move { host.keep(plans, lab::told).await }
+            async move { host.maintain(plans, lab::told).await }
         });
         for damage in [
             "bridge fdb del 0e:53:00:00:00:02 dev smr0 dst 192.0.2.2",

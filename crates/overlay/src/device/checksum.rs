@@ -30,7 +30,7 @@ pub(super) fn fold(sum: u64) -> [u8; 2] {
 
 /// Returns the sum of the TCP or UDP pseudo-header. `addresses` is the source followed by the
 /// destination.
-pub(super) fn pseudo(addresses: &[u8], protocol: u8, length: usize) -> u64 {
+pub(super) fn pseudo_header(addresses: &[u8], protocol: u8, length: usize) -> u64 {
     let length = (length as u32).to_be_bytes();
     add(&[0, 0, 0, protocol], add(&length, add(addresses, 0)))
 }

@@ -22,78 +22,78 @@ use super::{
 };
 
 /// The capacity of a worker's queue, in reads.
-const DEPTH: usize = 8;
+const QUEUE_DEPTH: usize = 8;
 /// The size in bytes from which a read counts as bulk.
-const BULK: usize = 16 << 10;
+const BULK_THRESHOLD_BYTES: usize = 16 << 10;
 /// The maximum size of a read.
-pub(super) const READ: usize = 65_536 + 64;
+pub(super) const MAX_READ_BYTES: usize = 65_536 + 64;
 
 /// The data of one read from the interface.
-struct Read {
+struct TunRead {
     buffer: Box<[u8]>,
     length: usize,
 }
 
 /// The interface reader's handle to the workers.
 pub(super) struct CryptoWorkers {
-    lanes: Vec<Worker>,
+    workers: Vec<Worker>,
     /// Buffers that the workers return for reuse.
-    back: Receiver<Box<[u8]>>,
+    recycled: Receiver<Box<[u8]>>,
 }
 
 struct Worker {
-    sender: SyncSender<Read>,
+    sender: SyncSender<TunRead>,
     /// The number of reads that are queued or not yet sent.
     pending: Arc<AtomicUsize>,
 }
 
 /// The worker's end of a lane.
-pub(super) struct Work {
-    receiver: Receiver<Read>,
+pub(super) struct WorkerTask {
+    receiver: Receiver<TunRead>,
     pending: Arc<AtomicUsize>,
-    back: SyncSender<Box<[u8]>>,
+    recycle: SyncSender<Box<[u8]>>,
 }
 
 impl CryptoWorkers {
-    pub(super) fn new(count: usize) -> (Self, Vec<Work>) {
-        let (recycle, back) = sync_channel(count * (DEPTH + 2) + 2);
+    pub(super) fn new(count: usize) -> (Self, Vec<WorkerTask>) {
+        let (recycle, back) = sync_channel(count * (QUEUE_DEPTH + 2) + 2);
         let mut workers = Vec::with_capacity(count);
         let mut tasks = Vec::with_capacity(count);
         for _ in 0..count {
-            let (sender, receiver) = sync_channel(DEPTH);
+            let (sender, receiver) = sync_channel(QUEUE_DEPTH);
             let pending = Arc::new(AtomicUsize::new(0));
             let back = recycle.clone();
             workers.push(Worker { sender, pending: Arc::clone(&pending) });
-            tasks.push(Work { receiver, pending, back });
+            tasks.push(WorkerTask { receiver, pending, recycle: back });
         }
-        (Self { lanes: workers, back }, tasks)
+        (Self { workers, recycled: back }, tasks)
     }
 
     /// Returns whether there are any workers.
     pub(super) fn has_workers(&self) -> bool {
-        !self.lanes.is_empty()
+        !self.workers.is_empty()
     }
 
     /// Returns whether a read for peer number `peer` goes to its worker: because it is bulk, or to
     /// preserve order.
-    pub(super) fn takes(&self, peer: usize, length: usize) -> bool {
-        self.lanes
-            .get(peer % self.lanes.len().max(1))
-            .is_some_and(|worker| length >= BULK || worker.pending.load(Ordering::Acquire) > 0)
+    pub(super) fn should_dispatch(&self, peer: usize, length: usize) -> bool {
+        self.workers
+            .get(peer % self.workers.len().max(1))
+            .is_some_and(|worker| length >= BULK_THRESHOLD_BYTES || worker.pending.load(Ordering::Acquire) > 0)
     }
 
     /// Queues a read on the peer's worker. Returns a buffer for the next read.
-    pub(super) fn hand_over(&self, peer: usize, buffer: Box<[u8]>, length: usize) -> Box<[u8]> {
-        let worker = &self.lanes[peer % self.lanes.len()];
+    pub(super) fn dispatch(&self, peer: usize, buffer: Box<[u8]>, length: usize) -> Box<[u8]> {
+        let worker = &self.workers[peer % self.workers.len()];
         worker.pending.fetch_add(1, Ordering::AcqRel);
         // Fails only if the worker thread has exited, in which case the device is stopping.
-        let _ = worker.sender.send(Read { buffer, length });
+        let _ = worker.sender.send(TunRead { buffer, length });
         // Allocates only until there are enough buffers to fill the queues.
-        self.back.try_recv().unwrap_or_else(|_| vec![0; READ].into_boxed_slice())
+        self.recycled.try_recv().unwrap_or_else(|_| vec![0; MAX_READ_BYTES].into_boxed_slice())
     }
 }
 
-impl Work {
+impl WorkerTask {
     /// Encrypts and sends queued reads until the reader exits.
     pub(super) fn run(
         self,
@@ -106,17 +106,17 @@ impl Work {
             let table = plane.table();
             let mut next = Some(first);
             let mut done = 0;
-            while let Some(Read { mut buffer, length }) = next.take() {
+            while let Some(TunRead { mut buffer, length }) = next.take() {
                 let now = Instant::now();
                 match Segments::from_read(&mut buffer[..length]) {
-                    Ok(mut segmented) => outbound.packets(plane, &table, &mut segmented, now, out),
+                    Ok(mut segmented) => outbound.encrypt_packets(plane, &table, &mut segmented, now, out),
                     Err(_) => plane.drops.count(DropReason::Unreadable),
                 }
                 done += 1;
                 // The channel has room for all buffers, so this fails only when the device is
                 // stopping.
-                let _ = self.back.try_send(buffer);
-                if done < DEPTH {
+                let _ = self.recycle.try_send(buffer);
+                if done < QUEUE_DEPTH {
                     next = self.receiver.try_recv().ok();
                 }
             }

@@ -20,10 +20,10 @@ use super::{
 };
 
 /// The number of events buffered for a slow subscriber.
-const EVENTS: usize = 1024;
+const EVENT_BUFFER_LEN: usize = 1024;
 /// The number of session indexes. They take 24 bits on the wire; the other 8 bits of the field
 /// count handshakes.
-const INDEXES: u32 = 1 << 24;
+const SESSION_INDEX_COUNT: u32 = 1 << 24;
 
 /// A sink for encrypted packets.
 pub(super) trait DatagramSink {
@@ -38,7 +38,7 @@ pub(super) struct DataPlane {
     pub(super) drops: Drops,
     events: broadcast::Sender<Event>,
     /// The next session index. The lock also serializes changes to peers and keys.
-    changes: Mutex<u32>,
+    next_index: Mutex<u32>,
 }
 
 impl DataPlane {
@@ -48,8 +48,8 @@ impl DataPlane {
             table: RwLock::default(),
             identities: RwLock::new(Arc::new(identities)),
             drops: Drops::default(),
-            events: broadcast::Sender::new(EVENTS),
-            changes: Mutex::new(1),
+            events: broadcast::Sender::new(EVENT_BUFFER_LEN),
+            next_index: Mutex::new(1),
         }
     }
 
@@ -74,7 +74,7 @@ impl DataPlane {
 
     /// Replaces the set of peers with `configs`. Existing peers keep their sessions.
     pub(super) fn apply(&self, configs: &[PeerConfig]) {
-        let mut next = self.changes.lock();
+        let mut next = self.next_index.lock();
         let old = self.table();
         let own = self.identities();
         // If a key is listed twice, the last entry wins. The order of the list is preserved.
@@ -86,7 +86,7 @@ impl DataPlane {
             if last.get(&config.key) != Some(&at) || own_key {
                 continue;
             }
-            let kept = old.keyed(&config.key).filter(|peer| peer.state.lock().update(config));
+            let kept = old.by_key(&config.key).filter(|peer| peer.state.lock().update(config));
             let peer = match kept {
                 Some(peer) => Arc::clone(peer),
                 None => {
@@ -110,7 +110,7 @@ impl DataPlane {
     /// Switches to a new key. Handshakes and sessions with the previous key are accepted until
     /// `until`.
     pub(super) fn rotate(&self, key: PrivateKey, until: Instant) {
-        let mut next = self.changes.lock();
+        let mut next = self.next_index.lock();
         let identities = self.identities();
         let current = Arc::new(Identity::new(key));
         if current.public == identities.current.public {
@@ -134,7 +134,7 @@ impl DataPlane {
     /// Sets the node's keys: `current` is used for sending, and `other` is also accepted. Sessions
     /// of retained keys continue.
     pub(super) fn set_keys(&self, current: PrivateKey, other: Option<PrivateKey>) {
-        let mut next = self.changes.lock();
+        let mut next = self.next_index.lock();
         let own = self.identities();
         let identity = |key: PrivateKey| {
             let public = key.public();
@@ -156,7 +156,7 @@ impl DataPlane {
     }
 
     /// Drops the previous key if its grace period has expired.
-    pub(super) fn retire(&self, now: Instant) {
+    pub(super) fn expire_previous_key(&self, now: Instant) {
         let is_expired = |identities: &Identities| {
             let until = identities.previous.as_ref().and_then(|(_, until)| *until);
             until.is_some_and(|until| until <= now)
@@ -164,7 +164,7 @@ impl DataPlane {
         if !is_expired(&self.identities.read()) {
             return;
         }
-        let _changes = self.changes.lock();
+        let _changes = self.next_index.lock();
         let identities = self.identities();
         if !is_expired(&identities) {
             return;
@@ -182,7 +182,7 @@ impl DataPlane {
 
     /// Records an authenticated packet from `peer`. `session` means that the current session is
     /// known to work.
-    pub(super) fn received(
+    pub(super) fn record_received(
         &self,
         peer: &Peer,
         state: &mut State,
@@ -230,12 +230,12 @@ fn canonical_config(config: &PeerConfig) -> PeerConfig {
 fn free_index(next: &mut u32, table: &Table) -> u32 {
     loop {
         let index = *next;
-        *next = (*next + 1) % INDEXES;
-        if index != 0 && table.indexed(index).is_none() {
+        *next = (*next + 1) % SESSION_INDEX_COUNT;
+        if index != 0 && table.by_index(index).is_none() {
             return index;
         }
     }
 }
 
 /// The normal interval between timer runs.
-pub(super) const TICK: Duration = Duration::from_millis(250);
+pub(super) const TIMER_INTERVAL: Duration = Duration::from_millis(250);

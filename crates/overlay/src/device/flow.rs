@@ -18,9 +18,9 @@ pub(super) struct Flow {
     ports: [u8; 4],
     v6: bool,
     protocol: u8,
-    header: usize,
+    header_len: usize,
     /// The payload size of every packet except the last.
-    segment: usize,
+    segment_len: usize,
     /// Whether the last packet was shorter or had PSH set.
     ended: bool,
     sequence: u32,
@@ -64,8 +64,8 @@ impl Flow {
             ports,
             v6,
             protocol,
-            header: 0,
-            segment: 0,
+            header_len: 0,
+            segment_len: 0,
             ended: false,
             sequence: 0,
             acknowledged: 0,
@@ -85,7 +85,7 @@ impl Flow {
                         transport[at + 3],
                     ])
                 };
-                flow.header = ip + length;
+                flow.header_len = ip + length;
                 flow.sequence = word(4);
                 flow.acknowledged = word(8);
                 flow.flags = transport[13];
@@ -97,11 +97,11 @@ impl Flow {
                 if length != transport.len() || transport[6..8] == [0, 0] {
                     return None;
                 }
-                flow.header = ip + 8;
+                flow.header_len = ip + 8;
             }
             _ => return None,
         }
-        flow.segment = packet.len() - flow.header;
+        flow.segment_len = packet.len() - flow.header_len;
         Some(flow)
     }
 
@@ -118,18 +118,18 @@ impl Flow {
     }
 
     /// Returns the length of the IP header.
-    pub(super) const fn ip_header(&self) -> usize {
+    pub(super) const fn ip_header_len(&self) -> usize {
         if self.v6 { 40 } else { 20 }
     }
 
     /// Returns the length of all headers.
-    pub(super) const fn header(&self) -> usize {
-        self.header
+    pub(super) const fn header_len(&self) -> usize {
+        self.header_len
     }
 
     /// Returns the payload size of every coalesced packet except the last.
-    pub(super) const fn segment(&self) -> usize {
-        self.segment
+    pub(super) const fn segment_len(&self) -> usize {
+        self.segment_len
     }
 
     /// Returns the source and destination address bytes of `packet`.
@@ -147,16 +147,16 @@ impl Flow {
 
     /// Returns whether another packet could be appended.
     pub(super) const fn may_grow(&self) -> bool {
-        self.segment > 0 && !self.ended && (!self.is_tcp() || self.flags == ACK)
+        self.segment_len > 0 && !self.ended && (!self.is_tcp() || self.flags == ACK)
     }
 
     /// Returns whether `packet`, parsed as `next`, directly follows `own`, the packet coalesced so
     /// far.
     pub(super) fn continues(&self, own: &[u8], next: &Self, packet: &[u8]) -> bool {
-        if self.header != next.header || next.segment == 0 || next.segment > self.segment {
+        if self.header_len != next.header_len || next.segment_len == 0 || next.segment_len > self.segment_len {
             return false;
         }
-        let ip = self.ip_header();
+        let ip = self.ip_header_len();
         let equal = if self.v6 {
             // Class, label and hop limit.
             own[..4] == packet[..4] && own[7] == packet[7]
@@ -170,28 +170,28 @@ impl Flow {
         if !self.is_tcp() {
             return true;
         }
-        let payload = own.len() - self.header;
+        let payload = own.len() - self.header_len;
         next.flags | PSH == ACK | PSH
             && next.acknowledged == self.acknowledged
             && next.sequence == self.sequence.wrapping_add(payload as u32)
-            && own[ip + 20..self.header] == packet[ip + 20..self.header]
+            && own[ip + 20..self.header_len] == packet[ip + 20..self.header_len]
     }
 
     /// Records that `payload` bytes of `next` were appended to the packet in `own`. Returns whether
     /// more may follow.
     pub(super) fn append(&mut self, own: &mut [u8], next: &Self, payload: usize) -> bool {
         if self.is_tcp() && next.flags & PSH != 0 {
-            own[self.ip_header() + 13] |= PSH;
+            own[self.ip_header_len() + 13] |= PSH;
             self.ended = true;
         }
-        self.ended |= payload < self.segment;
+        self.ended |= payload < self.segment_len;
         !self.ended
     }
 
     /// Returns whether the checksum of a single packet of this flow is valid.
-    pub(super) fn checksum_is_right(&self, packet: &[u8]) -> bool {
-        let ip = self.ip_header();
-        let pseudo = checksum::pseudo(self.addresses(packet), self.protocol, packet.len() - ip);
+    pub(super) fn has_valid_checksum(&self, packet: &[u8]) -> bool {
+        let ip = self.ip_header_len();
+        let pseudo = checksum::pseudo_header(self.addresses(packet), self.protocol, packet.len() - ip);
         checksum::fold(checksum::add(&packet[ip..], pseudo)) == [0xff, 0xff]
     }
 }

@@ -23,15 +23,15 @@ const GSO_NONE: u8 = 0;
 /// The kernel's `VIRTIO_NET_HDR_F_NEEDS_CSUM`: the checksum covers only the pseudo-header.
 const NEEDS_CHECKSUM: u8 = 1;
 /// The number of slots, each holding a growing flow or a packet waiting to be written.
-const SLOTS: usize = 16;
+const SLOT_COUNT: usize = 16;
 /// The maximum number of coalesced datagrams, equal to the kernel's `UDP_GRO_CNT_MAX`.
-const DATAGRAMS: usize = 64;
+const MAX_DATAGRAMS: usize = 64;
 /// The maximum length of an IP packet.
-const LONGEST: usize = 65_535;
+const MAX_PACKET_LEN: usize = 65_535;
 /// The maximum header length of a packet that can be coalesced: IPv6 plus TCP with all options.
-const HEADERS: usize = 100;
+const MAX_HEADER_LEN: usize = 100;
 /// The size of a slot's buffer: one packet plus the extra space that decryption needs.
-const ROOM: usize = VIRTIO_NET_HDR_LEN + LONGEST + 64;
+const SLOT_BUFFER_LEN: usize = VIRTIO_NET_HDR_LEN + MAX_PACKET_LEN + 64;
 
 /// Buffers in which decrypted packets are coalesced.
 pub(super) struct Gro {
@@ -60,7 +60,7 @@ struct Slot {
 
 impl Slot {
     fn new() -> Self {
-        let buffer = vec![0; ROOM].into_boxed_slice();
+        let buffer = vec![0; SLOT_BUFFER_LEN].into_boxed_slice();
         Self { buffer, length: 0, flow: None, open: false, checked: false, packets: 0 }
     }
 
@@ -70,12 +70,12 @@ impl Slot {
 
     /// Returns the offset and header length at which to decrypt the next packet so that its payload
     /// follows the existing one, if `size` bytes fit there.
-    fn lends(&self, size: usize) -> Option<(usize, usize)> {
-        let header = self.flow.as_ref()?.header();
+    fn in_place_offset(&self, size: usize) -> Option<(usize, usize)> {
+        let header = self.flow.as_ref()?.header_len();
         let start = VIRTIO_NET_HDR_LEN + self.length - header;
         let fits = self.open
             && self.checked
-            && header <= HEADERS
+            && header <= MAX_HEADER_LEN
             && self.length >= 2 * header
             && start + size <= self.buffer.len();
         fits.then_some((start, header))
@@ -86,18 +86,18 @@ impl Slot {
     fn accepts(&self, flow: &Flow, packet: &[u8]) -> bool {
         let Some(head) = &self.flow else { return false };
         self.open
-            && (flow.is_tcp() || self.packets < DATAGRAMS)
-            && self.length + flow.segment() <= LONGEST
+            && (flow.is_tcp() || self.packets < MAX_DATAGRAMS)
+            && self.length + flow.segment_len() <= MAX_PACKET_LEN
             && head.continues(self.packet(), flow, packet)
-            && flow.checksum_is_right(packet)
+            && flow.has_valid_checksum(packet)
     }
 
     /// Records that the payload of a packet of `flow` now follows the existing payload.
     fn grow(&mut self, flow: &Flow) {
         let Some(head) = &mut self.flow else { return };
-        self.length += flow.segment();
+        self.length += flow.segment_len();
         self.packets += 1;
-        self.open = head.append(&mut self.buffer[VIRTIO_NET_HDR_LEN..], flow, flow.segment());
+        self.open = head.append(&mut self.buffer[VIRTIO_NET_HDR_LEN..], flow, flow.segment_len());
     }
 }
 
@@ -105,9 +105,9 @@ impl Gro {
     /// Creates the buffers. `udp` is whether the kernel accepts coalesced UDP datagrams.
     pub(super) fn new(udp: bool) -> Self {
         Self {
-            slots: (0..SLOTS).map(|_| Slot::new()).collect(),
-            order: VecDeque::with_capacity(SLOTS),
-            free: (1..SLOTS).collect(),
+            slots: (0..SLOT_COUNT).map(|_| Slot::new()).collect(),
+            order: VecDeque::with_capacity(SLOT_COUNT),
+            free: (1..SLOT_COUNT).collect(),
             next: 0,
             growing: None,
             udp,
@@ -117,22 +117,22 @@ impl Gro {
     /// Adds a packet. `fill` writes it to the start of a buffer of at least `size` bytes and
     /// returns its length, or `None` if there is no packet. `write` receives packets that are
     /// flushed to make room.
-    pub(super) fn take(
+    pub(super) fn push(
         &mut self,
         size: usize,
         fill: impl FnOnce(&mut [u8]) -> Option<usize>,
         write: impl FnMut(&[u8]),
     ) {
-        let expected = self.growing.and_then(|at| Some((at, self.slots[at].lends(size)?)));
+        let expected = self.growing.and_then(|at| Some((at, self.slots[at].in_place_offset(size)?)));
         let Some((at, (start, header))) = expected else {
             let spare = &mut self.slots[self.next].buffer[VIRTIO_NET_HDR_LEN..];
             if let Some(length) = fill(spare) {
-                self.place(length, write);
+                self.append_or_queue(length, write);
             }
             return;
         };
         let overlap = start..start + header;
-        let mut saved = [0; HEADERS];
+        let mut saved = [0; MAX_HEADER_LEN];
         saved[..header].copy_from_slice(&self.slots[at].buffer[overlap.clone()]);
         let filled = fill(&mut self.slots[at].buffer[start..]);
         let mut appended = false;
@@ -154,12 +154,12 @@ impl Gro {
         self.slots[at].buffer[overlap].copy_from_slice(&saved[..header]);
         if let Some(length) = filled.filter(|_| !appended) {
             self.growing = None;
-            self.place(length, write);
+            self.append_or_queue(length, write);
         }
     }
 
     /// Appends the `length`-byte packet in the next slot to its flow, or queues it separately.
-    fn place(&mut self, length: usize, write: impl FnMut(&[u8])) {
+    fn append_or_queue(&mut self, length: usize, write: impl FnMut(&[u8])) {
         let slot = &mut self.slots[self.next];
         slot.length = length;
         let flow = Flow::parse(slot.packet()).filter(|flow| self.udp || flow.is_tcp());
@@ -218,14 +218,14 @@ impl Gro {
             return false;
         }
         if !target.checked {
-            let is_valid = |head: &Flow| head.checksum_is_right(target.packet());
+            let is_valid = |head: &Flow| head.has_valid_checksum(target.packet());
             if !target.flow.as_ref().is_some_and(is_valid) {
                 return false;
             }
             target.checked = true;
         }
         let end = VIRTIO_NET_HDR_LEN + target.length;
-        target.buffer[end..end + flow.segment()].copy_from_slice(&packet[flow.header()..]);
+        target.buffer[end..end + flow.segment_len()].copy_from_slice(&packet[flow.header_len()..]);
         target.grow(flow);
         true
     }
@@ -234,7 +234,7 @@ impl Gro {
         let slot = &mut self.slots[at];
         let (header, packet) = slot.buffer.split_at_mut(VIRTIO_NET_HDR_LEN);
         let virtio = match &slot.flow {
-            Some(flow) if slot.packets > 1 => joined(flow, &mut packet[..slot.length]),
+            Some(flow) if slot.packets > 1 => finish_coalesced(flow, &mut packet[..slot.length]),
             _ => VirtioNetHdr { gso_type: GSO_NONE, ..VirtioNetHdr::default() },
         };
         virtio.encode(header).expect("the header has its room");
@@ -247,8 +247,8 @@ impl Gro {
 
 /// Sets the lengths and checksums of a coalesced packet. Returns the virtio header that tells the
 /// kernel how to segment it.
-fn joined(flow: &Flow, packet: &mut [u8]) -> VirtioNetHdr {
-    let ip = flow.ip_header();
+fn finish_coalesced(flow: &Flow, packet: &mut [u8]) -> VirtioNetHdr {
+    let ip = flow.ip_header_len();
     let length = packet.len();
     if flow.is_v6() {
         packet[4..6].copy_from_slice(&((length - ip) as u16).to_be_bytes());
@@ -266,7 +266,7 @@ fn joined(flow: &Flow, packet: &mut [u8]) -> VirtioNetHdr {
     };
     // Store the pseudo-header sum; the kernel completes the checksum.
     let sum =
-        checksum::fold(checksum::pseudo(flow.addresses(packet), flow.protocol(), length - ip));
+        checksum::fold(checksum::pseudo_header(flow.addresses(packet), flow.protocol(), length - ip));
     packet[ip + offset..ip + offset + 2].copy_from_slice(&sum);
     VirtioNetHdr {
         flags: NEEDS_CHECKSUM,
@@ -275,8 +275,8 @@ fn joined(flow: &Flow, packet: &mut [u8]) -> VirtioNetHdr {
             (true, true) => VIRTIO_NET_HDR_GSO_TCPV6,
             (false, _) => VIRTIO_NET_HDR_GSO_UDP_L4,
         },
-        hdr_len: flow.header() as u16,
-        gso_size: flow.segment() as u16,
+        hdr_len: flow.header_len() as u16,
+        gso_size: flow.segment_len() as u16,
         csum_start: ip as u16,
         csum_offset: offset as u16,
     }

@@ -18,7 +18,7 @@ pub(super) struct Identity {
     pub(super) key: PrivateKey,
     pub(super) public: PublicKey,
     pub(super) secret: x25519::StaticSecret,
-    pub(super) point: x25519::PublicKey,
+    pub(super) x25519_public: x25519::PublicKey,
     /// Verifies that a handshake is addressed to this key, and demands cookies under load.
     pub(super) limiter: RateLimiter,
     /// A no-op limiter for sessions: the limit is applied once, before the peer is identified.
@@ -35,7 +35,7 @@ impl Identity {
             unlimited: Arc::new(RateLimiter::new(&point, u64::MAX)),
             key,
             secret,
-            point,
+            x25519_public: point,
         }
     }
 

@@ -15,16 +15,16 @@ use super::{
     data_plane::{DataPlane, DatagramSink},
     gro::Gro,
     identity::Identity,
-    peer::{MESSAGE, Peer, State},
+    peer::{HANDSHAKE_BUFFER_LEN, Peer, State},
     status::DropReason,
     table::Table,
 };
 
-const DATA: u32 = 4;
+const DATA_MESSAGE_TYPE: u32 = 4;
 /// The length of a data message's unencrypted header.
-const HEADER: usize = 16;
+const DATA_HEADER_LEN: usize = 16;
 /// The minimum length of a data message: header and authentication tag.
-const DATA_LEAST: usize = 32;
+const MIN_DATA_LEN: usize = 32;
 /// The maximum message counter of a session (WireGuard whitepaper, section 6.1). boringtun adds to
 /// the counter without checking for overflow, so larger values are rejected first.
 const REJECT_AFTER_MESSAGES: u64 = u64::MAX - (1 << 13);
@@ -32,7 +32,7 @@ const REJECT_AFTER_MESSAGES: u64 = u64::MAX - (1 << 13);
 /// The state of one receiving thread.
 pub(super) struct Inbound {
     pub(super) gro: Gro,
-    reply: Box<[u8; MESSAGE]>,
+    reply: Box<[u8; HANDSHAKE_BUFFER_LEN]>,
 }
 
 /// The type of a message, as far as it can be determined without a key.
@@ -45,30 +45,30 @@ enum MessageKind {
 
 impl MessageKind {
     fn from_datagram(datagram: &[u8]) -> Self {
-        let Some(kind) = word(datagram, 0) else { return Self::Malformed };
-        match (kind, word(datagram, 4)) {
-            (DATA, Some(index)) if datagram.len() >= DATA_LEAST => Self::Data(index >> 8),
+        let Some(kind) = u32_at(datagram, 0) else { return Self::Malformed };
+        match (kind, u32_at(datagram, 4)) {
+            (DATA_MESSAGE_TYPE, Some(index)) if datagram.len() >= MIN_DATA_LEN => Self::Data(index >> 8),
             (1..=3, _) => Self::Handshake,
             _ => Self::Malformed,
         }
     }
 }
 
-fn word(datagram: &[u8], at: usize) -> Option<u32> {
+fn u32_at(datagram: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(datagram.get(at..at + 4)?.try_into().ok()?))
 }
 
 impl Inbound {
     /// Creates the state. `udp` is whether the kernel accepts coalesced UDP datagrams.
     pub(super) fn new(udp: bool) -> Self {
-        Self { gro: Gro::new(udp), reply: Box::new([0; MESSAGE]) }
+        Self { gro: Gro::new(udp), reply: Box::new([0; HANDSHAKE_BUFFER_LEN]) }
     }
 
     /// Processes one batch from one address: datagrams of `stride` bytes, of which the last may be
     /// shorter. Inner packets are collected in [`Self::gro`]; `write` receives those that must be
     /// flushed immediately.
     #[expect(clippy::too_many_arguments, reason = "the surroundings of the hot path, by reference")]
-    pub(super) fn datagrams(
+    pub(super) fn handle_datagrams(
         &mut self,
         plane: &DataPlane,
         table: &Table,
@@ -85,7 +85,7 @@ impl Inbound {
             let datagram = &rest[..next_len(rest)];
             match MessageKind::from_datagram(datagram) {
                 MessageKind::Data(index) => {
-                    let Some(peer) = table.indexed(index) else {
+                    let Some(peer) = table.by_index(index) else {
                         plane.drops.count(DropReason::UnknownSession);
                         rest = &rest[datagram.len()..];
                         continue;
@@ -99,13 +99,13 @@ impl Inbound {
                             break;
                         }
                         rest = &rest[datagram.len()..];
-                        batch.datagram(&mut state, &mut self.gro, datagram, write);
+                        batch.handle_datagram(&mut state, &mut self.gro, datagram, write);
                     }
                     batch.finish(&mut state, from, now, out);
                 }
                 MessageKind::Handshake => {
                     rest = &rest[datagram.len()..];
-                    self.handshake(plane, table, from, datagram, now, out);
+                    self.handle_handshake(plane, table, from, datagram, now, out);
                 }
                 MessageKind::Malformed => {
                     rest = &rest[datagram.len()..];
@@ -117,7 +117,7 @@ impl Inbound {
 
     /// Handles a handshake message: verifies that it is addressed to us, applies the rate limit,
     /// and finds the peer.
-    fn handshake(
+    fn handle_handshake(
         &mut self,
         plane: &DataPlane,
         table: &Table,
@@ -150,7 +150,7 @@ impl Inbound {
                 }
             }
         }
-        plane.drops.count(DropReason::Stranger);
+        plane.drops.count(DropReason::UnknownPeer);
     }
 
     /// Passes a handshake message to its session.
@@ -178,7 +178,7 @@ impl Inbound {
                 let current = state.current.index == index;
                 state.handshake = Some(SystemTime::now());
                 state.life.sent_other(now);
-                plane.received(peer, &mut state, from, now, established && current);
+                plane.record_received(peer, &mut state, from, now, established && current);
                 if established {
                     state.flush_queue(now, &peer.traffic, |to, datagram| {
                         out.send(to, datagram, datagram.len());
@@ -221,9 +221,9 @@ impl<'a> HandshakeTarget<'a> {
     ) -> Option<Self> {
         let (index, kind) = match packet {
             Packet::HandshakeInit(init) => {
-                let half = parse_handshake_anon(&identity.secret, &identity.point, init).ok()?;
-                let peer = table.keyed(&PublicKey::new(half.peer_static_public))?;
-                let index = peer.state.lock().index_under(identity)?;
+                let half = parse_handshake_anon(&identity.secret, &identity.x25519_public, init).ok()?;
+                let peer = table.by_key(&PublicKey::new(half.peer_static_public))?;
+                let index = peer.state.lock().session_index(identity)?;
                 return Some(Self { peer, index, kind: HandshakeKind::Initiation });
             }
             Packet::HandshakeResponse(response) => {
@@ -232,7 +232,7 @@ impl<'a> HandshakeTarget<'a> {
             Packet::PacketCookieReply(cookie) => (cookie.receiver_idx >> 8, HandshakeKind::Cookie),
             Packet::PacketData(_) => return None,
         };
-        Some(Self { peer: table.indexed(index)?, index, kind })
+        Some(Self { peer: table.by_index(index)?, index, kind })
     }
 }
 
@@ -253,14 +253,14 @@ impl<'a> DataBatch<'a> {
         Self { plane, table, peer, index, source: None, packets: 0, bytes: 0 }
     }
 
-    fn datagram(
+    fn handle_datagram(
         &mut self,
         state: &mut State,
         gro: &mut Gro,
         datagram: &[u8],
         write: &mut impl FnMut(&[u8]),
     ) {
-        let primary_key = state.config.stands_for;
+        let primary_key = state.config.primary_key;
         let counter = u64::from_le_bytes(datagram[8..16].try_into().expect("eight bytes"));
         let Some(session) = state.session(self.index).filter(|_| counter < REJECT_AFTER_MESSAGES)
         else {
@@ -268,7 +268,7 @@ impl<'a> DataBatch<'a> {
             return;
         };
         // boringtun needs room for the tag as well.
-        let size = datagram.len() - HEADER;
+        let size = datagram.len() - DATA_HEADER_LEN;
         let decrypt = |buffer: &mut [u8]| match session.tunn.decapsulate(None, datagram, buffer) {
             TunnResult::WriteToTunnelV4(packet, source) => {
                 self.accept(datagram, packet.len(), source.into(), primary_key.as_ref())
@@ -277,7 +277,7 @@ impl<'a> DataBatch<'a> {
                 self.accept(datagram, packet.len(), source.into(), primary_key.as_ref())
             }
             TunnResult::Done => {
-                self.count(datagram);
+                self.record_datagram(datagram);
                 None
             }
             TunnResult::Err(WireGuardError::NoCurrentSession | WireGuardError::WrongIndex) => {
@@ -285,16 +285,16 @@ impl<'a> DataBatch<'a> {
                 None
             }
             TunnResult::Err(WireGuardError::InvalidPacket) => {
-                self.count(datagram);
-                self.drop(DropReason::WrongSource);
+                self.record_datagram(datagram);
+                self.record_drop(DropReason::WrongSource);
                 None
             }
             TunnResult::Err(_) | TunnResult::WriteToNetwork(_) => {
-                self.drop(DropReason::NotAuthentic);
+                self.record_drop(DropReason::NotAuthentic);
                 None
             }
         };
-        gro.take(size, decrypt, write);
+        gro.push(size, decrypt, write);
     }
 
     /// Counts an authenticated datagram. Returns the length of its inner packet if that may be
@@ -306,17 +306,17 @@ impl<'a> DataBatch<'a> {
         source: IpAddr,
         primary_key: Option<&PublicKey>,
     ) -> Option<usize> {
-        self.count(datagram);
+        self.record_datagram(datagram);
         let min_len = if source.is_ipv4() { 20 } else { 40 };
-        if length < min_len || !self.is_from(source, primary_key) {
-            self.drop(DropReason::WrongSource);
+        if length < min_len || !self.is_allowed_source(source, primary_key) {
+            self.record_drop(DropReason::WrongSource);
             return None;
         }
         Some(length)
     }
 
     /// Returns whether the peer may use this source address.
-    fn is_from(&mut self, source: IpAddr, primary_key: Option<&PublicKey>) -> bool {
+    fn is_allowed_source(&mut self, source: IpAddr, primary_key: Option<&PublicKey>) -> bool {
         if self.source == Some(source) {
             return true;
         }
@@ -330,12 +330,12 @@ impl<'a> DataBatch<'a> {
         is_allowed
     }
 
-    fn count(&mut self, datagram: &[u8]) {
+    fn record_datagram(&mut self, datagram: &[u8]) {
         self.packets += 1;
         self.bytes += datagram.len() as u64;
     }
 
-    fn drop(&self, reason: DropReason) {
+    fn record_drop(&self, reason: DropReason) {
         self.peer.traffic.dropped(1);
         self.plane.drops.count(reason);
     }
@@ -352,7 +352,7 @@ impl<'a> DataBatch<'a> {
         }
         self.peer.traffic.received(self.packets, self.bytes);
         let current = state.current.index == self.index;
-        self.plane.received(self.peer, state, from, now, current);
+        self.plane.record_received(self.peer, state, from, now, current);
         if state.has_queue() {
             state.flush_queue(now, &self.peer.traffic, |to, datagram| {
                 out.send(to, datagram, datagram.len());

@@ -15,58 +15,58 @@ use std::time::{Duration, Instant};
 const SUSPECT_AFTER: Duration = Duration::from_millis(500);
 /// The minimum interval between handshakes for a suspect session. A peer that only receives sends
 /// just a keepalive every 10 seconds, and is probed in between.
-const DOUBT_EVERY: Duration = Duration::from_secs(5);
+const SUSPECT_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The same interval if the peer has sent traffic since the last suspicion was cleared, which makes
 /// this a new silence.
-const DOUBT_ANEW: Duration = Duration::from_millis(800);
+const SUSPECT_REPROBE_INTERVAL: Duration = Duration::from_millis(800);
 /// The minimum retry interval for a peer that has replied before. The interval is also at least
 /// twice the round-trip time, because only replies to the last two attempts are accepted.
 const RETRY_FAST: Duration = Duration::from_millis(150);
 /// The initial retry interval.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry interval after `FAST_TRIES` attempts.
 const RETRY_SLOW: Duration = Duration::from_secs(2);
 /// The number of attempts after which retries slow down.
 const FAST_TRIES: u32 = 30;
 /// The number of attempts (about 90 seconds) after which a peer without keepalive is given up.
-const TRIES: u32 = 60;
+const MAX_ATTEMPTS: u32 = 60;
 /// The number of unanswered attempts after which a peer that never replied counts as silent.
 const SILENT_TRIES: u32 = 3;
 /// The number of unanswered attempts after which a peer that has replied before counts as silent.
 /// At 10% packet loss, all of them fail once in 600,000 times.
 const SILENT_FAST_TRIES: u32 = 8;
 /// How long a peer's keepalive may be overdue before the peer is probed.
-const LATE: Duration = Duration::from_secs(2);
+const KEEPALIVE_GRACE: Duration = Duration::from_secs(2);
 /// The minimum interval between handshakes, whatever triggers them.
-const SPACING: Duration = Duration::from_millis(120);
+const MIN_HANDSHAKE_INTERVAL: Duration = Duration::from_millis(120);
 
 /// The liveness state of one peer.
 #[derive(Debug)]
 pub(super) struct Liveness {
     /// When the last authenticated packet arrived.
-    received: Option<Instant>,
+    last_received_at: Option<Instant>,
     /// When the last packet of any kind was sent.
-    sent: Option<Instant>,
+    last_sent_at: Option<Instant>,
     /// When the oldest unanswered data was sent.
-    unanswered: Option<Instant>,
+    unanswered_since: Option<Instant>,
     /// When the last handshake attempt was sent, while it is unanswered.
     last_attempt_at: Option<Instant>,
     /// When the current series of attempts began.
     first_attempt_at: Option<Instant>,
     attempts: u32,
     /// When the last handshake attempt was sent, answered or not.
-    initiated: Option<Instant>,
+    last_initiated_at: Option<Instant>,
     /// When the last attempt for a suspect session was sent.
     last_suspect_probe_at: Option<Instant>,
     /// Whether anything besides the reply to that attempt has arrived since.
-    refreshed: bool,
+    received_since_probe: bool,
     /// Whether a handshake was requested.
-    wanted: bool,
+    handshake_requested: bool,
     alive: Option<bool>,
     /// The peer's round-trip time.
     round_trip: Duration,
     /// A per-peer offset that staggers the retries of many peers.
-    phase: Duration,
+    retry_offset: Duration,
 }
 
 /// The action that is due for a peer.
@@ -85,19 +85,19 @@ pub(super) enum Due {
 impl Liveness {
     pub(super) fn new(index: u32) -> Self {
         Self {
-            received: None,
-            sent: None,
-            unanswered: None,
+            last_received_at: None,
+            last_sent_at: None,
+            unanswered_since: None,
             last_attempt_at: None,
             first_attempt_at: None,
             attempts: 0,
-            initiated: None,
+            last_initiated_at: None,
             last_suspect_probe_at: None,
-            refreshed: false,
-            wanted: true,
+            received_since_probe: false,
+            handshake_requested: true,
             alive: None,
             round_trip: Duration::ZERO,
-            phase: Duration::from_millis(u64::from(index % 16) * 12),
+            retry_offset: Duration::from_millis(u64::from(index % 16) * 12),
         }
     }
 
@@ -110,11 +110,11 @@ impl Liveness {
     }
 
     pub(super) fn silent_for(&self, now: Instant) -> Option<Duration> {
-        self.received.map(|at| now.saturating_duration_since(at))
+        self.last_received_at.map(|at| now.saturating_duration_since(at))
     }
 
     /// Returns whether a handshake is in progress.
-    pub(super) fn is_trying(&self) -> bool {
+    pub(super) fn is_handshaking(&self) -> bool {
         self.last_attempt_at.is_some()
     }
 
@@ -124,53 +124,53 @@ impl Liveness {
     }
 
     /// Records the round-trip time.
-    pub(super) fn answered_within(&mut self, round_trip: Duration) {
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
         self.round_trip = round_trip;
     }
 
     /// Requests a handshake at the next opportunity.
     pub(super) fn request_handshake(&mut self) {
-        self.wanted = true;
+        self.handshake_requested = true;
         self.attempts = 0;
     }
 
     pub(super) fn may_initiate(&self, now: Instant) -> bool {
-        self.initiated.is_none_or(|at| now.saturating_duration_since(at) >= SPACING)
+        self.last_initiated_at.is_none_or(|at| now.saturating_duration_since(at) >= MIN_HANDSHAKE_INTERVAL)
     }
 
     pub(super) fn initiated(&mut self, now: Instant) {
-        if self.is_doubtful(now) {
+        if self.is_suspect(now) {
             self.last_suspect_probe_at = Some(now);
-            self.refreshed = false;
+            self.received_since_probe = false;
         }
-        self.wanted = false;
-        self.initiated = Some(now);
+        self.handshake_requested = false;
+        self.last_initiated_at = Some(now);
         self.last_attempt_at = Some(now);
         self.first_attempt_at.get_or_insert(now);
         self.attempts = self.attempts.saturating_add(1);
-        self.sent = Some(now);
+        self.last_sent_at = Some(now);
     }
 
     pub(super) fn sent_data(&mut self, now: Instant) {
-        self.sent = Some(now);
-        self.unanswered.get_or_insert(now);
+        self.last_sent_at = Some(now);
+        self.unanswered_since.get_or_insert(now);
     }
 
     pub(super) fn sent_other(&mut self, now: Instant) {
-        self.sent = Some(now);
+        self.last_sent_at = Some(now);
     }
 
     /// Records an authenticated packet. `session` means that the current session is known to work.
     /// Returns true if the peer was not known to be alive before.
     pub(super) fn received(&mut self, now: Instant, session: bool) -> bool {
-        self.received = Some(now);
-        self.unanswered = None;
+        self.last_received_at = Some(now);
+        self.unanswered_since = None;
         if session {
-            self.refreshed |= self.last_attempt_at.is_none();
+            self.received_since_probe |= self.last_attempt_at.is_none();
             self.last_attempt_at = None;
             self.first_attempt_at = None;
             self.attempts = 0;
-            self.wanted = false;
+            self.handshake_requested = false;
         }
         self.alive.replace(true) != Some(true)
     }
@@ -179,7 +179,7 @@ impl Liveness {
     /// transition.
     pub(super) fn fell_silent(&mut self) -> bool {
         let is_unanswered =
-            self.first_attempt_at.is_some_and(|first| self.received.is_none_or(|at| at < first));
+            self.first_attempt_at.is_some_and(|first| self.last_received_at.is_none_or(|at| at < first));
         let tries = if self.alive == Some(true) { SILENT_FAST_TRIES } else { SILENT_TRIES };
         if is_unanswered && self.attempts > tries && self.alive != Some(false) {
             self.alive = Some(false);
@@ -188,12 +188,12 @@ impl Liveness {
         false
     }
 
-    fn patience(&self) -> Duration {
-        if self.refreshed { DOUBT_ANEW } else { DOUBT_EVERY }
+    fn suspect_probe_interval(&self) -> Duration {
+        if self.received_since_probe { SUSPECT_REPROBE_INTERVAL } else { SUSPECT_PROBE_INTERVAL }
     }
 
-    fn is_doubtful(&self, now: Instant) -> bool {
-        self.unanswered.is_some_and(|at| now.saturating_duration_since(at) >= SUSPECT_AFTER)
+    fn is_suspect(&self, now: Instant) -> bool {
+        self.unanswered_since.is_some_and(|at| now.saturating_duration_since(at) >= SUSPECT_AFTER)
     }
 
     /// Returns the action that is due. `ready` is whether a session exists, `has_queue` whether packets
@@ -211,22 +211,22 @@ impl Liveness {
         // While a handshake is unanswered, retry it on schedule or give up.
         if let Some(tried) = self.last_attempt_at {
             let delay = if self.alive == Some(true) && self.attempts <= SILENT_FAST_TRIES {
-                (self.round_trip * 2).clamp(RETRY_FAST, RETRY)
+                (self.round_trip * 2).clamp(RETRY_FAST, RETRY_INTERVAL)
             } else if self.attempts < FAST_TRIES {
-                RETRY + self.phase
+                RETRY_INTERVAL + self.retry_offset
             } else {
-                RETRY_SLOW + self.phase
+                RETRY_SLOW + self.retry_offset
             };
-            if self.attempts >= TRIES && keepalive.is_none() {
+            if self.attempts >= MAX_ATTEMPTS && keepalive.is_none() {
                 return Due::GiveUp;
             }
             if now.saturating_duration_since(tried) >= delay {
                 return Due::Handshake;
             }
             // The old session may still work while a new handshake is pending.
-        } else if self.wanted
+        } else if self.handshake_requested
             || (!ready && (has_queue || keepalive.is_some()))
-            || (self.is_doubtful(now) && has_elapsed(self.last_suspect_probe_at, self.patience()))
+            || (self.is_suspect(now) && has_elapsed(self.last_suspect_probe_at, self.suspect_probe_interval()))
         {
             return Due::Handshake;
         }
@@ -234,12 +234,12 @@ impl Liveness {
             let interval = Duration::from_secs(seconds.into());
             // The peer's own keepalive is overdue: probe it.
             if self.last_attempt_at.is_none()
-                && has_elapsed(self.received, interval + LATE)
-                && has_elapsed(self.initiated, interval)
+                && has_elapsed(self.last_received_at, interval + KEEPALIVE_GRACE)
+                && has_elapsed(self.last_initiated_at, interval)
             {
                 return Due::Handshake;
             }
-            if ready && has_elapsed(self.sent, interval) {
+            if ready && has_elapsed(self.last_sent_at, interval) {
                 return Due::Keepalive;
             }
         }
@@ -251,8 +251,8 @@ impl Liveness {
         self.last_attempt_at = None;
         self.first_attempt_at = None;
         self.attempts = 0;
-        self.wanted = false;
-        self.unanswered = None;
+        self.handshake_requested = false;
+        self.unanswered_since = None;
     }
 }
 
@@ -278,7 +278,7 @@ mod tests {
     fn who_is_not_kept_alive_is_given_up_and_tried_again_with_data() {
         let start = Instant::now();
         let mut life = Liveness::new(0);
-        for at in 0..u64::from(TRIES) {
+        for at in 0..u64::from(MAX_ATTEMPTS) {
             life.initiated(start + seconds(at));
         }
         let later = start + seconds(200);
@@ -355,7 +355,7 @@ mod tests {
         let mut life = Liveness::new(3);
         life.initiated(start);
         life.received(start, true);
-        life.answered_within(Duration::from_millis(round_trip));
+        life.set_round_trip(Duration::from_millis(round_trip));
         let (mut answers, mut asked) = (Vec::new(), Vec::new());
         let (mut first, mut count) = (None, 0);
         for millis in (0..for_seconds * 1000).step_by(10) {

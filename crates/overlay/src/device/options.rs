@@ -68,7 +68,7 @@ pub struct PeerConfig {
     pub preshared: Option<Preshared>,
     /// The primary key of the same peer, if this entry is for its second key during rotation.
     /// Packets from that entry's allowed IPs are accepted from this one too.
-    pub stands_for: Option<PublicKey>,
+    pub primary_key: Option<PublicKey>,
 }
 
 /// A preshared key of two peers. It is zeroized on drop and redacted in debug output.

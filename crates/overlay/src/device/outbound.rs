@@ -7,17 +7,17 @@ use boringtun::noise::TunnResult;
 use super::{
     data_plane::{DataPlane, DatagramSink},
     identity::Session,
-    peer::{MESSAGE, Peer, State},
+    peer::{HANDSHAKE_BUFFER_LEN, Peer, State},
     split::Segments,
     status::DropReason,
     table::Table,
-    udp::GREATEST,
+    udp::MAX_UDP_PAYLOAD,
 };
 
 /// The bytes that encryption adds to a packet.
-const OVERHEAD: usize = 32;
+const ENCRYPTION_OVERHEAD: usize = 32;
 /// The minimum output buffer that boringtun requires, whatever it writes.
-const LEAST_ROOM: usize = 148;
+const MIN_OUTPUT_LEN: usize = 148;
 
 /// A batch of datagrams for one endpoint, sent with one system call.
 pub(super) struct Outbound {
@@ -27,23 +27,23 @@ pub(super) struct Outbound {
     datagrams: usize,
     to: Option<SocketAddr>,
     /// The maximum number of datagrams in a batch.
-    greatest: usize,
+    max_datagrams: usize,
 }
 
 impl Outbound {
     pub(super) fn new(segments: usize) -> Self {
         Self {
-            buffer: vec![0; GREATEST + LEAST_ROOM + OVERHEAD].into_boxed_slice(),
+            buffer: vec![0; MAX_UDP_PAYLOAD + MIN_OUTPUT_LEN + ENCRYPTION_OVERHEAD].into_boxed_slice(),
             length: 0,
             segment: 0,
             datagrams: 0,
             to: None,
-            greatest: segments.max(1),
+            max_datagrams: segments.max(1),
         }
     }
 
     /// Encrypts the packets of one read and sends full batches. [`Self::flush`] sends the rest.
-    pub(super) fn packets(
+    pub(super) fn encrypt_packets(
         &mut self,
         plane: &DataPlane,
         table: &Table,
@@ -52,7 +52,7 @@ impl Outbound {
         out: &mut impl DatagramSink,
     ) {
         let drop_all = |segments: &Segments<'_>, reason| {
-            let count = segments.left() as u64;
+            let count = segments.remaining() as u64;
             plane.drops.add(reason, count);
             count
         };
@@ -70,15 +70,15 @@ impl Outbound {
             peer.traffic.dropped(drop_all(segments, DropReason::NoEndpoint));
             return;
         };
-        let Some(session) = state.sending_mut() else {
+        let Some(session) = state.send_session_mut() else {
             while let Some(packet) = segments.next_segment() {
-                wait_for_session(plane, peer, &mut state, packet, now, out);
+                queue_for_session(plane, peer, &mut state, packet, now, out);
             }
             return;
         };
         let (mut count, mut bytes) = (0, 0);
         while let Some(packet) = segments.next_segment() {
-            bytes += self.packet(session, endpoint, packet, out);
+            bytes += self.encrypt_packet(session, endpoint, packet, out);
             count += 1;
         }
         state.life.sent_data(now);
@@ -87,18 +87,18 @@ impl Outbound {
     }
 
     /// Encrypts one packet and appends it to the batch. Returns its length on the wire.
-    fn packet(
+    fn encrypt_packet(
         &mut self,
         session: &mut Session,
         endpoint: SocketAddr,
         packet: &[u8],
         out: &mut impl DatagramSink,
     ) -> u64 {
-        let length = packet.len() + OVERHEAD;
+        let length = packet.len() + ENCRYPTION_OVERHEAD;
         let fits = self.to == Some(endpoint)
-            && self.datagrams < self.greatest
+            && self.datagrams < self.max_datagrams
             && length <= self.segment
-            && self.length + length <= GREATEST;
+            && self.length + length <= MAX_UDP_PAYLOAD;
         if !fits {
             self.flush(out);
             self.to = Some(endpoint);
@@ -135,7 +135,7 @@ impl Outbound {
 
 /// Queues a packet for a peer without a session, and initiates a handshake unless one is in
 /// progress.
-fn wait_for_session(
+fn queue_for_session(
     plane: &DataPlane,
     peer: &Arc<Peer>,
     state: &mut State,
@@ -148,10 +148,10 @@ fn wait_for_session(
         plane.drops.add(DropReason::QueueFull, evicted);
         peer.traffic.dropped(evicted);
     }
-    if state.life.is_trying() {
+    if state.life.is_handshaking() {
         return;
     }
-    let mut message = [0; MESSAGE];
+    let mut message = [0; HANDSHAKE_BUFFER_LEN];
     if let Some((to, length)) = state.initiate(now, &mut message) {
         peer.traffic.sent(1, length as u64);
         out.send(to, &message[..length], length);

@@ -24,7 +24,7 @@ const QUEUE_BYTES: usize = 24 << 10;
 /// The maximum number of packets queued while waiting for a handshake.
 const QUEUE_PACKETS: usize = 128;
 /// A buffer size that fits any handshake message.
-pub(super) const MESSAGE: usize = 256;
+pub(super) const HANDSHAKE_BUFFER_LEN: usize = 256;
 
 /// A peer. Its mutable state is behind one lock, which is held for a whole batch of packets.
 pub(super) struct Peer {
@@ -73,7 +73,7 @@ pub(super) struct State {
     pub(super) life: Liveness,
     pub(super) handshake: Option<SystemTime>,
     queue: VecDeque<Vec<u8>>,
-    queued: usize,
+    queued_bytes: usize,
 }
 
 impl Peer {
@@ -90,7 +90,7 @@ impl Peer {
                 life: Liveness::new(index),
                 handshake: None,
                 queue: VecDeque::new(),
-                queued: 0,
+                queued_bytes: 0,
                 config,
             }),
         }
@@ -98,11 +98,11 @@ impl Peer {
 
     pub(super) fn status(&self, now: Instant) -> PeerStatus {
         let state = self.state.lock();
-        let session = state.sending().unwrap_or(&state.current);
+        let session = state.send_session().unwrap_or(&state.current);
         let (_, _, _, lost, round_trip) = session.tunn.stats();
         PeerStatus {
             key: self.key,
-            stands_for: state.config.stands_for,
+            primary_key: state.config.primary_key,
             endpoint: state.endpoint,
             allowed_ips: state.config.allowed_ips.clone(),
             keepalive: state.config.keepalive,
@@ -113,7 +113,7 @@ impl Peer {
             tx_bytes: self.traffic.tx_bytes.load(Relaxed),
             rx_packets: self.traffic.rx_packets.load(Relaxed),
             tx_packets: self.traffic.tx_packets.load(Relaxed),
-            lost: lost.clamp(0.0, 1.0),
+            loss: lost.clamp(0.0, 1.0),
             round_trip: round_trip.map(|millis| Duration::from_millis(millis.into())),
             queued: state.queue.len(),
             dropped: self.traffic.dropped.load(Relaxed),
@@ -159,7 +159,7 @@ impl State {
     }
 
     /// Returns the index of the session under one of the node's keys.
-    pub(super) fn index_under(&self, identity: &Arc<Identity>) -> Option<u32> {
+    pub(super) fn session_index(&self, identity: &Arc<Identity>) -> Option<u32> {
         [Some(&self.current), self.previous.as_ref()]
             .into_iter()
             .flatten()
@@ -168,7 +168,7 @@ impl State {
     }
 
     /// Returns an established session to send with, preferring the one under the current key.
-    pub(super) fn sending(&self) -> Option<&Session> {
+    pub(super) fn send_session(&self) -> Option<&Session> {
         if self.current.is_ready() {
             return Some(&self.current);
         }
@@ -176,7 +176,7 @@ impl State {
     }
 
     /// Like `sending`, but mutable.
-    pub(super) fn sending_mut(&mut self) -> Option<&mut Session> {
+    pub(super) fn send_session_mut(&mut self) -> Option<&mut Session> {
         if self.current.is_ready() {
             return Some(&mut self.current);
         }
@@ -186,11 +186,11 @@ impl State {
     /// Queues a packet until a session is established. Returns the number of older packets dropped.
     pub(super) fn enqueue(&mut self, packet: &[u8]) -> u64 {
         self.queue.push_back(packet.to_vec());
-        self.queued += packet.len();
+        self.queued_bytes += packet.len();
         let mut dropped = 0;
-        while self.queued > QUEUE_BYTES || self.queue.len() > QUEUE_PACKETS {
+        while self.queued_bytes > QUEUE_BYTES || self.queue.len() > QUEUE_PACKETS {
             let Some(packet) = self.queue.pop_front() else { break };
-            self.queued -= packet.len();
+            self.queued_bytes -= packet.len();
             dropped += 1;
         }
         dropped
@@ -200,7 +200,7 @@ impl State {
     pub(super) fn clear_queue(&mut self) -> u64 {
         let dropped = self.queue.len() as u64;
         self.queue = VecDeque::new();
-        self.queued = 0;
+        self.queued_bytes = 0;
         dropped
     }
 
@@ -217,14 +217,14 @@ impl State {
         mut send: impl FnMut(SocketAddr, &[u8]),
     ) {
         let Some(endpoint) = self.endpoint else { return };
-        if self.queue.is_empty() || self.sending().is_none() {
+        if self.queue.is_empty() || self.send_session().is_none() {
             return;
         }
         let mut queue = std::mem::take(&mut self.queue);
-        self.queued = 0;
+        self.queued_bytes = 0;
         let mut out = vec![0; QUEUE_BYTES + 64];
         for packet in queue.drain(..) {
-            let Some(session) = self.sending_mut() else { return };
+            let Some(session) = self.send_session_mut() else { return };
             if out.len() < packet.len() + 64 {
                 out.resize(packet.len() + 64, 0);
             }
@@ -243,7 +243,7 @@ impl State {
     pub(super) fn initiate(
         &mut self,
         now: Instant,
-        out: &mut [u8; MESSAGE],
+        out: &mut [u8; HANDSHAKE_BUFFER_LEN],
     ) -> Option<(SocketAddr, usize)> {
         // While the peer does not reply, alternate between the last seen and the configured
         // endpoint.

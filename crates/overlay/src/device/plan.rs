@@ -27,7 +27,7 @@ impl PeerConfig {
             allowed_ips: peer.allowed_ips.clone(),
             keepalive: peer.keepalive,
             preshared: peer.preshared.as_ref().map(|key| Preshared::new(*key.expose())),
-            stands_for: None,
+            primary_key: None,
         });
         peers.collect()
     }
@@ -35,7 +35,7 @@ impl PeerConfig {
     /// Returns the peers of a plan, plus an entry for the second key of each peer that is rotating
     /// ([`smr_mesh::rotation::secondary_keys`]). That entry has a session, but no traffic is routed to
     /// it.
-    pub fn with_stand_ins(plan: &Plan, secondary_keys: &BTreeMap<MeshKey, MeshKey>) -> Vec<Self> {
+    pub fn with_secondary_keys(plan: &Plan, secondary_keys: &BTreeMap<MeshKey, MeshKey>) -> Vec<Self> {
         let mut peers = Self::from_plan(plan);
         let others: Vec<Self> = secondary_keys
             .iter()
@@ -44,7 +44,7 @@ impl PeerConfig {
                 Some(Self {
                     key: other.into(),
                     allowed_ips: Vec::new(),
-                    stands_for: Some(peer.key),
+                    primary_key: Some(peer.key),
                     ..peer.clone()
                 })
             })

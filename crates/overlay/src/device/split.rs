@@ -16,9 +16,9 @@ use super::{checksum, table::destination};
 const NEEDS_CHECKSUM: u8 = 1;
 /// The kernel's `VIRTIO_NET_HDR_GSO_ECN`: a flag on the GSO type for TCP with congestion
 /// notification.
-const ECN: u8 = 0x80;
+const GSO_ECN: u8 = 0x80;
 /// The maximum header length, including IPv6 extension headers.
-const HEADERS: usize = 256;
+const MAX_HEADER_LEN: usize = 256;
 /// TCP flags that are kept only on the first (CWR) or the last (FIN, PSH) segment.
 const CWR: u8 = 128;
 const FIN_PSH: u8 = 1 | 8;
@@ -28,17 +28,17 @@ pub(super) struct Segments<'a> {
     packet: &'a mut [u8],
     destination: Option<IpAddr>,
     /// The offset of the next segment's payload; 0 for a packet that is not segmented.
-    at: usize,
+    offset: usize,
     number: usize,
-    cut: Option<SegmentLayout>,
+    layout: Option<SegmentLayout>,
 }
 
 /// The parameters for segmenting a packet.
 struct SegmentLayout {
-    headers: [u8; HEADERS],
+    headers: [u8; MAX_HEADER_LEN],
     /// The length of all headers (`length`), and of those before TCP or UDP (`ip`).
-    length: usize,
-    ip: usize,
+    header_len: usize,
+    ip_header_len: usize,
     tcp: bool,
     v6: bool,
     /// The payload size of every segment except the last.
@@ -57,17 +57,17 @@ impl<'a> Segments<'a> {
                 let start = usize::from(header.csum_start);
                 finish_checksum(packet, start, start + usize::from(header.csum_offset))?;
             }
-            return Ok(Self::whole(packet));
+            return Ok(Self::unsegmented(packet));
         }
         let layout = SegmentLayout::new(header, packet)?;
         let destination = destination(packet);
-        Ok(Self { packet, destination, at: layout.length, number: 0, cut: Some(layout) })
+        Ok(Self { packet, destination, offset: layout.header_len, number: 0, layout: Some(layout) })
     }
 
     /// Wraps a packet that needs no segmentation.
-    pub(super) fn whole(packet: &'a mut [u8]) -> Self {
+    pub(super) fn unsegmented(packet: &'a mut [u8]) -> Self {
         let destination = destination(packet);
-        Self { packet, destination, at: 0, number: 0, cut: None }
+        Self { packet, destination, offset: 0, number: 0, layout: None }
     }
 
     /// Returns the destination of all segments, if this is an IP packet.
@@ -78,26 +78,26 @@ impl<'a> Segments<'a> {
     /// Returns the next packet.
     pub(super) fn next_segment(&mut self) -> Option<&[u8]> {
         let end = self.packet.len();
-        if self.at >= end {
+        if self.offset >= end {
             return None;
         }
-        let Some(layout) = &self.cut else {
-            self.at = end;
+        let Some(layout) = &self.layout else {
+            self.offset = end;
             return Some(&*self.packet);
         };
-        let from = self.at - layout.length;
-        let to = end.min(self.at + layout.segment);
+        let from = self.offset - layout.header_len;
+        let to = end.min(self.offset + layout.segment);
         let segment = &mut self.packet[from..to];
-        layout.finish(segment, self.number, to == end);
-        self.at = to;
+        layout.write_headers(segment, self.number, to == end);
+        self.offset = to;
         self.number += 1;
         Some(segment)
     }
 
     /// Returns the number of remaining packets.
-    pub(super) fn left(&self) -> usize {
-        let rest = self.packet.len() - self.at.min(self.packet.len());
-        match &self.cut {
+    pub(super) fn remaining(&self) -> usize {
+        let rest = self.packet.len() - self.offset.min(self.packet.len());
+        match &self.layout {
             Some(layout) => rest.div_ceil(layout.segment),
             None => usize::from(rest > 0),
         }
@@ -108,7 +108,7 @@ impl SegmentLayout {
     fn new(header: VirtioNetHdr, packet: &[u8]) -> io::Result<Self> {
         let v6 = packet.first().is_some_and(|byte| byte >> 4 == 6);
         let ip = usize::from(header.csum_start);
-        let (tcp, offset) = match (header.gso_type & !ECN, header.gso_type & ECN) {
+        let (tcp, offset) = match (header.gso_type & !GSO_ECN, header.gso_type & GSO_ECN) {
             (VIRTIO_NET_HDR_GSO_TCPV4, _) if !v6 => (true, 16),
             (VIRTIO_NET_HDR_GSO_TCPV6, _) if v6 => (true, 16),
             (VIRTIO_NET_HDR_GSO_UDP_L4, 0) => (false, 6),
@@ -128,23 +128,23 @@ impl SegmentLayout {
             return Err(invalid("the TCP header is too short"));
         }
         let longest = length + segment.min(packet.len().saturating_sub(length));
-        if length > HEADERS || longest > usize::from(u16::MAX) {
+        if length > MAX_HEADER_LEN || longest > usize::from(u16::MAX) {
             return Err(invalid("the packet exceeds the maximum length"));
         }
-        let mut headers = [0; HEADERS];
-        headers[..length].copy_from_slice(packet.get(..length).ok_or_else(short)?);
+        let mut headers = [0; MAX_HEADER_LEN];
+        headers[..length].copy_from_slice(packet.get(..length).ok_or_else(too_short)?);
         let word = |at: usize| {
             u32::from_be_bytes([headers[at], headers[at + 1], headers[at + 2], headers[at + 3]])
         };
         let sequence = word(ip + 4);
         let id = u16::from_be_bytes([headers[4], headers[5]]);
-        Ok(Self { headers, length, ip, tcp, v6, segment, sequence, id })
+        Ok(Self { headers, header_len: length, ip_header_len: ip, tcp, v6, segment, sequence, id })
     }
 
     /// Writes the headers of segment `number` in front of its payload.
-    fn finish(&self, packet: &mut [u8], number: usize, last: bool) {
-        let (ip, total) = (self.ip, packet.len());
-        packet[..self.length].copy_from_slice(&self.headers[..self.length]);
+    fn write_headers(&self, packet: &mut [u8], number: usize, last: bool) {
+        let (ip, total) = (self.ip_header_len, packet.len());
+        packet[..self.header_len].copy_from_slice(&self.headers[..self.header_len]);
         if self.v6 {
             packet[4..6].copy_from_slice(&((total - 40) as u16).to_be_bytes());
         } else {
@@ -171,7 +171,7 @@ impl SegmentLayout {
         packet[field..field + 2].fill(0);
         let addresses = if self.v6 { 8..40 } else { 12..20 };
         let protocol = if self.tcp { 6 } else { 17 };
-        let pseudo = checksum::pseudo(&packet[addresses], protocol, total - ip);
+        let pseudo = checksum::pseudo_header(&packet[addresses], protocol, total - ip);
         let sum = checksum::fold(checksum::add(&packet[ip..], pseudo));
         let mut sum = [!sum[0], !sum[1]];
         if sum == [0, 0] && !self.tcp {
@@ -184,7 +184,7 @@ impl SegmentLayout {
 /// Completes a checksum that the kernel left to the device: its field holds the sum of the pseudo header.
 fn finish_checksum(packet: &mut [u8], start: usize, field: usize) -> io::Result<()> {
     if field < start || field + 2 > packet.len() {
-        return Err(short());
+        return Err(too_short());
     }
     let sum = checksum::fold(checksum::add(&packet[start..], 0));
     let mut sum = [!sum[0], !sum[1]];
@@ -196,7 +196,7 @@ fn finish_checksum(packet: &mut [u8], start: usize, field: usize) -> io::Result<
     Ok(())
 }
 
-fn short() -> io::Error {
+fn too_short() -> io::Error {
     invalid("the packet is shorter than its header says")
 }
 

@@ -36,7 +36,7 @@ pub struct PeerStatus {
     /// The peer's public key.
     pub key: PublicKey,
     /// The primary key of the same peer, if this entry is for its second key during rotation.
-    pub stands_for: Option<PublicKey>,
+    pub primary_key: Option<PublicKey>,
     /// The source of the last authenticated packet, or else the configured endpoint.
     pub endpoint: Option<SocketAddr>,
     /// The inner addresses that belong to the peer.
@@ -59,7 +59,7 @@ pub struct PeerStatus {
     pub tx_packets: u64,
     /// The fraction of the peer's packets that were lost, from 0 to 1, estimated from their
     /// counters.
-    pub lost: f32,
+    pub loss: f32,
     /// How long the last handshake took.
     pub round_trip: Option<Duration>,
     /// The number of packets waiting for a handshake.
@@ -108,7 +108,7 @@ pub enum DropReason {
     /// Inbound: the session does not exist.
     UnknownSession,
     /// Inbound: a handshake that is not addressed to this node, or comes from an unknown key.
-    Stranger,
+    UnknownPeer,
     /// Inbound: a handshake above the rate limit; a cookie was sent.
     RateLimited,
     /// Inbound: authentication failed, or the packet is a replay.
@@ -130,7 +130,7 @@ impl DropReason {
         Self::SendFailed,
         Self::Malformed,
         Self::UnknownSession,
-        Self::Stranger,
+        Self::UnknownPeer,
         Self::RateLimited,
         Self::NotAuthentic,
         Self::WrongSource,
@@ -147,7 +147,7 @@ impl DropReason {
             Self::SendFailed => "send_failed",
             Self::Malformed => "malformed",
             Self::UnknownSession => "unknown_session",
-            Self::Stranger => "stranger",
+            Self::UnknownPeer => "stranger",
             Self::RateLimited => "rate_limited",
             Self::NotAuthentic => "not_authentic",
             Self::WrongSource => "wrong_source",

@@ -53,12 +53,12 @@ impl Table {
     }
 
     /// Returns the peer with this session index.
-    pub(super) fn indexed(&self, index: u32) -> Option<&Arc<Peer>> {
+    pub(super) fn by_index(&self, index: u32) -> Option<&Arc<Peer>> {
         self.by_index.get(&index)
     }
 
     /// Returns the peer with this key.
-    pub(super) fn keyed(&self, key: &PublicKey) -> Option<&Arc<Peer>> {
+    pub(super) fn by_key(&self, key: &PublicKey) -> Option<&Arc<Peer>> {
         self.by_key.get(key)
     }
 }
@@ -94,7 +94,7 @@ mod tests {
                 allowed_ips: networks.clone(),
                 keepalive: None,
                 preshared: None,
-                stands_for: None,
+                primary_key: None,
             };
             (Arc::new(Peer::new(config, &identity, index)), networks, vec![index])
         };
@@ -108,8 +108,8 @@ mod tests {
         assert_eq!(owner("fd00:1::5"), Some(narrow.0.key));
         assert_eq!(owner("fd00:2::5"), Some(wide.0.key));
         assert_eq!(owner("192.0.2.1"), None);
-        assert_eq!(table.indexed(2).unwrap().key, narrow.0.key);
-        assert!(table.indexed(9).is_none());
+        assert_eq!(table.by_index(2).unwrap().key, narrow.0.key);
+        assert!(table.by_index(9).is_none());
     }
 
     #[test]

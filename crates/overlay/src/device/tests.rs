@@ -65,7 +65,7 @@ impl Host {
             allowed_ips: vec![format!("10.88.{}.0/24", self.number).parse().unwrap()],
             keepalive: Some(25),
             preshared: None,
-            stands_for: None,
+            primary_key: None,
         }
     }
 
@@ -80,7 +80,7 @@ impl Host {
         let (mut wire, mut packets) = (Wire::default(), Vec::new());
         let mut write = |packet: &[u8]| packets.push(packet[VIRTIO_NET_HDR_LEN..].to_vec());
         let table = self.plane.table();
-        self.inbound.datagrams(
+        self.inbound.handle_datagrams(
             &self.plane,
             &table,
             from,
@@ -99,8 +99,8 @@ impl Host {
         let table = self.plane.table();
         for packet in packets {
             let mut packet = packet.clone();
-            let mut pieces = Segments::whole(&mut packet);
-            self.outbound.packets(&self.plane, &table, &mut pieces, now, &mut wire);
+            let mut pieces = Segments::unsegmented(&mut packet);
+            self.outbound.encrypt_packets(&self.plane, &table, &mut pieces, now, &mut wire);
         }
         self.outbound.flush(&mut wire);
         wire

@@ -15,7 +15,7 @@ use tun_rs::{SyncDevice, VIRTIO_NET_HDR_LEN};
 use super::{
     Error,
     crypto_workers::{self, CryptoWorkers},
-    data_plane::{DataPlane, DatagramSink, TICK},
+    data_plane::{DataPlane, DatagramSink, TIMER_INTERVAL},
     inbound::Inbound,
     outbound::Outbound,
     split::Segments,
@@ -27,18 +27,18 @@ use super::{
 };
 
 /// The number of (possibly coalesced) datagrams read per system call.
-const READS: usize = 16;
+const DATAGRAMS_PER_READ: usize = 16;
 /// The number of such calls before the peer table and the stop signal are checked again.
-const ROUNDS: usize = 8;
+const READS_PER_POLL: usize = 8;
 /// The maximum size of a coalesced datagram.
-const READ: usize = 65_536;
+const MAX_DATAGRAM_BYTES: usize = 65_536;
 /// The maximum number of interface reads before the encrypted batch is flushed.
-const BURST: usize = 32;
+const MAX_READS_PER_FLUSH: usize = 32;
 
 /// The timer interval while a peer is in fast retry.
-const HURRY: Duration = Duration::from_millis(50);
+const FAST_TIMER_INTERVAL: Duration = Duration::from_millis(50);
 /// How often segmentation offload is retried after the kernel rejected it.
-const OFFLOAD: Duration = Duration::from_secs(60);
+const OFFLOAD_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The handles that every thread needs.
 #[derive(Clone)]
@@ -49,7 +49,7 @@ pub(super) struct DeviceContext {
     /// Raised when the device stops.
     pub(super) stop: Arc<Signal>,
     /// Raised to run the timers immediately.
-    pub(super) look: Arc<Signal>,
+    pub(super) wake_timers: Arc<Signal>,
 }
 
 /// An `DatagramSink` that sends through one socket.
@@ -66,7 +66,7 @@ impl DatagramSink for SocketSink<'_> {
 }
 
 impl DeviceContext {
-    fn via(&self, socket: usize) -> SocketSink<'_> {
+    fn sink(&self, socket: usize) -> SocketSink<'_> {
         SocketSink { udp: &self.sockets[socket], stop: &self.stop, drops: &self.plane.drops }
     }
 
@@ -77,8 +77,8 @@ impl DeviceContext {
             vec![self.spawn("smr-wg-tun", move |context| read_interface(context, &workers))?];
         for (number, task) in tasks.into_iter().enumerate() {
             threads.push(self.spawn(&format!("smr-wg-out{number}"), move |context| {
-                let segments = context.sockets[0].segments();
-                task.run(&context.plane, segments, &mut context.via(0))
+                let segments = context.sockets[0].max_segments();
+                task.run(&context.plane, segments, &mut context.sink(0))
             })?);
         }
         for socket in 0..self.sockets.len() {
@@ -113,13 +113,13 @@ impl DeviceContext {
 
 /// Moves packets from the interface to the network.
 fn read_interface(context: &DeviceContext, workers: &CryptoWorkers) -> io::Result<()> {
-    let mut out = context.via(0);
-    let mut outbound = Outbound::new(context.sockets[0].segments());
-    let mut buffer = vec![0; crypto_workers::READ].into_boxed_slice();
+    let mut out = context.sink(0);
+    let mut outbound = Outbound::new(context.sockets[0].max_segments());
+    let mut buffer = vec![0; crypto_workers::MAX_READ_BYTES].into_boxed_slice();
     loop {
         let table = context.plane.table();
         let now = Instant::now();
-        for _ in 0..BURST {
+        for _ in 0..MAX_READS_PER_FLUSH {
             let length = match context.tun.recv(&mut buffer) {
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -129,23 +129,23 @@ fn read_interface(context: &DeviceContext, workers: &CryptoWorkers) -> io::Resul
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot read from the interface");
-                    wait(&context.stop, None, Some(TICK))?;
+                    wait(&context.stop, None, Some(TIMER_INTERVAL))?;
                     break;
                 }
             };
             let packet = || buffer[..length].get(VIRTIO_NET_HDR_LEN..).unwrap_or_default();
             let peer = || Some(table.route(destination(packet())?)?.number);
             if let Some(peer) = workers.has_workers().then(peer).flatten()
-                && workers.takes(peer, length)
+                && workers.should_dispatch(peer, length)
             {
                 // Flush this thread's batch first to preserve order.
                 outbound.flush(&mut out);
-                buffer = workers.hand_over(peer, buffer, length);
+                buffer = workers.dispatch(peer, buffer, length);
                 continue;
             }
             match Segments::from_read(&mut buffer[..length]) {
                 Ok(mut segmented) => {
-                    outbound.packets(&context.plane, &table, &mut segmented, now, &mut out);
+                    outbound.encrypt_packets(&context.plane, &table, &mut segmented, now, &mut out);
                 }
                 Err(_) => context.plane.drops.count(DropReason::Unreadable),
             }
@@ -159,11 +159,11 @@ fn read_interface(context: &DeviceContext, workers: &CryptoWorkers) -> io::Resul
 
 /// Moves packets from the network to the interface.
 fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
-    let mut out = context.via(socket);
+    let mut out = context.sink(socket);
     let udp = &context.sockets[socket];
     let mut inbound = Inbound::new(context.tun.udp_gso());
-    let mut buffers = vec![0; READS * READ];
-    let mut meta = [RecvMeta::default(); READS];
+    let mut buffers = vec![0; DATAGRAMS_PER_READ * MAX_DATAGRAM_BYTES];
+    let mut meta = [RecvMeta::default(); DATAGRAMS_PER_READ];
     let drops = &context.plane.drops;
     let mut write = |packet: &[u8]| {
         if context.tun.send(packet).is_err() {
@@ -171,13 +171,13 @@ fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
         }
     };
     loop {
-        if wait(&context.stop, Some((udp.file(), false)), None)? == Ready::Signal {
+        if wait(&context.stop, Some((udp.socket(), false)), None)? == Ready::Signal {
             return Ok(());
         }
         let table = context.plane.table();
-        for _ in 0..ROUNDS {
-            let mut chunks = buffers.chunks_exact_mut(READ);
-            let mut slices: [IoSliceMut<'_>; READS] = std::array::from_fn(|_| {
+        for _ in 0..READS_PER_POLL {
+            let mut chunks = buffers.chunks_exact_mut(MAX_DATAGRAM_BYTES);
+            let mut slices: [IoSliceMut<'_>; DATAGRAMS_PER_READ] = std::array::from_fn(|_| {
                 IoSliceMut::new(chunks.next().expect("there are as many as reads"))
             });
             let count = match udp.receive(&mut slices, &mut meta) {
@@ -187,7 +187,7 @@ fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
             };
             let now = Instant::now();
             for (buffer, meta) in slices.iter().zip(&meta).take(count) {
-                inbound.datagrams(
+                inbound.handle_datagrams(
                     &context.plane,
                     &table,
                     meta.addr,
@@ -200,7 +200,7 @@ fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
                 inbound.gro.write_closed(&mut write);
             }
             inbound.gro.flush(&mut write);
-            if count < READS {
+            if count < DATAGRAMS_PER_READ {
                 break;
             }
         }
@@ -208,19 +208,19 @@ fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
 }
 
 fn run_timers(context: &DeviceContext) -> io::Result<()> {
-    let mut out = context.via(0);
+    let mut out = context.sink(0);
     let mut last_offload_retry = Instant::now();
     loop {
-        if last_offload_retry.elapsed() >= OFFLOAD {
+        if last_offload_retry.elapsed() >= OFFLOAD_RETRY_INTERVAL {
             last_offload_retry = Instant::now();
             context.sockets.iter().for_each(Udp::retry_offload);
         }
         let is_fast_retry = timers::tick(&context.plane, Instant::now(), &mut out);
-        let pause = if is_fast_retry { HURRY } else { TICK };
-        match wait(&context.stop, Some((&*context.look, false)), Some(pause))? {
+        let pause = if is_fast_retry { FAST_TIMER_INTERVAL } else { TIMER_INTERVAL };
+        match wait(&context.stop, Some((&*context.wake_timers, false)), Some(pause))? {
             Ready::Signal => return Ok(()),
-            Ready::File => context.look.lower(),
-            Ready::Time => {}
+            Ready::File => context.wake_timers.lower(),
+            Ready::Timeout => {}
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{
     Event,
     data_plane::{DataPlane, DatagramSink},
     liveness::Due,
-    peer::{MESSAGE, Peer},
+    peer::{HANDSHAKE_BUFFER_LEN, Peer},
     status::DropReason,
 };
 
@@ -20,10 +20,10 @@ pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl DatagramSink)
     for identity in plane.identities().iter() {
         identity.limiter.reset_count();
     }
-    plane.retire(now);
+    plane.expire_previous_key(now);
     let mut is_fast_retry = false;
     for peer in &plane.table().peers {
-        is_fast_retry |= look_after(plane, peer, now, out);
+        is_fast_retry |= tick_peer(plane, peer, now, out);
     }
     is_fast_retry
 }
@@ -31,7 +31,7 @@ pub(super) fn tick(plane: &DataPlane, now: Instant, out: &mut impl DatagramSink)
 /// Initiates a handshake with a peer immediately, regardless of its session. Returns false if its
 /// endpoint is unknown.
 pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl DatagramSink) -> bool {
-    let mut message = [0; MESSAGE];
+    let mut message = [0; HANDSHAKE_BUFFER_LEN];
     let mut state = peer.state.lock();
     state.life.request_handshake();
     if state.endpoint.is_none() && state.config.endpoint.is_none() {
@@ -44,13 +44,13 @@ pub(super) fn kick(peer: &Arc<Peer>, now: Instant, out: &mut impl DatagramSink) 
     true
 }
 
-fn look_after(
+fn tick_peer(
     plane: &DataPlane,
     peer: &Arc<Peer>,
     now: Instant,
     out: &mut impl DatagramSink,
 ) -> bool {
-    let mut message = [0; MESSAGE];
+    let mut message = [0; HANDSHAKE_BUFFER_LEN];
     let mut guard = peer.state.lock();
     let state = &mut *guard;
     let endpoint = state.endpoint;
@@ -69,11 +69,11 @@ fn look_after(
             out.send(endpoint, datagram, datagram.len());
         }
     }
-    let ready = state.sending().is_some();
-    if state.life.is_trying()
+    let ready = state.send_session().is_some();
+    if state.life.is_handshaking()
         && let (.., Some(millis)) = state.current.tunn.stats()
     {
-        state.life.answered_within(Duration::from_millis(millis.into()));
+        state.life.set_round_trip(Duration::from_millis(millis.into()));
     }
     match state.life.due(now, ready, state.has_queue(), state.config.keepalive) {
         Due::Nothing => {}
@@ -84,7 +84,7 @@ fn look_after(
             }
         }
         Due::Keepalive => {
-            if let (Some(to), Some(session)) = (endpoint, state.sending_mut())
+            if let (Some(to), Some(session)) = (endpoint, state.send_session_mut())
                 && let TunnResult::WriteToNetwork(datagram) =
                     session.tunn.encapsulate(&[], &mut message)
             {

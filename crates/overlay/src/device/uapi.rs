@@ -25,16 +25,16 @@ use super::{
 };
 
 /// The timeout for reading a request and for writing the response.
-const PATIENCE: Duration = Duration::from_secs(2);
+const IO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum size of a request.
-const LONGEST: u64 = 64 << 10;
+const MAX_REQUEST_BYTES: u64 = 64 << 10;
 /// `EPERM`, as encoded in a response.
-const REFUSED: i32 = -1;
+const ERRNO_EPERM: i32 = -1;
 /// `EPROTO`.
-const NOT_UNDERSTOOD: i32 = -71;
+const ERRNO_EPROTO: i32 = -71;
 
 /// The interval between attempts to bind a path that another process holds.
-const AGAIN: Duration = Duration::from_secs(2);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The UAPI socket, removed on drop. `listener` is `None` while another process holds the path.
 pub(super) struct Uapi {
@@ -80,7 +80,7 @@ impl Uapi {
         let listener = UnixListener::bind(&temp_path)?;
         fs::set_permissions(&temp_path, Permissions::from_mode(0o600))?;
         listener.set_nonblocking(true)?;
-        self.file = identity(&temp_path);
+        self.file = file_id(&temp_path);
         fs::rename(&temp_path, &self.path)?;
         self.listener = Some(listener);
         Ok(())
@@ -95,7 +95,7 @@ impl Uapi {
     ) -> io::Result<()> {
         loop {
             let Some(listener) = &self.listener else {
-                if wait(stop, None, Some(AGAIN))? == Ready::Signal {
+                if wait(stop, None, Some(BIND_RETRY_INTERVAL))? == Ready::Signal {
                     return Ok(());
                 }
                 if let Err(error) = self.try_bind() {
@@ -108,7 +108,7 @@ impl Uapi {
             }
             if let Ok((stream, _)) = listener.accept() {
                 // A client that disconnects early affects only itself.
-                let _ = answer(&stream, plane, port);
+                let _ = handle_request(&stream, plane, port);
             }
         }
     }
@@ -117,22 +117,22 @@ impl Uapi {
 impl Drop for Uapi {
     fn drop(&mut self) {
         // Another process may have replaced the socket.
-        if self.file.is_some() && identity(&self.path) == self.file {
+        if self.file.is_some() && file_id(&self.path) == self.file {
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
 /// Returns the device and inode of a file.
-fn identity(path: &Path) -> Option<(u64, u64)> {
+fn file_id(path: &Path) -> Option<(u64, u64)> {
     fs::symlink_metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
-fn answer(stream: &UnixStream, plane: &DataPlane, port: u16) -> io::Result<()> {
+fn handle_request(stream: &UnixStream, plane: &DataPlane, port: u16) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
-    let mut lines = BufReader::new(stream.take(LONGEST)).lines();
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
+    let mut lines = BufReader::new(stream.take(MAX_REQUEST_BYTES)).lines();
     let mut request = Vec::new();
     for line in &mut lines {
         let line = line?;
@@ -143,8 +143,8 @@ fn answer(stream: &UnixStream, plane: &DataPlane, port: u16) -> io::Result<()> {
     }
     let text = match request.first().map(String::as_str) {
         Some("get=1") => describe(plane, port),
-        Some("set=1") => Zeroizing::new(format!("errno={REFUSED}\n\n")),
-        _ => Zeroizing::new(format!("errno={NOT_UNDERSTOOD}\n\n")),
+        Some("set=1") => Zeroizing::new(format!("errno={ERRNO_EPERM}\n\n")),
+        _ => Zeroizing::new(format!("errno={ERRNO_EPROTO}\n\n")),
     };
     let mut stream = stream;
     stream.write_all(text.as_bytes())
@@ -206,14 +206,14 @@ mod tests {
         let folder = folder("served");
         let path = folder.join("smr0.sock");
         let other = UnixListener::bind(&path).unwrap();
-        let theirs = identity(&path);
+        let theirs = file_id(&path);
         let mut ours = Uapi::bind(&folder, "smr0").unwrap();
         assert!(ours.listener.is_none());
         drop(Uapi::bind(&folder, "smr0").unwrap());
-        assert_eq!(identity(&path), theirs);
+        assert_eq!(file_id(&path), theirs);
         drop(other);
         ours.try_bind().unwrap();
-        assert!(ours.listener.is_some() && identity(&path) != theirs, "a killed process left it");
+        assert!(ours.listener.is_some() && file_id(&path) != theirs, "a killed process left it");
         drop(ours);
         assert!(!path.exists());
         fs::remove_dir_all(folder).unwrap();

@@ -24,13 +24,13 @@ use super::{
 };
 
 /// The kernel's send and receive buffer size per socket: 16 ms at 4 Gbit/s.
-const BUFFER: usize = 8 << 20;
+const SOCKET_BUFFER_BYTES: usize = 8 << 20;
 /// The maximum UDP payload over IPv4.
-pub(super) const GREATEST: usize = 65_507;
+pub(super) const MAX_UDP_PAYLOAD: usize = 65_507;
 /// How long to wait for a closing socket to release the port.
-const TAKEN: Duration = Duration::from_millis(500);
+const BIND_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a send waits for buffer space before dropping; also the interval between bind attempts.
-const PATIENCE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A socket and the offload capabilities detected for it.
 pub(super) struct Udp {
@@ -52,7 +52,7 @@ impl Udp {
         let failed = |source| Error::Listen { port, source };
         // Bind the first socket without `SO_REUSEPORT`, which would hide that the port is in use,
         // and enable it afterwards.
-        let first = Self::open_patiently(port).map_err(failed)?;
+        let first = Self::open_with_retry(port).map_err(failed)?;
         let port = first.port().map_err(failed)?;
         let mut all = vec![first];
         if sockets > 1 {
@@ -69,14 +69,14 @@ impl Udp {
 
     /// Binds the port, retrying briefly. A closed socket can survive in a forked child until that
     /// calls `exec`, and there is no event to wait for.
-    fn open_patiently(port: u16) -> io::Result<Self> {
+    fn open_with_retry(port: u16) -> io::Result<Self> {
         let start = Instant::now();
         loop {
             match Self::open(port, false) {
                 Err(error)
-                    if error.kind() == io::ErrorKind::AddrInUse && start.elapsed() < TAKEN =>
+                    if error.kind() == io::ErrorKind::AddrInUse && start.elapsed() < BIND_TIMEOUT =>
                 {
-                    std::thread::sleep(PATIENCE);
+                    std::thread::sleep(RETRY_DELAY);
                 }
                 other => return other,
             }
@@ -101,10 +101,10 @@ impl Udp {
         socket.set_reuse_port(shared)?;
         socket.bind(&address.into())?;
         // Exceeding the system-wide limit needs `CAP_NET_ADMIN`; without it, the size is capped.
-        if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER).is_err() {
-            socket.set_recv_buffer_size(BUFFER)?;
+        if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, SOCKET_BUFFER_BYTES).is_err() {
+            socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
         }
-        socket.set_send_buffer_size(BUFFER)?;
+        socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
         let state = RwLock::new(prepare(&socket, v6)?);
         Ok(Self { socket, state, v6, offload: true })
     }
@@ -115,12 +115,12 @@ impl Udp {
     }
 
     /// Returns the socket to poll.
-    pub(super) fn file(&self) -> &Socket {
+    pub(super) fn socket(&self) -> &Socket {
         &self.socket
     }
 
     /// Returns how many equal-sized datagrams fit into one call of [`Self::send`].
-    pub(super) fn segments(&self) -> usize {
+    pub(super) fn max_segments(&self) -> usize {
         if self.offload { self.state.read().max_gso_segments() } else { 1 }
     }
 
@@ -128,7 +128,7 @@ impl Udp {
     /// failure may have recovered.
     pub(super) fn retry_offload(&self) {
         if self.offload
-            && self.segments() == 1
+            && self.max_segments() == 1
             && let Ok(state) = prepare(&self.socket, self.v6)
         {
             *self.state.write() = state;
@@ -155,7 +155,7 @@ impl Udp {
         drops: &Drops,
     ) {
         let is_batch = datagrams.len() > segment;
-        if is_batch && self.segments() == 1 {
+        if is_batch && self.max_segments() == 1 {
             for datagram in datagrams.chunks(segment) {
                 self.send_one(to, datagram, None, stop, drops);
             }
@@ -183,7 +183,7 @@ impl Udp {
             match self.state.read().try_send(UdpSockRef::from(&self.socket), &transmit) {
                 Ok(()) => return,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if wait(stop, Some((&self.socket, true)), Some(PATIENCE)).is_err() {
+                    if wait(stop, Some((&self.socket, true)), Some(RETRY_DELAY)).is_err() {
                         break;
                     }
                 }
@@ -191,7 +191,7 @@ impl Udp {
                     // Offload may just have been disabled, or the path MTU is smaller than a
                     // segment. Send the datagrams separately, so that the kernel can fragment each.
                     let is_too_long = Errno::from_io_error(&error) == Some(Errno::MSGSIZE);
-                    if let Some(segment) = segment_size.filter(|_| is_too_long || self.segments() == 1)
+                    if let Some(segment) = segment_size.filter(|_| is_too_long || self.max_segments() == 1)
                     {
                         for datagram in contents.chunks(segment) {
                             self.send_one(to, datagram, None, stop, drops);

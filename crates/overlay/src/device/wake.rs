@@ -46,7 +46,7 @@ pub(super) enum Ready {
     /// The file is readable, or writable if that was requested.
     File,
     /// The wait timed out or was interrupted.
-    Time,
+    Timeout,
 }
 
 /// Waits until `signal` is raised, `file` is readable (writable if its flag is set), or `timeout` has
@@ -76,7 +76,7 @@ pub(super) fn wait(
     match result {
         Ok((signal, _)) if !signal.is_empty() => Ok(Ready::Signal),
         Ok((_, file)) if !file.is_empty() => Ok(Ready::File),
-        Ok(_) | Err(Errno::INTR) => Ok(Ready::Time),
+        Ok(_) | Err(Errno::INTR) => Ok(Ready::Timeout),
         Err(error) => Err(error.into()),
     }
 }

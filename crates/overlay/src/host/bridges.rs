@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use super::{
     HostError, HostPlan,
-    firewall::refused,
+    firewall::nft_error,
     ip::RouteNetlink,
     netlink::Netlink,
     nft::{self, Chain, Expressions, Family, Hook, Interfaces, Side},
@@ -22,35 +22,35 @@ use super::{
 
 /// The way a rule recognizes a bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Bridges {
+pub(super) enum BridgeMatcher {
     /// By interface kind, excluding these uplinks.
     ByKind(BTreeSet<String>),
     /// By not being in this set of interfaces.
     ByName(Interfaces),
 }
 
-impl Bridges {
+impl BridgeMatcher {
     /// Inspects the host's interfaces and routes if the plan has isolated networks. Kernel support
     /// is probed once and cached in `supports_kinds`.
-    pub(super) async fn find(
+    pub(super) async fn detect(
         socket: &mut Netlink,
         ip: &RouteNetlink,
         plan: &HostPlan,
         supports_kinds: &mut Option<bool>,
     ) -> Result<Self, HostError> {
-        if plan.bridges.iter().all(|bridge| bridge.only.is_empty()) {
+        if plan.bridges.iter().all(|bridge| bridge.allowed_subnets.is_empty()) {
             return Ok(Self::ByKind(BTreeSet::new())); // no rule uses it
         }
         let is_supported = match *supports_kinds {
             Some(is_supported) => is_supported,
-            None => *supports_kinds.insert(ask(socket)?),
+            None => *supports_kinds.insert(supports_kind_match(socket)?),
         };
         let mut uplinks = ip.bridged_uplinks().await?;
         uplinks.retain(|name| plan.bridges.iter().all(|planned| planned.name != *name));
         if is_supported {
             return Ok(Self::ByKind(uplinks));
         }
-        let mut members: BTreeSet<String> = ip.no_bridges().await?;
+        let mut members: BTreeSet<String> = ip.non_bridge_interfaces().await?;
         members.extend(uplinks);
         // Include the device even if it does not exist yet, so that traffic from other nodes is
         // accepted.
@@ -59,7 +59,7 @@ impl Bridges {
     }
 
     /// Matches packets from or to a bridge that is not an uplink.
-    pub(super) fn only(&self, side: Side, rule: Expressions) -> Expressions {
+    pub(super) fn match_bridge(&self, side: Side, rule: Expressions) -> Expressions {
         match self {
             Self::ByKind(uplinks) => uplinks
                 .iter()
@@ -78,7 +78,7 @@ impl Bridges {
 }
 
 /// Returns whether the kernel accepts a rule that matches on the interface kind. This is a dry run.
-fn ask(socket: &mut Netlink) -> Result<bool, HostError> {
+fn supports_kind_match(socket: &mut Netlink) -> Result<bool, HostError> {
     const TABLE: &str = "smr-question";
     const CHAIN: Chain =
         Chain { name: "forward", kind: "filter", hook: Hook::Forward, priority: 0 };
@@ -93,6 +93,6 @@ fn ask(socket: &mut Netlink) -> Result<bool, HostError> {
         // The rule was rejected, normally with EOPNOTSUPP. Whatever the reason, matching by name
         // works on every kernel.
         Err((2, _)) => Ok(false),
-        Err((_, source)) => Err(refused("detect the kernel's nf_tables features", source)),
+        Err((_, source)) => Err(nft_error("detect the kernel's nf_tables features", source)),
     }
 }

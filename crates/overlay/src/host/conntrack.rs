@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     HostError,
-    firewall::refused,
+    firewall::nft_error,
     netlink::{ACK, Attributes, DUMP, Message, Netlink, REQUEST, attribute, number},
 };
 
@@ -18,24 +18,24 @@ const SUBSYSTEM: u16 = 1 << 8;
 const GET: u16 = SUBSYSTEM | 1;
 const DELETE: u16 = SUBSYSTEM | 2;
 
-const ORIGINAL: u16 = 1;
-const REPLY: u16 = 2;
-const STATUS: u16 = 3;
-const PROTOCOL_STATE: u16 = 4;
-const TIMEOUT: u16 = 7;
-const ID: u16 = 12;
-const ZONE: u16 = 18;
-const FILTER: u16 = 25;
+const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_STATUS: u16 = 3;
+const CTA_PROTOINFO: u16 = 4;
+const CTA_TIMEOUT: u16 = 7;
+const CTA_ID: u16 = 12;
+const CTA_ZONE: u16 = 18;
+const CTA_FILTER: u16 = 25;
 
-const ANSWERED: u32 = 2;
+const IPS_SEEN_REPLY: u32 = 2;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
 /// TCP states of a connection that has ended: `TIME_WAIT` and `CLOSE`.
-const CLOSED: [u8; 2] = [7, 8];
+const CLOSED_TCP_STATES: [u8; 2] = [7, 8];
 
 /// The maximum number of replicas queried one by one; above it, the whole table is dumped.
-const SINGLE: usize = 8;
+const MAX_FILTERED_DUMPS: usize = 8;
 
 /// The header of every message: address family IPv4.
 const HEADER: [u8; 4] = [2, 0, 0, 0];
@@ -54,38 +54,38 @@ struct Connection {
     /// Seconds until the entry expires, unless more packets arrive.
     timeout: u32,
     /// The attributes that identify the entry to the kernel.
-    name: Attributes,
+    identity: Attributes,
 }
 
 impl Connection {
     fn is_closed(&self) -> bool {
-        self.protocol == TCP && CLOSED.contains(&self.state)
+        self.protocol == TCP && CLOSED_TCP_STATES.contains(&self.state)
     }
 }
 
-fn read(body: &[u8]) -> Option<Connection> {
+fn parse_connection(body: &[u8]) -> Option<Connection> {
     let body = body.get(HEADER.len()..)?;
-    let tuple = attribute(body, ORIGINAL)?;
+    let tuple = attribute(body, CTA_TUPLE_ORIG)?;
     let address = |tuple, kind| {
         let bytes: [u8; 4] = attribute(attribute(tuple, 1)?, kind)?.try_into().ok()?;
         Some(Ipv4Addr::from(bytes))
     };
-    let state = attribute(body, PROTOCOL_STATE).and_then(|it| attribute(attribute(it, 1)?, 1));
+    let state = attribute(body, CTA_PROTOINFO).and_then(|it| attribute(attribute(it, 1)?, 1));
     // A client that reuses its port gets the same original tuple, and often the same ID. Only the
     // reply tuple tells the old connection from a new one to another replica.
-    let reply = attribute(body, REPLY)?;
-    let mut name = Attributes::new().nested(REPLY, Attributes::from_received(reply));
-    for kind in [ID, ZONE] {
+    let reply = attribute(body, CTA_TUPLE_REPLY)?;
+    let mut name = Attributes::new().nested(CTA_TUPLE_REPLY, Attributes::from_received(reply));
+    for kind in [CTA_ID, CTA_ZONE] {
         name = attribute(body, kind).into_iter().fold(name, |name, value| name.bytes(kind, value));
     }
     Some(Connection {
         protocol: *attribute(attribute(tuple, 2)?, 1)?.first()?,
         address: address(tuple, 2)?,
         replica: address(reply, 1)?,
-        is_answered: attribute(body, STATUS).and_then(number).unwrap_or_default() & ANSWERED != 0,
+        is_answered: attribute(body, CTA_STATUS).and_then(number).unwrap_or_default() & IPS_SEEN_REPLY != 0,
         state: state.and_then(|state| state.first().copied()).unwrap_or_default(),
-        timeout: attribute(body, TIMEOUT).and_then(number).unwrap_or_default(),
-        name,
+        timeout: attribute(body, CTA_TIMEOUT).and_then(number).unwrap_or_default(),
+        identity: name,
     })
 }
 
@@ -151,11 +151,11 @@ impl Connections {
             // Linux before 5.8 ignores the filter and returns all entries.
             let source = Attributes::new().bytes(1, &replica.octets());
             let filter = Attributes::new().bytes(1, &[0; 4]).bytes(2, &SOURCE.to_ne_bytes());
-            let wanted = Attributes::new().nested(REPLY, Attributes::new().nested(1, source));
-            body.extend(wanted.nested(FILTER, filter).as_slice());
+            let wanted = Attributes::new().nested(CTA_TUPLE_REPLY, Attributes::new().nested(1, source));
+            body.extend(wanted.nested(CTA_FILTER, filter).as_slice());
         }
         let responses = self.0.dump(&Message { kind: GET, flags: REQUEST | DUMP, body })?;
-        let all = responses.iter().filter_map(|body| read(body));
+        let all = responses.iter().filter_map(|body| parse_connection(body));
         Ok(all.filter(|it| replica.is_none_or(|replica| it.replica == replica)).collect())
     }
 
@@ -167,7 +167,7 @@ impl Connections {
     /// address when a container stops or starts with it: it lists them, then deletes each by its
     /// original tuple. If a client reuses the port of a closed connection in between, Docker
     /// deletes the new connection instead, and the client hangs. So they must be gone by then.
-    pub(super) fn forget(
+    pub(super) fn delete_stale(
         &mut self,
         replicas: Option<&BTreeSet<Ipv4Addr>>,
         is_removed: impl Fn(&Ipv4Addr, &Ipv4Addr) -> bool,
@@ -175,7 +175,7 @@ impl Connections {
         overdue: &Handshakes,
     ) -> io::Result<Handshakes> {
         let mut found = Vec::new();
-        match replicas.filter(|replicas| replicas.len() <= SINGLE) {
+        match replicas.filter(|replicas| replicas.len() <= MAX_FILTERED_DUMPS) {
             Some(replicas) => {
                 for replica in replicas {
                     found.extend(self.list(Some(*replica))?);
@@ -188,7 +188,7 @@ impl Connections {
         let (stale, pending) = stale_and_pending(open, overdue);
         let closed = closed.into_iter().filter(|it| is_local(&it.replica));
         for connection in stale.into_iter().chain(closed) {
-            let body = [&HEADER[..], connection.name.as_slice()].concat();
+            let body = [&HEADER[..], connection.identity.as_slice()].concat();
             match self.0.send(&[Message { kind: DELETE, flags: REQUEST | ACK, body }]) {
                 // ENOENT: the entry has already expired.
                 Err((_, error)) if error.raw_os_error() != Some(2) => return Err(error),
@@ -218,8 +218,8 @@ impl Handshakes {
 fn stale_and_pending(connections: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connection>, Handshakes) {
     let open = connections.into_iter().filter(|it| it.protocol != TCP || !it.is_answered);
     let (stale, pending): (Vec<_>, Vec<_>) =
-        open.partition(|it| it.protocol != TCP || overdue.0.contains(it.name.as_slice()));
-    (stale, Handshakes(pending.iter().map(|it| it.name.as_slice().to_vec()).collect()))
+        open.partition(|it| it.protocol != TCP || overdue.0.contains(it.identity.as_slice()));
+    (stale, Handshakes(pending.iter().map(|it| it.identity.as_slice().to_vec()).collect()))
 }
 
 /// Returns whether any connection to these containers has carried a packet within the last second.
@@ -236,7 +236,7 @@ pub fn has_busy_connections(containers: &[IpAddr]) -> Result<bool, HostError> {
         }
         Ok(false)
     };
-    check().map_err(|source| refused("list connections", source))
+    check().map_err(|source| nft_error("list connections", source))
 }
 
 #[cfg(test)]
@@ -257,7 +257,7 @@ mod tests {
                 is_answered,
                 state,
                 timeout,
-                name,
+                identity: name,
             };
             timeouts.is_busy(&connection)
         };
@@ -277,7 +277,7 @@ mod tests {
             is_answered,
             state: 0,
             timeout: 0,
-            name: Attributes::new().bytes(ID, &[id]),
+            identity: Attributes::new().bytes(CTA_ID, &[id]),
         };
         let (datagrams, silent) = (connection(1, UDP, true), connection(2, TCP, false));
         let first = vec![datagrams.clone(), silent.clone(), connection(3, TCP, false)];
@@ -290,9 +290,9 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn damaged_answers_are_passed_over(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
-            let _ = read(&bytes);
+            let _ = parse_connection(&bytes);
             let tuple = Attributes::new().bytes(1, &bytes).bytes(2, &bytes);
-            let _ = read(&[&HEADER[..], Attributes::new().nested(1, tuple).as_slice()].concat());
+            let _ = parse_connection(&[&HEADER[..], Attributes::new().nested(1, tuple).as_slice()].concat());
         }
     }
 }

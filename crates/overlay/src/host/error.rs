@@ -56,7 +56,7 @@ pub enum HostError {
     #[error(
         "cannot parse the kernel's response to `{request}`: please report this with the kernel version"
     )]
-    Answer {
+    InvalidResponse {
         /// The request.
         request: &'static str,
     },
@@ -93,7 +93,7 @@ pub enum HostError {
         "another VXLAN interface on this host uses VNI {vni} and UDP port {port}: remove it, or set `overlay.port` on \
          all nodes"
     )]
-    VxlanTaken {
+    VxlanInUse {
         /// The identifier.
         vni: u32,
         /// The port.

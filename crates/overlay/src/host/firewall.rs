@@ -24,12 +24,12 @@ use std::{fmt, io, net::IpAddr};
 use ipnet::IpNet;
 
 use super::{
-    Bridge, Ensured, HostError, HostPlan,
-    bridges::Bridges,
+    Bridge, EnsureOutcome, HostError, HostPlan,
+    bridges::BridgeMatcher,
     foreign,
     ip::RouteNetlink,
     netlink::Netlink,
-    nft::{self, Chain, Change, Expressions, Family, Hook, RuleSeen, Set, Side},
+    nft::{self, Chain, Change, Expressions, Family, Hook, RuleInfo, Set, Side},
     raw,
 };
 
@@ -93,7 +93,7 @@ impl fmt::Display for Warning {
 
 /// The traffic that one of our rules has dropped since the table was installed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Dropped {
+pub struct DropCounter {
     /// The rule's comment, such as `unencrypted packets for the overlay`.
     pub rule: String,
     /// The number of packets.
@@ -103,18 +103,18 @@ pub struct Dropped {
 }
 
 /// Returns the drop counters of our table, summed over rules with the same comment.
-pub(super) fn dropped(tag: &str) -> Result<Vec<Dropped>, HostError> {
+pub(super) fn drop_counters(tag: &str) -> Result<Vec<DropCounter>, HostError> {
     let mut socket = open()?;
     let rules = nft::rules(&mut socket, Family::Inet, tag, None)
-        .map_err(|source| refused("list rules", source))?;
-    let mut found: Vec<Dropped> = Vec::new();
-    for rule in rules.iter().filter(|rule| rule.refuses) {
-        let (Some(name), Some((packets, bytes))) = (&rule.comment, rule.counted) else { continue };
+        .map_err(|source| nft_error("list rules", source))?;
+    let mut found: Vec<DropCounter> = Vec::new();
+    for rule in rules.iter().filter(|rule| rule.denies) {
+        let (Some(name), Some((packets, bytes))) = (&rule.comment, rule.counters) else { continue };
         match found.iter_mut().find(|other| other.rule == *name) {
             Some(other) => {
                 (other.packets, other.bytes) = (other.packets + packets, other.bytes + bytes)
             }
-            None => found.push(Dropped { rule: name.clone(), packets, bytes }),
+            None => found.push(DropCounter { rule: name.clone(), packets, bytes }),
         }
     }
     Ok(found)
@@ -134,20 +134,20 @@ struct Rule(&'static str, Expressions, &'static str);
 /// Returns the sets of addresses that each isolated bridge may communicate with, paired with the
 /// bridge name.
 fn sets(plan: &HostPlan) -> Vec<(&str, Set)> {
-    let isolated = plan.bridges.iter().filter(|bridge| !bridge.only.is_empty());
+    let isolated = plan.bridges.iter().filter(|bridge| !bridge.allowed_subnets.is_empty());
     let versions = isolated.flat_map(|bridge| [(bridge, true), (bridge, false)]);
     let numbered = (1_u32..).zip(versions);
     numbered
-        .map(|(id, (Bridge { name, only: allowed_subnets, .. }, v4))| {
+        .map(|(id, (Bridge { name, allowed_subnets, .. }, v4))| {
             let set = format!("{}-{name}", if v4 { "only4" } else { "only6" });
             (name.as_str(), Set::new(set, id, v4, allowed_subnets))
         })
         .collect()
 }
 
-fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
+fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     if plan.device.is_empty() {
-        return direct(plan, bridges);
+        return rules_without_device(plan, bridges);
     }
     let device = plan.device.as_str();
     let local: Vec<&str> = [device, "lo"]
@@ -181,11 +181,11 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
             ));
         }
     }
-    for bridge in plan.bridges.iter().filter(|bridge| !bridge.only.is_empty()) {
+    for bridge in plan.bridges.iter().filter(|bridge| !bridge.allowed_subnets.is_empty()) {
         rules.extend(isolation_rules(device, bridge, bridges));
     }
     for side in [Side::From, Side::To] {
-        let segments = Expressions::new().interface(side, device).tcp_syn().clamp_segments();
+        let segments = Expressions::new().interface(side, device).tcp_syn().clamp_mss();
         rules.push(Rule("forward", segments, "segments fit the device"));
     }
     for cidr in &plan.cidrs {
@@ -210,7 +210,7 @@ fn rules(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
 /// Returns the rules that separate an isolated network from all other bridges on this host and from
 /// machines that use this host as a router. Published ports stay reachable from outside the host's
 /// bridges.
-fn isolation_rules(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule> {
+fn isolation_rules(device: &str, bridge: &Bridge, bridges: &BridgeMatcher) -> Vec<Rule> {
     let name = bridge.name.as_str();
     let (outward, inward) = (
         || Expressions::new().interface(Side::From, name).not_interface(Side::To, name),
@@ -218,8 +218,8 @@ fn isolation_rules(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule
     );
     let comment = "packets between closed networks";
     let mut rules = vec![
-        Rule("forward", bridges.only(Side::To, outward()).counter().drop(), comment),
-        Rule("forward", bridges.only(Side::From, inward()).counter().drop(), comment),
+        Rule("forward", bridges.match_bridge(Side::To, outward()).counter().drop(), comment),
+        Rule("forward", bridges.match_bridge(Side::From, inward()).counter().drop(), comment),
     ];
     let from_external = inward().not_interface(Side::From, device);
     if bridge.internal {
@@ -228,7 +228,7 @@ fn isolation_rules(device: &str, bridge: &Bridge, bridges: &Bridges) -> Vec<Rule
         rules.push(Rule("forward", to_external.counter().drop(), reason));
         rules.push(Rule("forward", from_external.counter().drop(), reason));
     } else {
-        let rule = from_external.unasked().counter().drop();
+        let rule = from_external.unsolicited().counter().drop();
         rules.push(Rule("forward", rule, "packets for a closed network from outside"));
     }
     rules
@@ -248,7 +248,7 @@ fn anti_spoofing_rule(cidr: IpNet, Bridge { name, subnets, .. }: &Bridge) -> Opt
 }
 
 /// Returns the rules for an overlay without a device.
-fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
+fn rules_without_device(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     let mut rules = Vec::new();
     for cidr in &plan.cidrs {
         rules.extend(plan.bridges.iter().filter_map(|bridge| anti_spoofing_rule(*cidr, bridge)));
@@ -263,8 +263,8 @@ fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
             || Expressions::new().interface(Side::From, name).not_interface(Side::To, name);
         let inward =
             || Expressions::new().interface(Side::To, name).not_interface(Side::From, name);
-        rules.push(Rule("forward", bridges.only(Side::To, outward()).counter().drop(), comment));
-        rules.push(Rule("forward", bridges.only(Side::From, inward()).counter().drop(), comment));
+        rules.push(Rule("forward", bridges.match_bridge(Side::To, outward()).counter().drop(), comment));
+        rules.push(Rule("forward", bridges.match_bridge(Side::From, inward()).counter().drop(), comment));
         let drop_outsiders = |rule: Expressions, remote_side| rule.not_in_set(remote_side, set).counter().drop();
         if internal {
             rules.push(Rule("forward", drop_outsiders(outward(), Side::To), comment));
@@ -274,7 +274,7 @@ fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
                 let outward = outward().within(Side::To, *cidr);
                 rules.push(Rule("forward", drop_outsiders(outward, Side::To), comment));
             }
-            rules.push(Rule("forward", drop_outsiders(inward().unasked(), Side::From), comment));
+            rules.push(Rule("forward", drop_outsiders(inward().unsolicited(), Side::From), comment));
         }
     }
     for Bridge { name, subnets, .. } in plan.bridges.iter().filter(|_| plan.masquerade) {
@@ -291,11 +291,11 @@ fn direct(plan: &HostPlan, bridges: &Bridges) -> Vec<Rule> {
 /// The last installed plan and the kernel's listing of it. Comparing listings detects changes
 /// without modelling how the kernel normalizes rules.
 #[derive(Debug, Default)]
-pub(super) struct Installed {
-    plan: Option<(HostPlan, Bridges)>,
-    shown: TableListing,
+pub(super) struct InstalledFirewall {
+    plan: Option<(HostPlan, BridgeMatcher)>,
+    listing: TableListing,
     /// Whether the kernel can match on interface kinds; `None` until probed.
-    knows_kinds: Option<bool>,
+    supports_kinds: Option<bool>,
 }
 
 /// Our table as listed by the kernel.
@@ -308,7 +308,7 @@ struct TableListing {
 
 impl TableListing {
     /// Returns whether the table has exactly these rules, in order, and no extra chains.
-    fn has_only(&self, written: &[Rule]) -> bool {
+    fn has_exactly(&self, written: &[Rule]) -> bool {
         let mut written: Vec<_> =
             written.iter().map(|Rule(chain, _, comment)| (*chain, Some(*comment))).collect();
         written.sort_by_key(|(chain, _)| *chain);
@@ -322,7 +322,7 @@ impl TableListing {
 type ListedRule = (String, Option<String>, Vec<u8>);
 
 /// Returns the part of a plan that the firewall depends on.
-fn relevant(plan: &HostPlan) -> HostPlan {
+fn firewall_inputs(plan: &HostPlan) -> HostPlan {
     HostPlan {
         addresses: Vec::new(),
         mtu: 0,
@@ -333,9 +333,9 @@ fn relevant(plan: &HostPlan) -> HostPlan {
     }
 }
 
-impl Installed {
+impl InstalledFirewall {
     pub(super) fn without_kinds(&mut self) {
-        self.knows_kinds = Some(false);
+        self.supports_kinds = Some(false);
     }
 
     pub(super) async fn ensure(
@@ -343,18 +343,18 @@ impl Installed {
         tag: &str,
         plan: &HostPlan,
         ip: &RouteNetlink,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let mut socket = open()?;
-        let bridges = Bridges::find(&mut socket, ip, plan, &mut self.knows_kinds).await?;
+        let bridges = BridgeMatcher::detect(&mut socket, ip, plan, &mut self.supports_kinds).await?;
         let sets = set_names(plan, &bridges);
-        let wanted = (relevant(plan), bridges);
-        if self.plan.as_ref() != Some(&wanted) || self.shown != shown(&mut socket, tag, &sets)? {
+        let wanted = (firewall_inputs(plan), bridges);
+        if self.plan.as_ref() != Some(&wanted) || self.listing != list_table(&mut socket, tag, &sets)? {
             replace(&mut socket, tag, plan, &wanted.1)?;
-            self.shown = shown(&mut socket, tag, &sets)?;
+            self.listing = list_table(&mut socket, tag, &sets)?;
             // Another program may have changed the table between writing and listing it. In that
             // case the plan is not recorded, so the kernel's notification causes a rewrite.
-            let is_intact = self.shown.has_only(&rules(plan, &wanted.1));
+            let is_intact = self.listing.has_exactly(&rules(plan, &wanted.1));
             self.plan = is_intact.then_some(wanted);
             outcome.changes.push(format!("firewall table `inet {tag}` created"));
         }
@@ -365,9 +365,9 @@ impl Installed {
 
     pub(super) async fn remove(&mut self, tag: &str) -> Result<(), HostError> {
         let mut socket = open()?;
-        (self.plan, self.shown) = (None, TableListing::default());
+        (self.plan, self.listing) = (None, TableListing::default());
         let tables = nft::tables(&mut socket, Family::Inet)
-            .map_err(|source| refused("list tables", source))?;
+            .map_err(|source| nft_error("list tables", source))?;
         if tables.iter().any(|table| table == tag) {
             commit(
                 &mut socket,
@@ -376,7 +376,7 @@ impl Installed {
             )?;
         }
         foreign::remove(&mut socket, tag)?;
-        raw::ensure(&mut socket, tag, None, &mut Ensured::default())?;
+        raw::ensure(&mut socket, tag, None, &mut EnsureOutcome::default())?;
         super::legacy::remove(tag).await
     }
 }
@@ -393,7 +393,7 @@ fn replace(
     socket: &mut Netlink,
     tag: &str,
     plan: &HostPlan,
-    bridges: &Bridges,
+    bridges: &BridgeMatcher,
 ) -> Result<(), HostError> {
     // Deleting a missing table fails, so create it first.
     let mut changes: Vec<Change> = vec![
@@ -412,15 +412,15 @@ fn replace(
     commit(socket, &format!("create table `inet {tag}`"), changes)
 }
 
-fn set_names(plan: &HostPlan, bridges: &Bridges) -> Vec<String> {
+fn set_names(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<String> {
     let networks = sets(plan).into_iter().map(|(_, set)| set.name);
     networks.chain(bridges.set().map(|set| set.name.to_owned())).collect()
 }
 
-fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<TableListing, HostError> {
-    let list_error = |source| refused("list smr's firewall rules", source);
+fn list_table(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<TableListing, HostError> {
+    let list_error = |source| nft_error("list smr's firewall rules", source);
     let rules = nft::rules(socket, Family::Inet, tag, None).map_err(list_error)?.into_iter();
-    let rules = rules.map(|RuleSeen { chain, comment, body, .. }| (chain, comment, body));
+    let rules = rules.map(|RuleInfo { chain, comment, body, .. }| (chain, comment, body));
     let chains = nft::chains(socket, Family::Inet).map_err(list_error)?.into_iter();
     let chains = chains.filter(|chain| chain.table == tag);
     let chains = chains.map(|chain| format!("{} {:?} {}", chain.name, chain.hook, chain.drops));
@@ -434,7 +434,7 @@ fn shown(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<TableListin
     Ok(listing)
 }
 
-pub(super) fn refused(action: &str, source: io::Error) -> HostError {
+pub(super) fn nft_error(action: &str, source: io::Error) -> HostError {
     match source.raw_os_error() {
         Some(1) => HostError::NotPermitted { action: action.to_owned() },
         // EPROTONOSUPPORT or EOPNOTSUPP: nfnetlink without nf_tables. Also returned for single
@@ -450,7 +450,7 @@ pub(super) fn commit(
     changes: Vec<Change>,
 ) -> Result<(), HostError> {
     nft::commit(socket, changes)
-        .map_err(|(index, source)| refused(&format!("{action} (step {index})"), source))
+        .map_err(|(index, source)| nft_error(&format!("{action} (step {index})"), source))
 }
 
 #[cfg(test)]
@@ -470,10 +470,10 @@ mod tests {
             sets: vec![],
         };
         let ours = [("forward", Some("one")), ("forward", Some("three")), ("guard", Some("two"))];
-        assert!(shown(&ours, 4).has_only(&written));
-        assert!(!shown(&ours, 5).has_only(&written), "a chain more");
-        assert!(!shown(&ours[1..], 4).has_only(&written), "a rule less");
+        assert!(shown(&ours, 4).has_exactly(&written));
+        assert!(!shown(&ours, 5).has_exactly(&written), "a chain more");
+        assert!(!shown(&ours[1..], 4).has_exactly(&written), "a rule less");
         let more = [&ours[..2], &[("forward", None)], &ours[2..]].concat();
-        assert!(!shown(&more, 4).has_only(&written), "a rule more");
+        assert!(!shown(&more, 4).has_exactly(&written), "a rule more");
     }
 }

@@ -10,15 +10,15 @@ use std::{collections::BTreeSet, fmt, io};
 use ipnet::IpNet;
 
 use super::{
-    Ensured, HostError, HostPlan,
-    firewall::{Warning, commit, refused},
-    ingress::FIREWALLD,
+    EnsureOutcome, HostError, HostPlan,
+    firewall::{Warning, commit, nft_error},
+    ingress::FIREWALLD_TABLE,
     netlink::Netlink,
-    nft::{self, ChainSeen, Change, Expressions, Family, RuleSeen, Side},
+    nft::{self, ChainInfo, Change, Expressions, Family, RuleInfo, Side},
 };
 
-const TABLE: &str = "filter";
-const USER: &str = "DOCKER-USER";
+const FILTER_TABLE: &str = "filter";
+const DOCKER_USER: &str = "DOCKER-USER";
 const FORWARD: &str = "FORWARD";
 
 /// The netfilter hook number for forwarded packets.
@@ -52,7 +52,7 @@ impl RuleMatch<'_> {
     }
 
     /// Returns the match as `iptables` arguments.
-    pub(super) fn words(self, side: Side) -> [String; 2] {
+    pub(super) fn iptables_args(self, side: Side) -> [String; 2] {
         match (self, side) {
             (Self::Interface(name), Side::From) => ["-i".to_owned(), name.to_owned()],
             (Self::Interface(name), Side::To) => ["-o".to_owned(), name.to_owned()],
@@ -88,11 +88,11 @@ pub(super) fn pairs(plan: &HostPlan, v4: bool) -> Vec<Pair<'_>> {
 
 /// Returns the comment that marks the rule for a pair.
 pub(super) fn comment(tag: &str, pair: Pair<'_>) -> String {
-    format!("{}{} to {}", prefix(tag), pair.0, pair.1)
+    format!("{}{} to {}", comment_prefix(tag), pair.0, pair.1)
 }
 
 /// Returns the comment prefix of all our rules.
-pub(super) fn prefix(tag: &str) -> String {
+pub(super) fn comment_prefix(tag: &str) -> String {
     format!("{tag}: ")
 }
 
@@ -100,12 +100,12 @@ pub(super) fn ensure(
     socket: &mut Netlink,
     tag: &str,
     plan: &HostPlan,
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     for family in [Family::V4, Family::V6] {
         ensure_family(socket, family, tag, &pairs(plan, family == Family::V4), outcome)?;
     }
-    warn(socket, tag, &plan.device, outcome)
+    warn_foreign_drops(socket, tag, &plan.device, outcome)
 }
 
 fn ensure_family(
@@ -113,17 +113,17 @@ fn ensure_family(
     family: Family,
     tag: &str,
     pairs: &[Pair<'_>],
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
-    let chains = list(nft::chains(socket, family))?;
-    let rules = if chains.iter().any(|chain| chain.table == TABLE) {
-        list(nft::rules(socket, family, TABLE, None))?
+    let chains = or_list_error(nft::chains(socket, family))?;
+    let rules = if chains.iter().any(|chain| chain.table == FILTER_TABLE) {
+        or_list_error(nft::rules(socket, family, FILTER_TABLE, None))?
     } else {
         Vec::new()
     };
     let target = target_chain(&chains, &rules, tag);
-    let is_ours = |rule: &&RuleSeen| {
-        rule.comment.as_deref().is_some_and(|text| text.starts_with(&prefix(tag)))
+    let is_ours = |rule: &&RuleInfo| {
+        rule.comment.as_deref().is_some_and(|text| text.starts_with(&comment_prefix(tag)))
     };
     let comments: Vec<String> = pairs.iter().map(|pair| comment(tag, *pair)).collect();
 
@@ -142,14 +142,14 @@ fn ensure_family(
         let text = rule.comment.as_deref().unwrap_or_default();
         let wanted = comments.iter().any(|comment| comment == text);
         if !(in_target && !past_terminal && wanted && kept.insert(text.to_owned())) {
-            changes.push(nft::delete_rule(family, TABLE, &rule.chain, rule.handle));
+            changes.push(nft::delete_rule(family, FILTER_TABLE, &rule.chain, rule.handle));
         }
     }
-    let Some(target) = target else { return finish(socket, family, changes, outcome) };
+    let Some(target) = target else { return delete_outdated(socket, family, changes, outcome) };
     let missing: Vec<_> =
         pairs.iter().zip(&comments).filter(|(_, comment)| !kept.contains(*comment)).collect();
     if missing.is_empty() {
-        return finish(socket, family, changes, outcome);
+        return delete_outdated(socket, family, changes, outcome);
     }
     // Both `nft` and `iptables` print a comment stored in the rule's user data.
     let add = |((from, to), text): (&Pair<'_>, &String)| {
@@ -158,40 +158,40 @@ fn ensure_family(
         // The administrator's rules come first, except in `FORWARD`, where ours must precede
         // Docker's drop.
         match terminal_handle {
-            Some(_) => nft::insert_rule(family, TABLE, target, rule, terminal_handle, text),
-            None if target == FORWARD => nft::insert_rule(family, TABLE, target, rule, None, text),
-            None => nft::append_rule(family, TABLE, target, rule, text),
+            Some(_) => nft::insert_rule(family, FILTER_TABLE, target, rule, terminal_handle, text),
+            None if target == FORWARD => nft::insert_rule(family, FILTER_TABLE, target, rule, None, text),
+            None => nft::append_rule(family, FILTER_TABLE, target, rule, text),
         }
     };
     let (action, count) = (format!("allow overlay traffic in chain `{target}`"), missing.len());
     commit(socket, &action, missing.into_iter().map(add).collect())?;
     outcome.changes.push(format!("{} rules added to chain `{target}`", count));
-    finish(socket, family, changes, outcome)
+    delete_outdated(socket, family, changes, outcome)
 }
 
-fn finish(
+fn delete_outdated(
     socket: &mut Netlink,
     family: Family,
     changes: Vec<Change>,
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     if changes.is_empty() {
         return Ok(());
     }
     outcome
         .changes
-        .push(format!("{} outdated rules deleted from `{TABLE}` ({family:?})", changes.len()));
+        .push(format!("{} outdated rules deleted from `{FILTER_TABLE}` ({family:?})", changes.len()));
     commit(socket, "delete smr's outdated rules", changes)
 }
 
 /// Returns the chain for our rules, or `None` if no rules are needed.
-fn target_chain<'a>(chains: &'a [ChainSeen], rules: &[RuleSeen], tag: &str) -> Option<&'a str> {
-    let chain = |name: &str| chains.iter().find(|chain| chain.table == TABLE && chain.name == name);
+fn target_chain<'a>(chains: &'a [ChainInfo], rules: &[RuleInfo], tag: &str) -> Option<&'a str> {
+    let chain = |name: &str| chains.iter().find(|chain| chain.table == FILTER_TABLE && chain.name == name);
     let used = rules.iter().any(|rule| {
         rule.chain == FORWARD
-            && rule.comment.as_deref().is_none_or(|text| !text.starts_with(&prefix(tag)))
+            && rule.comment.as_deref().is_none_or(|text| !text.starts_with(&comment_prefix(tag)))
     });
-    match (chain(USER), chain(FORWARD)) {
+    match (chain(DOCKER_USER), chain(FORWARD)) {
         (Some(user), _) => Some(&user.name),
         (None, Some(forward)) if forward.drops || used => Some(&forward.name),
         _ => None,
@@ -200,26 +200,26 @@ fn target_chain<'a>(chains: &'a [ChainSeen], rules: &[RuleSeen], tag: &str) -> O
 
 /// Warns about forward chains of unknown firewalls that drop by default, through their policy or
 /// their last rule.
-fn warn(
+fn warn_foreign_drops(
     socket: &mut Netlink,
     tag: &str,
     device: &str,
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     for (family, name) in [(Family::Inet, "inet"), (Family::V4, "ip"), (Family::V6, "ip6")] {
-        for chain in list(nft::chains(socket, family))? {
-            let known = chain.table == tag || (family != Family::Inet && chain.table == TABLE);
+        for chain in or_list_error(nft::chains(socket, family))? {
+            let known = chain.table == tag || (family != Family::Inet && chain.table == FILTER_TABLE);
             if known || chain.hook.is_none_or(|(hook, _)| hook != FORWARD_HOOK) {
                 continue;
             }
-            let ends_with_drop = |rules: Vec<RuleSeen>| {
-                rules.last().is_some_and(|rule| rule.unconditional && rule.refuses)
+            let ends_with_drop = |rules: Vec<RuleInfo>| {
+                rules.last().is_some_and(|rule| rule.unconditional && rule.denies)
             };
             if chain.drops
-                || ends_with_drop(list(nft::rules(socket, family, &chain.table, Some(&chain.name)))?)
+                || ends_with_drop(or_list_error(nft::rules(socket, family, &chain.table, Some(&chain.name)))?)
             {
                 // Firewalld has several such chains and tables; report them as one warning.
-                let warning = if chain.table.starts_with(FIREWALLD) && !device.is_empty() {
+                let warning = if chain.table.starts_with(FIREWALLD_TABLE) && !device.is_empty() {
                     Warning::Firewalld(device.to_owned())
                 } else {
                     Warning::ForeignDrop(format!("{name} {} {}", chain.table, chain.name))
@@ -234,13 +234,13 @@ fn warn(
 }
 
 pub(super) fn remove(socket: &mut Netlink, tag: &str) -> Result<(), HostError> {
-    let mut ignored = Ensured::default();
+    let mut ignored = EnsureOutcome::default();
     for family in [Family::V4, Family::V6] {
         ensure_family(socket, family, tag, &[], &mut ignored)?;
     }
     Ok(())
 }
 
-fn list<T>(result: io::Result<T>) -> Result<T, HostError> {
-    result.map_err(|source| refused("list firewall rules", source))
+fn or_list_error<T>(result: io::Result<T>) -> Result<T, HostError> {
+    result.map_err(|source| nft_error("list firewall rules", source))
 }

@@ -15,18 +15,18 @@ use tokio::{
 
 use super::{
     HostError,
-    firewall::{commit, refused},
-    keep::{self, RETRY, SAFETY},
+    firewall::{commit, nft_error},
+    keep::{self, RETRY_DELAY, POLL_INTERVAL},
     legacy,
     netlink::Netlink,
-    nft::{self, ChainSeen, Change, Expressions, Family, RuleSeen, Side},
+    nft::{self, ChainInfo, Change, Expressions, Family, RuleInfo, Side},
 };
 
 /// The netfilter hook number for packets to the host itself.
 const INPUT_HOOK: u32 = 1;
 /// Firewalld's table. Docker registers its bridges there, and the table may be owned, so that only
 /// firewalld can change it.
-pub(super) const FIREWALLD: &str = "firewalld";
+pub(super) const FIREWALLD_TABLE: &str = "firewalld";
 
 /// A transport protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +91,7 @@ impl Ingress {
     }
 
     /// Returns the match as `iptables` arguments.
-    fn words(&self) -> Vec<String> {
+    fn iptables_args(&self) -> Vec<String> {
         let (protocol, port) = (self.protocol.name(), self.port.to_string());
         let (from, to) = (self.from.to_string(), format!("{}/32", self.to));
         let words = ["-s", &from, "-d", &to, "-p", protocol, "-m", protocol, "--dport", &port];
@@ -100,7 +100,7 @@ impl Ingress {
 }
 
 /// Returns the comment prefix of these rules.
-fn prefix(tag: &str) -> String {
+fn comment_prefix(tag: &str) -> String {
     format!("{tag} input: ")
 }
 
@@ -117,7 +117,7 @@ pub async fn keep_ingress(
     loop {
         let all = wanted.borrow_and_update().clone();
         let outcome = ensure(tag, &all).await;
-        let delay = if outcome.is_err() { RETRY } else { SAFETY };
+        let delay = if outcome.is_err() { RETRY_DELAY } else { POLL_INTERVAL };
         // Report an error once, and again when it clears.
         let problem = outcome.as_ref().err().map(ToString::to_string);
         if outcome.as_ref().is_ok_and(|changes| !changes.is_empty()) || last != problem {
@@ -128,7 +128,7 @@ pub async fn keep_ingress(
             changed = wanted.changed() => if changed.is_err() {
                 return Ok(());
             },
-            heard = keep::burst(&mut changes) => heard?,
+            heard = keep::wait_debounced(&mut changes) => heard?,
             () = sleep_until(Instant::now() + delay) => {}
         }
     }
@@ -136,30 +136,30 @@ pub async fn keep_ingress(
 
 /// Applies the rules. Returns descriptions of the changes.
 pub(super) async fn ensure(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
-    let mut applied = native(tag, wanted)?;
-    if let Some(program) = legacy::program_of_filter().await {
-        applied.extend(legacy::ensure_ingress(program, &prefix(tag), &listed(wanted)).await?);
+    let mut applied = ensure_nft(tag, wanted)?;
+    if let Some(program) = legacy::filter_program().await {
+        applied.extend(legacy::ensure_ingress(program, &comment_prefix(tag), &iptables_rules(wanted)).await?);
     }
     Ok(applied)
 }
 
 /// Returns the `iptables` arguments and comment of each rule.
-fn listed(wanted: &[Ingress]) -> Vec<(Vec<String>, String)> {
-    wanted.iter().map(|it| (it.words(), it.to_string())).collect()
+fn iptables_rules(wanted: &[Ingress]) -> Vec<(Vec<String>, String)> {
+    wanted.iter().map(|it| (it.iptables_args(), it.to_string())).collect()
 }
 
-fn native(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
-    let list_error = |source| refused("list firewall rules", source);
+fn ensure_nft(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
+    let list_error = |source| nft_error("list firewall rules", source);
     let mut socket =
         Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
     let mut applied = Vec::new();
     for family in [Family::Inet, Family::V4] {
         let chains = nft::chains(&mut socket, family).map_err(list_error)?;
-        let is_input = |chain: &&ChainSeen| chain.hook.is_some_and(|(hook, _)| hook == INPUT_HOOK);
-        for chain in chains.iter().filter(is_input).filter(|chain| chain.table != FIREWALLD) {
+        let is_input = |chain: &&ChainInfo| chain.hook.is_some_and(|(hook, _)| hook == INPUT_HOOK);
+        for chain in chains.iter().filter(is_input).filter(|chain| chain.table != FIREWALLD_TABLE) {
             let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(list_error)?;
-            let wanted = if refuses(chain, &chains, &rules) { wanted } else { &[] };
-            let changes = changes(family, &prefix(tag), chain, &rules, wanted);
+            let wanted = if denies_by_default(chain, &chains, &rules) { wanted } else { &[] };
+            let changes = changes(family, &comment_prefix(tag), chain, &rules, wanted);
             if !changes.is_empty() {
                 let action =
                     format!("allow container traffic in chain `{} {}`", chain.table, chain.name);
@@ -172,13 +172,13 @@ fn native(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
 }
 
 /// Returns whether a chain, or one that it may jump to, denies by default.
-fn refuses(chain: &ChainSeen, chains: &[ChainSeen], rules: &[RuleSeen]) -> bool {
+fn denies_by_default(chain: &ChainInfo, chains: &[ChainInfo], rules: &[RuleInfo]) -> bool {
     let is_jump_target = |name: &str| {
         let others = chains.iter().filter(|it| it.table == chain.table && it.name != chain.name);
         !others.into_iter().any(|it| it.name == name && it.hook.is_some())
     };
     chain.drops
-        || rules.iter().any(|rule| rule.refuses && rule.unconditional && is_jump_target(&rule.chain))
+        || rules.iter().any(|rule| rule.denies && rule.unconditional && is_jump_target(&rule.chain))
 }
 
 /// Returns the changes that insert missing rules at the start and delete outdated or unreachable
@@ -186,14 +186,14 @@ fn refuses(chain: &ChainSeen, chains: &[ChainSeen], rules: &[RuleSeen]) -> bool 
 fn changes(
     family: Family,
     prefix: &str,
-    chain: &ChainSeen,
-    rules: &[RuleSeen],
+    chain: &ChainInfo,
+    rules: &[RuleInfo],
     wanted: &[Ingress],
 ) -> Vec<Change> {
     let (table, name) = (chain.table.as_str(), chain.name.as_str());
     let (mut kept, mut changes, mut past_terminal) = (BTreeSet::new(), Vec::new(), false);
     for rule in rules.iter().filter(|rule| rule.chain == name) {
-        past_terminal |= rule.unconditional && (rule.refuses || rule.accepts);
+        past_terminal |= rule.unconditional && (rule.denies || rule.accepts);
         let Some(text) = rule.comment.as_deref().and_then(|text| text.strip_prefix(prefix)) else {
             continue;
         };
@@ -223,20 +223,20 @@ fn changes(
 mod tests {
     use super::*;
 
-    fn chain(name: &str, hook: Option<u32>, drops: bool) -> ChainSeen {
+    fn chain(name: &str, hook: Option<u32>, drops: bool) -> ChainInfo {
         let (table, name) = ("filter".to_owned(), name.to_owned());
-        ChainSeen { table, name, hook: hook.map(|hook| (hook, 0)), drops }
+        ChainInfo { table, name, hook: hook.map(|hook| (hook, 0)), drops }
     }
 
-    fn rule(chain: &str, refuses: bool, unconditional: bool) -> RuleSeen {
-        RuleSeen {
+    fn rule(chain: &str, refuses: bool, unconditional: bool) -> RuleInfo {
+        RuleInfo {
             table: "filter".to_owned(),
             chain: chain.to_owned(),
             handle: 1,
             comment: None,
             unconditional,
-            counted: None,
-            refuses,
+            counters: None,
+            denies: refuses,
             accepts: !refuses,
             udp_ports: None,
             body: Vec::new(),
@@ -248,7 +248,7 @@ mod tests {
         let input = chain("INPUT", Some(INPUT_HOOK), false);
         let chains =
             [input.clone(), chain("FORWARD", Some(2), true), chain("nixos-fw", None, false)];
-        let refuses = |chain: &ChainSeen, rules: &[RuleSeen]| refuses(chain, &chains, rules);
+        let refuses = |chain: &ChainInfo, rules: &[RuleInfo]| denies_by_default(chain, &chains, rules);
         assert!(!refuses(&input, &[rule("INPUT", true, false), rule("FORWARD", true, true)]));
         assert!(refuses(&input, &[rule("nixos-fw", true, true)]), "it may jump there");
         assert!(refuses(&chain("INPUT", Some(INPUT_HOOK), true), &[]));
@@ -262,10 +262,10 @@ mod tests {
         assert_eq!(ask.to_string(), "172.18.0.0/16 to 172.18.0.1 udp 53");
         let input = chain("INPUT", Some(INPUT_HOOK), true);
         let comment = Some(format!("smr0 input: {ask}"));
-        let ours = RuleSeen { comment, ..rule("INPUT", false, false) };
+        let ours = RuleInfo { comment, ..rule("INPUT", false, false) };
         let all = [ours.clone(), rule("INPUT", true, true)];
         let wanted = [ask];
-        let count = |rules: &[RuleSeen], wanted: &[Ingress]| {
+        let count = |rules: &[RuleInfo], wanted: &[Ingress]| {
             changes(Family::V4, "smr0 input: ", &input, rules, wanted).len()
         };
         assert_eq!(count(&all, &wanted), 0);

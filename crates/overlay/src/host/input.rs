@@ -5,10 +5,10 @@
 
 use super::{
     HostError, HostNet,
-    firewall::refused,
+    firewall::nft_error,
     legacy,
     netlink::Netlink,
-    nft::{self, Family, RuleSeen},
+    nft::{self, Family, RuleInfo},
 };
 
 /// The netfilter hook number for packets to the host itself.
@@ -27,9 +27,9 @@ impl HostNet {
     /// Returns the chains that probably block this UDP port. Replies to the host's own packets may
     /// still pass, so report these only when no traffic arrives.
     pub async fn closed_port(&self, port: u16) -> Result<Vec<ClosedPort>, HostError> {
-        let mut closed = native(port)?;
-        if let Some(program) = legacy::program_of_filter().await
-            && refuses(&legacy::input_rules(program).await?, port)
+        let mut closed = closed_in_nft(port)?;
+        if let Some(program) = legacy::filter_program().await
+            && is_closed_in_iptables(&legacy::input_rules(program).await?, port)
         {
             closed.push(ClosedPort {
                 chain: format!("{program} INPUT"),
@@ -40,8 +40,8 @@ impl HostNet {
     }
 }
 
-fn native(port: u16) -> Result<Vec<ClosedPort>, HostError> {
-    let list_error = |source| refused("list firewall rules", source);
+fn closed_in_nft(port: u16) -> Result<Vec<ClosedPort>, HostError> {
+    let list_error = |source| nft_error("list firewall rules", source);
     let mut socket =
         Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
     let mut closed = Vec::new();
@@ -54,7 +54,7 @@ fn native(port: u16) -> Result<Vec<ClosedPort>, HostError> {
                 let has_ufw = chains.iter().any(|it| it.name.starts_with("ufw-"));
                 closed.push(ClosedPort {
                     chain: format!("{name} {} {}", chain.table, chain.name),
-                    command: command(name, &chain.table, &chain.name, has_ufw, port),
+                    command: open_port_command(name, &chain.table, &chain.name, has_ufw, port),
                 });
             }
         }
@@ -63,19 +63,19 @@ fn native(port: u16) -> Result<Vec<ClosedPort>, HostError> {
 }
 
 /// Returns whether a chain denies by default and no rule in its table accepts the port.
-fn is_closed(rules: &[RuleSeen], chain: &str, drops: bool, port: u16) -> bool {
-    let opens = |rule: &RuleSeen| {
+fn is_closed(rules: &[RuleInfo], chain: &str, drops: bool, port: u16) -> bool {
+    let opens = |rule: &RuleInfo| {
         rule.accepts && rule.udp_ports.as_ref().is_some_and(|ports| ports.contains(&port))
     };
     let mut own = rules.iter().filter(|rule| rule.chain == chain);
-    let refuses = match own.find(|rule| rule.unconditional && (rule.refuses || rule.accepts)) {
-        Some(last) => last.refuses,
+    let refuses = match own.find(|rule| rule.unconditional && (rule.denies || rule.accepts)) {
+        Some(last) => last.denies,
         None => drops,
     };
     refuses && !rules.iter().any(opens)
 }
 
-fn command(family: &str, table: &str, chain: &str, has_ufw: bool, port: u16) -> String {
+fn open_port_command(family: &str, table: &str, chain: &str, has_ufw: bool, port: u16) -> String {
     match (family, table, chain) {
         (_, "firewalld", _) => {
             format!("firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload")
@@ -89,7 +89,7 @@ fn command(family: &str, table: &str, chain: &str, has_ufw: bool, port: u16) -> 
 }
 
 /// Like `is_closed`, for the output of `iptables -S INPUT`.
-fn refuses(rules: &[Vec<String>], port: u16) -> bool {
+fn is_closed_in_iptables(rules: &[Vec<String>], port: u16) -> bool {
     let option_value = |rule: &[String], option: &str| {
         rule.windows(2).find(|words| words[0] == option).map(|words| words[1].clone())
     };
@@ -125,15 +125,15 @@ fn refuses(rules: &[Vec<String>], port: u16) -> bool {
 mod tests {
     use super::*;
 
-    fn rule(accepts: bool, unconditional: bool, udp: Option<u16>) -> RuleSeen {
-        RuleSeen {
+    fn rule(accepts: bool, unconditional: bool, udp: Option<u16>) -> RuleInfo {
+        RuleInfo {
             table: "t".to_owned(),
             chain: "input".to_owned(),
             handle: 1,
             comment: None,
             unconditional,
-            counted: None,
-            refuses: !accepts,
+            counters: None,
+            denies: !accepts,
             accepts,
             udp_ports: udp.map(|port| port..=port),
             body: Vec::new(),
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_chain_is_closed_if_nothing_opens_the_port() {
-        let closed = |rules: &[RuleSeen], drops| is_closed(rules, "input", drops, 51820);
+        let closed = |rules: &[RuleInfo], drops| is_closed(rules, "input", drops, 51820);
         let (ssh, ours) = (rule(true, false, Some(22)), rule(true, false, Some(51820)));
         let (all, none) = (rule(true, true, None), rule(false, true, None));
         assert!(closed(&[], true) && !closed(&[], false));
@@ -150,7 +150,7 @@ mod tests {
         assert!(!closed(&[ssh.clone(), ours.clone()], true));
         assert!(closed(&[ssh.clone(), none.clone()], false), "the last rule refuses");
         assert!(!closed(&[all, none], true), "nothing comes to the last rule");
-        let elsewhere = RuleSeen { chain: "allowed".to_owned(), ..ours };
+        let elsewhere = RuleInfo { chain: "allowed".to_owned(), ..ours };
         assert!(!closed(&[ssh, elsewhere], true), "in a chain that is jumped to");
     }
 
@@ -158,7 +158,7 @@ mod tests {
     fn the_legacy_form_says_the_same() {
         let refuses = |text: &str| {
             let lines = text.lines().map(|line| line.split(' ').map(str::to_owned).collect());
-            refuses(&lines.collect::<Vec<Vec<String>>>(), 51820)
+            is_closed_in_iptables(&lines.collect::<Vec<Vec<String>>>(), 51820)
         };
         assert!(!refuses("-P INPUT ACCEPT"));
         assert!(refuses("-P INPUT DROP\n-A INPUT -i lo -j ACCEPT"));
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_command_fits_the_firewall() {
-        let command = |family, table, chain, ufw| command(family, table, chain, ufw, 51820);
+        let command = |family, table, chain, ufw| open_port_command(family, table, chain, ufw, 51820);
         assert_eq!(
             command("inet", "filter", "input", false),
             "nft insert rule inet filter input udp dport 51820 accept"

@@ -31,11 +31,11 @@ use smr_mesh::{HostRoute, Origin};
 use tokio::task::JoinHandle;
 
 pub(super) use self::bridge::BridgeSnapshots;
-use self::service_routes::is_of_services;
-use super::{Ensured, HostError, HostPlan, Uplink};
+use self::service_routes::is_service_route;
+use super::{EnsureOutcome, HostError, HostPlan, Uplink};
 
 /// The protocol number of our routes (`ip route show proto 153`): it marks them as ours.
-pub const PROTOCOL: u8 = 153;
+pub const ROUTE_PROTOCOL: u8 = 153;
 
 /// The metric of the blackhole routes, high enough that any other route to the same network wins.
 const FALLBACK_METRIC: u32 = 4_000_000_000;
@@ -67,7 +67,7 @@ impl Drop for RouteNetlink {
     }
 }
 
-fn refused(action: impl Into<String>, error: rtnetlink::Error) -> HostError {
+fn netlink_error(action: impl Into<String>, error: rtnetlink::Error) -> HostError {
     let action = action.into();
     let source = match error {
         rtnetlink::Error::NetlinkError(message) => message.to_io(),
@@ -90,7 +90,7 @@ impl RouteNetlink {
         let mut messages = std::pin::pin!(self.handle.link().get().execute());
         let mut links = Vec::new();
         while let Some(message) = messages.next().await {
-            links.push(read_link(message.map_err(|error| refused("list interfaces", error))?));
+            links.push(read_link(message.map_err(|error| netlink_error("list interfaces", error))?));
         }
         Ok(links)
     }
@@ -98,7 +98,7 @@ impl RouteNetlink {
     /// Returns the names of all interfaces that are up and are neither bridges nor bridge ports.
     /// Rules see only the bridge and not its ports, so starting or stopping containers does not
     /// change the result.
-    pub(super) async fn no_bridges(&self) -> Result<BTreeSet<String>, HostError> {
+    pub(super) async fn non_bridge_interfaces(&self) -> Result<BTreeSet<String>, HostError> {
         let links = self.links().await?;
         let bridges = links.iter().filter(|link| link.kind == Some(InfoKind::Bridge));
         let bridges: BTreeSet<u32> = bridges.map(|link| link.index).collect();
@@ -112,7 +112,7 @@ impl RouteNetlink {
     /// Returns the names of the bridges that carry an IPv4 or IPv6 default route.
     pub(super) async fn bridged_uplinks(&self) -> Result<BTreeSet<String>, HostError> {
         let routes = self.all_routes().await?;
-        let used: BTreeSet<u32> = routes.iter().flat_map(default_ways).collect();
+        let used: BTreeSet<u32> = routes.iter().flat_map(default_route_interfaces).collect();
         let links = self.links().await?.into_iter();
         let bridges = links.filter(|link| link.kind == Some(InfoKind::Bridge));
         Ok(bridges.filter(|link| used.contains(&link.index)).map(|link| link.name).collect())
@@ -130,7 +130,7 @@ impl RouteNetlink {
             .execute()
             .try_collect()
             .await
-            .map_err(|error| refused("list addresses", error))?;
+            .map_err(|error| netlink_error("list addresses", error))?;
         Ok(messages
             .into_iter()
             .filter_map(|message| read_address(&message).map(|net| (message, net)))
@@ -150,7 +150,7 @@ impl RouteNetlink {
                 .execute()
                 .try_collect()
                 .await
-                .map_err(|error| refused("list routes", error))?;
+                .map_err(|error| netlink_error("list routes", error))?;
             routes.extend(found);
         }
         Ok(routes)
@@ -161,7 +161,7 @@ impl RouteNetlink {
         &self,
         link: &Link,
         plan: &HostPlan,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         self.ensure_link(link, plan.mtu, outcome).await?;
         let name = &link.name;
@@ -188,7 +188,7 @@ impl RouteNetlink {
                 request.message_mut().attributes.push(flags);
             }
             let action = || format!("add address `{address}` to `{name}`");
-            request.execute().await.map_err(|error| refused(action(), error))?;
+            request.execute().await.map_err(|error| netlink_error(action(), error))?;
             outcome.changes.push(format!("address `{address}` added to `{name}`"));
         }
         for (message, address) in superfluous {
@@ -198,7 +198,7 @@ impl RouteNetlink {
                 .del(message)
                 .execute()
                 .await
-                .map_err(|error| refused(action(), error))?;
+                .map_err(|error| netlink_error(action(), error))?;
             outcome.changes.push(format!("address `{address}` deleted from `{name}`"));
         }
         let gateways = plan.vxlan.iter().flat_map(|vxlan| &vxlan.peers);
@@ -217,7 +217,7 @@ impl RouteNetlink {
         &self,
         link: &Link,
         mtu: u16,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         if link.up && link.mtu == u32::from(mtu) {
             return Ok(());
@@ -229,7 +229,7 @@ impl RouteNetlink {
             .change(message)
             .execute()
             .await
-            .map_err(|error| refused(action(), error))?;
+            .map_err(|error| netlink_error(action(), error))?;
         outcome.changes.push(format!("`{}` is up with MTU {mtu}", link.name));
         Ok(())
     }
@@ -238,9 +238,9 @@ impl RouteNetlink {
         &self,
         mut missing: BTreeSet<DesiredRoute>,
         addresses: &[IpNet],
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
-        let is_managed = |message: &RouteMessage| is_ours(message) && !is_of_services(message);
+        let is_managed = |message: &RouteMessage| is_ours(message) && !is_service_route(message);
         for message in self.all_routes().await?.into_iter().filter(is_managed) {
             let Some(route) = read_route(&message) else { continue };
             let is_wanted = route.interface.is_some_and(|interface| {
@@ -253,7 +253,7 @@ impl RouteNetlink {
                     .del(message)
                     .execute()
                     .await
-                    .map_err(|error| refused(action(), error))?;
+                    .map_err(|error| netlink_error(action(), error))?;
                 outcome.changes.push(format!("route `{}` deleted", route.network));
             }
         }
@@ -272,7 +272,7 @@ impl RouteNetlink {
                 .add(message)
                 .execute()
                 .await
-                .map_err(|error| refused(action(), error))?;
+                .map_err(|error| netlink_error(action(), error))?;
             outcome.changes.push(format!("route `{network}` added"));
         }
         Ok(())
@@ -284,7 +284,7 @@ impl RouteNetlink {
     pub(super) async fn ensure_fallback(
         &self,
         plan: &HostPlan,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let mut missing: BTreeSet<IpNet> =
             plan.cidrs.iter().filter(|_| plan.confine).copied().collect();
@@ -299,13 +299,13 @@ impl RouteNetlink {
                 .del(message)
                 .execute()
                 .await
-                .map_err(|error| refused(action(), error))?;
+                .map_err(|error| netlink_error(action(), error))?;
             outcome.changes.push(format!("route `blackhole {network}` deleted"));
         }
         for network in missing {
             let action = || format!("add route `blackhole {network}`");
             let request = self.handle.route().add(fallback(network));
-            request.execute().await.map_err(|error| refused(action(), error))?;
+            request.execute().await.map_err(|error| netlink_error(action(), error))?;
             outcome.changes.push(format!("route `blackhole {network}` added"));
         }
         Ok(())
@@ -318,7 +318,7 @@ impl RouteNetlink {
             .change(message)
             .execute()
             .await
-            .map_err(|error| refused(format!("mark `{}` as managed by smr", link.name), error))
+            .map_err(|error| netlink_error(format!("mark `{}` as managed by smr", link.name), error))
     }
 
     /// Creates a kernel WireGuard link if needed and marks it as ours.
@@ -336,7 +336,7 @@ impl RouteNetlink {
         let message = LinkMessageBuilder::<rtnetlink::LinkWireguard>::new(name).build();
         let created = self.handle.link().add(message).execute().await;
         created.map_err(|error| {
-            match refused(format!("create WireGuard interface `{name}`"), error) {
+            match netlink_error(format!("create WireGuard interface `{name}`"), error) {
                 // EOPNOTSUPP: the kernel does not know this kind of link
                 HostError::Route { source, .. } if source.raw_os_error() == Some(95) => {
                     HostError::NoKernelWireGuard
@@ -344,13 +344,13 @@ impl RouteNetlink {
                 error => error,
             }
         })?;
-        let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
+        let link = self.link(name).await?.ok_or(HostError::InvalidResponse { request: "new interface" })?;
         self.set_alias(&link, &wanted).await
     }
 
     async fn delete_link(&self, link: &Link) -> Result<(), HostError> {
         let deleted = self.handle.link().del(link.index).execute().await;
-        deleted.map_err(|error| refused(format!("delete interface `{}`", link.name), error))
+        deleted.map_err(|error| netlink_error(format!("delete interface `{}`", link.name), error))
     }
 
     /// Deletes the link of this name, if it carries our mark.
@@ -373,7 +373,7 @@ impl RouteNetlink {
                 .del(message)
                 .execute()
                 .await
-                .map_err(|error| refused("delete smr's routes", error))?;
+                .map_err(|error| netlink_error("delete smr's routes", error))?;
         }
         Ok(())
     }
@@ -485,7 +485,7 @@ fn is_unfinished(link: &Link) -> bool {
 }
 
 fn is_ours(message: &RouteMessage) -> bool {
-    u8::from(message.header.protocol) == PROTOCOL
+    u8::from(message.header.protocol) == ROUTE_PROTOCOL
 }
 
 fn ip(address: &RouteAddress) -> Option<IpAddr> {
@@ -506,7 +506,7 @@ fn route_message(
         .destination_prefix(network.network(), network.prefix_len())
         .expect("a network's length fits its family")
         .output_interface(interface)
-        .protocol(RouteProtocol::from(PROTOCOL));
+        .protocol(RouteProtocol::from(ROUTE_PROTOCOL));
     let builder = match gateway {
         Some(gateway) => builder.gateway(gateway).expect("the family is set").onlink(),
         None => builder.scope(RouteScope::Link),
@@ -522,7 +522,7 @@ fn fallback(network: IpNet) -> RouteMessage {
         .destination_prefix(network.network(), network.prefix_len())
         .expect("a network's length fits its family")
         .kind(RouteType::BlackHole)
-        .protocol(RouteProtocol::from(PROTOCOL))
+        .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .priority(FALLBACK_METRIC)
         .build()
 }
@@ -565,7 +565,7 @@ fn read_route(message: &RouteMessage) -> Option<Route> {
 }
 
 /// Returns the interface indexes of a default route; empty for other routes.
-fn default_ways(message: &RouteMessage) -> Vec<u32> {
+fn default_route_interfaces(message: &RouteMessage) -> Vec<u32> {
     if read_route(message).is_none_or(|route| route.network.prefix_len() > 0) {
         return Vec::new();
     }

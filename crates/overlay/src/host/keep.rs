@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{Ensured, HostError, HostNet, HostPlan, netlink::split, nft::CHANGES_GROUP};
+use super::{EnsureOutcome, HostError, HostNet, HostPlan, netlink::split_messages, nft::CHANGES_GROUP};
 
 /// The rtnetlink multicast groups for links and for IPv4 and IPv6 addresses, routes and rules.
 const ROUTE_GROUPS: [u32; 7] = [1, 5, 7, 8, 9, 11, 19];
@@ -22,18 +22,18 @@ const ROUTE_GROUPS: [u32; 7] = [1, 5, 7, 8, 9, 11, 19];
 const NEIGHBOUR_GROUPS: [u32; 1] = [3];
 
 /// `RTM_NEWNEIGH` and `RTM_DELNEIGH`.
-const NEIGHBOUR_NOTICES: [u16; 2] = [28, 29];
+const NEIGHBOUR_MESSAGE_TYPES: [u16; 2] = [28, 29];
 
 /// The debounce delay: changes come in bursts, so the host is reconciled this long after the first
 /// one.
-pub(super) const SETTLE: Duration = Duration::from_millis(30);
+pub(super) const DEBOUNCE: Duration = Duration::from_millis(30);
 
 /// The polling interval. Legacy iptables sends no notifications, and others are lost when the
 /// socket buffer overflows.
-pub(super) const SAFETY: Duration = Duration::from_secs(30);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The retry delay after an error.
-pub(super) const RETRY: Duration = Duration::from_secs(2);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl HostNet {
     /// Applies the latest plan and reapplies it whenever the host changes, until the sender is
@@ -41,10 +41,10 @@ impl HostNet {
     ///
     /// `report` receives each outcome that changed something or whose warnings or error differ from
     /// the previous one. Run this as a separate task.
-    pub async fn keep(
+    pub async fn maintain(
         &self,
         mut plans: watch::Receiver<Option<HostPlan>>,
-        mut report: impl FnMut(Result<Ensured, HostError>),
+        mut report: impl FnMut(Result<EnsureOutcome, HostError>),
     ) -> Result<(), HostError> {
         let mut route = listen(NETLINK_ROUTE, &ROUTE_GROUPS, "route")?;
         let mut filter = listen_to_firewall()?;
@@ -52,7 +52,7 @@ impl HostNet {
         let mut last: Option<(Vec<String>, bool)> = None;
         loop {
             let plan = plans.borrow_and_update().clone();
-            let mut delay = SAFETY;
+            let mut delay = POLL_INTERVAL;
             if let Some(plan) = plan {
                 if plan.vxlan.is_none() {
                     neighbours = None;
@@ -61,7 +61,7 @@ impl HostNet {
                 }
                 let outcome = self.ensure(&plan).await;
                 if outcome.is_err() {
-                    delay = RETRY;
+                    delay = RETRY_DELAY;
                 }
                 // Report the same problem only once.
                 let problems = match &outcome {
@@ -82,12 +82,12 @@ impl HostNet {
                     Ok(()) => continue,
                     Err(_) => return Ok(()),
                 },
-                heard = heard(&mut route) => heard.map_err(|source| HostError::Open { family: "route", source })?,
-                heard = neighbour(&mut neighbours, self.device.load(Ordering::Relaxed)) => heard.map_err(|source| HostError::Open { family: "route", source })?,
-                heard = heard(&mut filter) => heard.map_err(|source| HostError::Open { family: "netfilter", source })?,
+                heard = next_notification(&mut route) => heard.map_err(|source| HostError::Open { family: "route", source })?,
+                heard = next_neighbour_change(&mut neighbours, self.device.load(Ordering::Relaxed)) => heard.map_err(|source| HostError::Open { family: "route", source })?,
+                heard = next_notification(&mut filter) => heard.map_err(|source| HostError::Open { family: "netfilter", source })?,
                 () = sleep_until(next_poll) => {}
             }
-            settle(&mut route, &mut filter).await;
+            debounce(&mut route, &mut filter).await;
         }
     }
 }
@@ -98,10 +98,10 @@ pub(super) fn listen_to_firewall() -> Result<TokioSocket, HostError> {
 }
 
 /// Waits for a change and then for the debounce delay.
-pub(super) async fn burst(socket: &mut TokioSocket) -> Result<(), HostError> {
-    heard(socket).await.map_err(|source| HostError::Open { family: "netfilter", source })?;
-    let end = Instant::now() + SETTLE;
-    while tokio::time::timeout_at(end, heard(socket)).await.is_ok() {}
+pub(super) async fn wait_debounced(socket: &mut TokioSocket) -> Result<(), HostError> {
+    next_notification(socket).await.map_err(|source| HostError::Open { family: "netfilter", source })?;
+    let end = Instant::now() + DEBOUNCE;
+    while tokio::time::timeout_at(end, next_notification(socket)).await.is_ok() {}
     Ok(())
 }
 
@@ -120,7 +120,7 @@ fn listen(family: isize, groups: &[u32], name: &'static str) -> Result<TokioSock
 }
 
 /// Waits for any notification. Its content is ignored, because the whole plan is compared.
-pub(super) async fn heard(socket: &mut TokioSocket) -> io::Result<()> {
+pub(super) async fn next_notification(socket: &mut TokioSocket) -> io::Result<()> {
     let mut buffer = Vec::with_capacity(1 << 16);
     match socket.recv(&mut buffer).await {
         Ok(()) => Ok(()),
@@ -131,12 +131,12 @@ pub(super) async fn heard(socket: &mut TokioSocket) -> io::Result<()> {
 }
 
 /// Waits for a change to the neighbours of a link. Never returns if there is no socket.
-async fn neighbour(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()> {
+async fn next_neighbour_change(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()> {
     let Some(socket) = socket else { return std::future::pending().await };
     loop {
         let mut buffer = Vec::with_capacity(1 << 16);
         match socket.recv(&mut buffer).await {
-            Ok(()) if concerns(&buffer, link) => return Ok(()),
+            Ok(()) if mentions_link(&buffer, link) => return Ok(()),
             Ok(()) => {}
             Err(error) if error.raw_os_error() == Some(105) => return Ok(()),
             Err(error) => return Err(error),
@@ -145,22 +145,22 @@ async fn neighbour(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()
 }
 
 /// Returns whether any of these notifications is about a neighbour of the link.
-fn concerns(notifications: &[u8], link: u32) -> bool {
-    split(notifications).any(|(header, body)| {
+fn mentions_link(notifications: &[u8], link: u32) -> bool {
+    split_messages(notifications).any(|(header, body)| {
         let index = body.get(4..8).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
-        NEIGHBOUR_NOTICES.contains(&header.kind) && index == Some(link)
+        NEIGHBOUR_MESSAGE_TYPES.contains(&header.kind) && index == Some(link)
     })
 }
 
 /// Discards notifications until the debounce delay has elapsed.
-async fn settle(route: &mut TokioSocket, filter: &mut TokioSocket) {
-    let end = Instant::now() + SETTLE;
+async fn debounce(route: &mut TokioSocket, filter: &mut TokioSocket) {
+    let end = Instant::now() + DEBOUNCE;
     loop {
         tokio::select! {
             biased;
             () = sleep_until(end) => return,
-            _ = heard(route) => {}
-            _ = heard(filter) => {}
+            _ = next_notification(route) => {}
+            _ = next_notification(filter) => {}
         }
     }
 }
@@ -181,8 +181,8 @@ mod tests {
             bytes.extend([0; 4]);
             bytes
         };
-        assert!(concerns(&[notice(28, 3), notice(29, 9)].concat(), 9));
-        assert!(!concerns(&[notice(28, 3), notice(16, 9)].concat(), 9));
-        assert!(!concerns(&notice(29, 9)[..20], 9));
+        assert!(mentions_link(&[notice(28, 3), notice(29, 9)].concat(), 9));
+        assert!(!mentions_link(&[notice(28, 3), notice(16, 9)].concat(), 9));
+        assert!(!mentions_link(&notice(29, 9)[..20], 9));
     }
 }

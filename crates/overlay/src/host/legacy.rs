@@ -8,13 +8,13 @@ use std::{collections::BTreeSet, fs, io, process::Stdio};
 use tokio::process::Command;
 
 use super::{
-    Ensured, HostError, HostPlan,
+    EnsureOutcome, HostError, HostPlan,
     foreign::{self, Pair},
     nft::Side,
     raw,
 };
 
-const USER: &str = "DOCKER-USER";
+const DOCKER_USER: &str = "DOCKER-USER";
 const FORWARD: &str = "FORWARD";
 
 /// Returns whether the legacy table is in use.
@@ -32,7 +32,7 @@ const PROGRAMS: [(&str, &str, &str, bool); 2] = [
 pub(super) async fn ensure(
     tag: &str,
     plan: &HostPlan,
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     for (program, other, names, v4) in PROGRAMS {
         let (filter, raw) = (in_use(names, "filter"), in_use(names, raw::TABLE));
@@ -40,7 +40,7 @@ pub(super) async fn ensure(
             continue;
         }
         let pairs = foreign::pairs(plan, v4);
-        let Some(program) = find(program, other).await else {
+        let Some(program) = find_program(program, other).await else {
             if pairs.is_empty() {
                 continue;
             }
@@ -50,7 +50,7 @@ pub(super) async fn ensure(
             ensure_pairs(program, tag, &pairs, outcome).await?;
         }
         if raw {
-            ensure_raw(program, tag, &raw::ways(tag, plan, v4), outcome).await?;
+            ensure_raw(program, tag, &raw::inbound_paths(tag, plan, v4), outcome).await?;
         }
     }
     Ok(())
@@ -62,12 +62,12 @@ pub(super) async fn remove(tag: &str) -> Result<(), HostError> {
         if !filter && !raw {
             continue;
         }
-        let Some(program) = find(program, other).await else { continue };
+        let Some(program) = find_program(program, other).await else { continue };
         if filter {
-            ensure_pairs(program, tag, &[], &mut Ensured::default()).await?;
+            ensure_pairs(program, tag, &[], &mut EnsureOutcome::default()).await?;
         }
         if raw {
-            ensure_raw(program, tag, &[], &mut Ensured::default()).await?;
+            ensure_raw(program, tag, &[], &mut EnsureOutcome::default()).await?;
         }
     }
     Ok(())
@@ -75,15 +75,15 @@ pub(super) async fn remove(tag: &str) -> Result<(), HostError> {
 
 /// Returns the binary for the IPv4 `filter` table, if that legacy table is in use and the binary is
 /// installed.
-pub(super) async fn program_of_filter() -> Option<&'static str> {
+pub(super) async fn filter_program() -> Option<&'static str> {
     let [(program, other, names, _), _] = PROGRAMS;
-    if in_use(names, "filter") { find(program, other).await } else { None }
+    if in_use(names, "filter") { find_program(program, other).await } else { None }
 }
 
 /// Returns the rules of the `INPUT` chain, split into arguments.
 pub(super) async fn input_rules(program: &str) -> Result<Vec<Vec<String>>, HostError> {
     let listing = run(program, &["-w", "10", "-t", "filter", "-S", "INPUT"]).await?;
-    Ok(listing.lines().map(words).collect())
+    Ok(listing.lines().map(split_args).collect())
 }
 
 /// Inserts rules at the start of `INPUT` if the chain denies by default. `wanted` holds each rule's
@@ -94,8 +94,8 @@ pub(super) async fn ensure_ingress(
     wanted: &[(Vec<String>, String)],
 ) -> Result<Vec<String>, HostError> {
     let listing = run(program, &["-w", "10", "-t", "filter", "-S"]).await?;
-    let mut outcome = Ensured::default();
-    carry_out(program, "filter", &ingress_steps(&listing, prefix, wanted), &mut outcome).await?;
+    let mut outcome = EnsureOutcome::default();
+    run_steps(program, "filter", &ingress_steps(&listing, prefix, wanted), &mut outcome).await?;
     Ok(outcome.changes)
 }
 
@@ -105,12 +105,12 @@ fn ingress_steps(
     wanted: &[(Vec<String>, String)],
 ) -> Vec<Vec<String>> {
     const INPUT: &str = "INPUT";
-    let rules: Vec<Listed> = listing.lines().filter_map(read).collect();
+    let rules: Vec<ListedRule> = listing.lines().filter_map(parse_rule).collect();
     let is_jump_target = |chain: &str| chain != FORWARD && chain != "OUTPUT";
     let refuses = listing.lines().any(|line| line == "-P INPUT DROP")
-        || rules.iter().any(|it| is_jump_target(&it.chain) && it.refuses() && it.rule[0] == "-j");
+        || rules.iter().any(|it| is_jump_target(&it.chain) && it.denies() && it.rule[0] == "-j");
     let wanted = if refuses { wanted } else { &[] };
-    let text = |rule: &Listed| Some(rule.comment.as_ref()?.strip_prefix(prefix)?.to_owned());
+    let text = |rule: &ListedRule| Some(rule.comment.as_ref()?.strip_prefix(prefix)?.to_owned());
     let (mut kept, mut steps) = (BTreeSet::new(), Vec::new());
     let input_rules = rules.iter().filter(|rule| rule.chain == INPUT);
     for (rule, text) in input_rules.filter_map(|rule| Some((rule, text(rule)?))) {
@@ -130,12 +130,12 @@ async fn ensure_raw(
     program: &str,
     tag: &str,
     paths: &[raw::InboundPath<'_>],
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     let listing = run(program, &["-w", "10", "-t", raw::TABLE, "-S", raw::CHAIN]).await?;
-    let rules: Vec<Listed> = listing.lines().filter_map(read).collect();
+    let rules: Vec<ListedRule> = listing.lines().filter_map(parse_rule).collect();
     let plain: Vec<_> =
-        rules.iter().map(|rule| (rule.comment.as_deref(), rule.refuses())).collect();
+        rules.iter().map(|rule| (rule.comment.as_deref(), rule.denies())).collect();
     let (outdated, missing) = raw::compare(&plain, tag, paths);
     let delete = outdated.iter().map(|index| {
         let rule = &rules[*index];
@@ -143,7 +143,7 @@ async fn ensure_raw(
     });
     let add = missing.iter().map(|path| {
         let subnet = path.subnet.to_string();
-        let from = path.from.words(Side::From);
+        let from = path.from.iptables_args(Side::From);
         let words = [
             "-I",
             raw::CHAIN,
@@ -161,11 +161,11 @@ async fn ensure_raw(
         words.map(str::to_owned).to_vec()
     });
     let steps: Vec<Vec<String>> = delete.chain(add).collect();
-    carry_out(program, raw::TABLE, &steps, outcome).await
+    run_steps(program, raw::TABLE, &steps, outcome).await
 }
 
 /// Returns the name of the legacy binary on this host.
-async fn find(program: &'static str, other: &'static str) -> Option<&'static str> {
+async fn find_program(program: &'static str, other: &'static str) -> Option<&'static str> {
     if run(program, &["-V"]).await.is_ok() {
         return Some(program);
     }
@@ -175,22 +175,22 @@ async fn find(program: &'static str, other: &'static str) -> Option<&'static str
 
 /// A rule from `iptables -S`, in the form of the command that would add it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Listed {
+struct ListedRule {
     chain: String,
     rule: Vec<String>,
     comment: Option<String>,
 }
 
-impl Listed {
+impl ListedRule {
     /// Returns whether the rule drops or rejects.
-    fn refuses(&self) -> bool {
+    fn denies(&self) -> bool {
         self.rule
             .windows(2)
             .any(|words| words[0] == "-j" && (words[1] == "DROP" || words[1] == "REJECT"))
     }
 
     /// Returns whether the rule is terminal: it has a verdict and no condition.
-    fn decides(&self) -> bool {
+    fn is_terminal(&self) -> bool {
         matches!(self.rule.as_slice(), [_, verdict] if ["ACCEPT", "DROP", "REJECT", "RETURN"].contains(&verdict.as_str()))
     }
 }
@@ -199,17 +199,17 @@ async fn ensure_pairs(
     program: &str,
     tag: &str,
     pairs: &[Pair<'_>],
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     let listing = run(program, &["-w", "10", "-t", "filter", "-S"]).await?;
-    carry_out(program, "filter", &steps(&listing, tag, pairs), outcome).await
+    run_steps(program, "filter", &steps(&listing, tag, pairs), outcome).await
 }
 
-async fn carry_out(
+async fn run_steps(
     program: &str,
     table: &str,
     steps: &[Vec<String>],
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     for step in steps {
         let mut arguments = vec!["-w", "10", "-t", table];
@@ -222,16 +222,16 @@ async fn carry_out(
 
 /// Returns the commands that bring the table to the desired state; empty if it already is.
 fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
-    let rules: Vec<Listed> = listing.lines().filter_map(read).collect();
-    let is_ours = |rule: &Listed| {
-        rule.comment.as_deref().is_some_and(|text| text.starts_with(&foreign::prefix(tag)))
+    let rules: Vec<ListedRule> = listing.lines().filter_map(parse_rule).collect();
+    let is_ours = |rule: &ListedRule| {
+        rule.comment.as_deref().is_some_and(|text| text.starts_with(&foreign::comment_prefix(tag)))
     };
-    let has_user = listing.lines().any(|line| line == format!("-N {USER}"));
+    let has_user = listing.lines().any(|line| line == format!("-N {DOCKER_USER}"));
     let drops =
         listing.lines().any(|line| line.starts_with("-P FORWARD") && !line.ends_with("ACCEPT"));
     let used = rules.iter().any(|rule| rule.chain == FORWARD && !is_ours(rule));
     let target = match has_user {
-        true => Some(USER),
+        true => Some(DOCKER_USER),
         false if drops || used => Some(FORWARD),
         false => None,
     };
@@ -241,7 +241,7 @@ fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
     for rule in &rules {
         let in_target = target == Some(rule.chain.as_str());
         index += usize::from(in_target);
-        if in_target && rule.decides() && !past_terminal {
+        if in_target && rule.is_terminal() && !past_terminal {
             (past_terminal, position) = (true, Some(index));
         }
         if !is_ours(rule) {
@@ -263,7 +263,7 @@ fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
     for (pair, comment) in
         pairs.iter().zip(&comments).filter(|(_, comment)| !kept.contains(*comment))
     {
-        let (from, to) = (pair.0.words(Side::From), pair.1.words(Side::To));
+        let (from, to) = (pair.0.iptables_args(Side::From), pair.1.iptables_args(Side::To));
         let step = [
             "-I",
             target,
@@ -284,8 +284,8 @@ fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
     steps
 }
 
-fn read(line: &str) -> Option<Listed> {
-    let words = words(line);
+fn parse_rule(line: &str) -> Option<ListedRule> {
+    let words = split_args(line);
     let [command, chain, rule @ ..] = words.as_slice() else { return None };
     if command != "-A" {
         return None;
@@ -295,11 +295,11 @@ fn read(line: &str) -> Option<Listed> {
         .position(|word| word == "--comment")
         .and_then(|index| rule.get(index + 1))
         .cloned();
-    Some(Listed { chain: chain.clone(), rule: rule.to_vec(), comment })
+    Some(ListedRule { chain: chain.clone(), rule: rule.to_vec(), comment })
 }
 
 /// Splits a line of the listing: words may be in double quotes, with a backslash before quotes inside.
-fn words(line: &str) -> Vec<String> {
+fn split_args(line: &str) -> Vec<String> {
     let (mut words, mut word, mut quoted, mut had_quotes) = (Vec::new(), String::new(), false, false);
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
@@ -421,7 +421,7 @@ mod tests {
     #[test]
     fn words_in_quotes_are_one() {
         assert_eq!(
-            words(r#"-A X --comment "a \"b\" c" -j DROP"#),
+            split_args(r#"-A X --comment "a \"b\" c" -j DROP"#),
             ["-A", "X", "--comment", r#"a "b" c"#, "-j", "DROP"]
         );
     }

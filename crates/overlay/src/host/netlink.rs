@@ -14,15 +14,15 @@ pub(super) const DUMP: u16 = 0x300;
 pub(super) const CREATE: u16 = 0x400;
 pub(super) const APPEND: u16 = 0x800;
 
-const HEADER: usize = 16;
-const ERROR: u16 = 2;
-const DONE: u16 = 3;
-const NESTED: u16 = 0x8000;
+const HEADER_LEN: usize = 16;
+const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
+const NLA_F_NESTED: u16 = 0x8000;
 const KIND_MASK: u16 = 0x3fff;
 const DUMP_INTERRUPTED: u16 = 0x10;
 const DONT_WAIT: i32 = 0x40;
 /// The maximum number of bytes sent at once.
-const LONGEST: usize = 64 << 20;
+const MAX_SEND_BYTES: usize = 64 << 20;
 
 /// Attributes in wire format: length, type and payload, padded to four bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Attributes {
     }
 
     pub(super) fn nested(self, kind: u16, inner: Self) -> Self {
-        self.bytes(kind | NESTED, &inner.0)
+        self.bytes(kind | NLA_F_NESTED, &inner.0)
     }
 
     /// Wraps received attributes so that they can be sent back.
@@ -105,7 +105,7 @@ pub(super) struct Message {
 
 impl Message {
     fn write(&self, sequence: u32, out: &mut Vec<u8>) {
-        let len = u32::try_from(HEADER + self.body.len()).expect("messages are short");
+        let len = u32::try_from(HEADER_LEN + self.body.len()).expect("messages are short");
         out.extend(len.to_ne_bytes());
         out.extend(self.kind.to_ne_bytes());
         out.extend(self.flags.to_ne_bytes());
@@ -140,7 +140,7 @@ impl Netlink {
         socket.set_rx_buf_sz(1_i32 << 20)?;
         // The rules for thousands of services are sent as one batch. This needs `CAP_NET_ADMIN`,
         // without which no change would succeed anyway.
-        let _ = setsockopt(&socket, SndBufForce, &LONGEST);
+        let _ = setsockopt(&socket, SndBufForce, &MAX_SEND_BYTES);
         Ok(Self { socket, sequence: 0 })
     }
 
@@ -162,11 +162,11 @@ impl Netlink {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => return Err((0, error)),
             }
-            for (header, body) in split(&buffer) {
+            for (header, body) in split_messages(&buffer) {
                 let code = body
                     .get(..4)
                     .map_or(0, |bytes| i32::from_ne_bytes(bytes.try_into().expect("4 bytes")));
-                if header.kind == ERROR && code != 0 && first_error.is_none() {
+                if header.kind == NLMSG_ERROR && code != 0 && first_error.is_none() {
                     let index = header.sequence.wrapping_sub(first) as usize;
                     first_error = Some((index, io::Error::from_raw_os_error(-code)));
                 }
@@ -196,7 +196,7 @@ impl Netlink {
             let mut buffer = Vec::with_capacity(1 << 16);
             self.socket.recv(&mut buffer, 0)?;
             for (header, body) in
-                split(&buffer).filter(|(header, _)| header.sequence == self.sequence)
+                split_messages(&buffer).filter(|(header, _)| header.sequence == self.sequence)
             {
                 interrupted |= header.flags & DUMP_INTERRUPTED != 0;
                 let code = || {
@@ -204,9 +204,9 @@ impl Netlink {
                         .map_or(0, |bytes| i32::from_ne_bytes(bytes.try_into().expect("4 bytes")))
                 };
                 match header.kind {
-                    DONE => return Ok((!interrupted).then_some(responses)),
-                    ERROR if code() == 0 => return Ok(Some(responses)),
-                    ERROR => return Err(io::Error::from_raw_os_error(-code())),
+                    NLMSG_DONE => return Ok((!interrupted).then_some(responses)),
+                    NLMSG_ERROR if code() == 0 => return Ok(Some(responses)),
+                    NLMSG_ERROR => return Err(io::Error::from_raw_os_error(-code())),
                     _ => responses.push(body.to_vec()),
                 }
             }
@@ -221,7 +221,7 @@ pub(super) struct Header {
 }
 
 /// Iterates over the messages in one datagram.
-pub(super) fn split(mut bytes: &[u8]) -> impl Iterator<Item = (Header, &[u8])> {
+pub(super) fn split_messages(mut bytes: &[u8]) -> impl Iterator<Item = (Header, &[u8])> {
     std::iter::from_fn(move || {
         let len = u32::from_ne_bytes(bytes.get(..4)?.try_into().ok()?) as usize;
         let header = Header {
@@ -229,7 +229,7 @@ pub(super) fn split(mut bytes: &[u8]) -> impl Iterator<Item = (Header, &[u8])> {
             flags: u16::from_ne_bytes(bytes.get(6..8)?.try_into().ok()?),
             sequence: u32::from_ne_bytes(bytes.get(8..12)?.try_into().ok()?),
         };
-        let body = bytes.get(HEADER..len)?;
+        let body = bytes.get(HEADER_LEN..len)?;
         bytes = bytes.get(len.next_multiple_of(4)..).unwrap_or_default();
         Some((header, body))
     })

@@ -19,7 +19,7 @@ mod set;
 
 pub(super) use expression::{Expressions, Side};
 pub(super) use map::{
-    Kind as MembersKind, Members, Slots, add_members, add_slots, make_members, members,
+    Kind as MembersKind, NamedSet, RoundRobinMap, add_members, add_round_robin_map, add_named_set, members,
     remove_members,
 };
 pub(super) use set::{Interfaces, Set, add_interfaces, add_set, elements};
@@ -76,7 +76,7 @@ pub(super) struct Chain {
 
 /// A chain as listed by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ChainSeen {
+pub(super) struct ChainInfo {
     pub(super) table: String,
     pub(super) name: String,
     /// Hook and priority of a base chain.
@@ -87,7 +87,7 @@ pub(super) struct ChainSeen {
 
 /// A rule as listed by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RuleSeen {
+pub(super) struct RuleInfo {
     pub(super) table: String,
     pub(super) chain: String,
     pub(super) handle: u64,
@@ -96,9 +96,9 @@ pub(super) struct RuleSeen {
     /// Whether the verdict applies to every packet that reaches the rule.
     pub(super) unconditional: bool,
     /// The packet and byte counters, if the rule has them.
-    pub(super) counted: Option<(u64, u64)>,
+    pub(super) counters: Option<(u64, u64)>,
     /// Whether it drops or rejects.
-    pub(super) refuses: bool,
+    pub(super) denies: bool,
     /// Whether it accepts.
     pub(super) accepts: bool,
     /// The UDP ports that the rule matches, if any. Ports given as a set are treated as all ports.
@@ -151,7 +151,7 @@ pub(super) fn add_chain(family: Family, table: &str, chain: &Chain) -> Change {
 }
 
 /// Creates a regular chain, reachable only from a rule or a map.
-pub(super) fn add_inner_chain(family: Family, table: &str, chain: &str) -> Change {
+pub(super) fn add_regular_chain(family: Family, table: &str, chain: &str) -> Change {
     change(NEW_CHAIN, CREATE, family, &Attributes::new().text(1, table).text(3, chain))
 }
 
@@ -177,7 +177,7 @@ pub(super) fn append_rule(
         .text(1, table)
         .text(2, chain)
         .nested(4, rule.into_attributes())
-        .bytes(7, &note(comment));
+        .bytes(7, &encode_comment(comment));
     change(NEW_RULE, CREATE | APPEND, family, &attributes)
 }
 
@@ -192,7 +192,7 @@ pub(super) fn insert_rule(
 ) -> Change {
     let attributes =
         Attributes::new().text(1, table).text(2, chain).nested(4, rule.into_attributes());
-    let attributes = attributes.bytes(7, &note(comment));
+    let attributes = attributes.bytes(7, &encode_comment(comment));
     let attributes = match before {
         Some(handle) => attributes.bytes(6, &handle.to_be_bytes()),
         None => attributes,
@@ -211,7 +211,7 @@ pub(super) fn insert_first(
     comment: &str,
 ) -> Change {
     let attributes = Attributes::new().text(1, table).text(2, chain);
-    let attributes = attributes.nested(4, rule.into_attributes()).bytes(7, &note(comment));
+    let attributes = attributes.nested(4, rule.into_attributes()).bytes(7, &encode_comment(comment));
     let attributes = match protocol {
         Some(protocol) => {
             attributes.nested(5, Attributes::new().number(1, protocol.into()).number(2, 0))
@@ -228,18 +228,18 @@ pub(super) fn delete_rule(family: Family, table: &str, chain: &str, handle: u64)
 }
 
 /// The maximum comment length in bytes; longer comments are truncated.
-pub(super) const COMMENT: usize = 120;
+pub(super) const MAX_COMMENT_LEN: usize = 120;
 
 /// Encodes a comment as `nft` stores it in user data: type 0, length, NUL-terminated text.
-fn note(comment: &str) -> Vec<u8> {
-    let text = &comment.as_bytes()[..comment.len().min(COMMENT)];
+fn encode_comment(comment: &str) -> Vec<u8> {
+    let text = &comment.as_bytes()[..comment.len().min(MAX_COMMENT_LEN)];
     let mut bytes = vec![0, u8::try_from(text.len() + 1).expect("it was cut")];
     bytes.extend(text);
     bytes.push(0);
     bytes
 }
 
-fn read_note(userdata: &[u8]) -> Option<String> {
+fn decode_comment(userdata: &[u8]) -> Option<String> {
     match userdata {
         [0, len, rest @ ..] if rest.len() >= usize::from(*len) => {
             Some(text(&rest[..usize::from(*len)]))
@@ -250,7 +250,7 @@ fn read_note(userdata: &[u8]) -> Option<String> {
 
 /// Applies all changes atomically. The error includes the index of the rejected change.
 pub(super) fn commit(socket: &mut Netlink, changes: Vec<Change>) -> Result<(), (usize, io::Error)> {
-    send(socket, changes, Some(edge(BATCH_END)))
+    send(socket, changes, Some(batch_marker(BATCH_END)))
 }
 
 /// Validates changes without applying them, like `nft --check`: the batch is sent without its end
@@ -259,7 +259,7 @@ pub(super) fn check(socket: &mut Netlink, changes: Vec<Change>) -> Result<(), (u
     send(socket, changes, None)
 }
 
-fn edge(kind: u16) -> Message {
+fn batch_marker(kind: u16) -> Message {
     Message { kind, flags: REQUEST, body: vec![0, 0, 0, 10] }
 }
 
@@ -268,7 +268,7 @@ fn send(
     changes: Vec<Change>,
     end: Option<Message>,
 ) -> Result<(), (usize, io::Error)> {
-    let messages: Vec<Message> = std::iter::once(edge(BATCH_BEGIN))
+    let messages: Vec<Message> = std::iter::once(batch_marker(BATCH_BEGIN))
         .chain(changes.into_iter().map(|change| change.0))
         .chain(end)
         .collect();
@@ -316,7 +316,7 @@ pub(super) fn load_bridge_filter(socket: &mut Netlink) {
 }
 
 /// Returns all chains of a family.
-pub(super) fn chains(socket: &mut Netlink, family: Family) -> io::Result<Vec<ChainSeen>> {
+pub(super) fn chains(socket: &mut Netlink, family: Family) -> io::Result<Vec<ChainInfo>> {
     let responses =
         socket.dump(&Message { kind: GET_CHAIN, flags: REQUEST | DUMP, body: header(family) })?;
     let read = |body: &Vec<u8>| {
@@ -326,7 +326,7 @@ pub(super) fn chains(socket: &mut Netlink, family: Family) -> io::Result<Vec<Cha
             Some((number(attribute(hook, 1)?)?, priority))
         });
         let drops = attribute(body, 5).and_then(number) == Some(0);
-        Some(ChainSeen {
+        Some(ChainInfo {
             table: text(attribute(body, 1)?),
             name: text(attribute(body, 3)?),
             hook,
@@ -342,7 +342,7 @@ pub(super) fn rules(
     family: Family,
     table: &str,
     chain: Option<&str>,
-) -> io::Result<Vec<RuleSeen>> {
+) -> io::Result<Vec<RuleInfo>> {
     let mut body = header(family);
     let mut filter = Attributes::new().text(1, table);
     if let Some(chain) = chain {
@@ -360,29 +360,29 @@ pub(super) fn rules(
         .collect())
 }
 
-fn read_rule(body: &[u8]) -> Option<RuleSeen> {
-    let mut rule = RuleSeen {
+fn read_rule(body: &[u8]) -> Option<RuleInfo> {
+    let mut rule = RuleInfo {
         table: text(attribute(body, 1)?),
         chain: text(attribute(body, 2)?),
         handle: u64::from_be_bytes(attribute(body, 3)?.try_into().ok()?),
-        comment: attribute(body, 7).and_then(read_note),
+        comment: attribute(body, 7).and_then(decode_comment),
         unconditional: true,
-        refuses: false,
+        denies: false,
         accepts: false,
         udp_ports: None,
-        counted: None,
+        counters: None,
         body: Vec::new(),
     };
     let mut ports = ports::Ports::default();
     for (_, element) in attributes(attribute(body, 4).unwrap_or_default()) {
         let name = attribute(element, 1).map(text).unwrap_or_default();
         let data = attribute(element, 2).unwrap_or_default();
-        ports.take(&name, data);
+        ports.visit(&name, data);
         match name.as_str() {
             // Counter values are not part of the rule's body.
             "counter" => {
                 let number = |kind| attribute(data, kind)?.try_into().ok().map(u64::from_be_bytes);
-                rule.counted = number(2).zip(number(1));
+                rule.counters = number(2).zip(number(1));
                 rule.body.extend(b"counter");
             }
             "match" if attribute(data, 1).map(text).as_deref() == Some("comment") => {
@@ -393,7 +393,7 @@ fn read_rule(body: &[u8]) -> Option<RuleSeen> {
                     .and_then(|data| attribute(data, 2))
                     .and_then(|data| attribute(data, 1));
                 let verdict = verdict.and_then(number).map(u32::cast_signed);
-                rule.refuses |= verdict == Some(DROP);
+                rule.denies |= verdict == Some(DROP);
                 rule.accepts |= verdict == Some(ACCEPT);
                 // After a jump returns, evaluation continues with the next rule.
                 rule.unconditional &= verdict != Some(JUMP);
@@ -401,11 +401,11 @@ fn read_rule(body: &[u8]) -> Option<RuleSeen> {
             }
             // In `iptables` form, this is the `REJECT` target below.
             "reject" => {
-                rule.refuses = true;
+                rule.denies = true;
                 rule.body.extend(element);
             }
             "target" if attribute(data, 1).map(text).as_deref() == Some("REJECT") => {
-                rule.refuses = true;
+                rule.denies = true;
                 rule.body.extend(element);
             }
             _ => {
@@ -414,7 +414,7 @@ fn read_rule(body: &[u8]) -> Option<RuleSeen> {
             }
         }
     }
-    rule.udp_ports = ports.of_udp();
+    rule.udp_ports = ports.into_udp_ports();
     Some(rule)
 }
 
@@ -434,9 +434,9 @@ mod tests {
 
     #[test]
     fn comments_are_read_as_written() {
-        assert_eq!(read_note(&note("smr")), Some("smr".to_owned()));
-        assert_eq!(note("smr"), [0, 4, b's', b'm', b'r', 0]);
-        assert_eq!(read_note(&note(&"x".repeat(400))).map(|text| text.len()), Some(120));
-        assert_eq!(read_note(&[0, 9, 1]), None);
+        assert_eq!(decode_comment(&encode_comment("smr")), Some("smr".to_owned()));
+        assert_eq!(encode_comment("smr"), [0, 4, b's', b'm', b'r', 0]);
+        assert_eq!(decode_comment(&encode_comment(&"x".repeat(400))).map(|text| text.len()), Some(120));
+        assert_eq!(decode_comment(&[0, 9, 1]), None);
     }
 }

@@ -14,20 +14,20 @@
 use ipnet::IpNet;
 
 use super::{
-    Ensured, HostError, HostPlan,
-    firewall::{commit, refused},
-    foreign::{RuleMatch, prefix},
+    EnsureOutcome, HostError, HostPlan,
+    firewall::{commit, nft_error},
+    foreign::{RuleMatch, comment_prefix},
     netlink::Netlink,
-    nft::{self, Change, Expressions, Family, RuleSeen, Side},
+    nft::{self, Change, Expressions, Family, RuleInfo, Side},
 };
 
 pub(super) const TABLE: &str = "raw";
 pub(super) const CHAIN: &str = "PREROUTING";
 /// The table of Docker with `firewall-backend = nftables`.
-const BRIDGES: &str = "docker-bridges";
-const BRIDGES_RAW: &str = "raw-PREROUTING";
+const DOCKER_TABLE: &str = "docker-bridges";
+const DOCKER_RAW_CHAIN: &str = "raw-PREROUTING";
 /// The name prefix of Docker's chain for packets to a bridge, followed by the bridge name.
-const BRIDGES_IN: &str = "filter-forward-in__";
+const DOCKER_BRIDGE_CHAIN_PREFIX: &str = "filter-forward-in__";
 
 /// An inbound path to accept, from the device or the overlay range to a subnet, with the comment of
 /// its rule.
@@ -38,7 +38,7 @@ pub(super) struct InboundPath<'a> {
 }
 
 /// Returns the inbound paths for one IP version.
-pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<InboundPath<'a>> {
+pub(super) fn inbound_paths<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<InboundPath<'a>> {
     let subnets = plan
         .bridges
         .iter()
@@ -52,7 +52,7 @@ pub(super) fn ways<'a>(tag: &str, plan: &'a HostPlan, v4: bool) -> Vec<InboundPa
     let path = |(subnet, from): (IpNet, RuleMatch<'a>)| InboundPath {
         from,
         subnet,
-        comment: format!("{}{from} to {subnet}", prefix(tag)),
+        comment: format!("{}{from} to {subnet}", comment_prefix(tag)),
     };
     pairs.map(path).collect()
 }
@@ -66,7 +66,7 @@ pub(super) fn compare<'a, 'b>(
     tag: &str,
     paths: &'b [InboundPath<'a>],
 ) -> (Vec<usize>, Vec<&'b InboundPath<'a>>) {
-    let is_ours = |comment: Option<&str>| comment.is_some_and(|text| text.starts_with(&prefix(tag)));
+    let is_ours = |comment: Option<&str>| comment.is_some_and(|text| text.starts_with(&comment_prefix(tag)));
     let first_deny = rules.iter().position(|(comment, refuses)| *refuses && !is_ours(*comment));
     let is_valid = |index: usize, path: &InboundPath<'_>| {
         let found_at = rules.iter().position(|(comment, _)| *comment == Some(path.comment.as_str()));
@@ -82,14 +82,14 @@ pub(super) fn compare<'a, 'b>(
 
 /// Returns the chains that may deny packets to containers, each with the plan for the bridges it
 /// covers.
-fn places(plan: Option<&HostPlan>) -> Vec<(&'static str, String, Option<HostPlan>)> {
+fn target_chains(plan: Option<&HostPlan>) -> Vec<(&'static str, String, Option<HostPlan>)> {
     let mut chains = vec![
         (TABLE, CHAIN.to_owned(), plan.cloned()),
-        (BRIDGES, BRIDGES_RAW.to_owned(), plan.cloned()),
+        (DOCKER_TABLE, DOCKER_RAW_CHAIN.to_owned(), plan.cloned()),
     ];
     for bridge in plan.map(|plan| plan.bridges.as_slice()).unwrap_or_default() {
         let bridge_plan = plan.map(|plan| HostPlan { bridges: vec![bridge.clone()], ..plan.clone() });
-        chains.push((BRIDGES, format!("{BRIDGES_IN}{}", bridge.name), bridge_plan));
+        chains.push((DOCKER_TABLE, format!("{DOCKER_BRIDGE_CHAIN_PREFIX}{}", bridge.name), bridge_plan));
     }
     chains
 }
@@ -98,18 +98,18 @@ pub(super) fn ensure(
     socket: &mut Netlink,
     tag: &str,
     plan: Option<&HostPlan>,
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
     for family in [Family::V4, Family::V6] {
-        let mut places = places(plan);
-        let read = |source| refused("list the rules in Docker's tables", source);
+        let mut places = target_chains(plan);
+        let read = |source| nft_error("list the rules in Docker's tables", source);
         // Chains of bridges that are no longer in the plan may still contain our rules.
         let chains = nft::chains(socket, family).map_err(read)?.into_iter();
         let others = chains.filter(|chain| {
-            chain.table == BRIDGES && places.iter().all(|(_, name, _)| *name != chain.name)
+            chain.table == DOCKER_TABLE && places.iter().all(|(_, name, _)| *name != chain.name)
         });
         let others: Vec<String> = others.map(|chain| chain.name).collect();
-        places.extend(others.into_iter().map(|chain| (BRIDGES, chain, None)));
+        places.extend(others.into_iter().map(|chain| (DOCKER_TABLE, chain, None)));
         for (table, chain, plan) in places {
             ensure_chain(socket, tag, family, (table, &chain), plan.as_ref(), outcome)?;
         }
@@ -123,12 +123,12 @@ fn ensure_chain(
     family: Family,
     (table, chain): (&str, &str),
     plan: Option<&HostPlan>,
-    outcome: &mut Ensured,
+    outcome: &mut EnsureOutcome,
 ) -> Result<(), HostError> {
-    let ways = plan.map(|plan| ways(tag, plan, family == Family::V4)).unwrap_or_default();
-    let read = |source| refused("list the rules in Docker's tables", source);
-    let rules: Vec<RuleSeen> = nft::rules(socket, family, table, Some(chain)).map_err(read)?;
-    let plain: Vec<_> = rules.iter().map(|rule| (rule.comment.as_deref(), rule.refuses)).collect();
+    let ways = plan.map(|plan| inbound_paths(tag, plan, family == Family::V4)).unwrap_or_default();
+    let read = |source| nft_error("list the rules in Docker's tables", source);
+    let rules: Vec<RuleInfo> = nft::rules(socket, family, table, Some(chain)).map_err(read)?;
+    let plain: Vec<_> = rules.iter().map(|rule| (rule.comment.as_deref(), rule.denies)).collect();
     let (outdated, missing) = compare(&plain, tag, &ways);
     let add = missing.iter().map(|path| {
         let rule = path.from.condition(Side::From, Expressions::new());

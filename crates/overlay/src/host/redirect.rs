@@ -10,7 +10,7 @@ use ipnet::IpNet;
 
 use super::{
     HostError, Protocol,
-    firewall::refused,
+    firewall::nft_error,
     netlink::Netlink,
     nft::{self, Chain, Change, Expressions, Family, Hook, Side},
 };
@@ -34,12 +34,12 @@ pub struct Redirect {
     /// The port that clients connect to.
     pub port: u16,
     /// The port that the server listens on.
-    pub served: u16,
+    pub target_port: u16,
 }
 
 impl fmt::Display for Redirect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { to, protocol, port, served: target_port } = self;
+        let Self { to, protocol, port, target_port } = self;
         write!(f, "{to} {} {port} is answered at {target_port}", protocol.name())
     }
 }
@@ -49,7 +49,7 @@ impl Redirect {
         Expressions::new()
             .within(Side::To, IpNet::V4(self.to.into()))
             .port(self.protocol.number(), self.port)
-            .redirect_to(self.served)
+            .redirect_to(self.target_port)
     }
 }
 
@@ -58,7 +58,7 @@ fn table(tag: &str) -> String {
 }
 
 /// Deletes the table that a killed process left behind on a kernel without table ownership.
-pub(super) fn remove_left(tag: &str) -> Result<(), HostError> {
+pub(super) fn remove_leftover(tag: &str) -> Result<(), HostError> {
     let mut socket =
         Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
     let table = table(tag);
@@ -74,7 +74,7 @@ pub(super) fn remove_left(tag: &str) -> Result<(), HostError> {
 #[derive(Debug)]
 pub struct Redirects {
     table: String,
-    made: BTreeSet<Redirect>,
+    installed: BTreeSet<Redirect>,
     /// The socket that owns the table; closing it deletes the table.
     socket: Option<Netlink>,
 }
@@ -82,7 +82,7 @@ pub struct Redirects {
 impl Redirects {
     /// Creates an empty set of redirects. `tag` is the prefix of the table name.
     pub fn new(tag: &str) -> Self {
-        Self { table: table(tag), made: BTreeSet::new(), socket: None }
+        Self { table: table(tag), installed: BTreeSet::new(), socket: None }
     }
 
     /// Installs exactly these redirects, all or none, and recreates any that another program
@@ -91,7 +91,7 @@ impl Redirects {
     /// # Errors
     /// If the kernel rejects the rules. No redirects remain in that case.
     pub fn ensure(&mut self, wanted: &BTreeSet<Redirect>) -> Result<(), HostError> {
-        if self.made == *wanted && (wanted.is_empty() || self.is_there()) {
+        if self.installed == *wanted && (wanted.is_empty() || self.is_installed()) {
             return Ok(());
         }
         self.remove();
@@ -104,10 +104,10 @@ impl Redirects {
         let result = nft::commit(&mut socket, self.changes(wanted, true))
             .or_else(|_| nft::commit(&mut socket, self.changes(wanted, false)));
         result.map_err(|(step, source)| {
-            refused(&format!("create table `inet {}` (step {step})", self.table), source)
+            nft_error(&format!("create table `inet {}` (step {step})", self.table), source)
         })?;
         self.socket = Some(socket);
-        self.made.clone_from(wanted);
+        self.installed.clone_from(wanted);
         Ok(())
     }
 
@@ -131,14 +131,14 @@ impl Redirects {
         changes
     }
 
-    fn is_there(&mut self) -> bool {
+    fn is_installed(&mut self) -> bool {
         let Some(socket) = &mut self.socket else { return false };
         let rules = nft::rules(socket, Family::Inet, &self.table, None);
-        rules.is_ok_and(|rules| rules.len() == CHAINS.len() * self.made.len())
+        rules.is_ok_and(|rules| rules.len() == CHAINS.len() * self.installed.len())
     }
 
     fn remove(&mut self) {
-        self.made.clear();
+        self.installed.clear();
         if let Some(mut socket) = self.socket.take() {
             // The table may already be gone, and an owned table is deleted with the socket anyway.
             let _ = nft::commit(&mut socket, vec![nft::delete_table(Family::Inet, &self.table)]);

@@ -26,9 +26,9 @@ use self::table::{Table, TableLayout};
 use super::{
     HostError,
     conntrack::{Connections, Handshakes},
-    firewall::refused,
+    firewall::nft_error,
     ip::RouteNetlink,
-    keep::{SETTLE, heard, listen_to_firewall},
+    keep::{DEBOUNCE, next_notification, listen_to_firewall},
     netlink::Netlink,
     nft::{self, Family},
     sysctl,
@@ -36,7 +36,7 @@ use super::{
 
 /// How long a service without a ready replica drops packets, so that clients retransmit and wait
 /// for one. After that, connections are refused.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const NO_REPLICA_GRACE: Duration = Duration::from_secs(10);
 
 /// How long a removed replica has to answer a pending handshake. Clients retransmit after a second
 /// and then reach another replica.
@@ -79,18 +79,18 @@ pub struct ServiceRules {
     table: Table,
     ip: RouteNetlink,
     socket: Netlink,
-    notices: TokioSocket,
+    notifications: TokioSocket,
     /// Whether a firewall change was notified and our rules have not been verified since.
-    is_suspicious: bool,
+    needs_verify: bool,
     /// The installed state; `None` initially and after an error.
-    made: Option<(TableLayout, BTreeMap<Ipv4Addr, Service>)>,
+    installed: Option<(TableLayout, BTreeMap<Ipv4Addr, Service>)>,
     /// The interface indexes of the bridge ports with hairpin mode enabled.
-    reflecting: BTreeSet<u32>,
+    hairpin_ports: BTreeSet<u32>,
 }
 
 impl fmt::Debug for ServiceRules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServiceRules").field("made", &self.made).finish_non_exhaustive()
+        f.debug_struct("ServiceRules").field("made", &self.installed).finish_non_exhaustive()
     }
 }
 
@@ -102,10 +102,10 @@ impl ServiceRules {
             table: Table::new(tag),
             ip: RouteNetlink::open()?,
             socket: open()?,
-            notices: listen_to_firewall()?,
-            is_suspicious: false,
-            made: None,
-            reflecting: BTreeSet::new(),
+            notifications: listen_to_firewall()?,
+            needs_verify: false,
+            installed: None,
+            hairpin_ports: BTreeSet::new(),
         })
     }
 
@@ -113,14 +113,14 @@ impl ServiceRules {
     /// gateway, because replies between their containers bypass connection tracking.
     pub async fn ensure(&mut self, plan: &ServiceRouting) -> Result<BTreeSet<String>, HostError> {
         if plan.services.is_empty() {
-            self.made = None;
+            self.installed = None;
             remove(&mut self.socket, &self.table)?;
             self.ip.ensure_service_routes(std::iter::empty()).await?;
             return Ok(BTreeSet::new());
         }
         let masqueraded = self.prepare_bridges(plan).await?;
         let layout = TableLayout::new(plan, &masqueraded);
-        let before = self.made.take();
+        let before = self.installed.take();
         let known =
             before.as_ref().filter(|(installed, _)| *installed == layout).map(|(_, services)| services);
         let updated = match known {
@@ -133,9 +133,9 @@ impl ServiceRules {
         // Rewrite the whole table, also if the update failed because another program deleted part
         // of it.
         if !updated {
-            let replacement = self.table.whole(&layout, &plan.services);
+            let replacement = self.table.replace_all(&layout, &plan.services);
             nft::commit(&mut self.socket, replacement).map_err(|(step, source)| {
-                refused(&format!("create table `inet {}` (step {step})", self.table.name), source)
+                nft_error(&format!("create table `inet {}` (step {step})", self.table.name), source)
             })?;
         }
         let before = before.map(|(_, services)| services);
@@ -143,19 +143,19 @@ impl ServiceRules {
             self.ip.ensure_service_routes(plan.services.keys().copied()).await?;
         }
         if before.as_ref() != Some(&plan.services) {
-            let pending = Self::forget(before.as_ref(), plan, &Handshakes::default());
+            let pending = Self::purge_conntrack(before.as_ref(), plan, &Handshakes::default());
             if !pending.is_empty() {
                 tokio::time::sleep(HANDSHAKE_TIMEOUT).await;
-                Self::forget(before.as_ref(), plan, &pending);
+                Self::purge_conntrack(before.as_ref(), plan, &pending);
             }
         }
-        self.made = Some((layout, plan.services.clone()));
+        self.installed = Some((layout, plan.services.clone()));
         Ok(masqueraded)
     }
 
     /// Deletes the conntrack entries for removed replicas that would otherwise reach nothing.
     /// Returns the handshakes that may still be answered.
-    fn forget(
+    fn purge_conntrack(
         before: Option<&BTreeMap<Ipv4Addr, Service>>,
         plan: &ServiceRouting,
         overdue: &Handshakes,
@@ -182,7 +182,7 @@ impl ServiceRules {
             let is_removed = |address: &Ipv4Addr, replica: &Ipv4Addr| {
                 is_service(address) && !serves(address, replica)
             };
-            connections.forget(removed.as_ref(), is_removed, is_local, overdue)
+            connections.delete_stale(removed.as_ref(), is_removed, is_local, overdue)
         });
         result.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot delete conntrack entries for removed replicas");
@@ -202,7 +202,7 @@ impl ServiceRules {
                 nft::load_bridge_filter(&mut self.socket);
                 // Loading the module enables filtering on all bridges. Disable that, so that other
                 // bridges are unaffected.
-                sysctl::filter_no_bridge();
+                sysctl::disable_bridge_filtering();
                 false
             }
         };
@@ -221,16 +221,16 @@ impl ServiceRules {
             // out of the port it arrived on. A container that reaches itself therefore needs
             // hairpin mode.
             for port in RouteNetlink::ports(&links, link) {
-                if self.reflecting.insert(port)
+                if self.hairpin_ports.insert(port)
                     && let Err(error) = self.ip.enable_hairpin(port).await
                 {
-                    self.reflecting.remove(&port);
+                    self.hairpin_ports.remove(&port);
                     tracing::debug!(%error, port, "cannot enable hairpin mode; a container may be unable to reach \
                         itself through its service");
                 }
             }
         }
-        self.reflecting.retain(|port| links.iter().any(|link| link.index == *port));
+        self.hairpin_ports.retain(|port| links.iter().any(|link| link.index == *port));
         Ok(masqueraded)
     }
 
@@ -238,18 +238,18 @@ impl ServiceRules {
     /// recreates them.
     pub async fn wait_for_drift(&mut self) -> Result<(), HostError> {
         loop {
-            if !self.is_suspicious {
-                let notice = heard(&mut self.notices).await;
+            if !self.needs_verify {
+                let notice = next_notification(&mut self.notifications).await;
                 notice.map_err(|source| HostError::Open { family: "netfilter", source })?;
-                self.is_suspicious = true;
+                self.needs_verify = true;
             }
-            let end = Instant::now() + SETTLE;
-            while tokio::time::timeout_at(end, heard(&mut self.notices)).await.is_ok() {}
-            self.is_suspicious = false;
-            let Some((layout, services)) = &self.made else { continue };
-            let is_intact = self.table.is_whole(&mut self.socket, layout, services);
-            if !is_intact.map_err(|source| refused("list service rules", source))? {
-                self.made = None;
+            let end = Instant::now() + DEBOUNCE;
+            while tokio::time::timeout_at(end, next_notification(&mut self.notifications)).await.is_ok() {}
+            self.needs_verify = false;
+            let Some((layout, services)) = &self.installed else { continue };
+            let is_intact = self.table.is_intact(&mut self.socket, layout, services);
+            if !is_intact.map_err(|source| nft_error("list service rules", source))? {
+                self.installed = None;
                 return Ok(());
             }
         }
@@ -265,7 +265,7 @@ fn remove(socket: &mut Netlink, table: &Table) -> Result<(), HostError> {
     if tables.is_ok_and(|tables| tables.contains(&table.name)) {
         let action = format!("delete table `inet {}`", table.name);
         nft::commit(socket, vec![nft::delete_table(Family::Inet, &table.name)])
-            .map_err(|(_, source)| refused(&action, source))?;
+            .map_err(|(_, source)| nft_error(&action, source))?;
     }
     Ok(())
 }

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use super::{Ensured, firewall::Warning};
+use super::{EnsureOutcome, firewall::Warning};
 
 /// Enables IPv4 forwarding on these interfaces only.
-pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, outcome: &mut Ensured) {
+pub(super) fn enable_forwarding<'a>(interfaces: impl Iterator<Item = &'a String>, outcome: &mut EnsureOutcome) {
     for interface in interfaces {
         let path = format!("/proc/sys/net/ipv4/conf/{interface}/forwarding");
         let Ok(value) = fs::read_to_string(&path) else { continue };
@@ -21,7 +21,7 @@ pub(super) fn forward<'a>(interfaces: impl Iterator<Item = &'a String>, outcome:
 
 /// Warns if forwarding is disabled on an ordinary interface. That setting belongs to the
 /// administrator, or to Docker, which sets it globally.
-pub(super) fn warn_forwarding(interface: &str, outcome: &mut Ensured) {
+pub(super) fn warn_forwarding(interface: &str, outcome: &mut EnsureOutcome) {
     let path = format!("/proc/sys/net/ipv4/conf/{interface}/forwarding");
     if fs::read_to_string(path).is_ok_and(|value| value.trim() == "0") {
         outcome.warnings.push(Warning::NotForwarding(interface.to_owned()));
@@ -29,7 +29,7 @@ pub(super) fn warn_forwarding(interface: &str, outcome: &mut Ensured) {
 }
 
 /// Warns if IPv6 forwarding is disabled. The setting is global and belongs to the administrator.
-pub(super) fn warn_ipv6(outcome: &mut Ensured) {
+pub(super) fn warn_ipv6(outcome: &mut EnsureOutcome) {
     if fs::read_to_string("/proc/sys/net/ipv6/conf/all/forwarding")
         .is_ok_and(|value| value.trim() == "0")
     {
@@ -45,7 +45,7 @@ pub(super) fn filters_bridges() -> Option<bool> {
 }
 
 /// Disables global bridge filtering, so that only bridges that enable it themselves are filtered.
-pub(super) fn filter_no_bridge() {
+pub(super) fn disable_bridge_filtering() {
     for protocol in ["ip", "ip6", "arp"] {
         let path = format!("/proc/sys/net/bridge/bridge-nf-call-{protocol}tables");
         // The file does not exist if the module is not loaded.

@@ -30,15 +30,15 @@ const CONTROL_FAMILY: u16 = 0x10;
 const GET_FAMILY: u8 = 3;
 
 /// The number of peers per message; an attribute holds at most 64 KiB.
-const PEERS_A_MESSAGE: usize = 50;
+const PEERS_PER_MESSAGE: usize = 50;
 
 /// How long a peer's keepalive may be overdue before the peer counts as down. This allows for a
 /// lost packet followed by a handshake.
-const PATIENCE: Duration = Duration::from_secs(20);
+const KEEPALIVE_GRACE: Duration = Duration::from_secs(20);
 /// The keepalive interval in seconds that is assumed if the plan has none.
-const KEEPALIVE: u16 = 25;
+const DEFAULT_KEEPALIVE_SECS: u16 = 25;
 /// The size in bytes of a keepalive, which gets no reply.
-const EMPTY: u64 = 32;
+const KEEPALIVE_BYTES: u64 = 32;
 
 /// A kernel WireGuard device.
 #[derive(Debug)]
@@ -47,12 +47,12 @@ pub struct KernelWireGuard {
     family: u16,
     socket: Netlink,
     told: BTreeMap<PublicKey, Peer>,
-    heard: BTreeMap<PublicKey, Heard>,
+    heard: BTreeMap<PublicKey, LastSeen>,
 }
 
 /// The last time traffic from a peer was observed.
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct LastSeen {
     at: Instant,
     /// The received and sent byte counters at that time.
     rx: u64,
@@ -100,11 +100,11 @@ pub fn kernel_wireguard() -> Result<u16, HostError> {
             let id = responses.iter().find_map(|body| {
                 attribute(body.get(4..)?, 1)?.try_into().ok().map(u16::from_ne_bytes)
             });
-            id.ok_or(HostError::Answer { request: "wireguard family lookup" })
+            id.ok_or(HostError::InvalidResponse { request: "wireguard family lookup" })
         }
         // ENOENT: no such family
         Err(source) if source.raw_os_error() == Some(2) => Err(HostError::NoKernelWireGuard),
-        Err(source) => Err(refused("look up the WireGuard netlink family", source)),
+        Err(source) => Err(wireguard_error("look up the WireGuard netlink family", source)),
     }
 }
 
@@ -112,7 +112,7 @@ fn open() -> Result<Netlink, HostError> {
     Netlink::generic().map_err(|source| HostError::Open { family: "generic", source })
 }
 
-fn refused(action: &str, source: io::Error) -> HostError {
+fn wireguard_error(action: &str, source: io::Error) -> HostError {
     match source.raw_os_error() {
         Some(1) => HostError::NotPermitted { action: action.to_owned() },
         _ => HostError::WireGuard { action: action.to_owned(), source },
@@ -152,8 +152,8 @@ impl KernelWireGuard {
     pub fn apply(&mut self, plan: &Plan) -> Result<(), HostError> {
         let current = self.status()?;
         let changes = changes(&current, plan, &self.told);
-        for chunk in changes.chunks(PEERS_A_MESSAGE) {
-            let peers = chunk.iter().map(encoded).collect();
+        for chunk in changes.chunks(PEERS_PER_MESSAGE) {
+            let peers = chunk.iter().map(encode_change).collect();
             self.set(vec![WireguardAttribute::Peers(peers)], "set peers")?;
         }
         self.told = plan.peers.clone();
@@ -164,12 +164,12 @@ impl KernelWireGuard {
     pub fn status(&mut self) -> Result<Vec<KernelPeerStatus>, HostError> {
         let body = body(WireguardCmd::GetDevice, &[WireguardAttribute::IfName(self.name.clone())]);
         let request = Message { kind: self.family, flags: REQUEST | DUMP, body };
-        let responses = self.socket.dump(&request).map_err(|source| refused("list peers", source))?;
+        let responses = self.socket.dump(&request).map_err(|source| wireguard_error("list peers", source))?;
         let mut peers = read_peers(responses.iter().filter_map(|body| body.get(4..)));
         let now = Instant::now();
         self.heard.retain(|key, _| peers.iter().any(|peer| peer.key == *key));
         for peer in &mut peers {
-            let first = Heard { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
+            let first = LastSeen { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
             let last_seen = self.heard.entry(peer.key).or_insert(first);
             peer.alive = alive(last_seen, peer, self.told.get(&peer.key), now);
         }
@@ -184,7 +184,7 @@ impl KernelWireGuard {
         let sent = self.socket.send(std::slice::from_ref(&message));
         // It may hold a private key.
         drop(Zeroizing::new(std::mem::take(&mut message.body)));
-        sent.map_err(|(_, source)| refused(action, source))
+        sent.map_err(|(_, source)| wireguard_error(action, source))
     }
 }
 
@@ -215,20 +215,20 @@ fn wipe(attribute: &mut WireguardAttribute) {
 /// Updates `last_seen` and returns whether the peer is alive, if that is known. Cluster nodes are
 /// expected to send keepalives; other peers are only expected to reply.
 fn alive(
-    last_seen: &mut Heard,
+    last_seen: &mut LastSeen,
     peer: &KernelPeerStatus,
     configured: Option<&Peer>,
     now: Instant,
 ) -> Option<bool> {
     if last_seen.rx != peer.rx_bytes {
-        *last_seen = Heard { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
+        *last_seen = LastSeen { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
     }
-    let interval = configured.and_then(|peer| peer.keepalive).filter(|it| *it > 0).unwrap_or(KEEPALIVE);
+    let interval = configured.and_then(|peer| peer.keepalive).filter(|it| *it > 0).unwrap_or(DEFAULT_KEEPALIVE_SECS);
     let silence = now.duration_since(last_seen.at);
     let sends_keepalives = configured.is_some_and(|peer| peer.node.is_some());
-    let keepalive_bytes = EMPTY * (silence.as_secs() / u64::from(interval) + 1);
+    let keepalive_bytes = KEEPALIVE_BYTES * (silence.as_secs() / u64::from(interval) + 1);
     let expects_traffic = sends_keepalives || peer.tx_bytes.saturating_sub(last_seen.tx) > keepalive_bytes;
-    if expects_traffic && silence >= Duration::from_secs(interval.into()) + PATIENCE {
+    if expects_traffic && silence >= Duration::from_secs(interval.into()) + KEEPALIVE_GRACE {
         return Some(false);
     }
     (peer.rx_bytes > 0).then_some(true)
@@ -261,7 +261,7 @@ fn changes(
 }
 
 /// Encodes a change for the kernel.
-fn encoded(change: &Change) -> WireguardPeer {
+fn encode_change(change: &Change) -> WireguardPeer {
     use WireguardPeerAttribute as Said;
     let (key, peer, moved, wipe) = match change {
         Change::Remove(key) => {
@@ -279,11 +279,11 @@ fn encoded(change: &Change) -> WireguardPeer {
     attributes.push(Said::Flags(WireguardPeerFlags::ReplaceAllowedIps));
     attributes.extend(peer.endpoint.filter(|_| moved).map(Said::Endpoint));
     attributes.push(Said::PersistentKeepalive(peer.keepalive.unwrap_or(0)));
-    attributes.push(Said::AllowedIps(peer.allowed_ips.iter().map(allowed).collect()));
+    attributes.push(Said::AllowedIps(peer.allowed_ips.iter().map(encode_allowed_ip).collect()));
     WireguardPeer(attributes)
 }
 
-fn allowed(network: &IpNet) -> WireguardAllowedIp {
+fn encode_allowed_ip(network: &IpNet) -> WireguardAllowedIp {
     let family = match network {
         IpNet::V4(_) => WireguardAddressFamily::Ipv4,
         IpNet::V6(_) => WireguardAddressFamily::Ipv6,
@@ -415,7 +415,7 @@ mod tests {
             .step_by(2)
             .map(|index| u8::from_str_radix(&expected[index..index + 2], 16).unwrap())
             .collect();
-        let device = [WireguardAttribute::Peers(vec![encoded(&set)])];
+        let device = [WireguardAttribute::Peers(vec![encode_change(&set)])];
         // After the headers of the message and of the list.
         assert_eq!(body(WireguardCmd::SetDevice, &device)[8..], expected);
     }
@@ -424,7 +424,7 @@ mod tests {
     fn what_is_encoded_is_read_again() {
         let peer = peer("[fd00::1]:7", &["10.10.2.0/24", "fd00:2::/64"]);
         let set = Change::Set(PublicKey([7; 32]), peer.clone(), true, false);
-        let body = body(WireguardCmd::SetDevice, &[WireguardAttribute::Peers(vec![encoded(&set)])]);
+        let body = body(WireguardCmd::SetDevice, &[WireguardAttribute::Peers(vec![encode_change(&set)])]);
         assert_eq!(read_peers([&body[4..]].into_iter()), [status(7, &peer)]);
     }
 
@@ -479,7 +479,7 @@ mod tests {
         let sent = |bytes| KernelPeerStatus { rx_bytes: bytes, ..status(1, &peer) };
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let mut heard = Heard { at: start, rx: 0, tx: 0 };
+        let mut heard = LastSeen { at: start, rx: 0, tx: 0 };
         let mut look =
             |bytes, seconds| alive(&mut heard, &sent(bytes), Some(&peer), after(seconds));
         assert_eq!(look(0, 0), None);
@@ -487,7 +487,7 @@ mod tests {
         assert_eq!(look(148, 40), Some(true));
         assert_eq!(look(148, 46), Some(false));
         assert_eq!(look(180, 60), Some(true));
-        let mut never = Heard { at: start, rx: 0, tx: 0 };
+        let mut never = LastSeen { at: start, rx: 0, tx: 0 };
         assert_eq!(alive(&mut never, &sent(0), Some(&peer), after(45)), Some(false));
         let seldom = Peer { keepalive: Some(120), ..peer.clone() };
         assert_eq!(alive(&mut never, &sent(0), Some(&seldom), after(139)), None);
@@ -500,7 +500,7 @@ mod tests {
         let start = Instant::now();
         let look = |tx, seconds| {
             let status = KernelPeerStatus { rx_bytes: 148, tx_bytes: tx, ..status(1, &peer) };
-            let mut heard = Heard { at: start, rx: 148, tx: 92 };
+            let mut heard = LastSeen { at: start, rx: 148, tx: 92 };
             alive(&mut heard, &status, Some(&peer), start + Duration::from_secs(seconds))
         };
         assert_eq!(look(92 + 32 * 4, 100), Some(true), "four keepalives are not answered");

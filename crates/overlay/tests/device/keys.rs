@@ -63,7 +63,7 @@ fn the_key_before_ends_with_its_grace() {
     while b.device.status().previous_key.is_some() {
         assert!(start.elapsed() < allowed(Duration::from_secs(3)));
         // The old key is accepted only during the grace period, for handshakes too.
-        a.device.kick(&b_before);
+        a.device.force_handshake(&b_before);
         lab.a.ping("10.88.2.1");
     }
     assert!(!lab.a.ping("10.88.2.1"), "the key is no longer accepted");

@@ -268,7 +268,7 @@ pub(crate) fn peer(number: u8, key: PublicKey) -> PeerConfig {
         ],
         keepalive: Some(25),
         preshared: None,
-        stands_for: None,
+        primary_key: None,
     }
 }
 

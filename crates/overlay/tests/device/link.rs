@@ -72,13 +72,13 @@ fn a_peer_that_is_said_to_be_back_is_asked_at_once() {
     let Some(lab) = Lab::new() else { return };
     let (a, b) = lab.pair();
     let before = a.device.status().peers[0].latest_handshake.unwrap();
-    assert!(a.device.kick(&b.key()));
+    assert!(a.device.force_handshake(&b.key()));
     let start = Instant::now();
     while a.device.status().peers[0].latest_handshake.unwrap() == before {
         assert!(start.elapsed() < Duration::from_secs(1));
         std::thread::yield_now();
     }
-    assert!(!a.device.kick(&a.key()), "nobody is a peer of itself");
+    assert!(!a.device.force_handshake(&a.key()), "nobody is a peer of itself");
 }
 
 #[test]

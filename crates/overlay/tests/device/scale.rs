@@ -18,7 +18,7 @@ fn stranger(at: usize) -> PeerConfig {
         allowed_ips: vec![format!("10.88.{}.0/24", at + 10).parse().unwrap()],
         keepalive: Some(25),
         preshared: None,
-        stands_for: None,
+        primary_key: None,
     }
 }
 

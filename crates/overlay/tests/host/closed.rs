@@ -117,7 +117,7 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
     };
     host.ensure(&plan).await.unwrap();
     check(0);
-    plan.bridges[0].only = ["10.10.1.0/24", "10.10.2.0/24"].map(|net| net.parse().unwrap()).into();
+    plan.bridges[0].allowed_subnets = ["10.10.1.0/24", "10.10.2.0/24"].map(|net| net.parse().unwrap()).into();
     plan.bridges[0].internal = true;
     host.ensure(&plan).await.unwrap();
     check(2);
@@ -163,7 +163,7 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
     ));
     assert_eq!(text, "");
     let (sender, plans) = watch::channel(Some(plan));
-    let keeper = tokio::spawn(async move { host.keep(plans, lab::told).await });
+    let keeper = tokio::spawn(async move { host.maintain(plans, lab::told).await });
     let outside = || lab.container.ping("192.0.2.2");
     for default in [
         "ip -6 route add default dev vmbr0",

@@ -75,7 +75,7 @@ fn a_real_docker_may_restart_and_lose_everything() {
             bridges: vec![Bridge {
                 name: "brd".into(),
                 subnets: vec!["10.10.3.0/24".parse().unwrap()],
-                only: vec![],
+                allowed_subnets: vec![],
                 internal: false,
             }],
             confine: true,
@@ -84,7 +84,7 @@ fn a_real_docker_may_restart_and_lose_everything() {
         let (sender, plans) = watch::channel(Some(plan));
         let keeper = tokio::spawn({
             let host = host.clone();
-            async move { host.keep(plans, crate::lab::told).await }
+            async move { host.maintain(plans, crate::lab::told).await }
         });
         lab.far.count("ip saddr 10.10.3.2 icmp type echo-request");
         eventually("the first time", || lab.container.ping("10.10.2.2")).await;

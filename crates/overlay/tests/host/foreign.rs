@@ -81,7 +81,7 @@ fn dockers_own_tables_let_the_overlay_in() {
         let host = Arc::new(HostNet::new("smr").unwrap());
         let (plans, planned) = watch::channel(Some(plan()));
         let kept = Arc::clone(&host);
-        let keeper = tokio::spawn(async move { kept.keep(planned, |_| ()).await.unwrap() });
+        let keeper = tokio::spawn(async move { kept.maintain(planned, |_| ()).await.unwrap() });
         let both = || lab.far.ping("10.10.1.2") && lab.container.ping("10.10.2.2");
         eventually("at first", both).await;
         assert!(!lab.world.ping("10.10.1.2"), "others are still kept out");

@@ -14,11 +14,11 @@ use std::{
 };
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use smr_overlay::host::{Ensured, HostError};
+use smr_overlay::host::{EnsureOutcome, HostError};
 
 /// Logs a failed reconciliation. A pass fails if something is removed while it runs, and the next
 /// pass repairs that.
-pub(crate) fn told(outcome: Result<Ensured, HostError>) {
+pub(crate) fn told(outcome: Result<EnsureOutcome, HostError>) {
     if let Err(error) = outcome {
         eprintln!("tried again: {error}");
     }

@@ -67,7 +67,7 @@ fn node() {
             let bridge = Bridge {
                 name: "br0".into(),
                 subnets: subnet(node).networks().collect(),
-                only: vec![],
+                allowed_subnets: vec![],
                 internal: false,
             };
             let wanted = HostPlan {
@@ -86,7 +86,7 @@ fn node() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let host = HostNet::new("smr").unwrap();
-        host.keep(plans, crate::lab::told).await.unwrap();
+        host.maintain(plans, crate::lab::told).await.unwrap();
     });
 }
 

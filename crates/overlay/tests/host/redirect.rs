@@ -55,7 +55,7 @@ fn a_port_that_another_program_has_leads_to_ours() {
             to: "10.10.1.1".parse().unwrap(),
             protocol,
             port: 53,
-            served: 10_053,
+            target_port: 10_053,
         };
         let all = BTreeSet::from([redirect(Protocol::Udp), redirect(Protocol::Tcp)]);
         let listed = || run("nft list ruleset").matches("is answered at 10053").count();

@@ -76,7 +76,7 @@ fn a_million_mutated_datagrams() {
         let mut wire = Wire::default();
         let mut write = |_: &[u8]| ();
         let bytes = &buffer[..length];
-        b.inbound.datagrams(&b.plane, &table, from, bytes, stride, now, &mut wire, &mut write);
+        b.inbound.handle_datagrams(&b.plane, &table, from, bytes, stride, now, &mut wire, &mut write);
         b.inbound.gro.flush(&mut write);
         if round == 100_000 {
             before = resident();
@@ -115,7 +115,7 @@ fn a_flood_of_handshakes_is_answered_by_cookies_and_who_uses_them_gets_in() {
         host.plane.drops.read().iter().find(|(other, _)| *other == reason).unwrap().1
     };
     assert!(count(&b, DropReason::RateLimited) >= 200, "{}", count(&b, DropReason::RateLimited));
-    assert!(count(&b, DropReason::Stranger) <= 600);
+    assert!(count(&b, DropReason::UnknownPeer) <= 600);
     assert_eq!(replies as u64, count(&b, DropReason::RateLimited));
     // A real peer's first attempt gets a cookie, and its second a response.
     let wire = a.tick(now);

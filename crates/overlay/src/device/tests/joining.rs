@@ -91,7 +91,7 @@ fn packet(made: &Made, sequence: u32, fill: u8) -> Vec<u8> {
     }
     packet.resize(start + total, fill);
     let addresses = if made.v6 { &packet[8..40] } else { &packet[12..20] };
-    let pseudo = checksum::pseudo(addresses, protocol, total);
+    let pseudo = checksum::pseudo_header(addresses, protocol, total);
     let sum = checksum::fold(checksum::add(&packet[start..], pseudo));
     let at = start + if made.tcp { 16 } else { 6 };
     let mut sum = [!sum[0], !sum[1]];
@@ -111,12 +111,12 @@ fn apart(written: &[u8]) -> Vec<Vec<u8>> {
 }
 
 fn all(mut pieces: Segments<'_>) -> Vec<Vec<u8>> {
-    let said = pieces.left();
+    let said = pieces.remaining();
     let mut all = Vec::new();
     while let Some(piece) = pieces.next_segment() {
         all.push(piece.to_vec());
     }
-    assert_eq!((all.len(), pieces.left()), (said, 0));
+    assert_eq!((all.len(), pieces.remaining()), (said, 0));
     all
 }
 
@@ -145,7 +145,7 @@ fn take(gro: &mut Gro, packet: &[u8], write: impl FnMut(&[u8])) {
         room[packet.len()..packet.len() + 16].fill(0xee);
         Some(packet.len())
     };
-    gro.take(packet.len() + 16, fill, write);
+    gro.push(packet.len() + 16, fill, write);
 }
 
 /// Clears the fields that segmentation may change: the IPv4 identification and header checksum.
@@ -180,7 +180,7 @@ proptest! {
                 0 => gro.flush(|packet| written.push(packet.to_vec())),
                 1 => gro.write_closed(|packet| written.push(packet.to_vec())),
                 // A packet that fails authentication and leaves garbage in the buffer.
-                2 => gro.take(
+                2 => gro.push(
                     1000,
                     |room| {
                         room[..1000].fill(0xdd);

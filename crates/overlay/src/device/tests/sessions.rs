@@ -5,7 +5,7 @@ use std::time::Instant;
 use super::{Host, Wire, datagram, exchange, later, pair};
 use crate::device::{
     Event, PeerConfig, PrivateKey,
-    data_plane::{DataPlane, TICK},
+    data_plane::{DataPlane, TIMER_INTERVAL},
     status::DropReason,
 };
 
@@ -90,7 +90,7 @@ fn a_peer_that_does_not_answer_is_tried_at_both_places() {
     a.send(&[datagram(1, 2, b"anybody?")], start);
     let mut tried = Vec::new();
     for quarter in 0..40 {
-        let now = start + TICK * quarter;
+        let now = start + TIMER_INTERVAL * quarter;
         tried.extend(a.tick(now).0.into_iter().map(|(to, _)| to));
     }
     assert!(tried.contains(&elsewhere) && tried.contains(&b.address()), "{tried:?}");
@@ -123,14 +123,14 @@ fn both_keys_work_during_the_grace() {
         assert_eq!(got.len(), 1, "{key}");
     }
     // After the grace period, only the new key works.
-    b.plane.retire(later(now, 61));
+    b.plane.expire_previous_key(later(now, 61));
     let (mut c, third) = (Host::new(3), Host::new(2));
     b.plane.apply(&[c.peer()]);
     c.plane.apply(&[PeerConfig { key: old, ..third.peer() }]);
     let wire = c.send(&[datagram(3, 2, b"hello")], now);
     let [_, got] = exchange(&mut c, &mut b, wire, Wire::default(), now);
     assert!(got.is_empty());
-    assert!(b.plane.drops.read().contains(&(DropReason::Stranger, 1)));
+    assert!(b.plane.drops.read().contains(&(DropReason::UnknownPeer, 1)));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_key_changes_without_losing_a_packet() {
             Some(_) => Vec::new(),
             None => b_networks(),
         },
-        stands_for,
+        primary_key: stands_for,
         ..Host::new(2).peer()
     };
     b.plane.set_keys(first.clone(), Some(second.clone()));
@@ -204,7 +204,7 @@ fn a_stand_in_has_the_addresses_of_that_peer_and_no_others() {
     let now = Instant::now();
     let (mut a, mut b) = pair(now);
     let other = PeerConfig { key: PrivateKey::generate().public(), ..Host::new(3).peer() };
-    let stand_in = PeerConfig { allowed_ips: Vec::new(), stands_for: Some(other.key), ..b.peer() };
+    let stand_in = PeerConfig { allowed_ips: Vec::new(), primary_key: Some(other.key), ..b.peer() };
     a.plane.apply(&[other, stand_in]);
     for (from, arrives) in [(3, 1), (2, 0)] {
         let wire = b.send(&[datagram(from, 1, b"mine?")], now);

@@ -52,7 +52,7 @@ fn messages_of_a_peer_leave_in_order_whoever_encrypts_them() {
         })
         .collect();
     let table = plane.table();
-    let mut buffer = vec![0; crypto_workers::READ].into_boxed_slice();
+    let mut buffer = vec![0; crypto_workers::MAX_READ_BYTES].into_boxed_slice();
     let numbers: Vec<u8> = others.iter().map(|other| other.number).collect();
     for round in 0..4000 {
         let to = numbers[round * 7 % numbers.len()];
@@ -61,7 +61,7 @@ fn messages_of_a_peer_leave_in_order_whoever_encrypts_them() {
         buffer[..VIRTIO_NET_HDR_LEN].fill(0);
         buffer[VIRTIO_NET_HDR_LEN..length].copy_from_slice(&packet);
         let peer = table.route([10, 88, to, 1].into()).unwrap().number;
-        buffer = lanes.hand_over(peer, buffer, length);
+        buffer = lanes.dispatch(peer, buffer, length);
     }
     drop(lanes);
     for thread in threads {

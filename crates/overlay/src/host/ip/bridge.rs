@@ -8,8 +8,8 @@ use std::{
 use ipnet::IpNet;
 use rtnetlink::{LinkBridge, LinkUnspec};
 
-use super::{Link, RouteNetlink, refused};
-use crate::host::{Bridge, Ensured, HostError};
+use super::{Link, RouteNetlink, netlink_error};
+use crate::host::{Bridge, EnsureOutcome, HostError};
 
 /// The last seen state of each bridge, by name.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ struct BridgeSnapshot {
 /// Returns the addresses to restore on a bridge that has none: its previous ones, or the gateway
 /// addresses if containers are attached. Returns nothing for a bridge that the engine is still
 /// setting up.
-fn lacking(current: &BridgeSnapshot, previous: Option<&BridgeSnapshot>, bridge: &Bridge) -> Vec<IpNet> {
+fn missing_addresses(current: &BridgeSnapshot, previous: Option<&BridgeSnapshot>, bridge: &Bridge) -> Vec<IpNet> {
     if !current.addresses.is_empty() {
         return Vec::new();
     }
@@ -53,7 +53,7 @@ impl RouteNetlink {
         bridge: &Bridge,
         mtu: u16,
         snapshots: &mut BridgeSnapshots,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         if link.mtu != u32::from(mtu) || !link.up {
             self.ensure_link(link, mtu, outcome).await?;
@@ -74,7 +74,7 @@ impl RouteNetlink {
                 .map(|port| port.index)
                 .collect(),
         };
-        let lacking = lacking(&current, snapshots.0.get(&bridge.name), bridge);
+        let lacking = missing_addresses(&current, snapshots.0.get(&bridge.name), bridge);
         for address in &lacking {
             self.add_address(link, *address).await?;
             outcome.changes.push(format!("address `{address}` added to `{}`", link.name));
@@ -98,7 +98,7 @@ impl RouteNetlink {
         match request.execute().await {
             Ok(()) => Ok(()),
             Err(error) => {
-                match refused(format!("add address `{address}` to `{}`", link.name), error) {
+                match netlink_error(format!("add address `{address}` to `{}`", link.name), error) {
                     // EEXIST: the engine added it first.
                     HostError::Route { source, .. } if source.raw_os_error() == Some(17) => Ok(()),
                     error => Err(error),
@@ -124,8 +124,8 @@ impl RouteNetlink {
             message = message.address(previous.mac);
         }
         let created = self.handle.link().add(message.build()).execute().await;
-        created.map_err(|error| refused(format!("create bridge `{name}`"), error))?;
-        let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
+        created.map_err(|error| netlink_error(format!("create bridge `{name}`"), error))?;
+        let link = self.link(name).await?.ok_or(HostError::InvalidResponse { request: "new interface" })?;
         self.add_address(&link, gateway).await?;
         let mut ports = 0;
         for port in previous.ports {
@@ -155,10 +155,10 @@ mod tests {
         };
         let flushed = seen(7, &[], &[]);
         let before = seen(7, &["10.10.2.1/24"], &[9]);
-        assert_eq!(lacking(&flushed, None, &bridge), [], "the engine is making it");
-        assert_eq!(lacking(&flushed, Some(&before), &bridge), [net("10.10.2.1/24")]);
-        assert_eq!(lacking(&seen(8, &[], &[]), Some(&before), &bridge), [], "another one");
-        assert_eq!(lacking(&seen(8, &[], &[9]), None, &bridge), [net("10.10.3.1/24")]);
-        assert_eq!(lacking(&seen(7, &["10.10.9.1/24"], &[9]), Some(&before), &bridge), []);
+        assert_eq!(missing_addresses(&flushed, None, &bridge), [], "the engine is making it");
+        assert_eq!(missing_addresses(&flushed, Some(&before), &bridge), [net("10.10.2.1/24")]);
+        assert_eq!(missing_addresses(&seen(8, &[], &[]), Some(&before), &bridge), [], "another one");
+        assert_eq!(missing_addresses(&seen(8, &[], &[9]), None, &bridge), [net("10.10.3.1/24")]);
+        assert_eq!(missing_addresses(&seen(7, &["10.10.9.1/24"], &[9]), Some(&before), &bridge), []);
     }
 }

@@ -2,7 +2,7 @@
 
 use rtnetlink::{LinkBridge, LinkBridgePort};
 
-use super::{Link, RouteNetlink, refused};
+use super::{Link, RouteNetlink, netlink_error};
 use crate::host::HostError;
 
 impl RouteNetlink {
@@ -21,7 +21,7 @@ impl RouteNetlink {
         let message = LinkBridge::new(name).nf_call_iptables(is_on).build();
         let changed = self.handle.link().change(message).execute().await;
         changed.map_err(|error| {
-            refused(format!("configure packet filtering on bridge `{name}`"), error)
+            netlink_error(format!("configure packet filtering on bridge `{name}`"), error)
         })
     }
 
@@ -37,6 +37,6 @@ impl RouteNetlink {
         let message = LinkBridgePort::new(port).hairpin(true).build();
         let changed = self.handle.link().set_port(message).execute().await;
         changed
-            .map_err(|error| refused(format!("enable hairpin mode on bridge port {port}"), error))
+            .map_err(|error| netlink_error(format!("enable hairpin mode on bridge port {port}"), error))
     }
 }

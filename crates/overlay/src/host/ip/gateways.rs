@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{DesiredRoute, Link, Route, RouteNetlink, is_ours, read_route};
-use crate::host::{Ensured, HostError, HostPlan, Warning, sysctl};
+use crate::host::{EnsureOutcome, HostError, HostPlan, Warning, sysctl};
 
 impl RouteNetlink {
     /// Adds routes to the subnets of on-link nodes, for a backend without a device.
@@ -11,7 +11,7 @@ impl RouteNetlink {
         &self,
         links: &[Link],
         plan: &HostPlan,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let addresses = self.addresses().await?;
         let others: Vec<Route> = self

@@ -13,7 +13,7 @@ use rtnetlink::{
     },
 };
 
-use super::{Ensured, HostError, PROTOCOL, RouteNetlink, refused};
+use super::{EnsureOutcome, HostError, ROUTE_PROTOCOL, RouteNetlink, netlink_error};
 
 /// The rule priority: ahead of Tailscale's rules, which start at 5210.
 const PRIORITY: u32 = 5153;
@@ -24,7 +24,7 @@ impl RouteNetlink {
     pub(in super::super) async fn ensure_rules(
         &self,
         cidrs: &[IpNet],
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         for version in [IpVersion::V4, IpVersion::V6] {
             let is_v4 = matches!(version, IpVersion::V4);
@@ -40,7 +40,7 @@ impl RouteNetlink {
         &self,
         existing: Vec<RuleMessage>,
         mut missing: BTreeSet<IpNet>,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         for message in existing {
             let range = destination(&message);
@@ -55,7 +55,7 @@ impl RouteNetlink {
             let mut request = self.handle.rule().add();
             *request.message_mut() = rule(range);
             let added = request.execute().await;
-            added.map_err(|error| refused(format!("add a routing rule for `{range}`"), error))?;
+            added.map_err(|error| netlink_error(format!("add a routing rule for `{range}`"), error))?;
             outcome.changes.push(format!("routing rule for `{range}` added"));
         }
         Ok(())
@@ -73,13 +73,13 @@ impl RouteNetlink {
 
     async fn delete_rule(&self, message: RuleMessage) -> Result<(), HostError> {
         let deleted = self.handle.rule().del(message).execute().await;
-        deleted.map_err(|error| refused("delete a routing rule", error))
+        deleted.map_err(|error| netlink_error("delete a routing rule", error))
     }
 
     /// Lists our rules. Returns `None` if the kernel lacks policy routing or this IP version.
     async fn our_rules(&self, version: IpVersion) -> Result<Option<Vec<RuleMessage>>, HostError> {
         let found = self.handle.rule().get(version).execute().try_collect::<Vec<_>>().await;
-        match found.map_err(|error| refused("list routing rules", error)) {
+        match found.map_err(|error| netlink_error("list routing rules", error)) {
             Ok(found) => Ok(Some(found.into_iter().filter(is_ours).collect())),
             // EOPNOTSUPP, EAFNOSUPPORT
             Err(HostError::Route { source, .. })
@@ -105,13 +105,13 @@ fn rule(range: IpNet) -> RuleMessage {
         RuleAttribute::Destination(range.network()),
         RuleAttribute::Priority(PRIORITY),
         RuleAttribute::SuppressPrefixLen(0),
-        RuleAttribute::Protocol(RouteProtocol::from(PROTOCOL)),
+        RuleAttribute::Protocol(RouteProtocol::from(ROUTE_PROTOCOL)),
     ];
     message
 }
 
 fn is_ours(message: &RuleMessage) -> bool {
-    let marker = RuleAttribute::Protocol(RouteProtocol::from(PROTOCOL));
+    let marker = RuleAttribute::Protocol(RouteProtocol::from(ROUTE_PROTOCOL));
     message.attributes.contains(&marker)
 }
 

@@ -11,8 +11,8 @@ use rtnetlink::{
     },
 };
 
-use super::{Link, RouteNetlink, alias, is_tagged, is_unfinished, refused};
-use crate::host::{Ensured, HostError, Vxlan};
+use super::{Link, RouteNetlink, alias, is_tagged, is_unfinished, netlink_error};
+use crate::host::{EnsureOutcome, HostError, Vxlan};
 
 impl RouteNetlink {
     /// Creates the VXLAN device, or recreates it if its parameters differ.
@@ -22,7 +22,7 @@ impl RouteNetlink {
         name: &str,
         mtu: u16,
         vxlan: &Vxlan,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let wanted = alias(tag, &vxlan.description());
         if let Some(link) = self.link(name).await? {
@@ -45,14 +45,14 @@ impl RouteNetlink {
         let message = message.address(vxlan.mac.to_vec()).mtu(mtu.into()).build();
         let action = || format!("create VXLAN interface `{name}`");
         let created = self.handle.link().add(message).execute().await;
-        created.map_err(|error| match refused(action(), error) {
+        created.map_err(|error| match netlink_error(action(), error) {
             // EEXIST: the name was checked above, so the VNI and port are in use.
             HostError::Route { source, .. } if source.raw_os_error() == Some(17) => {
-                HostError::VxlanTaken { vni: vxlan.vni, port: vxlan.port }
+                HostError::VxlanInUse { vni: vxlan.vni, port: vxlan.port }
             }
             error => error,
         })?;
-        let link = self.link(name).await?.ok_or(HostError::Answer { request: "new interface" })?;
+        let link = self.link(name).await?.ok_or(HostError::InvalidResponse { request: "new interface" })?;
         self.set_alias(&link, &wanted).await?;
         outcome.changes.push(format!("VXLAN interface `{name}` created"));
         Ok(())
@@ -63,7 +63,7 @@ impl RouteNetlink {
         &self,
         link: &Link,
         vxlan: &Vxlan,
-        outcome: &mut Ensured,
+        outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let mut neighbours: BTreeSet<(IpAddr, Vec<u8>)> =
             vxlan.peers.iter().map(|peer| (peer.gateway, peer.mac.to_vec())).collect();
@@ -76,7 +76,7 @@ impl RouteNetlink {
                 .execute()
                 .try_collect()
                 .await
-                .map_err(|error| refused("list neighbours", error))?;
+                .map_err(|error| netlink_error("list neighbours", error))?;
             let set = if bridge { &mut forwards } else { &mut neighbours };
             for message in found.into_iter().filter(|message| message.header.ifindex == link.index)
             {
@@ -90,7 +90,7 @@ impl RouteNetlink {
                     .del(message)
                     .execute()
                     .await
-                    .map_err(|error| refused(action(), error))?;
+                    .map_err(|error| netlink_error(action(), error))?;
                 outcome.changes.push(format!("neighbour `{address}` deleted"));
             }
         }
@@ -104,7 +104,7 @@ impl RouteNetlink {
             request
                 .execute()
                 .await
-                .map_err(|error| refused(format!("add neighbour `{gateway}`"), error))?;
+                .map_err(|error| netlink_error(format!("add neighbour `{gateway}`"), error))?;
             outcome.changes.push(format!("neighbour `{gateway}` added"));
         }
         for (remote, mac) in forwards {
@@ -118,7 +118,7 @@ impl RouteNetlink {
             request
                 .execute()
                 .await
-                .map_err(|error| refused(format!("add forwarding entry to `{remote}`"), error))?;
+                .map_err(|error| netlink_error(format!("add forwarding entry to `{remote}`"), error))?;
             outcome.changes.push(format!("forwarding entry to `{remote}` added"));
         }
         Ok(())

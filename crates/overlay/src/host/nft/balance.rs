@@ -6,11 +6,11 @@ use super::super::netlink::Attributes;
 use super::expression::{
     EQUAL, Expressions, META_L4PROTO, META_NFPROTO, NETWORK_HEADER, REGISTER, VERDICT_REGISTER,
 };
-use super::{Members, Slots};
+use super::{NamedSet, RoundRobinMap};
 
 /// The offsets of the addresses in the IPv4 header.
-const SOURCE: u32 = 12;
-const DESTINATION: u32 = 16;
+const SOURCE_OFFSET: u32 = 12;
+const DESTINATION_OFFSET: u32 = 16;
 
 /// The conntrack key for a connection's destination, used to read it as it was before NAT.
 const CT_DESTINATION: u32 = 20;
@@ -23,53 +23,53 @@ impl Expressions {
 
     /// Goes to the chain that the map holds for the packet's destination. Other packets continue
     /// with the next rule.
-    pub(in super::super) fn chain_of_destination(self, map: &Members) -> Self {
+    pub(in super::super) fn goto_by_destination(self, map: &NamedSet) -> Self {
         let lookup = Attributes::new()
             .text(1, map.name.as_ref())
             .number(2, REGISTER)
             .number(3, VERDICT_REGISTER)
             .number(4, map.id);
-        self.v4().payload(NETWORK_HEADER, DESTINATION, 4).push("lookup", lookup)
+        self.v4().payload(NETWORK_HEADER, DESTINATION_OFFSET, 4).push("lookup", lookup)
     }
 
     /// Matches packets whose destination is in the set.
-    pub(in super::super) fn destined_to_one_of(self, set: &Members) -> Self {
-        self.v4().payload(NETWORK_HEADER, DESTINATION, 4).only_in(set)
+    pub(in super::super) fn destination_in(self, set: &NamedSet) -> Self {
+        self.v4().payload(NETWORK_HEADER, DESTINATION_OFFSET, 4).register_in(set)
     }
 
     /// Matches packets whose source and destination pair is in the set.
-    pub(in super::super) fn between_one_of(self, set: &Members) -> Self {
-        self.v4().payload(NETWORK_HEADER, SOURCE, 8).only_in(set)
+    pub(in super::super) fn address_pair_in(self, set: &NamedSet) -> Self {
+        self.v4().payload(NETWORK_HEADER, SOURCE_OFFSET, 8).register_in(set)
     }
 
     /// Matches connections whose original destination, before NAT, is in the set.
-    pub(in super::super) fn begun_to_one_of(self, set: &Members) -> Self {
+    pub(in super::super) fn original_destination_in(self, set: &NamedSet) -> Self {
         let original = Attributes::new().number(1, REGISTER).number(2, CT_DESTINATION);
-        self.v4().push("ct", original.bytes(3, &[0])).only_in(set)
+        self.v4().push("ct", original.bytes(3, &[0])).register_in(set)
     }
 
     /// Matches if the value in the register is in the set.
-    fn only_in(self, set: &Members) -> Self {
+    fn register_in(self, set: &NamedSet) -> Self {
         let lookup = Attributes::new().text(1, set.name.as_ref()).number(2, REGISTER);
         self.push("lookup", lookup.number(4, set.id))
     }
 
     /// Translates the destination to this address.
     pub(in super::super) fn dnat_to(self, address: Ipv4Addr) -> Self {
-        self.load(address).translate()
+        self.load(address).dnat()
     }
 
     /// Translates the destination to the addresses of the slots, round-robin.
-    pub(in super::super) fn dnat_round_robin(self, slots: &Slots) -> Self {
+    pub(in super::super) fn dnat_round_robin(self, slots: &RoundRobinMap) -> Self {
         const IN_TURN: u32 = 0;
         let count = u32::try_from(slots.addresses.len()).expect("as many as there are replicas");
         let number = Attributes::new().number(1, REGISTER).number(2, count).number(3, IN_TURN);
         let lookup = Attributes::new()
-            .text(1, Slots::NAME)
+            .text(1, RoundRobinMap::NAME)
             .number(2, REGISTER)
             .number(3, REGISTER)
             .number(4, slots.id);
-        self.push("numgen", number.number(4, 0)).push("lookup", lookup).translate()
+        self.push("numgen", number.number(4, 0)).push("lookup", lookup).dnat()
     }
 
     /// Translates the source to this address.
@@ -83,7 +83,7 @@ impl Expressions {
         self.push("immediate", Attributes::new().number(1, REGISTER).nested(2, value))
     }
 
-    fn translate(self) -> Self {
+    fn dnat(self) -> Self {
         const TO: u32 = 1;
         self.nat(TO)
     }
@@ -94,7 +94,7 @@ impl Expressions {
     }
 
     /// Rejects a TCP connection with a reset.
-    pub(in super::super) fn reset(self) -> Self {
+    pub(in super::super) fn reject_with_reset(self) -> Self {
         const RESET: u32 = 1;
         const TCP: u8 = 6;
         let reject = Attributes::new().number(1, RESET).bytes(2, &[0]);
@@ -102,7 +102,7 @@ impl Expressions {
     }
 
     /// Rejects the packet with ICMP port unreachable.
-    pub(in super::super) fn unreachable(self) -> Self {
+    pub(in super::super) fn reject_unreachable(self) -> Self {
         const EITHER_VERSION: u32 = 2;
         const PORT: u8 = 1;
         self.push("reject", Attributes::new().number(1, EITHER_VERSION).bytes(2, &[PORT]))

@@ -19,9 +19,9 @@ const META_OUT_KIND: u32 = 27;
 const CT_STATE: u32 = 0;
 const CT_STATUS: u32 = 2;
 /// Established, related.
-const CT_KNOWN: u32 = 2 | 4;
+const CT_ESTABLISHED_RELATED: u32 = 2 | 4;
 /// The destination was translated.
-const CT_TRANSLATED: u32 = 32;
+const CT_DNAT: u32 = 32;
 
 pub(super) const EQUAL: u32 = 0;
 const NOT_EQUAL: u32 = 1;
@@ -84,33 +84,33 @@ impl Expressions {
 
     /// Matches this interface, comparing the full padded name.
     pub(in super::super) fn interface(self, side: Side, name: &str) -> Self {
-        self.name(side, EQUAL, name, 16)
+        self.compare_interface_name(side, EQUAL, name, 16)
     }
 
     /// Matches this interface in `iptables-nft` form, which compares only the name and its
     /// terminating NUL.
     pub(in super::super) fn interface_as_iptables(self, side: Side, name: &str) -> Self {
-        self.name(side, EQUAL, name, name.len() + 1)
+        self.compare_interface_name(side, EQUAL, name, name.len() + 1)
     }
 
     /// Matches all other interfaces.
     pub(in super::super) fn not_interface(self, side: Side, name: &str) -> Self {
-        self.name(side, NOT_EQUAL, name, 16)
+        self.compare_interface_name(side, NOT_EQUAL, name, 16)
     }
 
-    fn name(self, side: Side, operation: u32, name: &str, len: usize) -> Self {
+    fn compare_interface_name(self, side: Side, operation: u32, name: &str, len: usize) -> Self {
         let mut bytes = name.as_bytes().to_vec();
         bytes.resize(len, 0);
-        self.name_of(side).compare(operation, &bytes)
+        self.load_interface_name(side).compare(operation, &bytes)
     }
 
-    fn name_of(self, side: Side) -> Self {
+    fn load_interface_name(self, side: Side) -> Self {
         self.meta(if side == Side::From { META_IN_NAME } else { META_OUT_NAME })
     }
 
     /// Matches interfaces that are not in the set.
     pub(in super::super) fn interface_not_in_set(self, side: Side, set: &Interfaces) -> Self {
-        self.name_of(side).not_found(set.name, set.id)
+        self.load_interface_name(side).not_found(set.name, set.id)
     }
 
     /// Matches interfaces of this kind, such as `bridge`. Requires Linux 5.5.
@@ -123,11 +123,11 @@ impl Expressions {
 
     /// Matches unsolicited packets: neither part of a known connection nor sent to a published
     /// port.
-    pub(in super::super) fn unasked(self) -> Self {
-        self.no_flag(CT_STATE, CT_KNOWN).no_flag(CT_STATUS, CT_TRANSLATED)
+    pub(in super::super) fn unsolicited(self) -> Self {
+        self.ct_flags_unset(CT_STATE, CT_ESTABLISHED_RELATED).ct_flags_unset(CT_STATUS, CT_DNAT)
     }
 
-    fn no_flag(self, key: u32, flags: u32) -> Self {
+    fn ct_flags_unset(self, key: u32, flags: u32) -> Self {
         self.push("ct", Attributes::new().number(1, REGISTER).number(2, key))
             .mask(&flags.to_ne_bytes())
             .compare(EQUAL, &[0; 4])
@@ -257,7 +257,7 @@ impl Expressions {
     }
 
     /// Clamps the TCP MSS to the path MTU of both directions.
-    pub(in super::super) fn clamp_segments(self) -> Self {
+    pub(in super::super) fn clamp_mss(self) -> Self {
         const TCP_MSS: u32 = 3;
         const HOST_TO_NETWORK: u32 = 1;
         const TCP_OPTION: u32 = 1;

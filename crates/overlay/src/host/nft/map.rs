@@ -6,15 +6,15 @@ use std::{borrow::Cow, collections::BTreeSet, io, net::Ipv4Addr, time::Duration}
 use super::super::netlink::{
     Attributes, CREATE, DUMP, Message, Netlink, REQUEST, attribute, attributes,
 };
-use super::set::{GET_ELEMENTS, KIND_V4, LETTERS_IN_ORDER, NEW_ELEMENTS, NEW_SET};
+use super::set::{GET_ELEMENTS, KIND_V4, HOST_ORDER_USERDATA, NEW_ELEMENTS, NEW_SET};
 use super::{Change, Family, SUBSYSTEM, change, header};
 
 const DELETE_ELEMENTS: u16 = SUBSYSTEM | 0x0e;
 
-const ANONYMOUS: u32 = 1;
-const CONSTANT: u32 = 2;
-const MAP: u32 = 8;
-const TIMEOUT: u32 = 16;
+const SET_ANONYMOUS: u32 = 1;
+const SET_CONSTANT: u32 = 2;
+const SET_MAP: u32 = 8;
+const SET_TIMEOUT: u32 = 16;
 
 const KIND_INTEGER: u32 = 4;
 /// `nft` encodes a concatenated type with six bits per component.
@@ -23,7 +23,7 @@ const KIND_VERDICT: u32 = 0xffff_ff00;
 const GOTO: i32 = -4;
 
 /// The number of elements per message; an attribute holds at most 64 KiB.
-const AT_ONCE: usize = 400;
+const ELEMENTS_PER_MESSAGE: usize = 400;
 
 /// The element type of a set or map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,26 +40,26 @@ pub(in super::super) enum Kind {
 
 /// A named set or map.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Members {
+pub(in super::super) struct NamedSet {
     pub(in super::super) name: Cow<'static, str>,
     /// A nonzero ID that is unique within a commit.
     pub(in super::super) id: u32,
     pub(in super::super) kind: Kind,
 }
 
-impl Members {
+impl NamedSet {
     pub(in super::super) const fn new(name: &'static str, id: u32, kind: Kind) -> Self {
         Self { name: Cow::Borrowed(name), id, kind }
     }
 }
 
 /// Creates an empty set or map.
-pub(in super::super) fn make_members(family: Family, table: &str, set: &Members) -> Change {
+pub(in super::super) fn add_named_set(family: Family, table: &str, set: &NamedSet) -> Change {
     let (flags, kind, len) = match set.kind {
         Kind::Addresses => (0, KIND_V4, 4),
-        Kind::Expiring => (TIMEOUT, KIND_V4, 4),
+        Kind::Expiring => (SET_TIMEOUT, KIND_V4, 4),
         Kind::Pairs => (0, KIND_PAIR, 8),
-        Kind::Chains => (MAP, KIND_V4, 4),
+        Kind::Chains => (SET_MAP, KIND_V4, 4),
     };
     let definition = Attributes::new().text(1, table).text(2, &set.name).number(3, flags);
     let definition = definition.number(4, kind).number(5, len);
@@ -67,10 +67,10 @@ pub(in super::super) fn make_members(family: Family, table: &str, set: &Members)
     change(NEW_SET, CREATE, family, &definition.number(10, set.id))
 }
 
-fn in_parts(
+fn chunked_changes(
     kind: u16,
     flags: u16,
-    (family, table, set): (Family, &str, &Members),
+    (family, table, set): (Family, &str, &NamedSet),
     elements: &[Attributes],
 ) -> Vec<Change> {
     let chunk_change = |elements: &[Attributes]| {
@@ -78,7 +78,7 @@ fn in_parts(
         let set_ref = Attributes::new().text(1, table).text(2, &set.name);
         change(kind, flags, family, &set_ref.nested(3, list).number(4, set.id))
     };
-    elements.chunks(AT_ONCE).map(chunk_change).collect()
+    elements.chunks(ELEMENTS_PER_MESSAGE).map(chunk_change).collect()
 }
 
 fn key(bytes: &[u8]) -> Attributes {
@@ -90,7 +90,7 @@ fn key(bytes: &[u8]) -> Attributes {
 pub(in super::super) fn add_members<'a>(
     family: Family,
     table: &str,
-    set: &Members,
+    set: &NamedSet,
     members: impl IntoIterator<Item = (Vec<u8>, Option<&'a str>)>,
     timeout: Option<Duration>,
 ) -> Vec<Change> {
@@ -112,18 +112,18 @@ pub(in super::super) fn add_members<'a>(
         }
     };
     let elements: Vec<Attributes> = members.into_iter().map(element).collect();
-    in_parts(NEW_ELEMENTS, CREATE, (family, table, set), &elements)
+    chunked_changes(NEW_ELEMENTS, CREATE, (family, table, set), &elements)
 }
 
 /// Removes elements by key. A missing element fails the whole commit.
 pub(in super::super) fn remove_members(
     family: Family,
     table: &str,
-    set: &Members,
+    set: &NamedSet,
     keys: impl IntoIterator<Item = Vec<u8>>,
 ) -> Vec<Change> {
     let elements: Vec<Attributes> = keys.into_iter().map(|bytes| key(&bytes)).collect();
-    in_parts(DELETE_ELEMENTS, 0, (family, table, set), &elements)
+    chunked_changes(DELETE_ELEMENTS, 0, (family, table, set), &elements)
 }
 
 /// Returns the keys of all elements; empty if the set does not exist.
@@ -150,35 +150,35 @@ pub(in super::super) fn members(
 
 /// An anonymous map from index to address, which is created and deleted with its rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Slots {
+pub(in super::super) struct RoundRobinMap {
     /// A nonzero ID that is unique within a commit.
     pub(in super::super) id: u32,
     pub(in super::super) addresses: Vec<Ipv4Addr>,
 }
 
-impl Slots {
+impl RoundRobinMap {
     /// The kernel replaces `%d` with a number.
     pub(super) const NAME: &'static str = "__map%d";
 }
 
 /// Creates the map. Its rule must be added in the same commit.
-pub(in super::super) fn add_slots(family: Family, table: &str, map: &Slots) -> Vec<Change> {
+pub(in super::super) fn add_round_robin_map(family: Family, table: &str, map: &RoundRobinMap) -> Vec<Change> {
     let definition = Attributes::new()
         .text(1, table)
-        .text(2, Slots::NAME)
-        .number(3, ANONYMOUS | CONSTANT | MAP)
+        .text(2, RoundRobinMap::NAME)
+        .number(3, SET_ANONYMOUS | SET_CONSTANT | SET_MAP)
         .number(4, KIND_INTEGER)
         .number(5, 4)
         .number(6, KIND_V4)
         .number(7, 4)
         .number(10, map.id)
-        .bytes(13, &LETTERS_IN_ORDER);
+        .bytes(13, &HOST_ORDER_USERDATA);
     let element = |(number, address): (u32, &Ipv4Addr)| {
         key(&number.to_ne_bytes()).nested(2, Attributes::new().bytes(1, &address.octets()))
     };
     let elements: Vec<Attributes> = (0..).zip(&map.addresses).map(element).collect();
-    let set = Members { name: Cow::Borrowed(Slots::NAME), id: map.id, kind: Kind::Addresses };
+    let set = NamedSet { name: Cow::Borrowed(RoundRobinMap::NAME), id: map.id, kind: Kind::Addresses };
     let mut changes = vec![change(NEW_SET, CREATE, family, &definition)];
-    changes.extend(in_parts(NEW_ELEMENTS, CREATE, (family, table, &set), &elements));
+    changes.extend(chunked_changes(NEW_ELEMENTS, CREATE, (family, table, &set), &elements));
     changes
 }

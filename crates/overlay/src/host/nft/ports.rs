@@ -29,7 +29,7 @@ pub(super) struct Ports {
 
 impl Ports {
     /// Processes the rule's next expression.
-    pub(super) fn take(&mut self, name: &str, data: &[u8]) {
+    pub(super) fn visit(&mut self, name: &str, data: &[u8]) {
         let value = |kind| attribute(data, kind).and_then(number);
         match name {
             "meta" => {
@@ -86,7 +86,7 @@ impl Ports {
     }
 
     /// Returns the ports, or `None` if the rule matches another protocol or no port.
-    pub(super) fn of_udp(self) -> Option<RangeInclusive<u16>> {
+    pub(super) fn into_udp_ports(self) -> Option<RangeInclusive<u16>> {
         self.ports.filter(|_| !self.other_protocol)
     }
 }
@@ -98,9 +98,9 @@ mod tests {
     fn ports(parts: &[(&str, Attributes)]) -> Option<RangeInclusive<u16>> {
         let mut ports = Ports::default();
         for (name, data) in parts {
-            ports.take(name, data.as_slice());
+            ports.visit(name, data.as_slice());
         }
-        ports.of_udp()
+        ports.into_udp_ports()
     }
 
     fn protocol(number: u8) -> [(&'static str, Attributes); 2] {

@@ -17,7 +17,7 @@ pub(super) const NEW_SET: u16 = SUBSYSTEM | 0x09;
 pub(super) const NEW_ELEMENTS: u16 = SUBSYSTEM | 0x0c;
 pub(super) const GET_ELEMENTS: u16 = SUBSYSTEM | 0x0d;
 
-const INTERVAL: u32 = 4;
+const SET_INTERVAL: u32 = 4;
 const INTERVAL_END: u32 = 1;
 
 /// The type IDs that `nft` uses to decide how to print elements.
@@ -27,7 +27,7 @@ const KIND_INTERFACE: u32 = 41;
 
 /// User data for `nft` (type 0, length, host byte order). Without it, `nft` prints names as
 /// byte-swapped numbers.
-pub(super) const LETTERS_IN_ORDER: [u8; 6] = {
+pub(super) const HOST_ORDER_USERDATA: [u8; 6] = {
     let [a, b, c, d] = 1_u32.to_ne_bytes();
     [0, 4, a, b, c, d]
 };
@@ -51,12 +51,12 @@ impl Set {
     }
 
     /// Returns the interval boundaries; the flag marks an exclusive end.
-    fn edges(&self) -> Vec<(Vec<u8>, bool)> {
+    fn boundaries(&self) -> Vec<(Vec<u8>, bool)> {
         let zero = if self.v4 { vec![0; 4] } else { vec![0; 16] };
         let mut edges = vec![(zero, true)];
         for network in &self.networks {
             edges.push((octets(network.network()), false));
-            if let Some(end) = behind(*network) {
+            if let Some(end) = first_address_after(*network) {
                 edges.push((octets(end), true));
             }
         }
@@ -81,7 +81,7 @@ fn octets(address: IpAddr) -> Vec<u8> {
 }
 
 /// Returns the first address after a network, if there is one.
-fn behind(network: IpNet) -> Option<IpAddr> {
+fn first_address_after(network: IpNet) -> Option<IpAddr> {
     let next_v4 = |net: Ipv4Net| {
         u32::from(net.broadcast()).checked_add(1).map(|next| Ipv4Addr::from(next).into())
     };
@@ -98,8 +98,8 @@ fn behind(network: IpNet) -> Option<IpAddr> {
 pub(in super::super) fn add_set(family: Family, table: &str, set: &Set) -> [Change; 2] {
     let (kind, len) = if set.v4 { (KIND_V4, 4) } else { (KIND_V6, 16) };
     let set_ref = Attributes::new().text(1, table).text(2, &set.name);
-    let definition = set_ref.clone().number(3, INTERVAL).number(4, kind).number(5, len).number(10, set.id);
-    make(family, &definition, set_ref, &set.edges())
+    let definition = set_ref.clone().number(3, SET_INTERVAL).number(4, kind).number(5, len).number(10, set.id);
+    create_and_fill(family, &definition, set_ref, &set.boundaries())
 }
 
 /// Creates a set with its interfaces.
@@ -110,18 +110,18 @@ pub(in super::super) fn add_interfaces(
 ) -> [Change; 2] {
     let set_ref = Attributes::new().text(1, table).text(2, set.name);
     let definition = set_ref.clone().number(3, 0).number(4, KIND_INTERFACE).number(5, 16);
-    let definition = definition.number(10, set.id).bytes(13, &LETTERS_IN_ORDER);
+    let definition = definition.number(10, set.id).bytes(13, &HOST_ORDER_USERDATA);
     let padded = |name: &String| {
         let mut bytes = name.as_bytes().to_vec();
         bytes.resize(16, 0);
         (bytes, false)
     };
-    make(family, &definition, set_ref, &set.members.iter().map(padded).collect::<Vec<_>>())
+    create_and_fill(family, &definition, set_ref, &set.members.iter().map(padded).collect::<Vec<_>>())
 }
 
 /// Creates and fills a set. Each member is a value and whether it is the exclusive end of an
 /// interval.
-fn make(
+fn create_and_fill(
     family: Family,
     definition: &Attributes,
     set_ref: Attributes,
@@ -170,7 +170,7 @@ mod tests {
         let set = Set::new("s".into(), 1, true, &networks);
         let edge = |address: [u8; 4], end| (address.to_vec(), end);
         assert_eq!(
-            set.edges(),
+            set.boundaries(),
             [
                 edge([0; 4], true),
                 edge([10, 0, 0, 0], false),
