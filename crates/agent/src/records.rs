@@ -34,8 +34,8 @@ impl smr_replicas::Records for Records {
             revision: object.generation_revision(),
             updated: object.updated,
             applied_at: object.home,
-            restart: object.mark.restart,
-            images: &object.mark.images,
+            restart: object.inputs.restart,
+            images: &object.inputs.images,
         }
     }
 

@@ -134,7 +134,7 @@ struct Driver {
 
 impl Driver {
     fn open(alerting: Alerting, term: u64) -> Result<Self, Error> {
-        let persisted = alerting.control.noted_alerts()?;
+        let persisted = alerting.control.stored_alerts()?;
         let now = Timestamp::now();
         let error = |name: &str| persisted.receivers.iter().find(|it| it.name == name)?.error.clone();
         let state = |receiver: &Receiver| {

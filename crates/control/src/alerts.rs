@@ -10,14 +10,14 @@ impl Control {
     /// Returns the active alerts.
     pub async fn alerts(&self) -> Result<AlertList, Error> {
         self.barrier().await?;
-        let mut list = self.noted_alerts()?;
+        let mut list = self.stored_alerts()?;
         list.items.retain(|alert| alert.ended.is_none());
         Ok(list)
     }
 
     /// Returns active and recently resolved alerts from the local copy. Unreadable records are
     /// skipped.
-    pub fn noted_alerts(&self) -> Result<AlertList, Error> {
+    pub fn stored_alerts(&self) -> Result<AlertList, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::ALERTS))?;
         let receivers = self.inner.store.get(keyspace::ALERT_RECEIVERS)?;
         Ok(AlertList {

@@ -8,7 +8,7 @@ use crate::{
     Actor, Control, Error,
     documents::Documents,
     images::ResolvePolicy,
-    inventory::kept,
+    inventory::in_place_warnings,
     origin::ApplyOptions,
     propose::{HomePolicy, Proposed},
     record::to_value,
@@ -26,11 +26,11 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        self.apply_at(body, source, ApplyOptions::default(), dry_run, actor).await
+        self.apply_with_options(body, source, ApplyOptions::default(), dry_run, actor).await
     }
 
     /// Like [`apply`](Self::apply), with explicit options.
-    pub async fn apply_at(
+    pub async fn apply_with_options(
         &self,
         body: &str,
         source: &str,
@@ -39,12 +39,12 @@ impl Control {
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         let Documents { definitions, warnings } = Documents::read(body, source)?;
-        self.apply_read(definitions, warnings, options, dry_run, actor).await
+        self.apply_parsed(definitions, warnings, options, dry_run, actor).await
     }
 
-    /// Like [`apply_at`](Self::apply_at), for the output of
+    /// Like [`apply_with_options`](Self::apply_with_options), for the output of
     /// [`read_definitions`](crate::read_definitions).
-    pub async fn apply_read(
+    pub async fn apply_parsed(
         &self,
         definitions: Vec<Definition>,
         mut warnings: Vec<Warning>,
@@ -52,14 +52,14 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        let (digests, image_warnings) = self.digests(&definitions, None, ResolvePolicy::Applied).await?;
+        let (digests, image_warnings) = self.resolve_digests(&definitions, None, ResolvePolicy::OnApply).await?;
         let home = HomePolicy::Applied(options);
         let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
-        warnings.extend(kept(&done.results));
+        warnings.extend(in_place_warnings(&done.results));
         let mut response = done.response(warnings, image_warnings);
         if options.is_project {
             let applied: Vec<&ObjectKey> = response.results.iter().map(|it| &it.key).collect();
-            response.left = self.note_project(&applied, dry_run).await?;
+            response.left = self.record_project(&applied, dry_run).await?;
         }
         Ok(response)
     }
@@ -97,7 +97,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         let warnings = Documents::check(&definitions)?;
-        let (digests, image_warnings) = self.digests(&definitions, owner, ResolvePolicy::New).await?;
+        let (digests, image_warnings) = self.resolve_digests(&definitions, owner, ResolvePolicy::IfChanged).await?;
         let done = self.propose(definitions, owner, dry_run, home, actor, digests).await?;
         Ok(done.response(warnings, image_warnings))
     }
@@ -134,7 +134,7 @@ impl Control {
             return Err(Error::invalid(key, "meta", message, hint));
         }
         let definitions = vec![definition];
-        let (digests, image_warnings) = self.digests(&definitions, None, ResolvePolicy::New).await?;
+        let (digests, image_warnings) = self.resolve_digests(&definitions, None, ResolvePolicy::IfChanged).await?;
         let done =
             self.propose(definitions, None, dry_run, HomePolicy::Kept, actor, digests).await?;
         Ok(done.response(warnings, image_warnings))

@@ -15,7 +15,7 @@ use smr_wire::{
 use crate::{
     Actor, ClusterError, Control, Error,
     certificates::CertificateRecord,
-    cluster::{ATTEMPTS, encode, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
     keyspace,
 };
 
@@ -33,7 +33,7 @@ impl Control {
     /// the cluster already has CAs.
     pub async fn init_authorities(&self, set: &AuthoritySet) -> Result<bool, Error> {
         self.linearizable().await?;
-        let encrypted = self.sealed(set)?;
+        let encrypted = self.encrypt_authorities(set)?;
         let txn = Txn::new()
             .when(Compare::absent(keyspace::AUTHORITIES))
             .then(Op::put(keyspace::AUTHORITIES, encrypted));
@@ -72,7 +72,7 @@ impl Control {
     pub async fn authorities_info(&self, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
         self.barrier().await?;
         let (set, _) = self.authority_set()?;
-        self.info(&set, now)
+        self.describe_authorities(&set, now)
     }
 
     /// Performs one step of a CA rotation. A new CA is valid for `lifetime`. Switching requires
@@ -89,10 +89,10 @@ impl Control {
         actor: &Actor,
         now: Timestamp,
     ) -> Result<AuthoritiesInfo, Error> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let (set, seen) = self.authority_set()?;
-            let info = self.info(&set, now)?;
+            let info = self.describe_authorities(&set, now)?;
             let (next, kind, verb) = match request.action {
                 RotateAction::Begin => {
                     let next = set.begin(Authority::create(lifetime, now)?)?;
@@ -112,10 +112,10 @@ impl Control {
             };
             let txn = Txn::new()
                 .when(unchanged(keyspace::AUTHORITIES, seen))
-                .then(Op::put(keyspace::AUTHORITIES, self.sealed(&next)?));
+                .then(Op::put(keyspace::AUTHORITIES, self.encrypt_authorities(&next)?));
             let event = self.cluster_event(kind, "authorities", "cluster", verb, actor);
-            if self.change(txn, event).await?.is_some() {
-                return self.info(&next, now);
+            if self.commit_with_event(txn, event).await?.is_some() {
+                return self.describe_authorities(&next, now);
             }
         }
         Err(Error::Contended { key: "cluster CA".to_owned() })
@@ -130,14 +130,14 @@ impl Control {
         Ok((set, seen))
     }
 
-    fn sealed(&self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
+    fn encrypt_authorities(&self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
         let encrypted = set
             .seal(&self.inner.data_key)
-            .map_err(|source| Error::Sealed { key: keyspace::AUTHORITIES.to_owned(), source })?;
+            .map_err(|source| Error::Encryption { key: keyspace::AUTHORITIES.to_owned(), source })?;
         Ok(encode(&encrypted))
     }
 
-    fn info(&self, set: &AuthoritySet, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
+    fn describe_authorities(&self, set: &AuthoritySet, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
         let trust = set.trust();
         let hashes = trust.hashes();
         let current: BTreeSet<String> = hashes.iter().cloned().collect();
@@ -192,14 +192,14 @@ impl Control {
 
 /// Checks that every member trusts the new CA. `force` skips nodes that are down.
 fn check_reloaded(info: &AuthoritiesInfo, force: bool) -> Result<(), Error> {
-    let nodes = names(info, |node| !node.current && (node.ready || !force));
+    let nodes = node_names_where(info, |node| !node.current && (node.ready || !force));
     if nodes.is_empty() { Ok(()) } else { Err(ClusterError::NotReloaded { nodes }.into()) }
 }
 
 /// Checks that every certificate in use was issued by the new CA. `force` skips users, and nodes
 /// that are down.
 fn check_renewed(info: &AuthoritiesInfo, force: bool) -> Result<(), Error> {
-    let nodes = names(info, |node| !node.renewed && (node.ready || !force));
+    let nodes = node_names_where(info, |node| !node.renewed && (node.ready || !force));
     let users = if force { Vec::new() } else { info.old_users.clone() };
     if nodes.is_empty() && users.is_empty() {
         return Ok(());
@@ -207,6 +207,6 @@ fn check_renewed(info: &AuthoritiesInfo, force: bool) -> Result<(), Error> {
     Err(ClusterError::OldCertificates { nodes, users }.into())
 }
 
-fn names(info: &AuthoritiesInfo, predicate: impl Fn(&&TrustInfo) -> bool) -> Vec<String> {
+fn node_names_where(info: &AuthoritiesInfo, predicate: impl Fn(&&TrustInfo) -> bool) -> Vec<String> {
     info.nodes.iter().filter(predicate).map(|node| node.name.clone()).collect()
 }

@@ -14,15 +14,15 @@ use smr_wire::{
 
 use crate::{
     Actor, ClusterError, Control, Error,
-    cluster::{ATTEMPTS, encode, parse, unchanged, untouched},
+    cluster::{MAX_ATTEMPTS, encode, parse, unchanged, prefix_unchanged},
     dashboard::{self, LinkRecord},
     keyspace,
     members::subject,
-    tokens::{self, SHOWN, TokenRecord},
+    tokens::{self, EXPIRED_RETENTION, TokenRecord},
 };
 
 /// Maximum operations per transaction when deleting expired records.
-const OPS: usize = 500;
+const OPS_PER_TXN: usize = 500;
 
 /// Stored record of an issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,7 +174,7 @@ impl Control {
             return Err(Error::Parameter { name: "role", value: role.to_string(), allowed });
         }
         let subject = Subject::user(name, role)?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let (set, seen) = self.authority_set()?;
             let credentials = set.issue(&subject, lifetime, now)?;
@@ -182,7 +182,7 @@ impl Control {
                 CertificateRecord::from_identity(credentials.identity(), set.active().hash(), now);
             let txn = Txn::new().when(unchanged(keyspace::AUTHORITIES, seen)).then(record.put());
             let event = self.cluster_event("certificate_issued", "user", name, "issued", actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(credentials);
             }
         }
@@ -234,7 +234,7 @@ impl Control {
     ) -> Result<CertificateAnswer, Error> {
         let not_a_member = || ClusterError::NotAMember { name: caller.name.clone() };
         let id = caller.node_id.ok_or_else(not_a_member)?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let path = keyspace::member(id);
             let (member, seen) = self.record::<Member>(&path)?.ok_or_else(not_a_member)?;
@@ -266,7 +266,7 @@ impl Control {
             let actor = Actor { name: caller.name.clone(), role: caller.role };
             let event =
                 self.cluster_event("certificate_issued", "node", &member.name, "requested", &actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 let authorities = set.trust().to_pem();
                 return Ok(CertificateAnswer { certificate: issued.pem, authorities });
             }
@@ -322,7 +322,7 @@ impl Control {
         actor: &Actor,
         now: Timestamp,
     ) -> Result<RevokeResponse, Error> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let seen = self.revision();
             let mut records = self.certificate_records()?;
@@ -355,7 +355,7 @@ impl Control {
                     not_after: Timestamp::MAX,
                 });
             }
-            let mut txn = Txn::new().when(untouched(keyspace::CERTIFICATES, seen));
+            let mut txn = Txn::new().when(prefix_unchanged(keyspace::CERTIFICATES, seen));
             let mut revoked = Vec::new();
             for record in records {
                 if self.inner.store.get(&keyspace::revoked(&record.serial))?.is_some() {
@@ -381,7 +381,7 @@ impl Control {
                 "revoked",
                 actor,
             );
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(RevokeResponse { revoked });
             }
         }
@@ -398,7 +398,7 @@ impl Control {
 
     /// Returns whether a local admin certificate was revoked because the node that issued it was
     /// removed.
-    pub fn ended_with_its_node(&self, serial: &str) -> Result<bool, Error> {
+    pub fn is_revoked_with_issuer(&self, serial: &str) -> Result<bool, Error> {
         let is_revoked = self.inner.store.get(&keyspace::revoked(serial))?.is_some();
         let record = self.record::<CertificateRecord>(&keyspace::certificate(serial))?;
         let issuer = record.and_then(|(record, _)| record.local);
@@ -418,7 +418,7 @@ impl Control {
     /// Revocations of current members are kept, because an expired certificate can still be used
     /// for renewal.
     pub async fn delete_expired(&self, now: Timestamp) -> Result<usize, Error> {
-        let cutoff = now.checked_sub(SHOWN).unwrap_or(Timestamp::MIN);
+        let cutoff = now.checked_sub(EXPIRED_RETENTION).unwrap_or(Timestamp::MIN);
         let members = self.records_by_id::<Member>(keyspace::MEMBERS)?;
         let mut ops = Vec::new();
         for record in self.certificate_records()? {
@@ -434,12 +434,12 @@ impl Control {
             }
         }
         for kv in &self.scan(RangeQuery::prefix(keyspace::TOKENS))?.kvs {
-            ops.extend(tokens::forget(&parse::<TokenRecord>(kv)?, cutoff));
+            ops.extend(tokens::delete_if_expired(&parse::<TokenRecord>(kv)?, cutoff));
         }
         for kv in &self.scan(RangeQuery::prefix(keyspace::DASHBOARD_LINKS))?.kvs {
-            ops.extend(dashboard::forget(&kv.key, &parse::<LinkRecord>(kv)?, cutoff));
+            ops.extend(dashboard::delete_if_expired(&kv.key, &parse::<LinkRecord>(kv)?, cutoff));
         }
-        for chunk in ops.chunks(OPS) {
+        for chunk in ops.chunks(OPS_PER_TXN) {
             let txn = Txn { then: chunk.to_vec(), ..Txn::new() };
             self.inner.store.txn(txn).await?;
         }

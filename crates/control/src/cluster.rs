@@ -11,7 +11,7 @@ use smr_wire::{ClusterStatus, MemberInfo, RaftRole};
 use crate::{Actor, Control, Error, control::now, keyspace};
 
 /// Maximum attempts for a change that conflicts with concurrent writes.
-pub(crate) const ATTEMPTS: usize = 64;
+pub(crate) const MAX_ATTEMPTS: usize = 64;
 
 /// The store's view of Raft membership.
 #[derive(Debug, Default, PartialEq)]
@@ -86,7 +86,7 @@ impl Control {
     }
 
     /// Commits a transaction together with its event. Returns `None` if a compare failed.
-    pub(crate) async fn change(&self, txn: Txn, event: Event) -> Result<Option<Revision>, Error> {
+    pub(crate) async fn commit_with_event(&self, txn: Txn, event: Event) -> Result<Option<Revision>, Error> {
         let txn = txn.then(self.event_op(&[event]).await?);
         let outcome = self.inner.store.txn(txn).await?;
         Ok(outcome.succeeded.then_some(outcome.revision))
@@ -136,7 +136,7 @@ pub(crate) fn cluster_object(what: &str, name: &str) -> ObjectKey {
 
 /// Returns a compare that holds if no key under the prefix was written after `seen`. It does not
 /// detect deletes.
-pub(crate) fn untouched(prefix: &str, seen: Revision) -> Compare {
+pub(crate) fn prefix_unchanged(prefix: &str, seen: Revision) -> Compare {
     let target = Target::ModRevision(seen + 1);
     Compare { range: KeyRange::prefix(prefix), op: CmpOp::Less, target }
 }

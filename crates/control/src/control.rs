@@ -11,7 +11,7 @@ use smr_pki::{DataKey, Role};
 use smr_state::{KeyValue, RangeOutcome, RangeQuery, Revision};
 use smr_store::Store;
 
-use crate::{DecryptedObject, Disclosure, Error, Registries, events::Ring, keyspace};
+use crate::{DecryptedObject, Disclosure, Error, Registries, events::EventRing, keyspace};
 
 /// A snapshot of all objects at one revision, for agents.
 #[derive(Debug, Clone, PartialEq)]
@@ -65,10 +65,10 @@ pub(crate) struct Inner {
     pub(crate) store: Store,
     pub(crate) data_key: Arc<DataKey>,
     pub(crate) options: Options,
-    pub(crate) ring: Ring,
+    pub(crate) event_ring: EventRing,
     pub(crate) registries: OnceLock<Arc<dyn Registries>>,
     /// Cache of decoded objects by key. Most are unchanged between reads.
-    read: Mutex<BTreeMap<String, Arc<DecryptedObject>>>,
+    object_cache: Mutex<BTreeMap<String, Arc<DecryptedObject>>>,
 }
 
 impl Control {
@@ -76,9 +76,9 @@ impl Control {
     /// Responses are masked for the viewer role; see [`Control::for_role`].
     pub fn new(store: Store, data_key: impl Into<Arc<DataKey>>, options: Options) -> Self {
         let data_key = data_key.into();
-        let ring = Ring::new(options.node_id);
+        let ring = EventRing::new(options.node_id);
         let (registries, read) = (OnceLock::new(), Mutex::default());
-        let inner = Inner { store, data_key, options, ring, registries, read };
+        let inner = Inner { store, data_key, options, event_ring: ring, registries, object_cache: read };
         Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer }
     }
 
@@ -138,7 +138,7 @@ impl Control {
             objects: Vec::new(),
             unreadable: Vec::new(),
         };
-        let mut read = self.inner.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = self.inner.object_cache.lock().unwrap_or_else(PoisonError::into_inner);
         let mut previous = std::mem::take(&mut *read);
         for kv in found.kvs {
             let cached = previous.remove(&kv.key).filter(|it| it.revision == kv.mod_revision);

@@ -18,14 +18,14 @@ use smr_wire::{DashboardLink, DashboardLinkCreate, Secret};
 
 use crate::{
     Actor, ClusterError, Control, Error, HostReservations, LinkProblem,
-    cluster::{ATTEMPTS, encode, parse, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
     keyspace,
 };
 
 /// Lifetime of a link.
-const LINK: SignedDuration = SignedDuration::from_mins(5);
+const LINK_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 /// Allowed range of the session lifetime, in seconds.
-const TTL: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
+const SESSION_TTL_RANGE: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
 
 /// Stored record of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,14 +52,14 @@ impl Control {
         caller: &Identity,
         now: Timestamp,
     ) -> Result<DashboardLink, Error> {
-        let role = role(request, caller)?;
-        if !TTL.contains(&request.ttl_seconds) {
-            let allowed = format!("{} seconds to 30 days", TTL.start());
+        let role = requested_role(request, caller)?;
+        if !SESSION_TTL_RANGE.contains(&request.ttl_seconds) {
+            let allowed = format!("{} seconds to 30 days", SESSION_TTL_RANGE.start());
             let value = request.ttl_seconds.to_string();
             return Err(Error::Parameter { name: "ttlSeconds", value, allowed });
         }
         self.linearizable().await?;
-        let url = place(&request.at, &self.served()?, &self.inner.options.node_name)?;
+        let url = resolve_link_target(&request.at, &self.node_dashboards()?, &self.inner.options.node_name)?;
         let end = now.checked_add(Duration::from_secs(request.ttl_seconds));
         let pass = Pass {
             user: caller.name.clone(),
@@ -68,7 +68,7 @@ impl Control {
             not_after: caller.not_after,
             until: end.unwrap_or(Timestamp::MAX).min(caller.not_after),
         };
-        let expires = now.checked_add(LINK).unwrap_or(Timestamp::MAX);
+        let expires = now.checked_add(LINK_LIFETIME).unwrap_or(Timestamp::MAX);
         let record = LinkRecord { pass, expires, used_by: None };
         let code = fresh_code();
         let path = self.link_path(&code);
@@ -83,7 +83,7 @@ impl Control {
             &format!("link for role {role} created"),
             &actor,
         );
-        if self.change(txn, event).await?.is_none() {
+        if self.commit_with_event(txn, event).await?.is_none() {
             return Err(Error::Contended { key: "dashboard link".to_owned() });
         }
         let LinkRecord { pass, expires, .. } = record;
@@ -104,7 +104,7 @@ impl Control {
     ) -> Result<Pass, Error> {
         let path = self.link_path(code);
         let page = self.inner.data_key.fingerprint("dashboard page", page.as_bytes());
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let refused = |problem| Error::from(ClusterError::LinkRefused { problem });
             let found = self.record::<LinkRecord>(&path)?;
@@ -140,27 +140,27 @@ impl Control {
     }
 
     /// Returns all nodes with their dashboard URLs.
-    fn served(&self) -> Result<Vec<Served>, Error> {
+    fn node_dashboards(&self) -> Result<Vec<NodeDashboard>, Error> {
         let reservations =
             self.records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS).unwrap_or_default();
         let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
         let nodes: Vec<NodeStatus> = nodes.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let served = |node: NodeStatus| {
             let own = reservations.get(&node.id).and_then(|host| host.addresses.first());
-            let url = reachable(&node.dashboard, own.copied());
-            Served { id: node.id, name: node.name, url }
+            let url = replace_wildcard(&node.dashboard, own.copied());
+            NodeDashboard { id: node.id, name: node.name, url }
         };
         Ok(nodes.into_iter().map(served).collect())
     }
 }
 
 /// Returns the operation that deletes a link if it expired before `cutoff`.
-pub(crate) fn forget(path: &str, record: &LinkRecord, cutoff: Timestamp) -> Option<Op> {
+pub(crate) fn delete_if_expired(path: &str, record: &LinkRecord, cutoff: Timestamp) -> Option<Op> {
     (record.expires < cutoff).then(|| Op::delete(path))
 }
 
 /// Returns the requested role, which must not exceed the caller's.
-fn role(request: &DashboardLinkCreate, caller: &Identity) -> Result<Role, Error> {
+fn requested_role(request: &DashboardLinkCreate, caller: &Identity) -> Result<Role, Error> {
     let known = [Role::Viewer, Role::Operator, Role::Admin];
     let Some(role) = known.into_iter().find(|role| role.as_str() == request.role) else {
         let (value, allowed) = (request.role.clone(), "viewer, operator or admin".to_owned());
@@ -175,14 +175,14 @@ fn role(request: &DashboardLinkCreate, caller: &Identity) -> Result<Role, Error>
 
 /// A node and its dashboard URL: `https://host:port`, or empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Served {
+struct NodeDashboard {
     id: u64,
     name: String,
     url: String,
 }
 
 /// Replaces a wildcard address in a dashboard URL with `own`, an address of that host.
-fn reachable(url: &str, own: Option<IpAddr>) -> String {
+fn replace_wildcard(url: &str, own: Option<IpAddr>) -> String {
     let address = url.strip_prefix("https://").and_then(|it| it.parse::<SocketAddr>().ok());
     match address.filter(|address| address.ip().is_unspecified()) {
         Some(all) => {
@@ -195,8 +195,8 @@ fn reachable(url: &str, own: Option<IpAddr>) -> String {
 
 /// Resolves a link's target: a node by name or id, or a literal address if it has a port. Dashboard
 /// paths start with a node name; a literal address uses `own_name`, the name of this node.
-fn place(at: &str, nodes: &[Served], own_name: &str) -> Result<String, Error> {
-    let page = |node: &Served| format!("{}/{}", node.url, node.name);
+fn resolve_link_target(at: &str, nodes: &[NodeDashboard], own_name: &str) -> Result<String, Error> {
+    let page = |node: &NodeDashboard| format!("{}/{}", node.url, node.name);
     let others: Vec<String> =
         nodes.iter().filter(|node| !node.url.is_empty()).map(|node| node.name.clone()).collect();
     let missing = |node| Error::from(ClusterError::NoDashboard { node, others: others.clone() });
@@ -253,9 +253,9 @@ fn host_and_port(text: &str) -> Option<(&str, Option<u16>)> {
 mod tests {
     use super::*;
 
-    fn nodes() -> Vec<Served> {
+    fn nodes() -> Vec<NodeDashboard> {
         let node =
-            |id, name: &str, url: &str| Served { id, name: name.to_owned(), url: url.to_owned() };
+            |id, name: &str, url: &str| NodeDashboard { id, name: name.to_owned(), url: url.to_owned() };
         vec![
             node(1, "one", "https://one.example.com:8443"),
             node(2, "two", ""),
@@ -272,7 +272,7 @@ mod tests {
             ("wall.example.com:443", "https://wall.example.com:443/two"),
             ("https://[2001:db8::1]:8443/", "https://[2001:db8::1]:8443/two"),
         ] {
-            assert_eq!(place(at, &nodes(), "two").unwrap(), url, "{at}");
+            assert_eq!(resolve_link_target(at, &nodes(), "two").unwrap(), url, "{at}");
         }
         for (at, message) in [
             ("two", "node `two` does not serve a dashboard"),
@@ -282,23 +282,23 @@ mod tests {
             ("kim@one:8443", "parameter `at` cannot be `kim@one:8443`"),
             ("", "parameter `at` cannot be ``"),
         ] {
-            assert_eq!(place(at, &nodes(), "two").unwrap_err().to_string(), message);
+            assert_eq!(resolve_link_target(at, &nodes(), "two").unwrap_err().to_string(), message);
         }
-        let error = place("one:8443", &nodes()[1..2], "two").unwrap_err();
+        let error = resolve_link_target("one:8443", &nodes()[1..2], "two").unwrap_err();
         assert_eq!(error.to_string(), "no node in the cluster serves a dashboard");
     }
 
     #[test]
     fn a_link_names_one_address_of_the_host() {
         let own = |ip: &str| Some(ip.parse().unwrap());
-        assert_eq!(reachable("https://0.0.0.0:8443", own("192.0.2.7")), "https://192.0.2.7:8443");
+        assert_eq!(replace_wildcard("https://0.0.0.0:8443", own("192.0.2.7")), "https://192.0.2.7:8443");
         assert_eq!(
-            reachable("https://[::]:8443", own("2001:db8::1")),
+            replace_wildcard("https://[::]:8443", own("2001:db8::1")),
             "https://[2001:db8::1]:8443"
         );
-        assert_eq!(reachable("https://0.0.0.0:8443", None), "https://127.0.0.1:8443");
+        assert_eq!(replace_wildcard("https://0.0.0.0:8443", None), "https://127.0.0.1:8443");
         for kept in ["https://127.0.0.1:8443", "https://a.example:8443", ""] {
-            assert_eq!(reachable(kept, own("192.0.2.7")), kept);
+            assert_eq!(replace_wildcard(kept, own("192.0.2.7")), kept);
         }
     }
 }

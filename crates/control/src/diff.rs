@@ -12,7 +12,7 @@ pub(crate) fn changes(old: &Definition, new: &Definition) -> Vec<FieldChange> {
             ChangeOp::Replace => "replace",
         }
         .to_owned(),
-        path: dotted(&change.path),
+        path: pointer_to_path(&change.path),
         old: change.old,
         new: change.new,
     };
@@ -20,7 +20,7 @@ pub(crate) fn changes(old: &Definition, new: &Definition) -> Vec<FieldChange> {
 }
 
 /// Converts a JSON pointer to a field path: `/spec/ports/2/host` becomes `spec.ports[2].host`.
-fn dotted(pointer: &str) -> String {
+fn pointer_to_path(pointer: &str) -> String {
     let mut path = String::with_capacity(pointer.len());
     for element in pointer.split('/').skip(1) {
         if !element.is_empty() && element.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -41,8 +41,8 @@ mod tests {
 
     #[test]
     fn pointers_become_paths() {
-        assert_eq!(dotted("/spec/ports/2/host"), "spec.ports[2].host");
-        assert_eq!(dotted("/spec/data/a~1b.conf"), "spec.data.a/b.conf");
-        assert_eq!(dotted(""), "");
+        assert_eq!(pointer_to_path("/spec/ports/2/host"), "spec.ports[2].host");
+        assert_eq!(pointer_to_path("/spec/data/a~1b.conf"), "spec.data.a/b.conf");
+        assert_eq!(pointer_to_path(""), "");
     }
 }

@@ -38,7 +38,7 @@ impl Documents {
     fn from_parsed(parsed: Parsed, source: &str) -> Result<Self, Error> {
         let mut issues = parsed.issues;
         for document in &parsed.documents {
-            for problem in templates::mistakes(&document.definition) {
+            for problem in templates::find_issues(&document.definition) {
                 let (line, column) = document.position(&problem.path);
                 issues.push(Issue {
                     severity: if problem.is_error { Severity::Error } else { Severity::Warning },
@@ -52,11 +52,11 @@ impl Documents {
                 });
             }
         }
-        let twice = twice(&parsed.documents, source);
+        let twice = duplicate_errors(&parsed.documents, source);
         if !twice.is_empty() || issues.iter().any(Issue::is_error) {
             let mut details: Vec<ErrorDetail> = issues.iter().map(detail).chain(twice).collect();
             details.sort_by_key(|detail| (detail.document, detail.line, detail.column));
-            return Err(Error::Invalid { details: shortened(details) });
+            return Err(Error::Invalid { details: truncate_errors(details) });
         }
         let warnings = issues.iter().map(|issue| Warning { message: issue.to_string() }).collect();
         if parsed.documents.is_empty() {
@@ -76,24 +76,24 @@ impl Documents {
             for problem in smr_model::validate(definition) {
                 if problem.severity == Severity::Error {
                     mistakes.push(ErrorDetail {
-                        document: number(index + 1),
+                        document: saturating_u32(index + 1),
                         path: problem.path,
                         message: format!("`{key}`: {}", problem.message),
-                        hint: some(problem.hint),
+                        hint: non_empty(problem.hint),
                         ..ErrorDetail::default()
                     });
                 } else {
                     warnings.push(Warning { message: format!("{key}: {problem}") });
                 }
             }
-            for issue in templates::mistakes(definition) {
+            for issue in templates::find_issues(definition) {
                 let message = format!("`{key}`: {}", issue.message);
                 if issue.is_error {
                     mistakes.push(ErrorDetail {
-                        document: number(index + 1),
+                        document: saturating_u32(index + 1),
                         path: issue.path,
                         message,
-                        hint: some(issue.hint.to_owned()),
+                        hint: non_empty(issue.hint.to_owned()),
                         ..ErrorDetail::default()
                     });
                 } else {
@@ -106,7 +106,7 @@ impl Documents {
             if !seen.insert(key.clone()) {
                 let message = format!("`{key}` appears twice in the request");
                 mistakes.push(ErrorDetail {
-                    document: number(index + 1),
+                    document: saturating_u32(index + 1),
                     message,
                     ..ErrorDetail::default()
                 });
@@ -132,7 +132,7 @@ fn check_decrypted(body: &str, source: &str) -> Result<(), Error> {
     let detail = ErrorDetail {
         file: source.to_owned(),
         document: 1,
-        line: number(index + 1),
+        line: saturating_u32(index + 1),
         column: 1,
         message: "a value is still encrypted with SOPS".to_owned(),
         hint: Some(hint.to_owned()),
@@ -142,13 +142,13 @@ fn check_decrypted(body: &str, source: &str) -> Result<(), Error> {
 }
 
 /// Maximum number of errors reported. A hostile body could contain hundreds of thousands.
-const MISTAKES: usize = 200;
+const MAX_ERRORS: usize = 200;
 
 /// Truncates the error list and appends an entry with the number omitted.
-fn shortened(mut details: Vec<ErrorDetail>) -> Vec<ErrorDetail> {
-    if details.len() > MISTAKES {
-        let more = details.len() - MISTAKES;
-        details.truncate(MISTAKES);
+fn truncate_errors(mut details: Vec<ErrorDetail>) -> Vec<ErrorDetail> {
+    if details.len() > MAX_ERRORS {
+        let more = details.len() - MAX_ERRORS;
+        details.truncate(MAX_ERRORS);
         let message = format!("{more} more errors are not shown; fix these first");
         details.push(ErrorDetail { message, ..ErrorDetail::default() });
     }
@@ -156,7 +156,7 @@ fn shortened(mut details: Vec<ErrorDetail>) -> Vec<ErrorDetail> {
 }
 
 /// Returns an error for each document that repeats an earlier document's object.
-fn twice(documents: &[Document], source: &str) -> Vec<ErrorDetail> {
+fn duplicate_errors(documents: &[Document], source: &str) -> Vec<ErrorDetail> {
     let mut seen: BTreeMap<ObjectKey, (usize, usize)> = BTreeMap::new();
     let mut errors = Vec::new();
     for document in documents {
@@ -164,8 +164,8 @@ fn twice(documents: &[Document], source: &str) -> Vec<ErrorDetail> {
         if let Some((number, line)) = seen.get(&key) {
             errors.push(ErrorDetail {
                 file: source.to_owned(),
-                document: self::number(document.number),
-                line: self::number(document.line),
+                document: self::saturating_u32(document.number),
+                line: self::saturating_u32(document.line),
                 column: 1,
                 message: format!(
                     "`{key}` is defined twice, first in document {number} on line {line}"
@@ -183,24 +183,24 @@ fn twice(documents: &[Document], source: &str) -> Vec<ErrorDetail> {
 fn detail(issue: &Issue) -> ErrorDetail {
     ErrorDetail {
         file: issue.file.clone(),
-        document: number(issue.document),
-        line: number(issue.line),
-        column: number(issue.column),
+        document: saturating_u32(issue.document),
+        line: saturating_u32(issue.line),
+        column: saturating_u32(issue.column),
         path: issue.path.clone(),
         message: match issue.severity {
             Severity::Error => issue.message.clone(),
             Severity::Warning => format!("{}{}", ErrorDetail::WARNING, issue.message),
         },
-        hint: some(issue.hint.clone()),
+        hint: non_empty(issue.hint.clone()),
         severity: Some(issue.severity),
     }
 }
 
-fn number(value: usize) -> u32 {
+fn saturating_u32(value: usize) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
 
-fn some(hint: String) -> Option<String> {
+fn non_empty(hint: String) -> Option<String> {
     (!hint.is_empty()).then_some(hint)
 }
 
@@ -214,7 +214,7 @@ mod tests {
         let Err(Error::Invalid { details }) = Documents::read(&body, "flood") else {
             panic!("a document without kind is a mistake")
         };
-        assert_eq!(details.len(), MISTAKES + 1);
-        assert!(details[MISTAKES].message.contains("more errors"));
+        assert_eq!(details.len(), MAX_ERRORS + 1);
+        assert!(details[MAX_ERRORS].message.contains("more errors"));
     }
 }

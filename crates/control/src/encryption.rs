@@ -10,9 +10,9 @@ use crate::{Control, Error, keyspace, record::StoredRecord};
 /// Prefixes that hold definitions or parts of them. Objects must come first: an update copies the
 /// replaced record into the history, so migrating the history first could miss a plain-text record
 /// copied there later.
-const PREFIXES: [&str; 3] = [keyspace::OBJECTS, keyspace::HISTORY, keyspace::GITOPS];
+const MIGRATED_PREFIXES: [&str; 3] = [keyspace::OBJECTS, keyspace::HISTORY, keyspace::GITOPS];
 /// Number of records per read and per transaction.
-const RECORDS: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 impl Control {
     /// Returns whether every member encrypts variables when it writes.
@@ -41,12 +41,12 @@ impl Control {
     /// Objects keep their generation, so no rollout starts and no container is replaced.
     pub async fn encrypt_variables(&self, term: u64) -> Result<usize, Error> {
         let mut count = 0;
-        for prefix in PREFIXES {
+        for prefix in MIGRATED_PREFIXES {
             let end = format!("{}0", prefix.trim_end_matches('/'));
             let mut start = prefix.to_owned();
             loop {
                 let range = KeyRange::Range { start, end: end.clone() };
-                let query = RangeQuery { limit: RECORDS, ..RangeQuery::new(range) };
+                let query = RangeQuery { limit: BATCH_SIZE, ..RangeQuery::new(range) };
                 let found = self.scan(query)?.kvs;
                 let Some(last) = found.last() else { break };
                 start = format!("{}\0", last.key);
@@ -60,7 +60,7 @@ impl Control {
         let (mut txn, mut keys) = (Txn::new(), Vec::new());
         for kv in found {
             // Skip unreadable records. Their readers report the error.
-            let Some(value) = self.encrypted(kv).ok().flatten() else { continue };
+            let Some(value) = self.encrypt_record(kv).ok().flatten() else { continue };
             txn = txn
                 .when(Compare::mod_revision(kv.key.clone(), CmpOp::Equal, kv.mod_revision))
                 .then(Op::put(kv.key.clone(), value));
@@ -73,7 +73,7 @@ impl Control {
         let mut count = 0;
         for key in keys {
             while let Some(kv) = self.inner.store.get(key)?
-                && let Some(value) = self.encrypted(&kv).ok().flatten()
+                && let Some(value) = self.encrypt_record(&kv).ok().flatten()
             {
                 let txn = Txn::new()
                     .when(Compare::mod_revision(key.clone(), CmpOp::Equal, kv.mod_revision))
@@ -88,7 +88,7 @@ impl Control {
     }
 
     /// Returns the record with its variables encrypted, or `None` if there is nothing to encrypt.
-    fn encrypted(&self, kv: &KeyValue) -> Result<Option<Vec<u8>>, Error> {
+    fn encrypt_record(&self, kv: &KeyValue) -> Result<Option<Vec<u8>>, Error> {
         if kv.key.starts_with(keyspace::GITOPS) {
             return self.encrypted_gitops_status(kv);
         }

@@ -8,7 +8,7 @@ use crate::{Control, Error, keyspace};
 impl Control {
     /// Returns whether a replica has finished on `node` and is still assigned to it. It is not
     /// rerun elsewhere, so its record stays when the node is drained or removed.
-    pub fn has_ended_on(&self, replica: &ReplicaKey, node: u64) -> Result<bool, Error> {
+    pub fn has_finished_on(&self, replica: &ReplicaKey, node: u64) -> Result<bool, Error> {
         let store = &self.inner.store;
         let Some(status) = store.get(&keyspace::status(replica, node))? else { return Ok(false) };
         let status: ReplicaStatus = read(status)?;

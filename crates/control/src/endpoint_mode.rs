@@ -105,7 +105,7 @@ impl Control {
         }
         let path = keyspace::service_addresses(&key.group, &key.name);
         let found = self.record::<ServiceAddresses>(&path)?;
-        Ok(found.map(|(record, _)| shown(record)).unwrap_or_default())
+        Ok(found.map(|(record, _)| format_addresses(record)).unwrap_or_default())
     }
 
     /// Returns a warning if a created or updated object lacks a virtual address that the user would
@@ -148,6 +148,6 @@ impl Control {
 }
 
 /// Formats the addresses as strings, by network name.
-pub(crate) fn shown(record: ServiceAddresses) -> BTreeMap<String, String> {
+pub(crate) fn format_addresses(record: ServiceAddresses) -> BTreeMap<String, String> {
     record.addresses.into_iter().map(|(network, address)| (network, address.to_string())).collect()
 }

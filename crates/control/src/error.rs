@@ -59,7 +59,7 @@ pub enum Error {
         owner: Box<Owner>,
     },
     /// Two objects would have the same name in the engine.
-    #[error("{}", taken_text(key, other))]
+    #[error("{}", name_taken_text(key, other))]
     NameTaken {
         /// The object being created.
         key: Box<ObjectKey>,
@@ -132,7 +132,7 @@ pub enum Error {
     },
     /// A stored record cannot be decrypted with this node's data key.
     #[error("stored record `{key}` cannot be decrypted")]
-    Sealed {
+    Encryption {
         /// Key in the keyspace.
         key: String,
         /// The underlying error.
@@ -185,7 +185,7 @@ pub enum Error {
         action: &'static str,
     },
     /// The generation is not in the history.
-    #[error("{}", not_kept(key, *generation))]
+    #[error("{}", no_generation_text(key, *generation))]
     NoGeneration {
         /// The object.
         key: ObjectKey,
@@ -264,7 +264,7 @@ impl Error {
             | Self::Contended { .. } => Code::Conflict,
             Self::TooLarge { .. } => Code::TooLarge,
             Self::Compacted { .. } => Code::Compacted,
-            Self::Damaged { .. } | Self::Sealed { .. } | Self::Store { .. } => Code::Internal,
+            Self::Damaged { .. } | Self::Encryption { .. } | Self::Store { .. } => Code::Internal,
             Self::Unavailable { .. } => Code::Unavailable,
             Self::NoFreshRead { .. } | Self::NoQuorum { .. } => Code::NoQuorum,
             Self::NoLeader { .. } => Code::NoLeader,
@@ -334,7 +334,7 @@ impl Error {
             Self::TooLarge { .. } => Some("put large files into an image or a volume".into()),
             Self::Compacted { .. } => Some("retry without `from`".into()),
             Self::Damaged { .. } => Some("restore a backup, or apply the object again".into()),
-            Self::Sealed { .. } => {
+            Self::Encryption { .. } => {
                 Some("restore the data key of this node together with its data".into())
             }
             Self::Unavailable { source } => Some(match source {
@@ -480,7 +480,7 @@ fn one_line(detail: &ErrorDetail) -> String {
     text
 }
 
-fn taken_text(key: &ObjectKey, other: &ObjectKey) -> String {
+fn name_taken_text(key: &ObjectKey, other: &ObjectKey) -> String {
     match key.kind {
         Kind::Network | Kind::Volume => {
             format!("`{key}` would map to the same Docker {} as `{other}`", key.kind)
@@ -497,7 +497,7 @@ fn in_use_text(used: &[(ObjectKey, Vec<ObjectKey>)]) -> String {
     used.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
-fn not_kept(key: &ObjectKey, generation: u64) -> String {
+fn no_generation_text(key: &ObjectKey, generation: u64) -> String {
     match generation {
         0 => format!("`{key}` has no previous generation"),
         generation => format!("generation `{generation}` of `{key}` is not in the history"),

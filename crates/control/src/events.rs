@@ -11,12 +11,12 @@ use tokio::sync::OnceCell;
 use crate::{Actor, Control, Error, control::now, keyspace};
 
 /// Tracks the next slot of this node's ring. Initialized from the keyspace on first use.
-pub(crate) struct Ring {
+pub(crate) struct EventRing {
     node: u64,
     next: OnceCell<AtomicU64>,
 }
 
-impl Ring {
+impl EventRing {
     pub(crate) fn new(node: u64) -> Self {
         Self { node, next: OnceCell::new() }
     }
@@ -55,7 +55,7 @@ impl Control {
         let mut slots = found.kvs;
         slots.sort_by_key(|kv| kv.mod_revision);
         let mut items: Vec<Event> =
-            slots.iter().flat_map(decode).filter(|event| filter.admits(event)).collect();
+            slots.iter().flat_map(decode).filter(|event| filter.matches(event)).collect();
         if let Some(limit) = query.limit {
             items.drain(..items.len().saturating_sub(limit));
         }
@@ -64,7 +64,7 @@ impl Control {
 
     /// Returns the operation that writes `events` to the next slot of the ring.
     pub(crate) async fn event_op(&self, events: &[Event]) -> Result<Op, Error> {
-        let ring = &self.inner.ring;
+        let ring = &self.inner.event_ring;
         let next = ring
             .next
             .get_or_try_init(|| async {
@@ -124,13 +124,13 @@ impl Filter {
         Ok(Self(Some(Resource { kind, group, name })))
     }
 
-    pub(crate) fn admits(&self, event: &Event) -> bool {
-        self.0.as_ref().is_none_or(|resource| resource.admits(&event.object))
+    pub(crate) fn matches(&self, event: &Event) -> bool {
+        self.0.as_ref().is_none_or(|resource| resource.matches(&event.object))
     }
 }
 
 impl Resource {
-    fn admits(&self, object: &ObjectKey) -> bool {
+    fn matches(&self, object: &ObjectKey) -> bool {
         self.kind == object.kind
             && self.group.as_ref().is_none_or(|group| *group == object.group)
             && self.name.as_ref().is_none_or(|name| {
@@ -166,7 +166,7 @@ mod tests {
                 node: String::new(),
                 message: String::new(),
             };
-            Filter::parse(&query).unwrap().admits(&event)
+            Filter::parse(&query).unwrap().matches(&event)
         };
         assert!(admits("containers/shop/web", Kind::Containers, "web"));
         assert!(admits("containers/shop/web", Kind::Containers, "shop-web-12"));

@@ -25,11 +25,11 @@ use smr_wire::{
 
 use crate::{
     Actor, Assignments, Control, DecryptedObject, Error, control::now, documents::Documents,
-    keyspace, origin::ApplyOptions, propose::HomePolicy, replicas::natural,
+    keyspace, origin::ApplyOptions, propose::HomePolicy, replicas::natural_order,
 };
 
 /// Finished replicas as (replica, node, generation).
-type Ends = BTreeSet<(ReplicaKey, u64, u64)>;
+type FinishedReplicas = BTreeSet<(ReplicaKey, u64, u64)>;
 
 /// A snapshot of the placement inputs at one revision.
 #[derive(Debug, Clone)]
@@ -96,9 +96,9 @@ impl Control {
                 };
                 volumes.place(unlocated, &members, revision, now)
             };
-            for (replica, (assignment, _)) in of_object(&assignments, key) {
+            for (replica, (assignment, _)) in assignments_of(&assignments, key) {
                 let rollout = rollout.map(|(rollout, _)| rollout);
-                let previous = self.held(object, assignment, rollout).await?;
+                let previous = self.previous_definition(object, assignment, rollout).await?;
                 let definition = previous.as_ref().unwrap_or(&object.definition);
                 let data_on = smr_reconcile::data_on(located.get(replica), definition, || {
                     containers_on.get(replica).copied()
@@ -111,7 +111,7 @@ impl Control {
                 replicas.push(Replica {
                     index: replica.index,
                     node: assignment.node,
-                    changed: previous.is_none() && !is_of(assignment, object),
+                    changed: previous.is_none() && !is_current(assignment, object),
                     misplaced: assignment.is_misplaced(),
                     old_request: previous.map(Box::new),
                     data_on: found.data_on,
@@ -205,7 +205,7 @@ impl Control {
                 }
             })
             .collect();
-        wanted.sort_by(|(a, _), (b, _)| natural(a, b));
+        wanted.sort_by(|(a, _), (b, _)| natural_order(a, b));
         if wanted.is_empty() && !is_object {
             return Err(match self.find_replica(group, name).await {
                 Err(error) => error,
@@ -233,7 +233,7 @@ impl Control {
         let found = about.and_then(|(replica, _)| smr_scheduler::explain(&view.cluster, replica));
         let Some(found) = found else { return Ok(explanation) };
         let count_on = |id: u64| {
-            let assigned = of_object(&view.assignments, &key);
+            let assigned = assignments_of(&view.assignments, &key);
             assigned.filter(|(_, (assignment, _))| assignment.node == Some(id)).count()
         };
         explanation.rule = found.rule;
@@ -284,7 +284,7 @@ impl Control {
         // A plan does not start volume searches: use each node's last reported list.
         view.members.iter_mut().for_each(|member| member.is_up = false);
         for (definition, result) in definitions.iter().zip(&results) {
-            self.replace(&mut view, definition, result);
+            self.replace_workload(&mut view, definition, result);
         }
         let results: BTreeMap<&ObjectKey, &ApplyResult> =
             results.iter().map(|result| (&result.key, result)).collect();
@@ -331,7 +331,7 @@ impl Control {
     }
 
     /// Replaces an object's workload in the view with `definition`.
-    fn replace(&self, view: &mut ClusterView, definition: &Definition, result: &ApplyResult) {
+    fn replace_workload(&self, view: &mut ClusterView, definition: &Definition, result: &ApplyResult) {
         let key = &result.key;
         if result.action == ApplyAction::Unchanged {
             return;
@@ -382,14 +382,14 @@ impl Control {
 
     /// Returns the definition of a replica that the rollout has not reached yet, or `None` if the
     /// replica has, or is about to get, the current one.
-    async fn held(
+    async fn previous_definition(
         &self,
         object: &DecryptedObject,
         assignment: &Assignment,
         rollout: Option<&Rollout>,
     ) -> Result<Option<Definition>, Error> {
         let has_rollout = rollout.is_some_and(|rollout| rollout.uid == object.uid);
-        if !has_rollout || is_of(assignment, object) || assignment.uid != object.uid {
+        if !has_rollout || is_current(assignment, object) || assignment.uid != object.uid {
             return Ok(None);
         }
         let previous = self.object_at(&object.key(), assignment.generation).await?;
@@ -397,7 +397,7 @@ impl Control {
     }
 
     /// Returns the node that has each replica's container, and the set of finished replicas.
-    async fn data_nodes(&self) -> Result<(BTreeMap<ReplicaKey, u64>, Ends), Error> {
+    async fn data_nodes(&self) -> Result<(BTreeMap<ReplicaKey, u64>, FinishedReplicas), Error> {
         let (_, statuses) = self.statuses().await?;
         let ended = statuses.iter().filter(|status| {
             matches!(status.state, ReplicaState::Completed | ReplicaState::Failed)
@@ -415,7 +415,7 @@ impl Control {
         let health: BTreeMap<u64, NodeHealth> = self.by_id(keyspace::HEALTH)?;
         let mut members: BTreeMap<u64, Member> = self.by_id(keyspace::MEMBERS)?;
         if members.is_empty() {
-            members.extend(statuses.values().map(|status| (status.id, lone(status))));
+            members.extend(statuses.values().map(|status| (status.id, standalone_member(status))));
         }
         let node = |member: &Member| {
             let id = &member.id;
@@ -440,7 +440,7 @@ impl Control {
 }
 
 /// Builds a member record for a standalone node.
-fn lone(status: &NodeStatus) -> Member {
+fn standalone_member(status: &NodeStatus) -> Member {
     Member {
         id: status.id,
         name: status.name.clone(),
@@ -467,12 +467,12 @@ fn containers(definition: &Definition) -> Option<&ContainersSpec> {
     }
 }
 
-fn is_of(assignment: &Assignment, object: &DecryptedObject) -> bool {
+fn is_current(assignment: &Assignment, object: &DecryptedObject) -> bool {
     assignment.uid == object.uid && assignment.generation == object.generation
 }
 
 /// Returns the assignments of one object's replicas.
-fn of_object<'a>(
+fn assignments_of<'a>(
     assignments: &'a Assignments,
     key: &ObjectKey,
 ) -> impl Iterator<Item = (&'a ReplicaKey, &'a (Assignment, Revision))> + use<'a> {

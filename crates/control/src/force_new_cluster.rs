@@ -8,7 +8,7 @@ use smr_state::{Compare, Op, Txn};
 
 use crate::{
     Actor, Control, Error, MemberFacts,
-    cluster::{ATTEMPTS, encode, fresh_id, untouched},
+    cluster::{MAX_ATTEMPTS, encode, fresh_id, prefix_unchanged},
     keyspace,
 };
 
@@ -23,19 +23,19 @@ impl Control {
         now: Timestamp,
     ) -> Result<Member, Error> {
         let id = self.node_id();
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let seen = self.revision();
             let mut members: BTreeMap<u64, Member> = self.records_by_id(keyspace::MEMBERS)?;
             // A standalone node has a status before it has a member record.
             for (id, status) in self.records_by_id::<NodeStatus>(keyspace::NODES)? {
-                members.entry(id).or_insert_with(|| unknown(status, now));
+                members.entry(id).or_insert_with(|| placeholder_member(status, now));
             }
             let old = members.remove(&id);
             let member = registration.first_member(id, old.map_or(now, |old| old.joined));
             let mut txn = Txn::new()
-                .when(untouched(keyspace::MEMBERS, seen))
-                .when(untouched(keyspace::CERTIFICATES, seen))
+                .when(prefix_unchanged(keyspace::MEMBERS, seen))
+                .when(prefix_unchanged(keyspace::CERTIFICATES, seen))
                 .then(Op::delete(keyspace::removed(id)))
                 .then(Op::delete(keyspace::health(id)))
                 .then(Op::put(keyspace::CLUSTER_RECOVERED, now.to_string()))
@@ -47,11 +47,11 @@ impl Control {
                     .then(Op::put(keyspace::CLUSTER_ID, fresh_id(self, "cluster")));
             }
             for lost in members.values() {
-                txn.then.extend(self.removal(lost, actor, now)?.1);
+                txn.then.extend(self.plan_removal(lost, actor, now)?.1);
             }
             let event =
                 self.cluster_event("cluster_recovered", "node", &member.name, "recovered", actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(member);
             }
         }
@@ -60,7 +60,7 @@ impl Control {
 }
 
 /// Builds a member record for a node that never had one.
-fn unknown(status: NodeStatus, now: Timestamp) -> Member {
+fn placeholder_member(status: NodeStatus, now: Timestamp) -> Member {
     Member {
         id: status.id,
         name: status.name,

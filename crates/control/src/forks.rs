@@ -19,7 +19,7 @@ impl Control {
         registration: &MemberFacts,
     ) -> Result<Option<RegistrationRefused>, Error> {
         self.linearizable().await?;
-        if let Some(rejection) = self.still_registered(registration)? {
+        if let Some(rejection) = self.check_registration(registration)? {
             return Ok(Some(rejection));
         }
         let id = self.node_id();
@@ -37,14 +37,14 @@ impl Control {
 
     /// Emits an event that lists the leftovers cleaned up from this machine's earlier membership
     /// under another id.
-    pub async fn note_former_membership(&self, former_id: &str, names: &str) -> Result<(), Error> {
+    pub async fn report_leftover_cleanup(&self, former_id: &str, names: &str) -> Result<(), Error> {
         let actor = Actor::node(self.node_name());
         let mut event =
             self.cluster_event("node_cleaned", "node", self.node_name(), "cleaned", &actor);
         event.message = format!(
             "removed leftovers from when this machine was node {former_id}, except volumes: {names}"
         );
-        self.change(Txn::new(), event).await.map(drop)
+        self.commit_with_event(Txn::new(), event).await.map(drop)
     }
 
     /// Marks a member as forked and emits an event, at most once.
@@ -61,6 +61,6 @@ impl Control {
             .when(Compare::absent(key.as_str()))
             .then(Op::put(key, format!("\"{}\"", event.time)));
         // The compare fails harmlessly if another member recorded it first.
-        self.change(txn, event).await.map(drop)
+        self.commit_with_event(txn, event).await.map(drop)
     }
 }

@@ -17,13 +17,13 @@ use crate::{
 };
 
 /// A pending request with its revision.
-pub type Requested = (GitopsAction, GitopsRequest, Revision);
+pub type PendingRequest = (GitopsAction, GitopsRequest, Revision);
 
 /// Name of the request that keeps an application after its `gitops` object is deleted.
-const RELEASED: &str = "release";
+const RELEASE_REQUEST: &str = "release";
 
 /// Ready and total replica counts, by group and name.
-type Running = BTreeMap<(String, String), (u32, u32)>;
+type ReplicaCounts = BTreeMap<(String, String), (u32, u32)>;
 
 impl Control {
     /// Lists all `gitops` objects with their status, or just the one named by `only`.
@@ -34,7 +34,7 @@ impl Control {
         let found = self.scan(RangeQuery::prefix(prefix))?;
         // Skip the replica scan if possible: dashboards poll this, and most clusters have no
         // repository.
-        let running = if found.kvs.is_empty() { Running::new() } else { self.running()? };
+        let running = if found.kvs.is_empty() { ReplicaCounts::new() } else { self.replica_counts()? };
         let mut items = Vec::new();
         for kv in &found.kvs {
             let Some(key) = keyspace::parse_object(&kv.key) else { continue };
@@ -43,7 +43,7 @@ impl Control {
             }
             let object = self.decode(kv)?;
             if let Spec::Gitops(spec) = &object.definition.spec {
-                items.push(self.compared(key, spec, &running)?);
+                items.push(self.gitops_view(key, spec, &running)?);
             }
         }
         Ok(GitopsList { revision: found.revision, stale: self.is_stale(), items })
@@ -57,8 +57,8 @@ impl Control {
     }
 
     /// Counts the ready and total replicas of each object.
-    fn running(&self) -> Result<Running, Error> {
-        let mut running = Running::new();
+    fn replica_counts(&self) -> Result<ReplicaCounts, Error> {
+        let mut running = ReplicaCounts::new();
         for view in self.replica_views(None, None)?.1 {
             let ReplicaKey { group, name, .. } = view.status.key;
             let (ready, replicas) = running.entry((group, name)).or_default();
@@ -68,11 +68,11 @@ impl Control {
         Ok(running)
     }
 
-    fn compared(
+    fn gitops_view(
         &self,
         key: ObjectKey,
         spec: &GitopsSpec,
-        running: &Running,
+        running: &ReplicaCounts,
     ) -> Result<GitopsView, Error> {
         let disclosure = self.disclosure(false);
         let status = self.stored_gitops(&key.group, &key.name, disclosure)?.unwrap_or_default();
@@ -152,7 +152,7 @@ impl Control {
         // The leader may be syncing right now; it sees this marker when it finishes.
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
         let value = serde_json::to_vec(&request).expect("a request is plain data");
-        step.ops.push(Op::put(keyspace::gitops_request(group, name, RELEASED), value));
+        step.ops.push(Op::put(keyspace::gitops_request(group, name, RELEASE_REQUEST), value));
         let committed = self.commit(vec![step], None).await?;
         match committed.conflict {
             Some(key) => Err(Error::Contended { key }),
@@ -164,18 +164,18 @@ impl Control {
 
     /// Returns whether a deleted `gitops` object's application is to be kept, from the local copy.
     pub fn is_released(&self, group: &str, name: &str) -> Result<bool, Error> {
-        Ok(self.inner.store.get(&keyspace::gitops_request(group, name, RELEASED))?.is_some())
+        Ok(self.inner.store.get(&keyspace::gitops_request(group, name, RELEASE_REQUEST))?.is_some())
     }
 
     /// Deletes the release marker, once the `gitops` object is gone for good or has been recreated.
-    pub async fn forget_release(&self, term: u64, group: &str, name: &str) -> Result<(), Error> {
-        let path = keyspace::gitops_request(group, name, RELEASED);
+    pub async fn clear_release(&self, term: u64, group: &str, name: &str) -> Result<(), Error> {
+        let path = keyspace::gitops_request(group, name, RELEASE_REQUEST);
         self.inner.store.txn_local(term, Txn::new().then(Op::delete(path))).await?;
         Ok(())
     }
 
     /// Returns a repository's pending requests from the local copy.
-    pub fn gitops_requests(&self, group: &str, name: &str) -> Result<Vec<Requested>, Error> {
+    pub fn gitops_requests(&self, group: &str, name: &str) -> Result<Vec<PendingRequest>, Error> {
         let mut found = Vec::new();
         for action in GitopsAction::ALL {
             let path = keyspace::gitops_request(group, name, action.as_str());
@@ -215,7 +215,7 @@ impl Control {
         &self,
         term: u64,
         key: &ObjectKey,
-        done: &[Requested],
+        done: &[PendingRequest],
     ) -> Result<(), Error> {
         for (action, _, seen) in done {
             let path = keyspace::gitops_request(&key.group, &key.name, action.as_str());

@@ -58,7 +58,7 @@ pub(crate) fn encode(
         let text = serde_json::to_vec(&masked).expect("changes are plain data");
         let encrypted = data_key.encrypt(path, &text);
         record.sealed =
-            Some(encrypted.map_err(|source| Error::Sealed { key: path.to_owned(), source })?);
+            Some(encrypted.map_err(|source| Error::Encryption { key: path.to_owned(), source })?);
     }
     Ok(serde_json::to_vec(&record).expect("a status is plain data"))
 }
@@ -78,7 +78,7 @@ pub(crate) fn decode(
     }
     let Some(sealed) = sealed else { return Ok(status) };
     let plain = data_key.decrypt(&kv.key, &sealed);
-    let plain = plain.map_err(|source| Error::Sealed { key: kv.key.clone(), source })?;
+    let plain = plain.map_err(|source| Error::Encryption { key: kv.key.clone(), source })?;
     let changes: Changes = serde_json::from_slice(plain.expose_secret()).map_err(damaged)?;
     for (index, changes) in changes {
         if let Some(object) = status.objects.get_mut(index) {

@@ -12,9 +12,9 @@ use crate::{
 
 /// Number of generations kept per object, including the current one. More are kept while replicas
 /// still run them.
-pub const GENERATIONS: u64 = 10;
+pub const KEPT_GENERATIONS: u64 = 10;
 /// Maximum number of fields named in a change summary.
-const FIELDS: usize = 5;
+const MAX_SUMMARY_FIELDS: usize = 5;
 
 impl Control {
     /// Returns the decrypted object at a generation from the local copy, or `None` if that
@@ -79,10 +79,10 @@ impl Control {
         {
             ops.push(Op::put(previous_key, before.value.clone()));
         }
-        if generation > GENERATIONS {
+        if generation > KEPT_GENERATIONS {
             // Keep generations that replicas still run, for example during a paused rollout. They
             // are needed to restart those replicas.
-            let oldest = generation - GENERATIONS + 1;
+            let oldest = generation - KEPT_GENERATIONS + 1;
             let in_use = [self.oldest_assigned(key)?, self.rollback_target(key)];
             let oldest = in_use.into_iter().flatten().fold(oldest, u64::min);
             ops.push(Op::delete_range(KeyRange::Range {
@@ -120,7 +120,7 @@ pub(crate) fn entries(kept: &[DecryptedObject]) -> Vec<HistoryEntry> {
     let entry = |(index, object): (usize, &DecryptedObject)| HistoryEntry {
         generation: object.generation,
         time: object.updated,
-        by: object.by.clone(),
+        by: object.updated_by.clone(),
         message: message(index),
         current: index + 1 == kept.len(),
     };
@@ -138,21 +138,21 @@ fn summary(before: &DecryptedObject, after: &DecryptedObject) -> String {
     let objects = |versions: &Versions| {
         versions.keys().filter_map(|path| keyspace::parse_object(path)).collect::<Vec<_>>()
     };
-    if after.mark.turn == after.generation {
-        fields.extend(objects(&after.mark.until).iter().map(ToString::to_string));
+    if after.inputs.turn == after.generation {
+        fields.extend(objects(&after.inputs.until).iter().map(ToString::to_string));
     }
-    if after.mark.pins != before.mark.pins {
-        let pins = objects(&after.mark.pins);
+    if after.inputs.pins != before.inputs.pins {
+        let pins = objects(&after.inputs.pins);
         fields.extend(pins.iter().map(|key| format!("previous version of {key}")));
     }
     fields.extend(
-        images::changes(&before.mark.images, &after.mark.images).into_iter().map(|it| it.path),
+        images::changes(&before.inputs.images, &after.inputs.images).into_iter().map(|it| it.path),
     );
-    if after.mark.restart == after.generation {
+    if after.inputs.restart == after.generation {
         fields.push("restart".to_owned());
     }
-    let more = fields.len().saturating_sub(FIELDS);
-    fields.truncate(FIELDS);
+    let more = fields.len().saturating_sub(MAX_SUMMARY_FIELDS);
+    fields.truncate(MAX_SUMMARY_FIELDS);
     let mut text = fields.join(", ");
     if more > 0 {
         text.push_str(&format!(" and {more} more"));

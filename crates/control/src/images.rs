@@ -15,7 +15,7 @@ use smr_model::{
 use smr_reconcile::{NodeFacts, render};
 use smr_wire::{FieldChange, Warning};
 
-use crate::{Control, Error, control::now, pushed_images::pushed_of};
+use crate::{Control, Error, control::now, pushed_images::pushed_digests_of};
 
 /// Digests by image reference.
 pub(crate) type Digests = BTreeMap<String, String>;
@@ -37,11 +37,11 @@ pub trait Registries: Send + Sync {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ResolvePolicy {
     /// A user's apply: for every image with `pullPolicy: Always`.
-    Applied,
+    OnApply,
     /// A source that reapplies its definitions repeatedly: only for new or changed definitions.
-    New,
+    IfChanged,
     /// An explicit request for new images: for every pull policy except `Never`.
-    Anyway,
+    Forced,
 }
 
 /// Returns the image references of a definition.
@@ -71,7 +71,7 @@ impl Control {
     }
 
     /// Resolves the image digests of `definitions`. Failed lookups become warnings.
-    pub(crate) async fn digests(
+    pub(crate) async fn resolve_digests(
         &self,
         definitions: &[Definition],
         owner: Option<&Owner>,
@@ -81,13 +81,13 @@ impl Control {
         let pushed = self.pushed_images()?;
         let should_query = |policy: PullPolicy| match ask {
             _ if registries.is_none() => false,
-            ResolvePolicy::Anyway => policy != PullPolicy::Never,
-            ResolvePolicy::Applied | ResolvePolicy::New => policy == PullPolicy::Always,
+            ResolvePolicy::Forced => policy != PullPolicy::Never,
+            ResolvePolicy::OnApply | ResolvePolicy::IfChanged => policy == PullPolicy::Always,
         };
         let is_candidate = |definition: &&Definition| match &definition.spec {
             Spec::Containers(spec, init) => {
                 let init = init.as_ref().is_some_and(|init| should_query(init.pull_policy));
-                let has_pushed = || !pushed_of(definition, &pushed).is_empty();
+                let has_pushed = || !pushed_digests_of(definition, &pushed).is_empty();
                 definition.prefix == DEFAULT_PREFIX
                     && (should_query(spec.pull_policy) || init || has_pushed())
             }
@@ -113,10 +113,10 @@ impl Control {
             let before = stored.get(&key);
             let is_new =
                 before.is_none_or(|it| *it != definition && !is_scale_only(it, &definition));
-            if ask == ResolvePolicy::New && !is_new {
+            if ask == ResolvePolicy::IfChanged && !is_new {
                 continue;
             }
-            let pushed_digests = pushed_of(&definition, &pushed);
+            let pushed_digests = pushed_digests_of(&definition, &pushed);
             if !pushed_digests.is_empty() {
                 found.insert(key.clone(), pushed_digests.clone());
             }

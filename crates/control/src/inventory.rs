@@ -34,7 +34,7 @@ impl Control {
 
 /// Returns warnings for updates that engines cannot make in place: a volume stays as it was
 /// created, and a network is recreated later.
-pub(crate) fn kept(results: &[ApplyResult]) -> Vec<Warning> {
+pub(crate) fn in_place_warnings(results: &[ApplyResult]) -> Vec<Warning> {
     let changed = results.iter().filter(|result| {
         result.action == ApplyAction::Updated
             && result.changes.iter().any(|change| change.path.starts_with("spec"))
@@ -77,7 +77,7 @@ mod tests {
                 new: None,
             }],
         };
-        let count = |result| kept(&[result]).len();
+        let count = |result| in_place_warnings(&[result]).len();
         assert_eq!(count(result(Kind::Volume, ApplyAction::Updated, "spec.driver_opts.size")), 1);
         assert_eq!(count(result(Kind::Network, ApplyAction::Updated, "spec.internal")), 1);
         assert_eq!(count(result(Kind::Volume, ApplyAction::Updated, "meta.labels.a")), 0);

@@ -20,7 +20,7 @@ use smr_reconcile::{NodeFacts, Objects, Rendered, render};
 use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::FieldChange;
 
-use crate::{Control, DecryptedObject, Error, GENERATIONS, keyspace, mark::Versions};
+use crate::{Control, DecryptedObject, Error, KEPT_GENERATIONS, keyspace, mark::Versions};
 
 /// A change to an object that `containers` may look up.
 pub(crate) struct LookupChange {
@@ -38,14 +38,14 @@ pub(crate) struct LookupChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LookupImpact {
     /// Versions that its existing generations keep using.
-    pub(crate) until: Versions,
+    pub(crate) old_versions: Versions,
     /// Versions that its next generation must use, if that generation is written before them.
     pub(crate) pins: Versions,
     /// Whether the current definition uses a changed object, so that a new generation starts. If
     /// not, only replicas on previous generations use it.
-    pub(crate) renews: bool,
+    pub(crate) needs_generation: bool,
     /// Whether any replica still runs a previous generation.
-    pub(crate) is_behind: bool,
+    pub(crate) has_old_replicas: bool,
 }
 
 /// The fields of a record needed to resolve lookup versions.
@@ -72,7 +72,7 @@ pub(crate) fn is_looked_up(kind: Kind) -> bool {
 }
 
 /// Returns whether both renderings give the same containers, ignoring probes and credentials.
-fn makes_the_same(left: &Result<Rendered, Reason>, right: &Result<Rendered, Reason>) -> bool {
+fn same_containers(left: &Result<Rendered, Reason>, right: &Result<Rendered, Reason>) -> bool {
     match (left, right) {
         (Ok(left), Ok(right)) => left.main == right.main && left.init == right.init,
         _ => false,
@@ -83,7 +83,7 @@ impl LookupImpact {
     /// Returns the changed lookups in the form of field changes.
     pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, LookupChange>) -> Vec<FieldChange> {
         let relevant =
-            changed.iter().filter(|(key, _)| self.until.contains_key(&keyspace::object(key)));
+            changed.iter().filter(|(key, _)| self.old_versions.contains_key(&keyspace::object(key)));
         let change = |(key, it): (&ObjectKey, &LookupChange)| FieldChange {
             op: "replace".to_owned(),
             path: key.to_string(),
@@ -126,7 +126,7 @@ impl Control {
                 versions.extend(record.mark.until);
             }
         }
-        versions.extend(object.mark.pins.clone());
+        versions.extend(object.inputs.pins.clone());
         Ok(versions)
     }
 
@@ -199,21 +199,21 @@ impl Control {
                 let used: Versions =
                     used.map(|(key, it)| (keyspace::object(key), it.from)).collect();
                 // The change may be to a key that this replica does not use.
-                let is_same = !used.is_empty() && makes_the_same(&rendered, &render_with(&after).0);
+                let is_same = !used.is_empty() && same_containers(&rendered, &render_with(&after).0);
                 if is_same { Versions::new() } else { used }
             };
             for (index, node, generation) in replicas {
                 let found = changed_lookups(object, index, node);
-                impact.renews |= !found.is_empty();
-                impact.until.extend(found);
+                impact.needs_generation |= !found.is_empty();
+                impact.old_versions.extend(found);
                 if generation != object.generation {
-                    impact.is_behind = true;
+                    impact.has_old_replicas = true;
                     if let Some(previous) = self.object_at(&key, generation).await? {
-                        impact.until.extend(changed_lookups(&previous, index, node));
+                        impact.old_versions.extend(changed_lookups(&previous, index, node));
                     }
                 }
             }
-            if !impact.until.is_empty() {
+            if !impact.old_versions.is_empty() {
                 affected.insert(key, impact);
             }
         }
@@ -256,7 +256,7 @@ impl Control {
         let mut ops = BTreeMap::new();
         for (key, it) in &changed {
             let path = keyspace::object(key);
-            if !affected.values().any(|impact| impact.until.contains_key(&path)) {
+            if !affected.values().any(|impact| impact.old_versions.contains_key(&path)) {
                 ops.insert(
                     key.clone(),
                     Op::delete_range(KeyRange::prefix(keyspace::history_of(key))),
@@ -278,14 +278,14 @@ pub(crate) fn version_ops(
     affected: &BTreeMap<ObjectKey, LookupImpact>,
 ) -> Vec<Op> {
     let path = keyspace::object(key);
-    let mut users = affected.values().filter(|it| it.until.contains_key(&path)).peekable();
+    let mut users = affected.values().filter(|it| it.old_versions.contains_key(&path)).peekable();
     if users.peek().is_none() {
         return Vec::new();
     }
     let mut ops = vec![Op::put(keyspace::history(key, from), before.value.clone())];
     // Do not prune while replicas run previous generations, which may use any version.
-    if from > GENERATIONS && !users.any(|it| it.is_behind) {
-        let end = keyspace::history(key, from - GENERATIONS + 1);
+    if from > KEPT_GENERATIONS && !users.any(|it| it.has_old_replicas) {
+        let end = keyspace::history(key, from - KEPT_GENERATIONS + 1);
         ops.push(Op::delete_range(KeyRange::Range { start: keyspace::history_of(key), end }));
     }
     ops

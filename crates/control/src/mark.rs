@@ -73,14 +73,14 @@ impl GenerationInputs {
         let mut pins = if keeps_pins { self.pins.clone() } else { Versions::new() };
         let mut until = Versions::new();
         if let Some(impact) = impact {
-            until.clone_from(&impact.until);
+            until.clone_from(&impact.old_versions);
             pins.retain(|key, _| !until.contains_key(key));
             pins.extend(impact.pins.clone());
         }
         let images = self.images_of(after, resolved);
         let inputs_changed = pins != self.pins
             || images != self.images
-            || impact.is_some_and(|impact| impact.renews);
+            || impact.is_some_and(|impact| impact.needs_generation);
         let turn = if inputs_changed { generation } else { self.turn };
         Self { turn, restart: self.restart, images, until, pins }
     }
@@ -103,7 +103,7 @@ impl GenerationInputs {
         resolved: Option<&Digests>,
     ) -> Option<Self> {
         let mut inputs = self.clone();
-        for (key, version) in impact.iter().flat_map(|impact| &impact.until) {
+        for (key, version) in impact.iter().flat_map(|impact| &impact.old_versions) {
             inputs.until.entry(key.clone()).or_insert(*version);
         }
         inputs.images.extend(resolved.cloned().unwrap_or_default());
@@ -151,7 +151,7 @@ mod tests {
     }
 
     fn concern(until: &[(&str, u64)], renews: bool) -> LookupImpact {
-        LookupImpact { until: versions(until), renews, ..LookupImpact::default() }
+        LookupImpact { old_versions: versions(until), needs_generation: renews, ..LookupImpact::default() }
     }
 
     #[test]

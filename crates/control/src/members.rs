@@ -21,13 +21,13 @@ use smr_wire::{JoinRequest, JoinResponse, Secret};
 use crate::{
     Actor, ClusterError, Control, Error,
     certificates::CertificateRecord,
-    cluster::{ATTEMPTS, encode, fresh_id, parse, unchanged, untouched},
+    cluster::{MAX_ATTEMPTS, encode, fresh_id, parse, unchanged, prefix_unchanged},
     keyspace,
     tokens::TokenRecord,
 };
 
 /// Maximum number of DNS names, and of IP addresses, in a node's certificate request.
-const NAMES: usize = 64;
+const MAX_ALT_NAMES: usize = 64;
 
 /// The information a node registers at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -205,7 +205,7 @@ impl Control {
             let actor = Actor::node(&facts.name);
             let event =
                 self.cluster_event("cluster_created", "node", &facts.name, "created", &actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(Registration::Registered(member));
             }
         }
@@ -227,7 +227,7 @@ impl Control {
         facts: &MemberFacts,
     ) -> Result<Registration, Error> {
         let key = keyspace::member(id);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             if let Some(rejection) = self.registration_error(id, facts)? {
                 return Ok(Registration::Refused(rejection));
@@ -255,7 +255,7 @@ impl Control {
                 .then(Op::put(keyspace::instance(id), facts.instance.as_str()));
             let actor = Actor::node(&new.name);
             let event = self.cluster_event("node_started", "node", &new.name, "started", &actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(Registration::Registered(new));
             }
         }
@@ -265,7 +265,7 @@ impl Control {
     /// Returns why this node may no longer act as a member, according to the local copy: it was
     /// removed, or another process has since opened the data directory or a copy of it. Call again
     /// whenever the member's record or its [`keyspace::removed`] key changes.
-    pub fn still_registered(
+    pub fn check_registration(
         &self,
         facts: &MemberFacts,
     ) -> Result<Option<RegistrationRefused>, Error> {
@@ -301,7 +301,7 @@ impl Control {
     /// # Errors
     /// [`ClusterError::MayNotJoin`] for other roles, [`ClusterError::TokenRefused`],
     /// [`ClusterError::NodeNameTaken`], [`ClusterError::AlreadyMember`],
-    /// [`ClusterError::NodeHidden`], [`ClusterError::NoAuthorities`], [`ClusterError::Pki`].
+    /// [`ClusterError::NodeOnLoopback`], [`ClusterError::NoAuthorities`], [`ClusterError::Pki`].
     pub async fn join(
         &self,
         request: &JoinRequest,
@@ -315,7 +315,7 @@ impl Control {
         }
         check_request(request)?;
         let key_id = request_key_id(&request.request)?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let token = self.token_of(caller, now)?;
             let PendingMember { member, compares } =
@@ -341,7 +341,7 @@ impl Control {
                 .then(record.put());
             let actor = Actor { name: caller.name.clone(), role: caller.role };
             let event = self.cluster_event("node_joined", "node", &member.name, "admitted", &actor);
-            if self.change(txn, event).await?.is_none() {
+            if self.commit_with_event(txn, event).await?.is_none() {
                 continue;
             }
             return Ok(JoinResponse {
@@ -379,7 +379,7 @@ impl Control {
     ) -> Result<PendingMember, Error> {
         let found = self.scan(RangeQuery::prefix(keyspace::MEMBERS))?;
         let members: Vec<Member> = found.kvs.iter().map(parse).collect::<Result<_, _>>()?;
-        let compares = vec![untouched(keyspace::MEMBERS, found.revision)];
+        let compares = vec![prefix_unchanged(keyspace::MEMBERS, found.revision)];
         if let Some(old) = members.iter().find(|member| member.key_id == key_id) {
             if old.epoch > 0 {
                 let (id, name) = (old.id, old.name.clone());
@@ -454,23 +454,23 @@ fn check_request(request: &JoinRequest) -> Result<(), Error> {
         Err(Error::Parameter { name, value: value.to_owned(), allowed: allowed.to_owned() })
     };
     if let Some(name) = &request.name
-        && !is_name(name)
+        && !is_node_name(name)
     {
         return invalid(
             "name",
-            &shortened(name),
+            &truncated(name),
             "1 to 63 lower-case letters, digits and `-`; all-digit names are reserved for node IDs",
         );
     }
     if !is_address(&request.peer) {
         let allowed = "the `host:port` at which other nodes can reach this node";
-        return invalid("peer", &shortened(&request.peer), allowed);
+        return invalid("peer", &truncated(&request.peer), allowed);
     }
-    if !request.api.is_empty() && !is_api(&request.api) {
-        return invalid("api", &shortened(&request.api), "`https://host:port`");
+    if !request.api.is_empty() && !is_api_url(&request.api) {
+        return invalid("api", &truncated(&request.api), "`https://host:port`");
     }
     for (name, count) in [("domains", request.domains.len()), ("ips", request.ips.len())] {
-        if count > NAMES {
+        if count > MAX_ALT_NAMES {
             return invalid(name, &format!("{count} entries"), "at most 64");
         }
     }
@@ -478,7 +478,7 @@ fn check_request(request: &JoinRequest) -> Result<(), Error> {
 }
 
 /// Truncates user input for an error message.
-fn shortened(text: &str) -> String {
+fn truncated(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
@@ -495,7 +495,7 @@ fn is_address(text: &str) -> bool {
 }
 
 /// Returns whether the text is `https://host:port`.
-pub(crate) fn is_api(text: &str) -> bool {
+pub(crate) fn is_api_url(text: &str) -> bool {
     text.strip_prefix("https://")
         .is_some_and(|rest| is_address(rest.strip_suffix('/').unwrap_or(rest)))
 }
@@ -521,13 +521,13 @@ fn check_reachable(peer: &str, members: &[Member]) -> Result<(), Error> {
             ),
         }),
         Some(Member { name, peer, .. }) => {
-            Err(ClusterError::NodeHidden { name: name.clone(), peer: peer.clone() }.into())
+            Err(ClusterError::NodeOnLoopback { name: name.clone(), peer: peer.clone() }.into())
         }
     }
 }
 
 /// Returns whether the text is a DNS label that cannot be confused with a node id.
-fn is_name(text: &str) -> bool {
+fn is_node_name(text: &str) -> bool {
     (1..=63).contains(&text.len())
         && !text.chars().all(|c| c.is_ascii_digit())
         && !text.starts_with('-')

@@ -18,7 +18,7 @@ use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
 
 use crate::{
     Actor, Control, Error,
-    cluster::{ATTEMPTS, unchanged},
+    cluster::{MAX_ATTEMPTS, unchanged},
     keyspace,
 };
 
@@ -54,7 +54,7 @@ pub enum LeaseError {
     NoSubnet(#[from] NoSubnet),
     /// The node must lease a subnet of the cluster network first.
     #[error("this node has no overlay subnet yet")]
-    NoPlace,
+    NoClusterSubnet,
     /// The network is gone.
     #[error("network `{name}` with driver `overlay` no longer exists")]
     NoNetwork {
@@ -125,7 +125,7 @@ impl Control {
         previous: Option<SubnetKey>,
         lease: &Lease,
     ) -> Result<SubnetKey, LeaseError> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let state = self.network()?;
             let own = state.leases.iter().filter(|(_, it)| it.node() == Some(self.node_id()));

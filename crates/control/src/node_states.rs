@@ -11,7 +11,7 @@ use smr_state::RangeQuery;
 use crate::{Control, Error, keyspace};
 
 /// Reason code of a replica whose node is down.
-const UNAVAILABLE: &str = "NodeUnavailable";
+const NODE_UNAVAILABLE: &str = "NodeUnavailable";
 
 /// Names and health of all known nodes.
 #[derive(Debug, Clone, Default)]
@@ -72,7 +72,7 @@ impl NodeStates {
 
     /// Marks a replica as not ready if its node is down, whatever that node last reported. Finished
     /// and stopped replicas are left unchanged.
-    pub(crate) fn correct(&self, mut status: ReplicaStatus, why: Option<&Reason>) -> ReplicaStatus {
+    pub(crate) fn mark_if_down(&self, mut status: ReplicaStatus, why: Option<&Reason>) -> ReplicaStatus {
         let inactive = status.state.is_inactive();
         let Some(cause) = self.down.get(&status.node_id).filter(|_| !inactive) else {
             return status;
@@ -80,14 +80,14 @@ impl NodeStates {
         status.ready = false;
         status.node_down = true;
         // Prefer the leader's explanation of why the replica stays on that node.
-        status.reason = match why.filter(|why| why.code == UNAVAILABLE) {
+        status.reason = match why.filter(|why| why.code == NODE_UNAVAILABLE) {
             Some(why) => Some(why.clone()),
             None => {
                 let mut message = format!("node `{}` is down", self.name(status.node_id));
                 if !cause.is_empty() {
                     message = format!("{message}: {cause}");
                 }
-                Some(Reason::new(UNAVAILABLE, message))
+                Some(Reason::new(NODE_UNAVAILABLE, message))
             }
         };
         status
@@ -112,17 +112,17 @@ mod tests {
         let down = BTreeMap::from([(2, "no response for 5 s".to_owned())]);
         let nodes = NodeStates { names, down, ..NodeStates::default() };
         let there = on(1, ReplicaState::Running);
-        assert_eq!(nodes.correct(there.clone(), None), there);
-        let lost = nodes.correct(on(2, ReplicaState::Running), None);
+        assert_eq!(nodes.mark_if_down(there.clone(), None), there);
+        let lost = nodes.mark_if_down(on(2, ReplicaState::Running), None);
         let reason = lost.reason.unwrap();
         assert_eq!((lost.state, lost.ready, lost.node_down), (ReplicaState::Running, false, true));
         assert_eq!(reason.code, "NodeUnavailable");
         assert_eq!(reason.message, "node `berta` is down: no response for 5 s");
         let kept =
-            Reason::new(UNAVAILABLE, "node `berta` is down and holds the replica's volume data");
-        let lost = nodes.correct(on(2, ReplicaState::Running), Some(&kept));
+            Reason::new(NODE_UNAVAILABLE, "node `berta` is down and holds the replica's volume data");
+        let lost = nodes.mark_if_down(on(2, ReplicaState::Running), Some(&kept));
         assert_eq!(lost.reason, Some(kept));
         let ended = on(2, ReplicaState::Completed);
-        assert_eq!(nodes.correct(ended.clone(), None), ended);
+        assert_eq!(nodes.mark_if_down(ended.clone(), None), ended);
     }
 }

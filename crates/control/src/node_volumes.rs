@@ -8,7 +8,7 @@ use smr_wire::{VolumeView, Warning};
 
 use crate::{
     Control, Error,
-    cluster::{ATTEMPTS, encode, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
     keyspace,
 };
 
@@ -21,7 +21,7 @@ impl Control {
         is_awaited: bool,
     ) -> Result<(), Error> {
         let key = keyspace::volumes(self.node_id());
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 self.linearizable().await?;
             }
@@ -49,7 +49,7 @@ impl Control {
     }
 
     /// Adds to `txn` the operations that set or clear the forgotten mark of `volumes`.
-    pub(crate) fn mark_volumes(
+    pub(crate) fn set_forgotten(
         &self,
         mut txn: Txn,
         volumes: &[LocatedVolume],
@@ -86,7 +86,7 @@ impl Control {
 
     /// Warns about other nodes that have a volume with a forgotten volume's name. One may be the
     /// same machine under a new id.
-    pub(crate) fn warn_of_others(&self, forgotten: &[VolumeView]) -> Result<Vec<Warning>, Error> {
+    pub(crate) fn same_name_warnings(&self, forgotten: &[VolumeView]) -> Result<Vec<Warning>, Error> {
         let (lists, names) = (self.node_volumes()?, self.node_names()?);
         let mut warnings = Vec::new();
         for volume in forgotten {

@@ -13,13 +13,13 @@ use smr_wire::{CertificateInfo, NodeList, NodePatch, NodeView};
 use crate::{
     Actor, ClusterError, Control, Error, RemovedMember,
     certificates::CertificateRecord,
-    cluster::{ATTEMPTS, Consensus, encode, parse, unchanged, untouched},
+    cluster::{MAX_ATTEMPTS, Consensus, encode, parse, unchanged, prefix_unchanged},
     keyspace,
     record::StoredRecord,
 };
 
 /// Maximum number of labels that administrators can set on a node.
-const LABELS: usize = 64;
+const MAX_LABELS: usize = 64;
 
 /// The result of removing a node.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,7 +34,7 @@ pub struct RemovedNode {
 
 /// Replica counts and resource reservations on a node.
 #[derive(Debug, Clone, Copy, Default)]
-struct Requested {
+struct NodeLoad {
     replicas: u64,
     staying: u64,
     cpu_millis: u64,
@@ -45,7 +45,7 @@ impl Control {
     /// Lists the known nodes in id order.
     pub async fn nodes(&self) -> Result<NodeList, Error> {
         self.barrier().await?;
-        Ok(NodeList { items: self.views()? })
+        Ok(NodeList { items: self.node_views()? })
     }
 
     /// Returns a node by id or name.
@@ -54,7 +54,7 @@ impl Control {
     /// [`ClusterError::NoNode`].
     pub async fn node(&self, id_or_name: &str) -> Result<NodeView, Error> {
         self.barrier().await?;
-        self.view(id_or_name)
+        self.node_view(id_or_name)
     }
 
     /// Updates a node's settings and role.
@@ -69,10 +69,10 @@ impl Control {
         actor: &Actor,
     ) -> Result<NodeView, Error> {
         check_labels(patch)?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let revision = self.revision();
-            let view = self.view(id_or_name)?;
+            let view = self.node_view(id_or_name)?;
             let (id, name) = (view.status.id, view.status.name);
             let path = keyspace::node_settings(id);
             let found = self.record::<NodeSettings>(&path)?;
@@ -91,16 +91,16 @@ impl Control {
                 }
                 txn = txn
                     // The other voter must still be there.
-                    .when(untouched(keyspace::MEMBERS, revision))
+                    .when(prefix_unchanged(keyspace::MEMBERS, revision))
                     .when(unchanged(member_path.as_str(), seen))
                     .then(Op::put(member_path, encode(&Member { role, ..member })));
             }
             if txn.then.is_empty() {
-                return self.view(id_or_name);
+                return self.node_view(id_or_name);
             }
             let event = self.cluster_event("node_changed", "node", &name, "changed", actor);
-            if self.change(txn, event).await?.is_some() {
-                return self.view(id_or_name);
+            if self.commit_with_event(txn, event).await?.is_some() {
+                return self.node_view(id_or_name);
             }
         }
         Err(Error::Contended { key: format!("node {id_or_name}") })
@@ -122,7 +122,7 @@ impl Control {
         now: Timestamp,
         keep_serial: Option<&str>,
     ) -> Result<RemovedNode, Error> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let seen = self.revision();
             let member = self.find_member(id_or_name)?;
@@ -135,17 +135,17 @@ impl Control {
             if is_ready && !force {
                 return Err(ClusterError::NodeReady { name: member.name }.into());
             }
-            let (removed, mut ops) = self.removal(&member, actor, now)?;
-            let (revoked, kept) = self.administrators_of(member.id, keep_serial, now)?;
+            let (removed, mut ops) = self.plan_removal(&member, actor, now)?;
+            let (revoked, kept) = self.local_admin_certificates(member.id, keep_serial, now)?;
             let reason = format!("node `{}` was removed", member.name);
             ops.extend(revoked.iter().map(|record| record.revoke(&actor.name, &reason, now)));
             let mut txn = Txn::new()
-                .when(untouched(keyspace::MEMBERS, seen))
+                .when(prefix_unchanged(keyspace::MEMBERS, seen))
                 .when(smr_state::Compare::exists(keyspace::member(member.id)))
-                .when(untouched(keyspace::CERTIFICATES, seen));
+                .when(prefix_unchanged(keyspace::CERTIFICATES, seen));
             txn.then = ops;
             let event = self.cluster_event("node_removed", "node", &member.name, "removed", actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 let info = |record: CertificateRecord| record.info(None, now);
                 return Ok(RemovedNode {
                     member: removed,
@@ -168,7 +168,7 @@ impl Control {
     }
 
     /// Returns the tombstone and the operations that remove a member.
-    pub(crate) fn removal(
+    pub(crate) fn plan_removal(
         &self,
         member: &Member,
         actor: &Actor,
@@ -206,7 +206,7 @@ impl Control {
     }
 
     /// Returns a node's valid local admin certificates, with the spared one separate.
-    fn administrators_of(
+    fn local_admin_certificates(
         &self,
         id: u64,
         keep_serial: Option<&str>,
@@ -252,8 +252,8 @@ impl Control {
         }
     }
 
-    fn view(&self, id_or_name: &str) -> Result<NodeView, Error> {
-        let mut views = self.views()?;
+    fn node_view(&self, id_or_name: &str) -> Result<NodeView, Error> {
+        let mut views = self.node_views()?;
         let by_name = views.iter().position(|view| view.status.name == id_or_name);
         let by_id = || views.iter().position(|view| view.status.id.to_string() == id_or_name);
         let Some(index) = by_name.or_else(by_id) else {
@@ -263,17 +263,17 @@ impl Control {
         Ok(views.swap_remove(index))
     }
 
-    pub(crate) fn views(&self) -> Result<Vec<NodeView>, Error> {
+    pub(crate) fn node_views(&self) -> Result<Vec<NodeView>, Error> {
         let mut members: BTreeMap<u64, Member> = self.records_by_id(keyspace::MEMBERS)?;
         let mut health: BTreeMap<u64, NodeHealth> = self.records_by_id(keyspace::HEALTH)?;
         let mut settings: BTreeMap<u64, NodeSettings> =
             self.records_by_id(keyspace::NODE_SETTINGS)?;
-        let requested = self.requested()?;
+        let requested = self.node_loads()?;
         let mut inventories = self.records_by_id(keyspace::INVENTORIES)?;
         let consensus = self.consensus();
         let mut statuses: BTreeMap<u64, NodeStatus> = self.records_by_id(keyspace::NODES)?;
         for (id, member) in &members {
-            statuses.entry(*id).or_insert_with(|| silent(member));
+            statuses.entry(*id).or_insert_with(|| placeholder_status(member));
         }
         let view = |(id, mut status): (u64, NodeStatus)| {
             let member = members.remove(&id);
@@ -287,8 +287,8 @@ impl Control {
             view.health = health.remove(&id);
             view.availability = settings.availability;
             view.effective_labels.extend(settings.labels);
-            view.requested(requested.get(&id).copied().unwrap_or_default());
-            view.placed_in(&consensus);
+            view.set_load(requested.get(&id).copied().unwrap_or_default());
+            view.set_raft_state(&consensus);
             view.inventory = inventories.remove(&id);
             view
         };
@@ -296,9 +296,9 @@ impl Control {
     }
 
     /// Returns the replica counts and resource reservations of each node.
-    fn requested(&self) -> Result<BTreeMap<u64, Requested>, Error> {
+    fn node_loads(&self) -> Result<BTreeMap<u64, NodeLoad>, Error> {
         let mut objects: BTreeMap<ObjectKey, (u64, u64)> = BTreeMap::new();
-        let mut nodes: BTreeMap<u64, Requested> = BTreeMap::new();
+        let mut nodes: BTreeMap<u64, NodeLoad> = BTreeMap::new();
         let mut placed: BTreeSet<(ReplicaKey, u64)> = BTreeSet::new();
         let mut staying: BTreeSet<(ReplicaKey, u64)> = BTreeSet::new();
         let settings: BTreeMap<u64, NodeSettings> = self.records_by_id(keyspace::NODE_SETTINGS)?;
@@ -313,7 +313,7 @@ impl Control {
             let (cpu, memory) = match objects.get(&key) {
                 Some(known) => *known,
                 None => {
-                    let reserved = self.asked_for(&key)?;
+                    let reserved = self.reserved_per_replica(&key)?;
                     objects.insert(key, reserved);
                     reserved
                 }
@@ -332,7 +332,7 @@ impl Control {
         };
         for (replica, node) in placed {
             // Finished replicas do not block a drain.
-            if is_drained(&node) && self.has_ended_on(&replica, node)? {
+            if is_drained(&node) && self.has_finished_on(&replica, node)? {
                 continue;
             }
             let stays = staying.contains(&(replica, node));
@@ -343,7 +343,7 @@ impl Control {
     }
 
     /// Returns the CPU (millicores) and memory (bytes) reserved per replica of an object.
-    fn asked_for(&self, key: &ObjectKey) -> Result<(u64, u64), Error> {
+    fn reserved_per_replica(&self, key: &ObjectKey) -> Result<(u64, u64), Error> {
         let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { return Ok((0, 0)) };
         let spec = StoredRecord::decode(&kv)
             .ok()
@@ -360,20 +360,20 @@ impl Control {
 }
 
 /// Helpers for filling in a [`NodeView`].
-trait Extend {
-    fn requested(&mut self, requested: Requested);
-    fn placed_in(&mut self, consensus: &Consensus);
+trait NodeViewExt {
+    fn set_load(&mut self, requested: NodeLoad);
+    fn set_raft_state(&mut self, consensus: &Consensus);
 }
 
-impl Extend for NodeView {
-    fn requested(&mut self, requested: Requested) {
+impl NodeViewExt for NodeView {
+    fn set_load(&mut self, requested: NodeLoad) {
         self.replicas = requested.replicas;
         self.staying = requested.staying;
         self.requested_cpu_millis = requested.cpu_millis;
         self.requested_memory = requested.memory;
     }
 
-    fn placed_in(&mut self, consensus: &Consensus) {
+    fn set_raft_state(&mut self, consensus: &Consensus) {
         let id = self.status.id;
         self.raft = consensus.role(id);
         self.leader = consensus.leader == Some(id);
@@ -382,7 +382,7 @@ impl Extend for NodeView {
 }
 
 /// Returns a placeholder status for a member that has not reported one yet.
-fn silent(member: &Member) -> NodeStatus {
+fn placeholder_status(member: &Member) -> NodeStatus {
     NodeStatus {
         id: member.id,
         name: member.name.clone(),
@@ -425,12 +425,12 @@ fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error>
         new.labels.remove(label);
     }
     new.labels.extend(patch.labels.clone());
-    if new.labels.len() > LABELS {
+    if new.labels.len() > MAX_LABELS {
         let value = format!("{} labels", new.labels.len());
         return Err(Error::Parameter {
             name: "labels",
             value,
-            allowed: format!("at most {LABELS}"),
+            allowed: format!("at most {MAX_LABELS}"),
         });
     }
     Ok(new)

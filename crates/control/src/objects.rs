@@ -47,7 +47,7 @@ impl Control {
                 continue;
             }
             if query.names {
-                record.forget_definition();
+                record.drop_definition();
             }
             items.push(record.into_object(key, kv, &self.inner.data_key, disclosure)?);
         }

@@ -82,12 +82,12 @@ impl Origin {
         let (Self::StaysOn(node), Spec::Containers(spec, _)) = (self, &definition.spec) else {
             return Ok(());
         };
-        let Some((index, path)) = first_directory(spec).filter(|_| options.mounts_here) else {
+        let Some((index, path)) = first_bind_mount(spec).filter(|_| options.mounts_here) else {
             return Ok(());
         };
         let message = format!(
             "`{path}` is a directory on this machine, but the object runs on {}",
-            name(nodes, node)
+            describe_node(nodes, node)
         );
         let hint = "apply the project on that machine, or use `--here` to move the object to this one without the \
             contents of its directories";
@@ -96,7 +96,7 @@ impl Origin {
 }
 
 /// Returns the first bind mount that pins replicas to their host.
-fn first_directory(spec: &ContainersSpec) -> Option<(usize, &str)> {
+fn first_bind_mount(spec: &ContainersSpec) -> Option<(usize, &str)> {
     let is_pinning =
         |volume: &smr_model::spec::Volume| volume.kind == VolumeType::Bind && !volume.movable;
     let mut volumes = spec.volumes.iter().enumerate();
@@ -104,13 +104,13 @@ fn first_directory(spec: &ContainersSpec) -> Option<(usize, &str)> {
 }
 
 /// Returns the warning that an updated object stays on its node.
-pub(crate) fn stays(key: &ObjectKey, node: u64, nodes: &BTreeMap<u64, String>) -> Warning {
+pub(crate) fn stays_warning(key: &ObjectKey, node: u64, nodes: &BTreeMap<u64, String>) -> Warning {
     let message =
-        format!("`{key}` stays on {}, where it was applied; `--here` moves it", name(nodes, node));
+        format!("`{key}` stays on {}, where it was applied; `--here` moves it", describe_node(nodes, node));
     Warning { message }
 }
 
-fn name(nodes: &BTreeMap<u64, String>, node: u64) -> String {
+fn describe_node(nodes: &BTreeMap<u64, String>, node: u64) -> String {
     nodes.get(&node).map_or_else(|| format!("node {node}"), |name| format!("node `{name}`"))
 }
 

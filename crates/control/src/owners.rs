@@ -21,7 +21,7 @@ pub(crate) fn check_owner(
 }
 
 /// Returns the warning for a user who deletes an owned object.
-pub(crate) fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
+pub(crate) fn recreation_warning(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(
         "`{key}` is managed by `{owner}` and will be recreated by the next sync; remove its definition from the \
@@ -31,7 +31,7 @@ pub(crate) fn made_again(key: &ObjectKey, owner: &Owner) -> Warning {
 }
 
 /// Returns the warning for a user who changes an owned object.
-pub(crate) fn belongs(key: &ObjectKey, owner: &Owner) -> Warning {
+pub(crate) fn revert_warning(key: &ObjectKey, owner: &Owner) -> Warning {
     let owner = format!("{}/{}/{}", owner.kind, owner.group, owner.name);
     let message = format!(
         "`{key}` is managed by `{owner}`, so the next sync will revert this change; change it in the repository, for \

@@ -49,7 +49,7 @@ impl Control {
         for bin in batch.into_txn_groups() {
             if bin.len() > 1 {
                 let together = bin.iter().cloned().reduce(ObjectTxn::merge).unwrap_or_default();
-                if let Some(revision) = self.write_pack(term, together).await? {
+                if let Some(revision) = self.write_object_txn(term, together).await? {
                     written.revision = revision;
                     continue;
                 }
@@ -57,7 +57,7 @@ impl Control {
             // Write each object separately, so that one conflict does not block the others.
             for pack in bin {
                 let object = pack.object.clone();
-                match self.write_pack(term, pack).await? {
+                match self.write_object_txn(term, pack).await? {
                     Some(revision) => written.revision = revision,
                     None => written.conflicts.push(object),
                 }
@@ -69,7 +69,7 @@ impl Control {
     }
 
     /// Commits one transaction. Returns `None` if a compare fails.
-    async fn write_pack(&self, term: u64, pack: ObjectTxn) -> Result<Option<Revision>, Error> {
+    async fn write_object_txn(&self, term: u64, pack: ObjectTxn) -> Result<Option<Revision>, Error> {
         let mut txn = pack.txn;
         if !pack.events.is_empty() {
             txn.then.push(self.event_op(&pack.events).await?);

@@ -11,21 +11,21 @@ use smr_state::{Op, Txn};
 
 use crate::{
     Control, Error,
-    cluster::{ATTEMPTS, encode, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
     keyspace,
 };
 
 impl Control {
     /// Records a project's objects, which must all be in one group. Returns the orphans: previous
     /// objects that still exist, except volumes. They stay on the list until they are deleted.
-    pub(crate) async fn note_project(
+    pub(crate) async fn record_project(
         &self,
         applied: &[&ObjectKey],
         dry_run: bool,
     ) -> Result<Vec<ObjectKey>, Error> {
         let Some(group) = applied.first().map(|key| &key.group) else { return Ok(Vec::new()) };
         let path = keyspace::project(group);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             let (known, seen) = self.record::<BTreeSet<ObjectKey>>(&path)?.unwrap_or_default();
             let mut orphans = BTreeSet::new();
             for key in known.iter().filter(|key| !applied.contains(key)) {

@@ -19,13 +19,13 @@ use crate::{
     lookups::{LookupChange, LookupImpact, is_looked_up, version_ops},
     network::ConflictCheck,
     origin::{self, ApplyOptions, Origin},
-    owners::{belongs, check_owner, made_again},
+    owners::{revert_warning, check_owner, recreation_warning},
     record::{to_value, unmask},
-    steps::{BYTES, Step, joined, op_bytes},
+    steps::{MAX_STEP_BYTES, Step, merge_linked, op_bytes},
 };
 
 /// Maximum attempts for a request that conflicts with concurrent writes.
-pub(crate) const ATTEMPTS: usize = 16;
+pub(crate) const MAX_ATTEMPTS: usize = 16;
 
 /// How a request chooses the home node, where replicas without placement rules run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,8 +61,8 @@ struct Request<'a> {
     /// Looked-up objects that this request changes.
     changed: BTreeMap<ObjectKey, LookupChange>,
     /// Objects that look them up.
-    concerned: BTreeMap<ObjectKey, LookupImpact>,
-    survey: ConflictCheck,
+    affected: BTreeMap<ObjectKey, LookupImpact>,
+    conflicts: ConflictCheck,
     /// Member names, loaded on first use.
     nodes: OnceLock<BTreeMap<u64, String>>,
 }
@@ -130,7 +130,7 @@ impl Control {
         let mut contended = None;
         let mut owned = BTreeMap::new();
         let mut home_warnings = BTreeMap::new();
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             if dry_run {
                 self.barrier().await?
             } else {
@@ -138,7 +138,7 @@ impl Control {
             }
             self.check_new_fields(&definitions)?;
             let names = self.engine_names(&definitions)?;
-            let conflicts = self.survey(&definitions)?;
+            let conflicts = self.conflict_check(&definitions)?;
             let mut comparisons = Vec::new();
             for (index, definition) in definitions.iter().enumerate() {
                 if results[index].is_none() {
@@ -149,24 +149,24 @@ impl Control {
                     comparisons.push((index, it));
                 }
             }
-            let changed = changed(&comparisons);
+            let changed = changed_lookups(&comparisons);
             let affected = self.affected_by(&changed).await?;
             let nodes = OnceLock::new();
             let count = definitions.len();
             let digests = &digests;
             let mut request =
-                Request { asked: count, home, actor, names, digests, changed, concerned: affected, survey: conflicts, nodes };
+                Request { asked: count, home, actor, names, digests, changed, affected, conflicts, nodes };
             for (_, it) in &comparisons {
                 if let Some(Origin::StaysOn(node)) = self.origin(it, &request)? {
                     let key = it.wanted.key();
                     home_warnings.insert(
                         key.clone(),
-                        origin::stays(&key, node, self.names_of_nodes(&request)?),
+                        origin::stays_warning(&key, node, self.names_of_nodes(&request)?),
                     );
                 }
             }
             let (mut planned, steps) = self.plan_all(&comparisons, definitions.len(), &request)?;
-            let mut steps = match joined(steps) {
+            let mut steps = match merge_linked(steps) {
                 Some(steps) => steps,
                 None => {
                     request.pin_new_versions();
@@ -201,7 +201,7 @@ impl Control {
                 let revision = written.unwrap_or_else(|| self.revision());
                 let changed = results.iter().filter(|it| it.action != ApplyAction::Unchanged);
                 let warnings = changed.flat_map(|it| {
-                    let owner = owned.get(&it.key).map(|owner| belongs(&it.key, owner));
+                    let owner = owned.get(&it.key).map(|owner| revert_warning(&it.key, owner));
                     owner.into_iter().chain(home_warnings.remove(&it.key))
                 });
                 let mut warnings: Vec<Warning> = warnings.collect();
@@ -231,7 +231,7 @@ impl Control {
             Deleted { revision: 0, deleted: Vec::new(), missing: Vec::new(), warnings: Vec::new() };
         let mut owned = BTreeMap::new();
         let mut contended = None;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let mut steps = Vec::new();
             for key in &keys {
@@ -239,7 +239,7 @@ impl Control {
                 let Some(kv) = self.inner.store.get(&path)? else { continue };
                 // An unreadable object can still be deleted.
                 if let Ok(stored) = self.decode(&kv) {
-                    let live_owner = self.present_owner(&stored)?;
+                    let live_owner = self.existing_owner(&stored)?;
                     check_owner(key, live_owner.as_ref(), owner)?;
                     owned.extend(live_owner.map(|owner| (key.clone(), owner)));
                 }
@@ -264,7 +264,7 @@ impl Control {
                 let survives =
                     |it: &Owner| !keys.contains(&ObjectKey::new(it.kind, &it.group, &it.name));
                 let recreated = owned.iter().filter(|(_, it)| owner.is_none() && survives(it));
-                result.warnings = recreated.map(|(key, it)| made_again(key, it)).collect();
+                result.warnings = recreated.map(|(key, it)| recreation_warning(key, it)).collect();
                 let deleted: BTreeSet<&ObjectKey> = result.deleted.iter().collect();
                 let missing = |key: &ObjectKey| !deleted.contains(key);
                 result.missing = keys.into_iter().filter(missing).collect();
@@ -304,7 +304,7 @@ impl Control {
     }
 
     /// Returns the owner of an object, unless that owner no longer exists.
-    fn present_owner(&self, stored: &DecryptedObject) -> Result<Option<Owner>, Error> {
+    fn existing_owner(&self, stored: &DecryptedObject) -> Result<Option<Owner>, Error> {
         let Some(owner) = &stored.definition.meta.owner else { return Ok(None) };
         let key = ObjectKey::new(owner.kind, &owner.group, &owner.name);
         let found = self.inner.store.get(&keyspace::object(&key))?;
@@ -323,7 +323,7 @@ impl Control {
         let kv = self.inner.store.get(&path)?;
         let stored = kv.as_ref().map(|kv| self.decode(kv)).transpose()?;
         let live_owner =
-            stored.as_ref().map(|stored| self.present_owner(stored)).transpose()?.flatten();
+            stored.as_ref().map(|stored| self.existing_owner(stored)).transpose()?.flatten();
         check_owner(&key, live_owner.as_ref(), owner)?;
         let mut wanted = definition.clone();
         if owner.is_none() {
@@ -365,7 +365,7 @@ impl Control {
             steps.extend(step);
         }
         let requested: BTreeSet<ObjectKey> = comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
-        let others = request.concerned.keys().filter(|key| !requested.contains(key));
+        let others = request.affected.keys().filter(|key| !requested.contains(key));
         for (index, key) in others.enumerate() {
             let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { continue };
             let stored = self.decode(&kv)?;
@@ -412,7 +412,7 @@ impl Control {
     ) -> Result<(ApplyResult, Option<Step>), Error> {
         let Comparison { kv, stored, former: deleted, wanted } = it;
         let key = wanted.key();
-        let impact = request.concerned.get(&key);
+        let impact = request.affected.get(&key);
         let resolved = request.digests.get(&key);
         let mut result = ApplyResult {
             key: key.clone(),
@@ -430,31 +430,31 @@ impl Control {
                 });
             }
             self.check_overlay_network(wanted)?;
-            request.survey.check(wanted, None)?;
+            request.conflicts.check(wanted, None)?;
             let mut object = self.new_object(wanted, result.generation, request.actor);
-            object.mark.images = resolved.cloned().unwrap_or_default();
+            object.inputs.images = resolved.cloned().unwrap_or_default();
             let event = self.event("applied", key, "applied", request.actor);
-            let step = self.step(index, &object, None, Some(event), request)?;
+            let step = self.build_step(index, &object, None, Some(event), request)?;
             return Ok((result, Some(step)));
         };
         let is_equal = stored.definition == *wanted;
         result.generation = stored.generation;
-        let new_images = resolved.map(|resolved| images::changes(&stored.mark.images, resolved));
+        let new_images = resolved.map(|resolved| images::changes(&stored.inputs.images, resolved));
         let new_images = new_images.unwrap_or_default();
         let is_requested = index < request.asked;
         let origin = if is_requested { self.origin(it, request)? } else { None };
-        let renews = impact.is_some_and(|impact| impact.renews)
+        let renews = impact.is_some_and(|impact| impact.needs_generation)
             || origin == Some(Origin::MovesHere)
             || (!new_images.is_empty() && !self.runs_already(stored, &new_images)?);
         if is_equal && !renews {
             result.action = ApplyAction::Unchanged;
-            let Some(inputs) = stored.mark.updated_in_place(impact, resolved) else {
+            let Some(inputs) = stored.inputs.updated_in_place(impact, resolved) else {
                 return Ok((result, None));
             };
             // Update only the mark, without a new generation: either only replicas on previous
             // generations use the changed lookup, or all replicas already run the resolved image.
-            let object = DecryptedObject { mark: inputs, ..stored.clone() };
-            let step = self.step(index, &object, kv.as_ref(), None, request)?;
+            let object = DecryptedObject { inputs, ..stored.clone() };
+            let step = self.build_step(index, &object, kv.as_ref(), None, request)?;
             return Ok((result, Some(step)));
         }
         result.action = ApplyAction::Updated;
@@ -485,7 +485,7 @@ impl Control {
         }
         if !is_equal {
             self.check_overlay_network(wanted)?;
-            request.survey.check(wanted, Some(&stored.definition))?;
+            request.conflicts.check(wanted, Some(&stored.definition))?;
         }
         let object = DecryptedObject {
             definition: wanted.clone(),
@@ -496,12 +496,12 @@ impl Control {
                 Some(Origin::Here) if !is_equal => self.node_id(),
                 _ => stored.home,
             },
-            by: request.actor.name.clone(),
-            mark: stored.mark.next(result.generation, (&stored.definition, wanted), impact, resolved),
+            updated_by: request.actor.name.clone(),
+            inputs: stored.inputs.next(result.generation, (&stored.definition, wanted), impact, resolved),
             ..stored.clone()
         };
         let event = self.event("changed", key, &verb, request.actor);
-        let step = self.step(index, &object, kv.as_ref(), Some(event), request)?;
+        let step = self.build_step(index, &object, kv.as_ref(), Some(event), request)?;
         Ok((result, Some(step)))
     }
 
@@ -539,15 +539,15 @@ impl Control {
             created: now,
             updated: now,
             home: self.node_id(),
-            by: actor.name.clone(),
-            mark: crate::GenerationInputs::default(),
-            begin: Default::default(),
+            updated_by: actor.name.clone(),
+            inputs: crate::GenerationInputs::default(),
+            start: Default::default(),
         }
     }
 
     /// Builds the step that replaces `before` with `object`, including lookup versions, virtual
     /// addresses and the name reservation.
-    fn step(
+    fn build_step(
         &self,
         index: usize,
         object: &DecryptedObject,
@@ -556,32 +556,32 @@ impl Control {
         request: &Request<'_>,
     ) -> Result<Step, Error> {
         let key = object.key();
-        let mut step = self.write(object, before, event)?;
+        let mut step = self.write_step(object, before, event)?;
         step.indexes.push(index);
         let path = keyspace::object(&key);
         if let Some(changed) = request.changed.get(&key) {
             if let Some(before) = before {
-                let ops = version_ops(&key, before, changed.from, &request.concerned);
+                let ops = version_ops(&key, before, changed.from, &request.affected);
                 step.bytes += ops.iter().map(op_bytes).sum::<usize>();
                 step.ops.extend(ops);
             }
             step.links.insert(key.clone());
         }
-        if let Some(impact) = request.concerned.get(&key) {
-            step.links.extend(impact.until.keys().filter_map(|path| keyspace::parse_object(path)));
+        if let Some(impact) = request.affected.get(&key) {
+            step.links.extend(impact.old_versions.keys().filter_map(|path| keyspace::parse_object(path)));
         }
-        if step.bytes > BYTES {
-            return Err(Error::TooLarge { key: key.to_string(), bytes: step.bytes, limit: BYTES });
+        if step.bytes > MAX_STEP_BYTES {
+            return Err(Error::TooLarge { key: key.to_string(), bytes: step.bytes, limit: MAX_STEP_BYTES });
         }
         let is_service = request.home.is_compose_service(&key);
         self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;
-        let compare = self.reservation(&key, &path, &mut step.ops)?;
+        let compare = self.reserve_engine_name(&key, &path, &mut step.ops)?;
         step.compares.extend(compare);
         Ok(step)
     }
 
     /// Builds a step that replaces `before` with `object` and updates the history.
-    pub(crate) fn write(
+    pub(crate) fn write_step(
         &self,
         object: &DecryptedObject,
         before: Option<&KeyValue>,
@@ -597,7 +597,7 @@ impl Control {
 
     /// Reserves the object's engine name in the same transaction, so that no other object can take
     /// it.
-    fn reservation(
+    fn reserve_engine_name(
         &self,
         key: &ObjectKey,
         path: &str,
@@ -661,7 +661,7 @@ fn engine_name(key: &ObjectKey) -> Option<(Kind, String)> {
 }
 
 /// Returns the looked-up objects whose content changes.
-fn changed(comparisons: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupChange> {
+fn changed_lookups(comparisons: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupChange> {
     let lookup_change = |it: &Comparison| {
         let before = it.stored.as_ref().or(it.former.as_ref())?;
         let key = it.wanted.key();
@@ -680,7 +680,7 @@ fn changed(comparisons: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupCha
 /// Orders steps that do not fit in one transaction: first the generations that pin new versions,
 /// then the looked-up objects.
 fn order_pins_first(mut steps: Vec<Step>) -> Vec<Step> {
-    let is_looked_up = |step: &Step| step.links.iter().any(|key| step.is_about(key));
+    let is_looked_up = |step: &Step| step.links.iter().any(|key| step.changes(key));
     steps.sort_by_key(is_looked_up);
     steps
 }
@@ -690,10 +690,10 @@ impl Request<'_> {
     /// stored.
     fn pin_new_versions(&mut self) {
         let changed = &self.changed;
-        for impact in self.concerned.values_mut().filter(|impact| impact.renews) {
+        for impact in self.affected.values_mut().filter(|impact| impact.needs_generation) {
             let to = |key: &ObjectKey| changed.get(key).map(|changed| changed.to);
             let pin = |path: &String| Some((path.clone(), to(&keyspace::parse_object(path)?)?));
-            impact.pins = impact.until.keys().filter_map(pin).collect();
+            impact.pins = impact.old_versions.keys().filter_map(pin).collect();
         }
     }
 }

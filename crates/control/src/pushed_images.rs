@@ -37,7 +37,7 @@ pub struct PushedImage {
 pub(crate) type PushedImages = BTreeMap<String, PushedImage>;
 
 /// Returns the digests of those images of a definition that were pushed to the cluster.
-pub(crate) fn pushed_of(definition: &Definition, pushed: &PushedImages) -> Digests {
+pub(crate) fn pushed_digests_of(definition: &Definition, pushed: &PushedImages) -> Digests {
     let found = images(definition).into_iter().filter(|image| !image.contains('@'));
     let found = found.filter_map(|image| {
         let digest = pushed.get(&full_image_name(&image))?.digest.clone();
@@ -63,7 +63,7 @@ impl Control {
 
     /// Points a tag at `digest`, an image that this node has. Objects that use the tag pick it up
     /// on their next apply or restart.
-    pub async fn image_pushed(
+    pub async fn record_pushed_image(
         &self,
         image: &str,
         digest: &str,
@@ -87,8 +87,8 @@ impl Control {
         let all = [(full_image_name(&pushed.image), pushed.clone())].into();
         let mut outdated = Vec::new();
         for object in self.objects().await?.objects {
-            let wanted = pushed_of(&object.definition, &all);
-            if wanted.iter().all(|(image, digest)| object.mark.images.get(image) == Some(digest)) {
+            let wanted = pushed_digests_of(&object.definition, &all);
+            if wanted.iter().all(|(image, digest)| object.inputs.images.get(image) == Some(digest)) {
                 continue;
             }
             let key = object.key();

@@ -56,17 +56,17 @@ pub struct DecryptedObject {
     /// means the first member.
     pub home: u64,
     /// Name of the user who last changed it; empty in old records.
-    pub by: String,
+    pub updated_by: String,
     /// Inputs of this generation other than the definition.
-    pub mark: GenerationInputs,
+    pub inputs: GenerationInputs,
     /// Revision at which this generation began.
-    pub(crate) begin: GenerationBegin,
+    pub(crate) start: GenerationStart,
 }
 
 /// The revision that began a generation. It can be older than [`DecryptedObject::revision`], because
 /// records are also rewritten without a new generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct GenerationBegin {
+pub(crate) struct GenerationStart {
     generation: u64,
     revision: Revision,
 }
@@ -85,7 +85,7 @@ pub(crate) struct StoredRecord {
     pub(crate) by: String,
     #[serde(default, skip_serializing_if = "GenerationInputs::is_empty")]
     pub(crate) mark: GenerationInputs,
-    /// The revision of [`GenerationBegin`], if the record has been rewritten since.
+    /// The revision of [`GenerationStart`], if the record has been rewritten since.
     #[serde(default, skip_serializing_if = "is_zero")]
     begun: Revision,
     /// Whether the definition has a mask in place of each encrypted value. Versions that encrypted
@@ -111,20 +111,20 @@ impl DecryptedObject {
     /// Returns the revision at which this generation began. Assignments are compared with it,
     /// because encrypting a record changes its revision but not its generation.
     pub fn generation_revision(&self) -> Revision {
-        if self.begin.generation == self.generation { self.begin.revision } else { self.revision }
+        if self.start.generation == self.generation { self.start.revision } else { self.revision }
     }
 
     /// Encrypts and serializes the object for storage.
     pub(crate) fn encode(&self, data_key: &DataKey) -> Result<Vec<u8>, Error> {
-        let begun = Some(self.begin).filter(|begin| begin.generation == self.generation);
+        let begun = Some(self.start).filter(|begin| begin.generation == self.generation);
         let mut record = StoredRecord {
             uid: self.uid.clone(),
             generation: self.generation,
             created: self.created,
             updated: self.updated,
             home: self.home,
-            by: self.by.clone(),
-            mark: self.mark.clone(),
+            by: self.updated_by.clone(),
+            mark: self.inputs.clone(),
             begun: begun.map_or(0, |begin| begin.revision),
             masked: false,
             definition: to_value(&self.definition),
@@ -143,15 +143,15 @@ impl DecryptedObject {
         let revision = if record.begun > 0 { record.begun } else { kv.mod_revision };
         Ok(Self {
             definition,
-            begin: GenerationBegin { generation: record.generation, revision },
+            start: GenerationStart { generation: record.generation, revision },
             uid: record.uid,
             generation: record.generation,
             revision: kv.mod_revision,
             created: record.created,
             updated: record.updated,
             home: record.home,
-            by: record.by,
-            mark: record.mark,
+            updated_by: record.by,
+            inputs: record.mark,
         })
     }
 }
@@ -192,7 +192,7 @@ impl StoredRecord {
         if !secrets.is_empty() {
             let key = keyspace::object(key);
             let encrypted = data_key.encrypt(&key, Value::Object(secrets).to_string().as_bytes());
-            self.sealed = Some(encrypted.map_err(|source| Error::Sealed { key, source })?);
+            self.sealed = Some(encrypted.map_err(|source| Error::Encryption { key, source })?);
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ impl StoredRecord {
     }
 
     /// Drops the definition, leaving only the metadata.
-    pub(crate) fn forget_definition(&mut self) {
+    pub(crate) fn drop_definition(&mut self) {
         self.definition = Value::Null;
         self.sealed = None;
     }
@@ -239,7 +239,7 @@ impl StoredRecord {
         let Some(encrypted) = self.sealed.take() else { return Ok(()) };
         let plain = data_key
             .decrypt(path, &encrypted)
-            .map_err(|source| Error::Sealed { key: path.to_owned(), source })?;
+            .map_err(|source| Error::Encryption { key: path.to_owned(), source })?;
         let secrets: Map<String, Value> = serde_json::from_slice(plain.expose_secret())
             .map_err(|source| Error::Damaged { key: path.to_owned(), source })?;
         self.masked = false;
@@ -306,7 +306,7 @@ fn put_back(definition: &mut Value, pointer: &str, value: Value) {
 /// applied again. Returns the first masked path without a stored value.
 pub(crate) fn unmask(new: &mut Value, old: Option<&Value>, kind: Kind) -> Option<String> {
     if kind == Kind::Gitops {
-        return unmask_address(new, old);
+        return unmask_repo_url(new, old);
     }
     let missing = confidential(kind).iter().find_map(|pointer| {
         let old = old.and_then(|old| old.pointer(pointer));
@@ -320,7 +320,7 @@ pub(crate) fn unmask(new: &mut Value, old: Option<&Value>, kind: Kind) -> Option
 
 /// Unmasks the credentials in a repository URL. The rest of the URL must be unchanged, so that they
 /// are never sent to another server.
-fn unmask_address(new: &mut Value, old: Option<&Value>) -> Option<String> {
+fn unmask_repo_url(new: &mut Value, old: Option<&Value>) -> Option<String> {
     let url_path = "/spec/repoURL";
     let submitted = new.pointer(url_path).and_then(Value::as_str).map(str::to_owned);
     let before = old.and_then(|old| old.pointer(url_path)?.as_str());

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 /// Delay between two full reads. It doubles while watches keep ending immediately, as they do when
 /// the store is shutting down.
-const PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MIN_RESYNC_DELAY: Duration = Duration::from_millis(10);
+const MAX_RESYNC_DELAY: Duration = Duration::from_millis(500);
 
 /// A notification from a [`Reflector`].
 #[derive(Debug)]
@@ -55,22 +55,22 @@ pub struct Reflector {
     ranges: Vec<KeyRange>,
     watches: Vec<Watch>,
     /// Revision that the caller has already read, until the first watch starts from it.
-    read: Option<Revision>,
+    read_revision: Option<Revision>,
     /// Time of the last full read request, and the delay before the next.
-    asked: Option<(Instant, Duration)>,
+    last_resync: Option<(Instant, Duration)>,
 }
 
 impl Reflector {
     /// Creates a reflector whose first notification is [`Change::Everything`].
     pub fn new(store: &Store, ranges: impl IntoIterator<Item = KeyRange>) -> Self {
         let ranges = ranges.into_iter().collect();
-        Self { store: store.clone(), ranges, watches: Vec::new(), read: None, asked: None }
+        Self { store: store.clone(), ranges, watches: Vec::new(), read_revision: None, last_resync: None }
     }
 
     /// Creates a reflector that reports changes after `revision`, for a caller that has already
     /// read that revision.
     pub fn since(store: &Store, range: KeyRange, revision: Revision) -> Self {
-        Self { read: Some(revision), ..Self::new(store, [range]) }
+        Self { read_revision: Some(revision), ..Self::new(store, [range]) }
     }
 
     /// Creates a reflector over the prefixes of cache `C`, for use with [`update`](Self::update).
@@ -89,18 +89,18 @@ impl Reflector {
     pub async fn next(&mut self) -> Change {
         loop {
             if self.watches.is_empty() {
-                if let Some(revision) = self.read.take() {
+                if let Some(revision) = self.read_revision.take() {
                     self.watch(Some(revision + 1));
                     continue;
                 }
-                let delay = match self.asked {
-                    Some((at, delay)) if at.elapsed() < LONGEST_PAUSE => {
+                let delay = match self.last_resync {
+                    Some((at, delay)) if at.elapsed() < MAX_RESYNC_DELAY => {
                         tokio::time::sleep_until(at + delay).await;
-                        (delay * 2).min(LONGEST_PAUSE)
+                        (delay * 2).min(MAX_RESYNC_DELAY)
                     }
-                    _ => PAUSE,
+                    _ => MIN_RESYNC_DELAY,
                 };
-                self.asked = Some((Instant::now(), delay));
+                self.last_resync = Some((Instant::now(), delay));
                 if self.watch(None) {
                     return Change::Everything;
                 }

@@ -9,13 +9,13 @@ use crate::{
     control::now,
     images::ResolvePolicy,
     keyspace,
-    propose::{ATTEMPTS, HomePolicy},
-    pushed_images::pushed_of,
+    propose::{MAX_ATTEMPTS, HomePolicy},
+    pushed_images::pushed_digests_of,
 };
 
 impl Control {
     /// Returns whether every node supports restart-only generations.
-    pub(crate) fn all_tell_restarts_apart(&self) -> Result<bool, Error> {
+    pub(crate) fn all_support_rolling_restarts(&self) -> Result<bool, Error> {
         #[derive(serde::Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Able {
@@ -38,9 +38,9 @@ impl Control {
         let pushed = self.pushed_images()?;
         let restart = |stored: &DecryptedObject| {
             let generation = stored.generation + 1;
-            let mut inputs = stored.mark.restarted(generation);
-            inputs.images.extend(pushed_of(&stored.definition, &pushed));
-            Ok(DecryptedObject { generation, mark: inputs, ..stored.clone() })
+            let mut inputs = stored.inputs.restarted(generation);
+            inputs.images.extend(pushed_digests_of(&stored.definition, &pushed));
+            Ok(DecryptedObject { generation, inputs, ..stored.clone() })
         };
         let (revision, generation) =
             self.next_generation(key, "restart", "restart requested", actor, restart).await?;
@@ -59,11 +59,11 @@ impl Control {
     ) -> Result<RestartResponse, Error> {
         self.linearizable().await?;
         let key = ObjectKey::new(Kind::Containers, group, name);
-        let stored = self.stored(&key).await?;
+        let stored = self.require_object(&key).await?;
         let owner = stored.definition.meta.owner.clone();
         let definitions = vec![stored.definition];
         let (digests, warnings) =
-            self.digests(&definitions, owner.as_ref(), ResolvePolicy::Anyway).await?;
+            self.resolve_digests(&definitions, owner.as_ref(), ResolvePolicy::Forced).await?;
         let replicas = self.replicas_of(&key, &definitions[0].spec)?;
         let done = self
             .propose(definitions, owner.as_ref(), false, HomePolicy::Kept, actor, digests)
@@ -98,7 +98,7 @@ impl Control {
             };
             let generation = stored.generation + 1;
             let inputs =
-                stored.mark.rolled_back_to(generation, &target.mark, self.versions_kept(target)?);
+                stored.inputs.rolled_back_to(generation, &target.inputs, self.versions_kept(target)?);
             let is_same = target.definition == stored.definition && inputs.turn != generation;
             if is_same || target.generation == stored.generation {
                 let generation = target.generation;
@@ -107,7 +107,7 @@ impl Control {
             self.check_overlay_network(&target.definition)?;
             let mut definition = target.definition.clone();
             definition.meta.owner.clone_from(&stored.definition.meta.owner);
-            Ok(DecryptedObject { definition, generation, mark: inputs, ..stored.clone() })
+            Ok(DecryptedObject { definition, generation, inputs, ..stored.clone() })
         };
         let (revision, generation) =
             self.next_generation(key, "changed", "changed", actor, roll_back).await?;
@@ -142,14 +142,14 @@ impl Control {
         actor: &Actor,
         next: impl Fn(&DecryptedObject) -> Result<DecryptedObject, Error>,
     ) -> Result<(Revision, u64), Error> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let kv = self.inner.store.get(&keyspace::object(key))?;
             let kv = kv.ok_or_else(|| Error::NoObject { key: key.clone() })?;
             let next = next(&self.decode(&kv)?)?;
-            let next = DecryptedObject { updated: now(), by: actor.name.clone(), ..next };
+            let next = DecryptedObject { updated: now(), updated_by: actor.name.clone(), ..next };
             let event = self.event(event, key.clone(), verb, actor);
-            let step = self.write(&next, Some(&kv), Some(event))?;
+            let step = self.write_step(&next, Some(&kv), Some(event))?;
             let committed = self.commit(vec![step], None).await?;
             if let Some(revision) = committed.revision {
                 return Ok((revision, next.generation));

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Number of events shown with a replica.
-const EVENTS: usize = 20;
+const MAX_EVENTS: usize = 20;
 
 impl Control {
     /// Lists replica statuses in natural order.
@@ -33,7 +33,7 @@ impl Control {
         let addresses = self.service_addresses()?.into_iter();
         let addresses = addresses.filter(|(object, _)| objects.contains(object));
         let service_addresses = addresses
-            .map(|((group, name), it)| (format!("{group}/{name}"), endpoint_mode::shown(it)))
+            .map(|((group, name), it)| (format!("{group}/{name}"), endpoint_mode::format_addresses(it)))
             .collect();
         Ok(ReplicaList { revision, stale: self.is_stale(), items, service_addresses })
     }
@@ -65,7 +65,7 @@ impl Control {
         };
         let query = EventQuery {
             resource: Some(format!("{}/{group}/{generated}", Kind::Containers)),
-            limit: Some(EVENTS),
+            limit: Some(MAX_EVENTS),
             ..EventQuery::default()
         };
         let events = self.past_events(&query, &Filter::parse(&query)?)?.items;
@@ -100,7 +100,7 @@ impl Control {
                 let key = ObjectKey::new(Kind::Containers, group, name);
                 let object = self.object(&key).await?.ok_or(missing)?;
                 let replicas = self.replicas_of(&key, &object.definition.spec)?;
-                if self.all_tell_restarts_apart()? {
+                if self.all_support_rolling_restarts()? {
                     return self.restart_object(&key, &replicas, actor).await;
                 }
                 replicas
@@ -163,7 +163,7 @@ impl Control {
         let nodes = self.node_states()?;
         let mut views: Vec<ReplicaView> =
             found.iter().filter_map(|(key, records)| records.merge(key, &nodes)).collect();
-        views.sort_by(|a, b| natural(&a.status.key, &b.status.key));
+        views.sort_by(|a, b| natural_order(&a.status.key, &b.status.key));
         Ok((revision, views))
     }
 
@@ -208,7 +208,7 @@ pub struct ReplicaView {
 
 impl ReplicaView {
     /// Returns the generation that the replica should run.
-    pub fn wanted(&self) -> u64 {
+    pub fn wanted_generation(&self) -> u64 {
         self.assignment.as_ref().map_or(self.status.generation, |wanted| wanted.generation)
     }
 }
@@ -237,7 +237,7 @@ impl ReplicaRecords {
             .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
         let records = known.entry(replica.clone()).or_default();
         records.statuses.insert(node, status);
-        Ok(Some((replica, records.shows(node))))
+        Ok(Some((replica, records.uses_status_of(node))))
     }
 
     /// Applies a delete. Returns the same as [`ReplicaRecords::put`].
@@ -253,7 +253,7 @@ impl ReplicaRecords {
         let visible = match node {
             Some(node) => {
                 records.statuses.remove(&node);
-                records.shows(node)
+                records.uses_status_of(node)
             }
             None => records.assignment.take().is_some(),
         };
@@ -264,7 +264,7 @@ impl ReplicaRecords {
     }
 
     /// Returns whether the view uses this node's status.
-    fn shows(&self, node: u64) -> bool {
+    fn uses_status_of(&self, node: u64) -> bool {
         self.assignment.as_ref().is_none_or(|assignment| assignment.node == Some(node))
     }
 
@@ -300,7 +300,7 @@ impl ReplicaRecords {
             let mut status = status.clone();
             // Only the leader knows why a replica stays on an unsuitable node.
             status.reason = status.reason.or_else(|| wanted.reason.clone());
-            return view(nodes.correct(status, wanted.reason.as_ref()), true);
+            return view(nodes.mark_if_down(status, wanted.reason.as_ref()), true);
         }
         let mut status = match wanted.node {
             Some(id) => ReplicaStatus::new(key.clone(), nodes.name(id), id, wanted.since),
@@ -314,11 +314,11 @@ impl ReplicaRecords {
             status.state = ReplicaState::Pending;
             status.reason.get_or_insert_with(|| Reason::new("NoNode", "no eligible node"));
         }
-        view(nodes.correct(status, wanted.reason.as_ref()), false)
+        view(nodes.mark_if_down(status, wanted.reason.as_ref()), false)
     }
 }
 
-pub(crate) fn natural(a: &ReplicaKey, b: &ReplicaKey) -> Ordering {
+pub(crate) fn natural_order(a: &ReplicaKey, b: &ReplicaKey) -> Ordering {
     natural_cmp(&a.group, &b.group)
         .then_with(|| natural_cmp(&a.name, &b.name))
         .then_with(|| a.index.cmp(&b.index))

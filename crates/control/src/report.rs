@@ -8,7 +8,7 @@ use smr_state::{Op, RangeQuery, Revision, Txn};
 use crate::{Control, Error, keyspace};
 
 /// Maximum operations per transaction.
-const OPS: usize = 1000;
+const OPS_PER_TXN: usize = 1000;
 
 /// A batch of status updates and events from one agent.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -72,14 +72,14 @@ impl Control {
             let value = serde_json::to_vec(status).expect("a status is plain data");
             ops.push(Op::put(keyspace::status(&status.key, status.node_id), value));
         }
-        for events in events.chunks(OPS) {
+        for events in events.chunks(OPS_PER_TXN) {
             ops.push(self.event_op(events).await?);
         }
         let mut revision = self.revision();
         let mut ops = ops.into_iter().peekable();
         while ops.peek().is_some() {
             let mut txn = Txn::new();
-            txn.then.extend(ops.by_ref().take(OPS));
+            txn.then.extend(ops.by_ref().take(OPS_PER_TXN));
             revision = self.inner.store.txn(txn).await?.revision;
         }
         Ok(revision)

@@ -15,7 +15,7 @@ use crate::{
 pub type Rollouts = BTreeMap<GroupName, (Rollout, Revision)>;
 
 /// Maximum attempts for a change that conflicts with the leader's writes.
-const ATTEMPTS: usize = 16;
+const MAX_ATTEMPTS: usize = 16;
 
 impl Control {
     /// Returns all rollouts and the read revision, from the local copy. Unreadable ones are logged
@@ -39,12 +39,12 @@ impl Control {
         self.barrier().await?;
         let key = ObjectKey::new(Kind::Containers, group, name);
         let revision = self.revision();
-        let object = self.stored(&key).await?;
+        let object = self.require_object(&key).await?;
         let (_, replicas) = self.replica_views(Some(group), Some(name))?;
         let replica = |view: ReplicaView| RolloutReplica {
             name: view.status.key.generated_name(),
             index: view.status.key.index,
-            wanted: view.wanted(),
+            wanted: view.wanted_generation(),
             generation: if view.is_reported { view.status.generation } else { 0 },
             state: view.status.state,
             ready: view.status.ready,
@@ -75,14 +75,14 @@ impl Control {
         if action == RolloutAction::Undo {
             return self.undo(&key, to, actor).await;
         }
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
-            let object = self.stored(&key).await?;
+            let object = self.require_object(&key).await?;
             let (mut rollout, seen) =
                 self.stored_rollout(&key)?.ok_or_else(|| Error::NoRollout { key: key.clone() })?;
             let path = keyspace::rollout(group, name);
             let mut revision = self.revision();
-            if turn(&mut rollout, &key, action, &actor.name)? {
+            if apply_action(&mut rollout, &key, action, &actor.name)? {
                 rollout.since = now();
                 let value = serde_json::to_vec(&rollout).expect("a rollout is plain data");
                 let verb = match action {
@@ -107,7 +107,7 @@ impl Control {
         Err(Error::Contended { key: key.to_string() })
     }
 
-    pub(crate) async fn stored(&self, key: &ObjectKey) -> Result<DecryptedObject, Error> {
+    pub(crate) async fn require_object(&self, key: &ObjectKey) -> Result<DecryptedObject, Error> {
         self.object(key).await?.ok_or_else(|| Error::NoObject { key: key.clone() })
     }
 
@@ -131,7 +131,7 @@ pub fn decode_rollout(kv: &KeyValue) -> Result<Option<(GroupName, Rollout)>, Err
 }
 
 /// Applies `action` to the rollout and returns whether it changed.
-fn turn(
+fn apply_action(
     rollout: &mut Rollout,
     key: &ObjectKey,
     action: RolloutAction,

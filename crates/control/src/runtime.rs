@@ -45,7 +45,7 @@ pub struct Runtime {
 pub trait NodeState: Send + Sync {
     /// Waits until the node has processed all objects up to `revision` and the statuses reflect
     /// them. The caller must apply a timeout.
-    async fn settled(&self, revision: u64);
+    async fn wait_until_settled(&self, revision: u64);
 
     /// Transfers leadership to voter `to`, or to the most up-to-date voter. Forwards the request if
     /// this node is not the leader.
@@ -56,7 +56,7 @@ pub trait NodeState: Send + Sync {
 
     /// Pings all other members, taking a second or two at most. Returns each one's error by id,
     /// which is empty if it responded. Members that cannot be pinged are omitted.
-    async fn reach_members(&self) -> BTreeMap<u64, String>;
+    async fn ping_members(&self) -> BTreeMap<u64, String>;
 
     /// Returns the node's version information.
     fn version(&self) -> Version;
@@ -114,7 +114,7 @@ pub trait NetworkControl: Send + Sync {
     async fn trace(&self, host: &str) -> Result<NetworkTrace, ApiError>;
 
     /// Returns this node's conflicts with a new network range.
-    async fn fit(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError>;
+    async fn check_range(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError>;
 
     /// Changes the network's range, unless any node has a conflict.
     async fn change(

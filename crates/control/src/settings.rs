@@ -5,7 +5,7 @@ use smr_wire::{ClusterSettings, ClusterSettingsPatch};
 
 use crate::{
     Actor, Control, Error,
-    cluster::{ATTEMPTS, encode, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
     keyspace,
 };
 
@@ -26,7 +26,7 @@ impl Control {
         actor: &Actor,
     ) -> Result<ClusterSettings, Error> {
         check(patch)?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let found = self.record::<ClusterSettings>(keyspace::CLUSTER_SETTINGS)?;
             let (old, seen) = found.unwrap_or_default();
@@ -39,7 +39,7 @@ impl Control {
                 .then(Op::put(keyspace::CLUSTER_SETTINGS, encode(&new)));
             let event =
                 self.cluster_event("settings_changed", "settings", "cluster", "changed", actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(new);
             }
         }

@@ -8,9 +8,9 @@ use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 use crate::{Control, Error};
 
 /// Maximum operations per transaction; larger requests use several.
-pub(crate) const OPS: usize = 1000;
+pub(crate) const OPS_PER_TXN: usize = 1000;
 /// Maximum bytes per transaction, leaving space for its events.
-pub(crate) const BYTES: usize = MAX_TXN_BYTES - 256 * 1024;
+pub(crate) const MAX_STEP_BYTES: usize = MAX_TXN_BYTES - 256 * 1024;
 
 /// A group of writes that must be committed atomically.
 pub(crate) struct Step {
@@ -62,11 +62,11 @@ impl Step {
     }
 
     /// Returns whether the step changes this object.
-    pub(crate) fn is_about(&self, key: &ObjectKey) -> bool {
+    pub(crate) fn changes(&self, key: &ObjectKey) -> bool {
         self.events.iter().any(|event| event.object == *key)
     }
 
-    fn with(mut self, other: Self) -> Self {
+    fn merge(mut self, other: Self) -> Self {
         self.indexes.extend(other.indexes);
         self.compares.extend(other.compares);
         self.ops.extend(other.ops);
@@ -77,12 +77,12 @@ impl Step {
     }
 
     fn fits(&self) -> bool {
-        self.ops.len().max(self.compares.len()) <= OPS && self.bytes <= BYTES
+        self.ops.len().max(self.compares.len()) <= OPS_PER_TXN && self.bytes <= MAX_STEP_BYTES
     }
 }
 
 /// Merges linked steps. Returns `None` if a merged step would exceed the transaction limits.
-pub(crate) fn joined(steps: Vec<Step>) -> Option<Vec<Step>> {
+pub(crate) fn merge_linked(steps: Vec<Step>) -> Option<Vec<Step>> {
     let mut joined: Vec<Step> = Vec::with_capacity(steps.len());
     for step in steps {
         if step.links.is_empty() {
@@ -92,7 +92,7 @@ pub(crate) fn joined(steps: Vec<Step>) -> Option<Vec<Step>> {
         let linked = |it: &Step| !it.links.is_disjoint(&step.links);
         let (linked, others): (Vec<Step>, Vec<Step>) = joined.into_iter().partition(linked);
         joined = others;
-        let step = linked.into_iter().fold(step, Step::with);
+        let step = linked.into_iter().fold(step, Step::merge);
         if !step.fits() {
             return None;
         }
@@ -122,7 +122,7 @@ impl Control {
             let (mut txn, mut events) = (Txn::new(), Vec::new());
             let (mut ops, mut bytes, mut count) = (0, 0, 0);
             while let Some(step) = steps.next_if(|step| {
-                ops == 0 || (ops + step.ops.len() <= OPS && bytes + step.bytes <= BYTES)
+                ops == 0 || (ops + step.ops.len() <= OPS_PER_TXN && bytes + step.bytes <= MAX_STEP_BYTES)
             }) {
                 ops += step.ops.len();
                 bytes += step.bytes;
@@ -178,7 +178,7 @@ mod tests {
             step(3, &["a", "b"], 3),
             step(4, &["c"], 1),
         ];
-        let joined = joined(steps).unwrap();
+        let joined = merge_linked(steps).unwrap();
         let indexes: Vec<_> = joined.iter().map(|step| step.indexes.clone()).collect();
         assert_eq!(indexes, [vec![1], vec![3, 0, 2], vec![4]]);
         assert_eq!(joined[1].ops.len(), 7);
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn more_than_a_transaction_takes_is_no_step() {
         let many = (0..400).map(|index| step(index, &["a"], 3)).collect();
-        assert!(joined(many).is_none());
-        assert!(joined((0..400).map(|index| step(index, &[], 3)).collect()).is_some());
+        assert!(merge_linked(many).is_none());
+        assert!(merge_linked((0..400).map(|index| step(index, &[], 3)).collect()).is_some());
     }
 }

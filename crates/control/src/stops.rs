@@ -6,7 +6,7 @@ use smr_wire::StopResponse;
 
 use crate::{
     Actor, Control, Error,
-    cluster::{ATTEMPTS, encode, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
     keyspace,
 };
 
@@ -19,7 +19,7 @@ impl Control {
         is_stopped: bool,
         actor: &Actor,
     ) -> Result<StopResponse, Error> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let replica = self.find_replica(group, name).await.map(|status| status.key);
             let requested = ObjectKey::new(Kind::Containers, group, name);

@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::Error;
 
 /// Interval of progress notifications on an idle stream.
-const PROGRESS: Duration = Duration::from_secs(15);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// Polling interval for state that is not in the keyspace.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A response stream. Errors are delivered as a final [`StreamItem::Error`].
 pub(crate) type Items = BoxStream<'static, StreamItem>;
@@ -24,12 +24,12 @@ pub(crate) trait Translate: Send + 'static {
     fn change(&mut self, batch: WatchBatch) -> Result<Vec<StreamItem>, Error>;
 
     /// Returns whether the stream also needs polling.
-    fn looks(&self) -> bool {
+    fn needs_polling(&self) -> bool {
         false
     }
 
     /// Polls for deferred updates and for changes outside the keyspace.
-    fn look(&mut self) -> Result<Vec<StreamItem>, Error> {
+    fn poll(&mut self) -> Result<Vec<StreamItem>, Error> {
         Ok(Vec::new())
     }
 }
@@ -49,9 +49,9 @@ struct State<T> {
     ready: VecDeque<StreamItem>,
     translate: T,
     /// Time of the next poll.
-    look: Option<Instant>,
+    next_poll: Option<Instant>,
     /// Start of the current idle period, and the revision at that time.
-    quiet: Option<(Instant, Revision)>,
+    idle_since: Option<(Instant, Revision)>,
     ended: bool,
 }
 
@@ -67,9 +67,9 @@ pub(crate) fn follow(
         watch: store.watch(range, Some(from))?,
         store: store.clone(),
         ready: initial.into(),
-        look: translate.looks().then(|| Instant::now() + LOOK),
+        next_poll: translate.needs_polling().then(|| Instant::now() + POLL_INTERVAL),
         translate,
-        quiet: None,
+        idle_since: None,
         ended: false,
     };
     Ok(stream::unfold(state, next).boxed())
@@ -78,43 +78,43 @@ pub(crate) fn follow(
 async fn next<T: Translate>(mut state: State<T>) -> Option<(StreamItem, State<T>)> {
     loop {
         if let Some(item) = state.ready.pop_front() {
-            state.quiet = None;
+            state.idle_since = None;
             return Some((item, state));
         }
         if state.ended {
             return None;
         }
         let now = Instant::now();
-        if state.look.is_some_and(|due| due <= now) {
-            state.look = Some(now + LOOK);
-            let polled = state.translate.look();
-            state.take(polled);
+        if state.next_poll.is_some_and(|due| due <= now) {
+            state.next_poll = Some(now + POLL_INTERVAL);
+            let polled = state.translate.poll();
+            state.enqueue(polled);
             continue;
         }
         // If the watch stays idle for the whole interval, everything up to this revision has been
         // delivered.
         let revision = state.store.revision();
-        let (since, revision) = *state.quiet.get_or_insert((now, revision));
-        if since + PROGRESS <= now {
-            state.quiet = None;
+        let (since, revision) = *state.idle_since.get_or_insert((now, revision));
+        if since + PROGRESS_INTERVAL <= now {
+            state.idle_since = None;
             return Some((StreamItem::Progress(revision), state));
         }
-        let wake = state.look.map_or(since + PROGRESS, |due| due.min(since + PROGRESS));
+        let wake = state.next_poll.map_or(since + PROGRESS_INTERVAL, |due| due.min(since + PROGRESS_INTERVAL));
         match timeout_at(wake, state.watch.next()).await {
             Err(_) => {}
             Ok(None) => return None,
             Ok(Some(batch)) => {
-                state.quiet = None;
+                state.idle_since = None;
                 let items =
                     batch.map_err(Error::from).and_then(|batch| state.translate.change(batch));
-                state.take(items);
+                state.enqueue(items);
             }
         }
     }
 }
 
 impl<T> State<T> {
-    fn take(&mut self, result: Result<Vec<StreamItem>, Error>) {
+    fn enqueue(&mut self, result: Result<Vec<StreamItem>, Error>) {
         match result {
             Ok(items) => self.ready.extend(items),
             Err(error) => {

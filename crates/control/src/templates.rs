@@ -18,24 +18,24 @@ pub(crate) struct TemplateIssue {
 }
 
 /// Hint for files, which can be mounted unrendered.
-const RAW: &str = "text between `((` and `))` is a template; if that is not intended, set `raw: true` where the file \
+const RAW_HINT: &str = "text between `((` and `))` is a template; if that is not intended, set `raw: true` where the file \
     is mounted";
 /// Hint for all other fields.
-const LITERAL: &str =
+const LITERAL_HINT: &str =
     "text between `((` and `))` is a template; for a literal `((`, write `(( \"((\" ))`";
 
 /// Returns the templates in a definition that can never be rendered, and text that was probably not
 /// meant as a template.
-pub(crate) fn mistakes(definition: &Definition) -> Vec<TemplateIssue> {
+pub(crate) fn find_issues(definition: &Definition) -> Vec<TemplateIssue> {
     let mut found = TemplateFindings::default();
     match &definition.spec {
         Spec::Containers(spec, init) => {
             for (name, text) in &definition.meta.labels {
                 found.check(&field_path("meta.labels", name), text);
             }
-            containers(&mut found, "spec", spec);
+            check_containers(&mut found, "spec", spec);
             if let Some(init) = init {
-                containers(&mut found, "initContainer", init);
+                check_containers(&mut found, "initContainer", init);
             }
         }
         Spec::Configuration(spec) | Spec::Resource(spec) => {
@@ -56,10 +56,10 @@ pub(crate) fn mistakes(definition: &Definition) -> Vec<TemplateIssue> {
         | Spec::Certkey(_)
         | Spec::Httpauth(_) => {}
     }
-    found.mistakes
+    found.issues
 }
 
-fn containers(found: &mut TemplateFindings, root: &str, spec: &ContainersSpec) {
+fn check_containers(found: &mut TemplateFindings, root: &str, spec: &ContainersSpec) {
     for (name, text) in &spec.configuration {
         found.check(&field_path(&format!("{root}.configuration"), name), text);
     }
@@ -94,7 +94,7 @@ fn containers(found: &mut TemplateFindings, root: &str, spec: &ContainersSpec) {
 
 #[derive(Default)]
 struct TemplateFindings {
-    mistakes: Vec<TemplateIssue>,
+    issues: Vec<TemplateIssue>,
     only_warn: bool,
 }
 
@@ -109,7 +109,7 @@ impl TemplateFindings {
                 };
                 (format!("template: {error}"), !self.only_warn, may_be_text)
             }
-            Ok(_) => match arithmetic(text) {
+            Ok(_) => match shell_arithmetic_line(text) {
                 Some(line) => {
                     let message = format!("line {line} has only a number between `((` and `))`");
                     (message, false, true)
@@ -118,17 +118,17 @@ impl TemplateFindings {
             },
         };
         let hint = match may_be_text {
-            true if self.only_warn => RAW,
-            true => LITERAL,
+            true if self.only_warn => RAW_HINT,
+            true => LITERAL_HINT,
             false => "",
         };
-        self.mistakes.push(TemplateIssue { path: path.to_owned(), message, hint, is_error });
+        self.issues.push(TemplateIssue { path: path.to_owned(), message, hint, is_error });
     }
 }
 
 /// Returns the line of a template that is just a number, such as `while ((1))`. That is shell
 /// arithmetic, which rendering would replace with the number. `$((1))` is not a template.
-fn arithmetic(text: &str) -> Option<usize> {
+fn shell_arithmetic_line(text: &str) -> Option<usize> {
     let is_number = |inner: &str| {
         let inner = inner.trim().trim_start_matches(['-', '+', '!']);
         !inner.is_empty() && inner.chars().all(|c| c.is_ascii_digit())
@@ -150,7 +150,7 @@ mod tests {
     fn check_one(text: &str, expected: &[(&str, bool)]) {
         let parsed = parse(text, &SourceName::new("test"));
         assert!(!parsed.has_errors(), "{:?}", parsed.issues);
-        let got: Vec<_> = mistakes(&parsed.documents[0].definition)
+        let got: Vec<_> = find_issues(&parsed.documents[0].definition)
             .into_iter()
             .map(|m| (m.path, m.is_error))
             .collect();
@@ -181,8 +181,8 @@ mod tests {
              page: '(( 1 | print ))(( \"((\" ))'\n",
             &[("spec.data.loop", false), ("spec.data.run", false)],
         );
-        assert_eq!(arithmetic("a\nb ((1)) c"), Some(2));
-        assert_eq!(arithmetic("(( .a ))((.b)) ((0"), None);
+        assert_eq!(shell_arithmetic_line("a\nb ((1)) c"), Some(2));
+        assert_eq!(shell_arithmetic_line("(( .a ))((.b)) ((0"), None);
     }
 
     #[test]

@@ -13,15 +13,15 @@ use smr_wire::{Secret, TokenCreate, TokenCreated, TokenInfo, TokenList, TokenSta
 use crate::{
     Actor, ClusterError, Control, Error, TokenProblem,
     certificates::{CertificateRecord, Revocation},
-    cluster::{ATTEMPTS, encode, parse, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
     keyspace,
-    members::is_api,
+    members::is_api_url,
 };
 
 /// Maximum number of nodes that can join with one token.
-const USES: u32 = 1000;
+const MAX_USES: u32 = 1000;
 /// Allowed range of a token's lifetime, in seconds.
-const TTL: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
+const TTL_RANGE: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
 
 /// Stored record of a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,10 +48,10 @@ impl TokenRecord {
         if self.joined.contains(&id) || self.joined.len() < self.uses as usize {
             return Ok(());
         }
-        self.refused(TokenProblem::UsedUp { uses: self.uses })
+        self.reject(TokenProblem::UsedUp { uses: self.uses })
     }
 
-    fn refused<T>(&self, problem: TokenProblem) -> Result<T, Error> {
+    fn reject<T>(&self, problem: TokenProblem) -> Result<T, Error> {
         Err(ClusterError::TokenRefused { id: self.id.clone(), problem }.into())
     }
 
@@ -117,7 +117,7 @@ impl Control {
             .then(Op::put(path, encode(&record)))
             .then(CertificateRecord::from_identity(identity, set.active().hash(), now).put());
         let event = self.cluster_event("token_created", "token", &record.id, "created", actor);
-        if self.change(txn, event).await?.is_none() {
+        if self.commit_with_event(txn, event).await?.is_none() {
             return Err(Error::Contended { key: format!("token {}", record.id) });
         }
         let text = Secret::new(token.encode().expose_secret());
@@ -146,7 +146,7 @@ impl Control {
         now: Timestamp,
     ) -> Result<TokenInfo, Error> {
         let path = keyspace::token(id);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let found = self.record::<TokenRecord>(&path)?;
             let (record, seen) =
@@ -163,7 +163,7 @@ impl Control {
                 .then(Op::delete(path.as_str()))
                 .then(Op::put(keyspace::revoked(&record.serial), encode(&revocation)));
             let event = self.cluster_event("token_deleted", "token", id, "deleted", actor);
-            if self.change(txn, event).await?.is_some() {
+            if self.commit_with_event(txn, event).await?.is_some() {
                 return Ok(record.info(now));
             }
         }
@@ -183,10 +183,10 @@ impl Control {
             .filter(|(record, _)| record.serial == caller.serial)
             .ok_or(ClusterError::TokenRefused { id, problem: TokenProblem::Unknown })?;
         if now > record.expires {
-            return record.refused(TokenProblem::Expired { at: record.expires });
+            return record.reject(TokenProblem::Expired { at: record.expires });
         }
         if self.inner.store.get(&keyspace::revoked(&record.serial))?.is_some() {
-            return record.refused(TokenProblem::Revoked);
+            return record.reject(TokenProblem::Revoked);
         }
         Ok((record, seen))
     }
@@ -198,7 +198,7 @@ impl Control {
         let is_up = |id: u64| health.get(&id).is_none_or(|health| health.state == Health::Ready);
         let members = self.members()?.into_iter();
         let mut apis: Vec<String> = members
-            .filter(|member| is_up(member.id) && is_api(&member.api))
+            .filter(|member| is_up(member.id) && is_api_url(&member.api))
             .map(|member| member.api)
             .collect();
         apis.truncate(MOST);
@@ -207,22 +207,22 @@ impl Control {
 }
 
 /// Returns the operation that deletes a token if it expired before `cutoff`.
-pub(crate) fn forget(record: &TokenRecord, cutoff: Timestamp) -> Option<Op> {
+pub(crate) fn delete_if_expired(record: &TokenRecord, cutoff: Timestamp) -> Option<Op> {
     (record.expires < cutoff).then(|| Op::delete(keyspace::token(&record.id)))
 }
 
 /// How long expired records remain listed.
-pub(crate) const SHOWN: SignedDuration = SignedDuration::from_hours(24);
+pub(crate) const EXPIRED_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
 fn check(request: &TokenCreate) -> Result<(), Error> {
     let invalid =
         |name, value: String, allowed: String| Err(Error::Parameter { name, value, allowed });
-    if !(1..=USES).contains(&request.uses) {
-        return invalid("uses", request.uses.to_string(), format!("1 to {USES}"));
+    if !(1..=MAX_USES).contains(&request.uses) {
+        return invalid("uses", request.uses.to_string(), format!("1 to {MAX_USES}"));
     }
-    if !TTL.contains(&request.ttl_seconds) {
+    if !TTL_RANGE.contains(&request.ttl_seconds) {
         let allowed =
-            format!("{} to {} seconds ({} days)", TTL.start(), TTL.end(), TTL.end() / 86_400);
+            format!("{} to {} seconds ({} days)", TTL_RANGE.start(), TTL_RANGE.end(), TTL_RANGE.end() / 86_400);
         return invalid("ttlSeconds", request.ttl_seconds.to_string(), allowed);
     }
     if request.description.len() > 200 {

@@ -12,14 +12,14 @@ use smr_wire::VolumePlaced;
 
 use crate::{
     Actor, Control, Error,
-    cluster::{ATTEMPTS, unchanged},
+    cluster::{MAX_ATTEMPTS, unchanged},
     control::now,
     keyspace,
-    volumes::{view, written},
+    volumes::{view, put_or_delete},
 };
 
 /// Maximum replicas per transaction.
-const AT_ONCE: usize = 200;
+const MAX_TXN_REPLICAS: usize = 200;
 
 /// The update for one replica: its key, its new record and the placed volume.
 type Change = (ReplicaKey, ReplicaVolumes, LocatedVolume);
@@ -38,18 +38,18 @@ impl Control {
         actor: &Actor,
     ) -> Result<VolumePlaced, Error> {
         let mut placed = BTreeMap::new();
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let member = self.find_member(node)?;
             // Read the revisions first, so that a record that changes while the updates are
             // computed fails the compare.
             let records = self.scan(RangeQuery::prefix(keyspace::LOCATIONS).keys_only())?.kvs;
             let revisions = records.into_iter().map(|kv| (kv.key, kv.mod_revision)).collect();
-            let changes = self.to_be_placed(volume, &member).await?;
+            let changes = self.plan_placements(volume, &member).await?;
             if changes.is_empty() && placed.is_empty() {
                 return Err(self.nothing_to_place(volume)?);
             }
-            if self.write_places(&member, &changes, &revisions, &mut placed, actor).await? {
+            if self.write_placements(&member, &changes, &revisions, &mut placed, actor).await? {
                 let names = self.node_names()?;
                 let items = placed.iter().map(|(replica, it)| view(replica, it, &names)).collect();
                 return Ok(VolumePlaced { revision: self.revision(), items });
@@ -59,7 +59,7 @@ impl Control {
     }
 
     /// Writes the changes. Returns `false` on a conflict with a concurrent write.
-    async fn write_places(
+    async fn write_placements(
         &self,
         member: &Member,
         changes: &[Change],
@@ -67,20 +67,20 @@ impl Control {
         placed: &mut BTreeMap<ReplicaKey, LocatedVolume>,
         actor: &Actor,
     ) -> Result<bool, Error> {
-        for changes in changes.chunks(AT_ONCE) {
+        for changes in changes.chunks(MAX_TXN_REPLICAS) {
             let mut txn = Txn::new().when(smr_state::Compare::exists(keyspace::member(member.id)));
             for (replica, known, _) in changes {
                 let key = keyspace::location(replica);
                 let seen = revisions.get(&key).copied().unwrap_or(0);
-                txn = txn.when(unchanged(key.clone(), seen)).then(written(&key, known));
+                txn = txn.when(unchanged(key.clone(), seen)).then(put_or_delete(&key, known));
             }
             let volumes: Vec<_> = changes.iter().map(|(_, _, it)| it.clone()).collect();
-            let txn = self.mark_volumes(txn, &volumes[..1], false)?;
+            let txn = self.set_forgotten(txn, &volumes[..1], false)?;
             let (replica, _, volume) = &changes[0];
             let object = ObjectKey::new(Kind::Containers, &replica.group, replica.generated_name());
             let mut event = self.event("volume_placed", object, "placed", actor);
             event.message = format!("`{}` is on {}; {}", volume.source, member.name, event.message);
-            if self.change(txn, event).await?.is_none() {
+            if self.commit_with_event(txn, event).await?.is_none() {
                 return Ok(false);
             }
             placed.extend(changes.iter().map(|(replica, _, it)| (replica.clone(), it.clone())));
@@ -88,7 +88,7 @@ impl Control {
         Ok(true)
     }
 
-    async fn to_be_placed(&self, volume: &str, member: &Member) -> Result<Vec<Change>, Error> {
+    async fn plan_placements(&self, volume: &str, member: &Member) -> Result<Vec<Change>, Error> {
         let members: BTreeSet<u64> = self.members()?.into_iter().map(|it| it.id).collect();
         let known = self.replica_volumes()?;
         let mut changes = Vec::new();

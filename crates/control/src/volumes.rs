@@ -12,7 +12,7 @@ use smr_wire::{VolumeForgotten, VolumeList, VolumeView};
 
 use crate::{
     Actor, Control, Error,
-    cluster::{ATTEMPTS, encode, parse, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
     keyspace,
 };
 
@@ -55,7 +55,7 @@ impl Control {
         claims: &[VolumeClaim],
     ) -> Result<ReplicaVolumes, ClaimError> {
         let key = keyspace::location(replica);
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 self.linearizable().await?;
             }
@@ -83,7 +83,7 @@ impl Control {
             let txn =
                 txn.when(unchanged(key.clone(), seen)).then(Op::put(key.clone(), encode(&known)));
             let claimed: Vec<_> = claims.iter().map(|claim| claim.volume.clone()).collect();
-            let txn = self.mark_volumes(txn, &claimed, false)?;
+            let txn = self.set_forgotten(txn, &claimed, false)?;
             if self.inner.store.txn(txn).await.map_err(Error::from)?.succeeded {
                 return Ok(known);
             }
@@ -100,7 +100,7 @@ impl Control {
         if_gone: bool,
     ) -> Result<bool, Error> {
         let (key, object) = (keyspace::location(replica), keyspace::object(&replica.object()));
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             if if_gone && self.inner.store.get(&object)?.is_some() {
                 return Ok(false);
             }
@@ -112,7 +112,7 @@ impl Control {
             if known.volumes.len() == before {
                 return Ok(true);
             }
-            let mut txn = Txn::new().when(unchanged(key.clone(), seen)).then(written(&key, &known));
+            let mut txn = Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
             if if_gone {
                 txn = txn.when(Compare::absent(object.clone()));
             }
@@ -175,7 +175,7 @@ impl Control {
             }
             let key = keyspace::location(&replica);
             let mut done = false;
-            for _ in 0..ATTEMPTS {
+            for _ in 0..MAX_ATTEMPTS {
                 let Some((mut known, seen)) = self.record::<ReplicaVolumes>(&key)? else { break };
                 let (removed, kept) = known.volumes.into_iter().partition(is_selected);
                 known.volumes = kept;
@@ -184,16 +184,16 @@ impl Control {
                 if done {
                     break;
                 }
-                let txn = Txn::new().when(unchanged(key.clone(), seen)).then(written(&key, &known));
+                let txn = Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
                 // The node keeps reporting the volumes while they exist, so mark them as forgotten.
-                let txn = self.mark_volumes(txn, &removed, true)?;
+                let txn = self.set_forgotten(txn, &removed, true)?;
                 let object = smr_model::ObjectKey::new(
                     smr_model::Kind::Containers,
                     &replica.group,
                     replica.generated_name(),
                 );
                 let event = self.event("volume_forgotten", object, "forgotten", actor);
-                if self.change(txn, event).await?.is_some() {
+                if self.commit_with_event(txn, event).await?.is_some() {
                     forgotten.extend(removed.iter().map(|volume| view(&replica, volume, &names)));
                     done = true;
                     break;
@@ -221,7 +221,7 @@ impl Control {
             };
             return Err(Error::Parameter { name, value: value.to_owned(), allowed });
         }
-        let warnings = self.warn_of_others(&forgotten)?;
+        let warnings = self.same_name_warnings(&forgotten)?;
         Ok(VolumeForgotten { revision: self.revision(), items: forgotten, warnings })
     }
 }
@@ -238,7 +238,7 @@ pub fn decode_location(kv: &KeyValue) -> Option<(ReplicaKey, ReplicaVolumes)> {
 }
 
 /// Returns the operation that stores the record, or deletes it if it is empty.
-pub(crate) fn written(key: &str, known: &ReplicaVolumes) -> Op {
+pub(crate) fn put_or_delete(key: &str, known: &ReplicaVolumes) -> Op {
     if known.is_empty() { Op::delete(key) } else { Op::put(key, encode(known)) }
 }
 

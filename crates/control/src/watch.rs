@@ -39,7 +39,7 @@ impl Control {
         follow(self.store(), items, range, from, move |batch: WatchBatch| -> Result<_, Error> {
             let written = batch.events.iter().filter(|event| event.kind == EventKind::Put);
             let happened = written.flat_map(|event| events::decode(&event.kv));
-            let wanted = happened.filter(|event| filter.admits(event));
+            let wanted = happened.filter(|event| filter.matches(event));
             Ok(wanted.map(StreamItem::Event).collect())
         })
     }
@@ -58,13 +58,13 @@ impl Control {
         let start = from.min(head + 1);
         let before = start.saturating_sub(1);
         let mut known = BTreeMap::new();
-        if scope.shows(Watched::Replicas) {
+        if scope.includes(Watched::Replicas) {
             known = self.replica_records(scope.group.as_deref(), None, before)?;
         }
-        let nodes = scope.shows(Watched::Nodes);
+        let nodes = scope.includes(Watched::Nodes);
         let nodes = nodes.then(|| query.from.map_or_else(SentNodes::default, SentNodes::resumed));
         let range = scope.range();
-        let mut state = Watching {
+        let mut state = WatchState {
             control: self.clone(),
             known,
             states: self.node_states()?,
@@ -74,15 +74,15 @@ impl Control {
             revision: before,
         };
         let initial = match query.from {
-            Some(_) => state.look()?,
-            None => lines(state.present(head)?),
+            Some(_) => state.poll()?,
+            None => stream_items(state.snapshot(head)?),
         };
         follow(self.store(), initial, range, start, state)
     }
 }
 
 /// The state of one watch.
-struct Watching {
+struct WatchState {
     control: Control,
     scope: Scope,
     known: BTreeMap<ReplicaKey, ReplicaRecords>,
@@ -94,41 +94,41 @@ struct Watching {
     revision: Revision,
 }
 
-impl Translate for Watching {
+impl Translate for WatchState {
     fn change(&mut self, batch: WatchBatch) -> Result<Vec<StreamItem>, Error> {
         let mut events = self.changes(&batch)?;
         self.revision = batch.revision;
-        let at_once = self.nodes.as_mut().is_some_and(|nodes| nodes.written(&batch.events));
+        let at_once = self.nodes.as_mut().is_some_and(|nodes| nodes.record_writes(&batch.events));
         if batch.revision < self.from {
             return Ok(Vec::new());
         }
         if at_once && let Some(nodes) = &mut self.nodes {
-            events.extend(nodes.news(&self.control, batch.revision)?);
+            events.extend(nodes.refresh(&self.control, batch.revision)?);
         }
-        Ok(lines(events))
+        Ok(stream_items(events))
     }
 
-    fn looks(&self) -> bool {
+    fn needs_polling(&self) -> bool {
         self.nodes.is_some()
     }
 
-    fn look(&mut self) -> Result<Vec<StreamItem>, Error> {
+    fn poll(&mut self) -> Result<Vec<StreamItem>, Error> {
         // The client may be resuming from another node that is ahead of this one.
         let is_caught_up = self.revision + 1 >= self.from;
         match &mut self.nodes {
             Some(nodes) if is_caught_up && nodes.is_outdated(&self.control) => {
-                Ok(lines(nodes.news(&self.control, self.revision)?))
+                Ok(stream_items(nodes.refresh(&self.control, self.revision)?))
             }
             _ => Ok(Vec::new()),
         }
     }
 }
 
-impl Watching {
+impl WatchState {
     /// Returns everything in scope at a revision, followed by [`WatchKind::Synced`].
-    fn present(&mut self, revision: Revision) -> Result<Vec<WatchEvent>, Error> {
+    fn snapshot(&mut self, revision: Revision) -> Result<Vec<WatchEvent>, Error> {
         let mut events = Vec::new();
-        if self.scope.shows(Watched::Objects) {
+        if self.scope.includes(Watched::Objects) {
             let found = self.control.scan(RangeQuery::prefix(keyspace::OBJECTS).at(revision))?;
             for kv in &found.kvs {
                 events.extend(self.object(kv)?);
@@ -137,14 +137,14 @@ impl Watching {
         let records = self.known.iter();
         let views = records.filter_map(|(key, records)| records.merge(key, &self.states));
         events.extend(views.map(|view| self.replica(view.status, revision)));
-        if self.scope.shows(Watched::Rollouts) {
+        if self.scope.includes(Watched::Rollouts) {
             let found = self.control.scan(RangeQuery::prefix(keyspace::ROLLOUTS).at(revision))?;
             for kv in &found.kvs {
                 events.extend(self.rollout(kv)?);
             }
         }
         if let Some(nodes) = &mut self.nodes {
-            events.extend(nodes.news(&self.control, revision)?);
+            events.extend(nodes.refresh(&self.control, revision)?);
         }
         events.push(WatchEvent::new(WatchKind::Synced, revision));
         Ok(events)
@@ -177,7 +177,7 @@ impl Watching {
                     ReplicaRecords::put(&mut self.known, kv)?
                 };
                 changed.extend(touched.filter(|(_, visible)| *visible).map(|(key, _)| key));
-            } else if self.scope.shows(Watched::Replicas)
+            } else if self.scope.includes(Watched::Replicas)
                 && let Some(node) = keyspace::parse_id(keyspace::HEALTH, path)
             {
                 // The node went down or came back, which changes the views of its replicas.
@@ -212,8 +212,8 @@ impl Watching {
     fn object(&self, kv: &KeyValue) -> Result<Option<WatchEvent>, Error> {
         let Some(key) = self.scope.object(&kv.key) else { return Ok(None) };
         let mut record = StoredRecord::decode(kv)?;
-        if self.scope.names {
-            record.forget_definition();
+        if self.scope.names_only {
+            record.drop_definition();
         }
         let data_key = &self.control.inner.data_key;
         let disclosure = self.control.disclosure(false);
@@ -247,12 +247,12 @@ impl Watching {
         key: ObjectKey,
         revision: Revision,
     ) -> WatchEvent {
-        let what = self.scope.marked.then_some(what);
+        let what = self.scope.is_tagged.then_some(what);
         WatchEvent { what, key: Some(key), ..WatchEvent::new(kind, revision) }
     }
 }
 
-fn lines(events: Vec<WatchEvent>) -> Vec<StreamItem> {
+fn stream_items(events: Vec<WatchEvent>) -> Vec<StreamItem> {
     events.into_iter().map(|event| StreamItem::Watch(Box::new(event))).collect()
 }
 

@@ -73,6 +73,6 @@ impl Gitops {
         let definitions = wanted.into_iter().map(|it| Arc::unwrap_or_clone(it.definition));
         let definitions = definitions.collect();
         let options = ApplyOptions { compose_services: &services, ..query.into() };
-        Ok(control.apply_read(definitions, warnings, options, query.dry_run, actor).await?)
+        Ok(control.apply_parsed(definitions, warnings, options, query.dry_run, actor).await?)
     }
 }

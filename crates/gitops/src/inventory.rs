@@ -26,7 +26,7 @@ impl ObjectMetadata {
     pub(crate) fn from_object(object: &DecryptedObject) -> Self {
         let meta = &object.definition.meta;
         let is_protected = meta.labels.get(PRUNE_LABEL).is_some_and(|it| it == "false");
-        let (revision, changed_by) = (object.revision, object.by.clone());
+        let (revision, changed_by) = (object.revision, object.updated_by.clone());
         Self { owner: meta.owner.clone(), is_protected, revision, by: changed_by }
     }
 }

@@ -166,7 +166,7 @@ impl Manifests {
         // Apply as if through this node, so that replicas without placement rules run here.
         let done = self
             .control
-            .apply_read(changed, Vec::new(), ApplyOptions::default(), false, &self.actor)
+            .apply_parsed(changed, Vec::new(), ApplyOptions::default(), false, &self.actor)
             .await?;
         tracing::info!(file, objects = out_of_sync.len(), "manifest applied");
         for warning in done.warnings {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use jiff::Timestamp;
-use smr_control::{Actor, Control, Requested};
+use smr_control::{Actor, Control, PendingRequest};
 use smr_model::{Event, Kind, ObjectKey, Owner, Spec, spec::GitopsSpec};
 use smr_wire::{
     ApplyAction, GitCommit, GitopsAction, GitopsObjectState, GitopsState, GitopsStatus, GitopsSync,
@@ -45,7 +45,7 @@ struct Round<'g> {
     me: Owner,
     spec: GitopsSpec,
     generation: u64,
-    requests: Vec<Requested>,
+    requests: Vec<PendingRequest>,
     before: GitopsStatus,
     status: GitopsStatus,
     /// The state of the keyspace at this round's latest comparison.
@@ -75,7 +75,7 @@ impl Gitops {
         let Spec::Gitops(spec) = object.definition.spec else { return Ok(Reconciled::default()) };
         if control.is_released(group, name)? {
             // The release marker belongs to a previous object with this name.
-            control.forget_release(term, group, name).await?;
+            control.clear_release(term, group, name).await?;
         }
         let started = Instant::now();
         let before = before.unwrap_or_default();
@@ -113,7 +113,7 @@ impl Gitops {
             let events = vec![event(control, key, "deleted", text)];
             control.report_gitops(term, key, None, events).await?;
             // Clear the marker last, so that a new leader repeats an interrupted cleanup.
-            control.forget_release(term, &key.group, &key.name).await?;
+            control.clear_release(term, &key.group, &key.name).await?;
             return Ok(self.prune_clones().await?);
         }
         let owned = control.owned_by(me).await?;

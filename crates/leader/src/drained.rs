@@ -77,7 +77,7 @@ fn remaining_if_drained(
         if remaining.contains(&replica) {
             continue;
         }
-        if !term.control().has_ended_on(&replica, id)? {
+        if !term.control().has_finished_on(&replica, id)? {
             return Ok(None);
         }
         assigned.remove(&replica);

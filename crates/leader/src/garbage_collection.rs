@@ -35,7 +35,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 async fn collect_garbage(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
     let control = term.control();
     let read = |query: &_| term.store().range(query);
-    let has_ended = |replica: &_, node| control.has_ended_on(replica, node).unwrap_or(false);
+    let has_ended = |replica: &_, node| control.has_finished_on(replica, node).unwrap_or(false);
     let mut removals = garbage(nodes, Timestamp::now(), read, has_ended)?;
     let of_network = control.network_of_removed(&nodes.removed)?;
     removals.extend(of_network.into_iter().map(|(id, key)| Removal::of_node(id, key)));

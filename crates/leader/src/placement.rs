@@ -216,6 +216,6 @@ fn applied(object: DecryptedObject) -> AppliedObject {
         generation: object.generation,
         revision: object.revision,
         home: object.home,
-        inputs_generation: object.mark.turn,
+        inputs_generation: object.inputs.turn,
     }
 }

@@ -142,7 +142,7 @@ pub(crate) async fn change(
     Ok(NetworkChanged {
         from,
         to,
-        moves: plan.moves,
+        moves: plan.moved_nodes,
         refusals: plan.reasons,
         warnings,
         done: !change.dry_run,

@@ -113,15 +113,15 @@ impl Rotation {
         };
         let progress = PeerProgress {
             behind: pending.behind.len(),
-            foreign: pending.foreign,
+            foreign: pending.has_foreign,
             waited: now - at,
         };
         let due = self.next_due();
-        let is_due = control.is_asked_for_key() || due.is_some_and(|due| due <= Timestamp::now());
+        let is_due = control.is_key_rotation_requested() || due.is_some_and(|due| due <= Timestamp::now());
         self.configure_device(&own)?;
         self.publish_status(&own, &pending, due);
         match step(&keys, &own.keys, is_due, &progress) {
-            Step::Wait if !own.is_same => {
+            Step::Wait if !own.is_consistent => {
                 let keys = own.keys;
                 self.announce(&own, &keys).await
             }

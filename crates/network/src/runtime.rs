@@ -38,7 +38,7 @@ impl NetworkControl for NodeNetworkControl {
         trace(&self.shared, &self.control, &local, domain, host).map_err(ApiError::from)
     }
 
-    async fn fit(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError> {
+    async fn check_range(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError> {
         range::check_fit(&self.config, self.control.node_name(), range).await
     }
 

@@ -82,7 +82,7 @@ impl FormerMembership {
                     removed = names,
                     "removed leftovers of a previous cluster membership; volumes are kept"
                 );
-                self.control.note_former_membership(node, &names).await?;
+                self.control.report_leftover_cleanup(node, &names).await?;
             }
         }
         Ok(())

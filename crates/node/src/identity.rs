@@ -189,7 +189,7 @@ impl Identity {
         // Replace a context from this host's previous membership, which was revoked with that node.
         let own = contexts.get(admin.context).ok().and_then(|it| it.credentials().ok());
         if let Some(own) = own
-            && control.ended_with_its_node(&own.identity().serial)?
+            && control.is_revoked_with_issuer(&own.identity().serial)?
         {
             contexts.save(&generate_local_admin(set.active(), admin, Timestamp::now())?)?;
         }

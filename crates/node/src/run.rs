@@ -246,7 +246,7 @@ async fn serve(
     let stop = stopped.clone().drop_guard();
     let check_membership = {
         let (control, facts, fatal) = (control.clone(), facts.clone(), fatal.clone());
-        move || match control.still_registered(&facts) {
+        move || match control.check_registration(&facts) {
             Ok(None) => {}
             Ok(Some(rejection)) => drop(fatal.send_replace(Some(rejection.into()))),
             Err(error) => tracing::warn!(%error, "cannot read this node's member record"),

@@ -206,7 +206,7 @@ impl Images for NodeImages {
             }
         };
         self.engine.tag_image(&id, &query.image).await.map_err(unavailable)?;
-        let pushed = self.control.image_pushed(&query.image, &id, actor).await?;
+        let pushed = self.control.record_pushed_image(&query.image, &id, actor).await?;
         tracing::info!(image = %query.image, digest = %id, by = %actor.name, "an image was pushed");
         let outdated = self.control.outdated_by(&pushed).await?;
         Ok(ImagePushed {

@@ -91,7 +91,7 @@ impl RunningNode {
 
 #[async_trait]
 impl NodeState for RunningNode {
-    async fn settled(&self, revision: u64) {
+    async fn wait_until_settled(&self, revision: u64) {
         // Fails only if the agent has stopped, in which case the node is shutting down.
         let _ = self.settled.clone().wait_for(|settled| *settled >= revision).await;
     }
@@ -131,7 +131,7 @@ impl NodeState for RunningNode {
         }
     }
 
-    async fn reach_members(&self) -> BTreeMap<u64, String> {
+    async fn ping_members(&self) -> BTreeMap<u64, String> {
         let members = self.peers.stats().into_iter().map(|peer| peer.id);
         let probes = members.map(|id| async move {
             let result = self.peers.reach(id).await;

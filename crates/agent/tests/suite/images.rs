@@ -69,7 +69,7 @@ async fn what_was_pushed_is_what_the_tag_means() {
     let node = node().await;
     node.engine.set_pull("web:3", Ok(()));
     let digest = "memory:web:3";
-    node.control.image_pushed("web:3", digest, &kim()).await.unwrap();
+    node.control.record_pushed_image("web:3", digest, &kim()).await.unwrap();
     node.apply(&containers("web", "3", 1, "")).await;
     let statuses = node.until_running(&["shop-web-1"]).await;
     assert_eq!(statuses["shop-web-1"].image_digest, digest);

@@ -37,7 +37,7 @@ async fn told(node: &Node, receiver: &str, state: ToldState) {
     let mut changes = smr_control::Reflector::new(node.control.store(), [range]);
     loop {
         changes.changed().await;
-        let items = node.control.noted_alerts().unwrap().items;
+        let items = node.control.stored_alerts().unwrap().items;
         let is_told =
             |it: &smr_wire::Alert| it.told.get(receiver).is_some_and(|it| it.state == state);
         if !items.is_empty() && items.iter().all(is_told) {

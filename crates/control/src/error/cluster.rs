@@ -38,7 +38,7 @@ pub enum ClusterError {
     },
     /// A member that other machines cannot reach.
     #[error("node `{name}` advertises only `{peer}`, which is unreachable from other machines")]
-    NodeHidden {
+    NodeOnLoopback {
         /// Its name.
         name: String,
         /// Its advertised peer address.
@@ -110,7 +110,7 @@ pub enum ClusterError {
     },
     /// The range of the overlay is in use.
     #[error(transparent)]
-    NetworkStays(#[from] smr_mesh::ChangeRejected),
+    RangeChangeRejected(#[from] smr_mesh::ChangeRejected),
     /// There is no overlay.
     #[error("the cluster has no overlay network yet: no node with `overlay.enabled` has started")]
     NoNetwork,
@@ -126,7 +126,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// The target serves no dashboard.
-    #[error("{}", no_pages(node.as_deref()))]
+    #[error("{}", no_dashboard_text(node.as_deref()))]
     NoDashboard {
         /// The requested node, if other nodes serve one.
         node: Option<String>,
@@ -222,11 +222,11 @@ impl ClusterError {
             }
             Self::NodeNameTaken { .. }
             | Self::AlreadyMember { .. }
-            | Self::NodeHidden { .. }
+            | Self::NodeOnLoopback { .. }
             | Self::Rotation(_)
             | Self::NotReloaded { .. }
             | Self::NoKey { .. }
-            | Self::NetworkStays(_)
+            | Self::RangeChangeRejected(_)
             | Self::NoNetwork
             | Self::OldCertificates { .. }
             | Self::NoDashboard { .. }
@@ -270,7 +270,7 @@ impl ClusterError {
                 "start it with its original data directory; if that is lost, run `smrctl node rm {name}`, empty the \
                  directory and join as a new node"
             ),
-            Self::NodeHidden { name, .. } => format!(
+            Self::NodeOnLoopback { name, .. } => format!(
                 "set `cluster.listen`, and `cluster.address` or `node.domains` or `node.ips`, in \
                  the configuration of `{name}` and restart it"
             ),
@@ -306,7 +306,7 @@ impl ClusterError {
             Self::NoKey { .. } => {
                 "`smrctl net status` shows the backend, which is set by `overlay.backend`".into()
             }
-            Self::NetworkStays(_) => {
+            Self::RangeChangeRejected(_) => {
                 "`smrctl net set --dry-run` shows the conflicts without changing anything".into()
             }
             Self::NoNetwork => "`smrctl net status` shows what is missing".into(),
@@ -357,7 +357,7 @@ fn list(names: &[String], singular: &str, plural: &str) -> String {
     }
 }
 
-fn no_pages(node: Option<&str>) -> String {
+fn no_dashboard_text(node: Option<&str>) -> String {
     match node {
         Some(node) => format!("node `{node}` does not serve a dashboard"),
         None => "no node in the cluster serves a dashboard".to_owned(),

@@ -56,7 +56,7 @@ pub struct Listening {
 impl HostReservations {
     /// Returns the node's listener that conflicts with binding `port` on `at`. `None` for `at`
     /// means all addresses.
-    pub fn taken(&self, port: u16, protocol: Protocol, at: Option<IpAddr>) -> Option<&Listening> {
+    pub fn conflicting_listener(&self, port: u16, protocol: Protocol, at: Option<IpAddr>) -> Option<&Listening> {
         self.ports.iter().find(|it| {
             let overlaps = it.address.is_none() || at.is_none() || it.address == at;
             it.port == port && it.protocol == protocol && overlaps
@@ -64,13 +64,13 @@ impl HostReservations {
     }
 
     /// Returns whether a host path is the node's data directory or inside it.
-    pub fn holds(&self, path: &str) -> bool {
-        !self.data.is_empty() && plain(path).starts_with(plain(&self.data))
+    pub fn is_in_data_dir(&self, path: &str) -> bool {
+        !self.data.is_empty() && normalize_path(path).starts_with(normalize_path(&self.data))
     }
 }
 
 /// Resolves `.` and `..` lexically.
-fn plain(path: &str) -> PathBuf {
+fn normalize_path(path: &str) -> PathBuf {
     let mut plain = PathBuf::new();
     for component in Path::new(path).components() {
         match component {
@@ -94,7 +94,7 @@ impl Control {
 
     /// Returns each member's reserved resources by node name; `None` for older versions, which
     /// report none.
-    pub(super) fn grounds(&self) -> Result<BTreeMap<String, Option<HostReservations>>, Error> {
+    pub(super) fn host_reservations(&self) -> Result<BTreeMap<String, Option<HostReservations>>, Error> {
         let mut reported: BTreeMap<u64, HostReservations> = BTreeMap::new();
         for kv in self.scan(RangeQuery::prefix(keyspace::HOST_RESERVATIONS))?.kvs {
             if let Some(id) = keyspace::parse_id(keyspace::HOST_RESERVATIONS, &kv.key) {
@@ -128,13 +128,13 @@ impl Control {
     }
 
     /// Returns all addresses that must stay reachable: node addresses, gateways and name servers.
-    pub(super) fn landmarks(&self) -> Result<Vec<EssentialAddress>, Error> {
+    pub(super) fn essential_addresses(&self) -> Result<Vec<EssentialAddress>, Error> {
         let mut found = self.node_addresses()?;
         let node = |name: &String, address| EssentialAddress {
             address,
             owner: AddressOwner::Node(name.clone()),
         };
-        for (name, host) in self.grounds()? {
+        for (name, host) in self.host_reservations()? {
             let Some(host) = host else { continue };
             found.extend(host.addresses.into_iter().map(|address| node(&name, address)));
             let router = |address| EssentialAddress { address, owner: AddressOwner::Router };
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn a_port_is_taken_where_somebody_listens() {
         let taken = |port, protocol, at: Option<&str>| {
-            ground().taken(port, protocol, at.map(|it| it.parse().unwrap())).is_some()
+            ground().conflicting_listener(port, protocol, at.map(|it| it.parse().unwrap())).is_some()
         };
         assert!(taken(1443, Protocol::Tcp, None) && taken(1443, Protocol::Tcp, Some("192.0.2.1")));
         assert!(!taken(1443, Protocol::Udp, None) && !taken(1444, Protocol::Tcp, None));
@@ -183,11 +183,11 @@ mod tests {
     #[test]
     fn the_data_directory_is_recognised_however_it_is_written() {
         for inside in ["/var/lib/smr", "/var/lib/smr/", "/var/lib/smr/pki", "/var/lib/x/../smr/."] {
-            assert!(ground().holds(inside), "{inside}");
+            assert!(ground().is_in_data_dir(inside), "{inside}");
         }
         for outside in ["/", "/var/lib", "/var/lib/smr2", "/var/lib/smr/.."] {
-            assert!(!ground().holds(outside), "{outside}");
+            assert!(!ground().is_in_data_dir(outside), "{outside}");
         }
-        assert!(!HostReservations::default().holds("/"));
+        assert!(!HostReservations::default().is_in_data_dir("/"));
     }
 }

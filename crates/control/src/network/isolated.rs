@@ -9,12 +9,12 @@ use smr_state::{Compare, Op, RangeQuery, Txn};
 use super::LeaseError;
 use crate::{
     Control, Error,
-    cluster::{ATTEMPTS, unchanged},
+    cluster::{MAX_ATTEMPTS, unchanged},
     keyspace,
 };
 
 /// Name of the cluster network, which isolated networks cannot use.
-const OF_ALL: &str = "cluster";
+const CLUSTER_NETWORK: &str = "cluster";
 
 /// A network with driver `overlay`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl OverlayNetwork {
     /// Returns the network that a definition describes, if it has driver `overlay`.
     pub fn from_definition(definition: &Definition) -> Option<Self> {
         match &definition.spec {
-            Spec::Network(spec) if spec.is_overlay() && definition.meta.name != OF_ALL => {
+            Spec::Network(spec) if spec.is_overlay() && definition.meta.name != CLUSTER_NETWORK => {
                 Some(Self { key: definition.key(), spec: spec.clone() })
             }
             _ => None,
@@ -81,7 +81,7 @@ impl Control {
     pub(crate) fn check_overlay_network(&self, wanted: &Definition) -> Result<(), Error> {
         let key = wanted.key();
         let Spec::Network(spec) = &wanted.spec else { return Ok(()) };
-        if spec.is_overlay() && key.name == OF_ALL {
+        if spec.is_overlay() && key.name == CLUSTER_NETWORK {
             let (message, hint) = (
                 "the name `cluster` is reserved for the built-in network that all containers can join",
                 "choose another name",
@@ -119,14 +119,14 @@ impl Control {
         previous: Option<SubnetKey>,
     ) -> Result<SubnetKey, LeaseError> {
         let own_id = self.node_id();
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             self.linearizable().await?;
             let state = self.network()?;
             let networks = self.overlay_networks()?;
             let own =
                 state.leases.values().find(|it| it.node() == Some(own_id) && it.network().is_none());
             let (Some(config), Some(own)) = (&state.config, own) else {
-                return Err(LeaseError::NoPlace);
+                return Err(LeaseError::NoClusterSubnet);
             };
             let Some(network) = networks.get(name) else {
                 return Err(LeaseError::NoNetwork { name: name.to_owned() });

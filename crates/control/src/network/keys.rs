@@ -22,7 +22,7 @@ pub struct OwnAnnouncement {
     /// The keys.
     pub keys: AnnouncedKeys,
     /// Whether all of the node's leases announce the same keys.
-    pub is_same: bool,
+    pub is_consistent: bool,
     /// Revision of the most recent lease change.
     pub revision: Revision,
     /// The leases, with their keyspace keys and revisions.
@@ -35,7 +35,7 @@ pub struct PendingPeers {
     /// Live nodes that have not applied it.
     pub behind: Vec<u64>,
     /// Whether there are peers that are not cluster nodes.
-    pub foreign: bool,
+    pub has_foreign: bool,
 }
 
 /// The revision up to which a node has applied its peers' keys.
@@ -70,10 +70,10 @@ impl Control {
                 None => {
                     let revision = entry.1;
                     let leases = vec![entry];
-                    own = Some(OwnAnnouncement { keys, is_same: true, revision, leases });
+                    own = Some(OwnAnnouncement { keys, is_consistent: true, revision, leases });
                 }
                 Some(own) => {
-                    own.is_same &= own.keys == keys;
+                    own.is_consistent &= own.keys == keys;
                     own.revision = own.revision.max(entry.1);
                     own.leases.push(entry);
                     if is_main {
@@ -111,11 +111,11 @@ impl Control {
         let name = self.node_name().to_owned();
         let event =
             self.cluster_event("key_rotated", "node", &name, "WireGuard key changed", &actor);
-        Ok(self.change(txn, event).await?.is_some())
+        Ok(self.commit_with_event(txn, event).await?.is_some())
     }
 
     /// Returns whether a key rotation was requested for this node.
-    pub fn is_asked_for_key(&self) -> bool {
+    pub fn is_key_rotation_requested(&self) -> bool {
         matches!(self.inner.store.get(&keyspace::key_request(self.node_id())), Ok(Some(_)))
     }
 
@@ -130,7 +130,7 @@ impl Control {
                 continue;
             }
             let Some(node) = lease.node() else {
-                pending.foreign = true;
+                pending.has_foreign = true;
                 continue;
             };
             let is_down = health.get(&node).is_some_and(|it| it.state == Health::Down);

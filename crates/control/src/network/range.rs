@@ -10,15 +10,15 @@ use smr_state::{Op, Revision, Txn};
 use super::network_objects;
 use crate::{
     Actor, Control, Error,
-    cluster::{unchanged, untouched},
+    cluster::{unchanged, prefix_unchanged},
     error::ClusterError,
     keyspace,
 };
 
 /// Group and name of the cluster network's object.
-const CLUSTER: (&str, &str) = ("internal", "cluster");
+const CLUSTER_NETWORK: (&str, &str) = ("internal", "cluster");
 /// Driver of networks that are part of the overlay.
-const OVERLAY: &str = "overlay";
+const OVERLAY_DRIVER: &str = "overlay";
 
 /// A proposed range change, checked against the keyspace.
 #[derive(Debug, Clone)]
@@ -28,13 +28,13 @@ pub struct RangeChangePlan {
     /// The desired configuration.
     pub wanted: NetworkConfig,
     /// Names of the nodes that get another subnet.
-    pub moves: Vec<String>,
+    pub moved_nodes: Vec<String>,
     /// Number of services whose virtual addresses change.
     pub services: usize,
     /// Conflicts that block the change, each with a suggested fix.
     pub reasons: Vec<String>,
     /// Revision of the configuration.
-    seen: Revision,
+    config_revision: Revision,
     /// Revision at which the other inputs were read.
     revision: Revision,
 }
@@ -71,10 +71,10 @@ impl Control {
         Ok(RangeChangePlan {
             current,
             wanted,
-            moves,
+            moved_nodes: moves,
             services,
             reasons,
-            seen,
+            config_revision: seen,
             revision: state.revision,
         })
     }
@@ -82,14 +82,14 @@ impl Control {
     /// Commits a checked range change. The nodes reconfigure themselves when they see it.
     ///
     /// # Errors
-    /// [`ClusterError::NetworkStays`]; [`Error::Contended`] if the configuration, leases, networks
+    /// [`ClusterError::RangeChangeRejected`]; [`Error::Contended`] if the configuration, leases, networks
     /// or members changed since the check.
     pub async fn change_network(
         &self,
         plan: &RangeChangePlan,
         actor: &Actor,
     ) -> Result<Revision, Error> {
-        let RangeChangePlan { current, wanted, reasons, seen, revision, .. } = plan;
+        let RangeChangePlan { current, wanted, reasons, config_revision: seen, revision, .. } = plan;
         if !reasons.is_empty() {
             let rejection = ChangeRejected { network: current.network, reasons: reasons.clone() };
             return Err(ClusterError::from(rejection).into());
@@ -97,9 +97,9 @@ impl Control {
         // Fail if a lease, network or member has appeared that the check did not cover.
         let txn = Txn::new()
             .when(unchanged(CONFIG_KEY, *seen))
-            .when(untouched(SUBNETS_PREFIX, *revision))
-            .when(untouched(&network_objects(), *revision))
-            .when(untouched(keyspace::MEMBERS, *revision))
+            .when(prefix_unchanged(SUBNETS_PREFIX, *revision))
+            .when(prefix_unchanged(&network_objects(), *revision))
+            .when(prefix_unchanged(keyspace::MEMBERS, *revision))
             .then(Op::put(CONFIG_KEY, wanted.to_json().into_bytes()));
         let what = format!(
             "range changed from {} (/{} subnets) to {} (/{} subnets)",
@@ -108,8 +108,8 @@ impl Control {
             wanted.network,
             wanted.subnet_len()
         );
-        let event = self.cluster_event("network_changed", "network", CLUSTER.1, &what, actor);
-        match self.change(txn, event).await? {
+        let event = self.cluster_event("network_changed", "network", CLUSTER_NETWORK.1, &what, actor);
+        match self.commit_with_event(txn, event).await? {
             Some(revision) => Ok(revision),
             None => Err(Error::Contended { key: CONFIG_KEY.to_owned() }),
         }
@@ -122,7 +122,7 @@ impl Control {
             let definition = &object.definition;
             let Spec::Containers(spec, _) = &definition.spec else { continue };
             let is_attached =
-                spec.networks.iter().any(|it| (it.group.as_str(), it.name.as_str()) == CLUSTER);
+                spec.networks.iter().any(|it| (it.group.as_str(), it.name.as_str()) == CLUSTER_NETWORK);
             if !is_attached {
                 continue;
             }
@@ -146,8 +146,8 @@ impl Control {
             let Spec::Network(spec) = &definition.spec else { continue };
             let Ok(range) = spec.ipv4_address_pool.parse::<Ipv4Net>() else { continue };
             let key = definition.key();
-            if key.kind == Kind::Network && (key.group.as_str(), key.name.as_str()) != CLUSTER {
-                let is_inside = spec.driver == OVERLAY;
+            if key.kind == Kind::Network && (key.group.as_str(), key.name.as_str()) != CLUSTER_NETWORK {
+                let is_inside = spec.driver == OVERLAY_DRIVER;
                 found.push(FixedRange { name: key.name, range, is_inside });
             }
         }

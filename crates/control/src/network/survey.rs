@@ -15,18 +15,18 @@ use super::{HostReservations, Listening, network_objects};
 use crate::{Control, Error};
 
 /// The network driver that adds a route on the host.
-const BRIDGE: &str = "bridge";
+const BRIDGE_DRIVER: &str = "bridge";
 
 /// The cluster state that a request's definitions are checked against. Empty if none of them can
 /// conflict.
 #[derive(Debug, Default)]
 pub(crate) struct ConflictCheck {
-    landmarks: Vec<EssentialAddress>,
+    essential: Vec<EssentialAddress>,
     /// The range of the cluster network.
     overlay: Option<IpNet>,
     /// Ranges of bridge networks, both stored and in this request.
     ranges: BTreeMap<ObjectKey, IpNet>,
-    grounds: BTreeMap<String, Option<HostReservations>>,
+    reservations: BTreeMap<String, Option<HostReservations>>,
 }
 
 /// Returns the range that a bridge network occupies on each host.
@@ -36,12 +36,12 @@ fn range(definition: &Definition) -> Option<IpNet> {
 }
 
 fn is_bridge(spec: &NetworkSpec) -> bool {
-    spec.driver.is_empty() || spec.driver == BRIDGE
+    spec.driver.is_empty() || spec.driver == BRIDGE_DRIVER
 }
 
 /// Returns whether `key` is the cluster network, from which nodes lease subnets regardless of its
 /// definition.
-fn is_of_all(key: &ObjectKey) -> bool {
+fn is_cluster_network(key: &ObjectKey) -> bool {
     (key.group.as_str(), key.name.as_str()) == ("internal", "cluster")
 }
 
@@ -71,10 +71,10 @@ fn host_paths(spec: &ContainersSpec) -> Vec<(String, &str)> {
 
 impl Control {
     /// Reads the state needed to check `definitions`.
-    pub(crate) fn survey(&self, definitions: &[Definition]) -> Result<ConflictCheck, Error> {
+    pub(crate) fn conflict_check(&self, definitions: &[Definition]) -> Result<ConflictCheck, Error> {
         let mut check = ConflictCheck::default();
         if definitions.iter().any(|it| range(it).is_some()) {
-            check.landmarks = self.landmarks()?;
+            check.essential = self.essential_addresses()?;
             check.overlay = self.network()?.config.map(|config| config.network.into());
             for kv in &self.scan(RangeQuery::prefix(network_objects()))?.kvs {
                 // The agent reports unreadable objects.
@@ -96,7 +96,7 @@ impl Control {
             _ => false,
         };
         if definitions.iter().any(needs_host) {
-            check.grounds = self.grounds()?;
+            check.reservations = self.host_reservations()?;
         }
         Ok(check)
     }
@@ -119,13 +119,13 @@ impl ConflictCheck {
             return self.check_containers(&key, spec, stored.map(|it| &**it));
         }
         let Some(wanted) = range(wanted) else { return Ok(()) };
-        if stored.and_then(range) == Some(wanted) || (self.overlay.is_some() && is_of_all(&key)) {
+        if stored.and_then(range) == Some(wanted) || (self.overlay.is_some() && is_cluster_network(&key)) {
             return Ok(());
         }
         let reject = |message: String, hint: &str| {
             Err(Error::invalid(&key, "spec.ipv4AddressPool", message, hint))
         };
-        if let Some(found) = occupied(wanted, &self.landmarks, &[]) {
+        if let Some(found) = occupied(wanted, &self.essential, &[]) {
             let hint = "choose a range that no host uses, or omit the field";
             return reject(found.to_string(), hint);
         }
@@ -153,7 +153,7 @@ impl ConflictCheck {
             if before.iter().any(|it| *it == (binding.clone(), is_host)) {
                 continue;
             }
-            let Some((port, listening)) = self.taken(&binding, is_host) else { continue };
+            let Some((port, listening)) = self.port_conflict(&binding, is_host) else { continue };
             let protocol = binding.protocol.as_str();
             let message = format!(
                 "host port `{port}/{protocol}` is in use by the node itself (`{}`)",
@@ -174,9 +174,9 @@ impl ConflictCheck {
                 continue;
             }
             let is_data_dir = |host: &Option<HostReservations>| {
-                host.as_ref().is_some_and(|host| host.holds(host_path))
+                host.as_ref().is_some_and(|host| host.is_in_data_dir(host_path))
             };
-            if let Some((node, _)) = self.grounds.iter().find(|(_, host)| is_data_dir(host)) {
+            if let Some((node, _)) = self.reservations.iter().find(|(_, host)| is_data_dir(host)) {
                 let message = format!(
                     "`{host_path}` is where node `{node}` stores the cluster's data and keys"
                 );
@@ -190,12 +190,12 @@ impl ConflictCheck {
 
     /// Returns the conflicting port and listener if every node uses the port itself. If any node
     /// does not, the container can run there.
-    fn taken(&self, binding: &PortBinding, is_host: bool) -> Option<(u16, &Listening)> {
+    fn port_conflict(&self, binding: &PortBinding, is_host: bool) -> Option<(u16, &Listening)> {
         let port = if is_host { binding.container } else { binding.host? };
         let at: Option<IpAddr> = binding.host_ip.parse().ok();
         let mut key = None;
-        for reserved in self.grounds.values() {
-            let listener = reserved.as_ref()?.taken(
+        for reserved in self.reservations.values() {
+            let listener = reserved.as_ref()?.conflicting_listener(
                 port,
                 binding.protocol,
                 at.filter(|ip| !ip.is_unspecified()),

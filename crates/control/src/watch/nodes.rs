@@ -24,10 +24,10 @@ pub(super) struct SentNodes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Urgency {
     /// Immediately: the key describes a node itself.
-    AtOnce,
+    Immediate,
     /// At the next poll: the key may affect a node's replica counts, and such writes come in
     /// bursts.
-    Soon,
+    NextPoll,
     Never,
 }
 
@@ -39,11 +39,11 @@ impl SentNodes {
     }
 
     /// Notes written keys and returns whether to send an update immediately.
-    pub(super) fn written(&mut self, events: &[Event]) -> bool {
+    pub(super) fn record_writes(&mut self, events: &[Event]) -> bool {
         let is_draining = self.views.values().any(|view| view.availability == Availability::Drain);
-        let urgency_of = |event: &Event| when(event, is_draining);
+        let urgency_of = |event: &Event| urgency(event, is_draining);
         self.outdated |= events.iter().any(|event| urgency_of(event) != Urgency::Never);
-        events.iter().any(|event| urgency_of(event) == Urgency::AtOnce)
+        events.iter().any(|event| urgency_of(event) == Urgency::Immediate)
     }
 
     /// Returns whether the views may have changed.
@@ -53,7 +53,7 @@ impl SentNodes {
 
     /// Returns events for the views that changed since the last call. The watch must have sent
     /// everything up to `revision`.
-    pub(super) fn news(
+    pub(super) fn refresh(
         &mut self,
         control: &Control,
         revision: Revision,
@@ -66,9 +66,9 @@ impl SentNodes {
             let removed = control.scan(RangeQuery::prefix(keyspace::REMOVED).keys_only())?.kvs;
             let recent = removed.iter().filter(|kv| kv.mod_revision >= from);
             let ids = recent.filter_map(|kv| keyspace::parse_id(keyspace::REMOVED, &kv.key));
-            events.extend(ids.map(|id| about(id, WatchKind::Delete, revision)));
+            events.extend(ids.map(|id| node_event(id, WatchKind::Delete, revision)));
         }
-        let views = control.views()?.into_iter().map(|view| (view.status.id, view)).collect();
+        let views = control.node_views()?.into_iter().map(|view| (view.status.id, view)).collect();
         events.extend(self.compare(views, revision));
         Ok(events)
     }
@@ -76,22 +76,22 @@ impl SentNodes {
     fn compare(&mut self, views: BTreeMap<u64, NodeView>, revision: Revision) -> Vec<WatchEvent> {
         let removed = self.views.keys().filter(|id| !views.contains_key(id));
         let mut events: Vec<WatchEvent> =
-            removed.map(|id| about(*id, WatchKind::Delete, revision)).collect();
+            removed.map(|id| node_event(*id, WatchKind::Delete, revision)).collect();
         let changed = views.iter().filter(|(id, view)| self.views.get(id) != Some(view));
         events.extend(changed.map(|(id, view)| WatchEvent {
             node: Some(Box::new(view.clone())),
-            ..about(*id, WatchKind::Put, revision)
+            ..node_event(*id, WatchKind::Put, revision)
         }));
         self.views = views;
         events
     }
 }
 
-fn about(id: u64, kind: WatchKind, revision: Revision) -> WatchEvent {
+fn node_event(id: u64, kind: WatchKind, revision: Revision) -> WatchEvent {
     WatchEvent { what: Some(Watched::Nodes), id: Some(id), ..WatchEvent::new(kind, revision) }
 }
 
-fn when(event: &Event, is_draining: bool) -> Urgency {
+fn urgency(event: &Event, is_draining: bool) -> Urgency {
     let key = &event.kv.key;
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     let own = [
@@ -102,14 +102,14 @@ fn when(event: &Event, is_draining: bool) -> Urgency {
         keyspace::INVENTORIES,
     ];
     if has_prefix(&own) {
-        return Urgency::AtOnce;
+        return Urgency::Immediate;
     }
     // A status matters only when it is created or deleted, except during a drain, where finishing
     // matters too.
     let counts = event.kind == EventKind::Delete || event.kv.version == 1 || is_draining;
     let placed = has_prefix(&[keyspace::ASSIGNMENTS, keyspace::OBJECTS])
         || (counts && key.starts_with(keyspace::STATUSES));
-    if placed { Urgency::Soon } else { Urgency::Never }
+    if placed { Urgency::NextPoll } else { Urgency::Never }
 }
 
 #[cfg(test)]
@@ -127,15 +127,15 @@ mod tests {
     fn what_is_said_of_a_node_comes_at_once_and_what_is_placed_on_it_soon() {
         let status = "/smr/status/containers/g/n/1/7";
         for (key, version, drains, told) in [
-            ("/smr/node-settings/7", 3, false, Urgency::AtOnce),
-            ("/smr/health/7", 3, false, Urgency::AtOnce),
-            ("/smr/replica/g/n/1", 3, false, Urgency::Soon),
-            (status, 1, false, Urgency::Soon),
+            ("/smr/node-settings/7", 3, false, Urgency::Immediate),
+            ("/smr/health/7", 3, false, Urgency::Immediate),
+            ("/smr/replica/g/n/1", 3, false, Urgency::NextPoll),
+            (status, 1, false, Urgency::NextPoll),
             (status, 2, false, Urgency::Never),
-            (status, 2, true, Urgency::Soon),
+            (status, 2, true, Urgency::NextPoll),
             ("/smr/event/7/1", 1, true, Urgency::Never),
         ] {
-            assert_eq!(when(&written(key, version), drains), told, "{key} {version} {drains}");
+            assert_eq!(urgency(&written(key, version), drains), told, "{key} {version} {drains}");
         }
     }
 }

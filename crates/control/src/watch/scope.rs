@@ -13,9 +13,9 @@ use crate::{Error, keyspace, objects::kind_parameter};
 pub(super) struct Scope {
     what: BTreeSet<Watched>,
     /// Whether each event names its resource type.
-    pub(super) marked: bool,
+    pub(super) is_tagged: bool,
     /// Whether definitions are left out.
-    pub(super) names: bool,
+    pub(super) names_only: bool,
     kind: Option<Kind>,
     pub(super) group: Option<String>,
 }
@@ -25,7 +25,7 @@ impl Scope {
         let (what, marked) = match query.what.as_deref() {
             None | Some("" | "all") => ([Watched::Objects, Watched::Replicas].into(), false),
             Some(words) => {
-                let what = words.split(',').map(word).collect::<Option<BTreeSet<Watched>>>();
+                let what = words.split(',').map(parse_watched).collect::<Option<BTreeSet<Watched>>>();
                 let what = what.ok_or_else(|| Error::Parameter {
                     name: "what",
                     value: words.to_owned(),
@@ -37,10 +37,10 @@ impl Scope {
             }
         };
         let kind = kind_parameter(query.kind.as_deref())?;
-        Ok(Self { what, marked, names: query.names, kind, group: query.group.clone() })
+        Ok(Self { what, is_tagged: marked, names_only: query.names, kind, group: query.group.clone() })
     }
 
-    pub(super) fn shows(&self, what: Watched) -> bool {
+    pub(super) fn includes(&self, what: Watched) -> bool {
         self.what.contains(&what)
     }
 
@@ -61,8 +61,8 @@ impl Scope {
 
     /// Parses an object key, if it is in scope.
     pub(super) fn object(&self, path: &str) -> Option<ObjectKey> {
-        let key = keyspace::parse_object(path).filter(|_| self.shows(Watched::Objects))?;
-        let admitted = self.kind.is_none_or(|kind| kind == key.kind) && self.has(&key.group);
+        let key = keyspace::parse_object(path).filter(|_| self.includes(Watched::Objects))?;
+        let admitted = self.kind.is_none_or(|kind| kind == key.kind) && self.has_group(&key.group);
         admitted.then_some(key)
     }
 
@@ -70,22 +70,22 @@ impl Scope {
     pub(super) fn has_replica(&self, path: &str) -> bool {
         let replica = keyspace::parse_assignment(path)
             .or_else(|| keyspace::parse_status(path).map(|(replica, _)| replica));
-        self.shows(Watched::Replicas) && replica.is_some_and(|replica| self.has(&replica.group))
+        self.includes(Watched::Replicas) && replica.is_some_and(|replica| self.has_group(&replica.group))
     }
 
     /// Returns the object of a rollout key, if it is in scope.
     pub(super) fn rollout(&self, path: &str) -> Option<ObjectKey> {
         let (group, name) =
-            keyspace::parse_rollout(path).filter(|_| self.shows(Watched::Rollouts))?;
-        self.has(&group).then(|| ObjectKey::new(Kind::Containers, group, name))
+            keyspace::parse_rollout(path).filter(|_| self.includes(Watched::Rollouts))?;
+        self.has_group(&group).then(|| ObjectKey::new(Kind::Containers, group, name))
     }
 
-    fn has(&self, group: &str) -> bool {
+    fn has_group(&self, group: &str) -> bool {
         self.group.as_ref().is_none_or(|wanted| wanted == group)
     }
 }
 
-fn word(text: &str) -> Option<Watched> {
+fn parse_watched(text: &str) -> Option<Watched> {
     Watched::ALL.into_iter().find(|what| what.as_str() == text)
 }
 
@@ -110,7 +110,7 @@ mod tests {
         ] {
             let scope = parse(what).unwrap();
             let found: Vec<W> = scope.what.iter().copied().collect();
-            assert_eq!((&found[..], scope.marked), (shown, marked), "{what:?}");
+            assert_eq!((&found[..], scope.is_tagged), (shown, marked), "{what:?}");
         }
         for wrong in ["node", "nodes,", "all,nodes", "nodes, rollouts", "Nodes"] {
             assert!(parse(Some(wrong)).is_err(), "{wrong}");
@@ -136,7 +136,7 @@ mod tests {
             let words: Vec<&str> = chosen.map(|(_, what)| what.as_str()).collect();
             let scope = parse(Some(&words.join(","))).unwrap();
             for (what, key) in keys {
-                let missed = scope.shows(what) && !scope.range().contains(key);
+                let missed = scope.includes(what) && !scope.range().contains(key);
                 assert!(!missed, "{words:?} {key}");
             }
         }

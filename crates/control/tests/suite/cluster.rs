@@ -165,7 +165,7 @@ async fn a_survivor_goes_on_alone() {
     assert_eq!((member.id, member.peer.as_str(), member.epoch), (1, "198.51.100.1:9212", 1));
     assert_eq!(it.members().unwrap(), [member]);
     assert_eq!(it.cluster_id().unwrap(), id);
-    assert!(it.still_registered(&own).unwrap().is_none());
+    assert!(it.check_registration(&own).unwrap().is_none());
     let mut lost = facts(3, "two");
     lost.key_id = two.key.id();
     let Registration::Refused(why) = second.register_self(&lost).await.unwrap() else { panic!() };

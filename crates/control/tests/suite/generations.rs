@@ -41,7 +41,7 @@ async fn own(it: &Control, name: &str, generation: u64) -> Option<String> {
 }
 
 async fn mark(it: &Control, name: &str) -> GenerationInputs {
-    it.object(&object(Kind::Containers, name)).await.unwrap().unwrap().mark
+    it.object(&object(Kind::Containers, name)).await.unwrap().unwrap().inputs
 }
 
 #[tokio::test]
@@ -246,7 +246,7 @@ async fn a_tag_that_was_pushed_counts_with_the_next_apply_or_restart() {
     apply(&it, &web).await;
     assert_eq!(image().await, None);
     let push =
-        async |name: &str, digest: &str| it.image_pushed(name, digest, &kim()).await.unwrap();
+        async |name: &str, digest: &str| it.record_pushed_image(name, digest, &kim()).await.unwrap();
     let pushed = push("docker.io/library/web:1", "sha256:a").await;
     let key = object(Kind::Containers, "web");
     assert_eq!(it.outdated_by(&pushed).await.unwrap(), std::slice::from_ref(&key));

@@ -41,14 +41,14 @@ async fn kinds(it: &Control) -> Vec<String> {
 async fn an_announcement_waits_for_those_who_have_not_applied_it() {
     let it = network().await;
     let own = it.own_announcement().unwrap().unwrap();
-    assert_eq!((own.keys, own.is_same), (AnnouncedKeys::only(key(1)), true));
+    assert_eq!((own.keys, own.is_consistent), (AnnouncedKeys::only(key(1)), true));
     let next = AnnouncedKeys { next: Some(key(11)), ..own.keys };
     assert!(it.announce_keys(&own, &next).await.unwrap());
     assert!(!it.announce_keys(&own, &next).await.unwrap(), "the lease has changed since");
     let own = it.own_announcement().unwrap().unwrap();
     assert_eq!(own.keys, next);
     let hearers = it.pending_peers(own.revision).unwrap();
-    assert_eq!(hearers, PendingPeers { behind: vec![2], foreign: false });
+    assert_eq!(hearers, PendingPeers { behind: vec![2], has_foreign: false });
     for (revision, behind) in [(own.revision - 1, vec![2]), (own.revision, vec![])] {
         put(&it, "/smr/mesh-keys/2", format!("{{\"revision\":{revision}}}")).await;
         assert_eq!(it.pending_peers(own.revision).unwrap().behind, behind);
@@ -56,7 +56,7 @@ async fn an_announcement_waits_for_those_who_have_not_applied_it() {
     let mut stranger = lease(50);
     stranger.backend_data.node = None;
     put(&it, &SubnetKey::parse("10.10.50.0-24").unwrap().key(), stranger.to_json()).await;
-    assert!(it.pending_peers(own.revision).unwrap().foreign);
+    assert!(it.pending_peers(own.revision).unwrap().has_foreign);
 }
 
 #[tokio::test]
@@ -82,18 +82,18 @@ async fn what_is_applied_is_said_only_while_somebody_waits_for_it() {
 #[tokio::test]
 async fn who_asked_for_another_key_is_in_the_event() {
     let it = network().await;
-    assert!(!it.is_asked_for_key());
+    assert!(!it.is_key_rotation_requested());
     let asked = it.request_key_rotation(&KeyRotationRequest::default(), &kim()).await.unwrap();
     assert_eq!(asked.nodes.len(), 1);
-    assert!(it.is_asked_for_key());
+    assert!(it.is_key_rotation_requested());
     let own = it.own_announcement().unwrap().unwrap();
     let next = AnnouncedKeys { next: Some(key(11)), ..own.keys };
     it.announce_keys(&own, &next).await.unwrap();
-    assert!(it.is_asked_for_key(), "until there is another one");
+    assert!(it.is_key_rotation_requested(), "until there is another one");
     let own = it.own_announcement().unwrap().unwrap();
     let changed = AnnouncedKeys { in_use: key(11), next: None, previous: Some(key(1)) };
     it.announce_keys(&own, &changed).await.unwrap();
-    assert!(!it.is_asked_for_key());
+    assert!(!it.is_key_rotation_requested());
     let text = "key_rotated: WireGuard key changed by kim".to_owned();
     assert!(kinds(&it).await.contains(&text), "{:?}", kinds(&it).await);
 }
@@ -131,7 +131,7 @@ async fn a_range_is_judged_and_changed_once() {
                    kind: network\nmeta: {group: g, name: lan}\nspec: {ipv4AddressPool: 10.20.9.0/24}\n";
     it.apply(objects, "1.yaml", false, &kim()).await.unwrap();
     let judged = it.plan_range_change("10.30.0.0/16".parse().unwrap(), Some(25)).await.unwrap();
-    assert_eq!((judged.moves.as_slice(), judged.reasons.len()), (&["node-1".to_owned()][..], 0));
+    assert_eq!((judged.moved_nodes.as_slice(), judged.reasons.len()), (&["node-1".to_owned()][..], 0));
     let mut there = status("web", 1);
     there.container_id = "abc".to_owned();
     it.report(Report { put: vec![there], ..Report::default() }).await.unwrap();

@@ -59,8 +59,8 @@ async fn a_copy_of_the_data_directory_is_told_apart_from_the_original() {
     );
     // The copy registered first; the original detects this from its member record.
     registered(it.register_self(&facts(6, "copy")).await.unwrap());
-    assert!(it.still_registered(&facts(6, "copy")).unwrap().is_none());
-    assert!(it.still_registered(&facts(5, "fifth")).unwrap().is_some());
+    assert!(it.check_registration(&facts(6, "copy")).unwrap().is_none());
+    assert!(it.check_registration(&facts(5, "fifth")).unwrap().is_some());
 
     let mut stranger = facts(9, "x");
     stranger.key_id = "another".to_owned();

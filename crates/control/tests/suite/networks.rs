@@ -75,7 +75,7 @@ async fn a_subnet_of_a_network_is_leased_once_follows_the_node_and_is_given_back
 async fn a_network_without_a_node_in_the_overlay_has_no_subnet() {
     let it = control().await;
     apply(&it, &network("back", ", ipv4AddressPool: 10.99.0.0/16")).await.unwrap();
-    assert!(matches!(it.lease_network("back", None).await, Err(LeaseError::NoPlace)));
+    assert!(matches!(it.lease_network("back", None).await, Err(LeaseError::NoClusterSubnet)));
     it.init_network(&config()).await.unwrap();
     it.lease_subnet(&config(), None, &own(51820)).await.unwrap();
     let error = it.lease_network("back", None).await.unwrap_err().to_string();

@@ -2,7 +2,7 @@
 
 use crate::support::{Fixture, control, kim, open, status};
 use futures_util::StreamExt as _;
-use smr_control::{ApplyOptions, AssignmentBatch, Control, Error, GENERATIONS, Report, keyspace};
+use smr_control::{ApplyOptions, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report, keyspace};
 use smr_model::{
     Assignment, EngineState, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
     Rollout, RolloutState,
@@ -81,7 +81,7 @@ async fn list(it: &Control) -> Vec<ReplicaStatus> {
 #[tokio::test]
 async fn the_last_generations_are_kept_and_open() {
     let it = control().await;
-    for tag in 1..=GENERATIONS + 3 {
+    for tag in 1..=KEPT_GENERATIONS + 3 {
         assert_eq!(apply(&it, &web(&tag.to_string())).await, tag);
     }
     let kept = it.history(&web_key()).await.unwrap();
@@ -91,7 +91,7 @@ async fn the_last_generations_are_kept_and_open() {
         |object: &smr_control::DecryptedObject| serde_json::to_string(&object.definition).unwrap();
     let five = it.object_at(&web_key(), 5).await.unwrap().unwrap();
     assert!(text(&five).contains(auth("5")), "confidential values are open");
-    assert_eq!((five.home, five.by.as_str()), (1, "kim"));
+    assert_eq!((five.home, five.updated_by.as_str()), (1, "kim"));
     assert_eq!(it.object_at(&web_key(), 3).await.unwrap(), None);
     assert_eq!(it.object_at(&web_key(), 14).await.unwrap(), None);
     let present = it.object(&web_key()).await.unwrap();
@@ -116,7 +116,7 @@ async fn what_replicas_still_run_is_kept() {
     // A paused rollout leaves the second replica on its old generation.
     assign(&it, 1, Some(to(Some(1), 4))).await;
     assign(&it, 2, Some(to(Some(1), 2))).await;
-    for tag in 3..=GENERATIONS + 5 {
+    for tag in 3..=KEPT_GENERATIONS + 5 {
         apply(&it, &web(&tag.to_string())).await;
     }
     let generations = async || -> Vec<u64> {
@@ -134,7 +134,7 @@ async fn the_generation_that_an_unfinished_rollout_started_from_is_kept() {
     let it = control().await;
     apply(&it, &web("1")).await;
     begin(&it, RolloutState::Paused).await;
-    for tag in 2..=GENERATIONS + 5 {
+    for tag in 2..=KEPT_GENERATIONS + 5 {
         apply(&it, &web(&tag.to_string())).await;
     }
     assert!(it.object_at(&web_key(), 1).await.unwrap().is_some());
@@ -183,10 +183,10 @@ async fn a_change_at_another_node_moves_an_object_only_when_it_says_so() {
 
     // `here` moves the object even if nothing else changes.
     let site = ApplyOptions { here: true, ..ApplyOptions::default() };
-    let applied = second.apply_at(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
+    let applied = second.apply_with_options(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
     assert_eq!(home().await, 2);
     assert_eq!((applied.results[0].generation, applied.results[0].changes.len()), (4, 1));
-    let again = second.apply_at(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
+    let again = second.apply_with_options(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
     assert_eq!(again.results[0].generation, 4, "it is there already");
 }
 
@@ -505,7 +505,7 @@ async fn what_left_a_project_is_named_until_it_is_removed() {
     let service = |name: &str| crate::support::containers("shop", name);
     let options = ApplyOptions { is_project: true, ..ApplyOptions::default() };
     let apply = async |text: &str, dry_run: bool| {
-        let applied = it.apply_at(text, "compose.yaml", options, dry_run, &kim()).await.unwrap();
+        let applied = it.apply_with_options(text, "compose.yaml", options, dry_run, &kim()).await.unwrap();
         applied.left.into_iter().map(|key| key.name).collect::<Vec<_>>()
     };
     let data = "kind: volume\nmeta: {group: shop, name: data}\n";

@@ -15,7 +15,7 @@ pub(super) async fn fit(
     State(api): State<Api>,
     Query(range): Query<NetworkRange>,
 ) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.runtime.network.fit(&range).await?))
+    Ok(json(StatusCode::OK, &api.runtime.network.check_range(&range).await?))
 }
 
 pub(super) async fn change(

@@ -69,7 +69,7 @@ pub(super) async fn apply(
     let source = query.source.as_deref().unwrap_or(UNNAMED);
     let options = ApplyOptions::from(&query);
     let actor = caller.actor();
-    let applied = api.control.apply_at(&body, source, options, query.dry_run, &actor).await?;
+    let applied = api.control.apply_with_options(&body, source, options, query.dry_run, &actor).await?;
     Ok(settled(&api, &query, &applied).await)
 }
 
@@ -93,7 +93,7 @@ async fn settled(api: &Api, query: &ApplyQuery, applied: &ApplyResponse) -> Resp
     let changed = applied.results.iter().any(|result| result.action != ApplyAction::Unchanged);
     if query.settle && !query.dry_run && changed {
         // On timeout, later progress is visible in the statuses.
-        let settled = api.runtime.node.settled(applied.revision);
+        let settled = api.runtime.node.wait_until_settled(applied.revision);
         let _ = tokio::time::timeout(SETTLE_LIMIT, settled).await;
     }
     json(StatusCode::OK, applied)

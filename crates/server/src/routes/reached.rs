@@ -26,7 +26,7 @@ impl Reachability {
         if !control.is_stale() || control.store().leader().is_some() {
             return None;
         }
-        Some(Self { own: control.node_id(), others: api.runtime.node.reach_members().await })
+        Some(Self { own: control.node_id(), others: api.runtime.node.ping_members().await })
     }
 
     pub(super) fn judge_members(&self, status: &mut ClusterStatus) {

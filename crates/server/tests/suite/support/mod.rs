@@ -186,7 +186,7 @@ impl Pretend {
 
 #[async_trait]
 impl NodeState for Pretend {
-    async fn settled(&self, _: u64) {}
+    async fn wait_until_settled(&self, _: u64) {}
 
     async fn transfer(&self, to: Option<u64>) -> Result<(), ApiError> {
         self.transfers.lock().unwrap().push(to);
@@ -197,7 +197,7 @@ impl NodeState for Pretend {
         Health { ok: true, ..Health::default() }
     }
 
-    async fn reach_members(&self) -> BTreeMap<u64, String> {
+    async fn ping_members(&self) -> BTreeMap<u64, String> {
         [(2, "no connection within 1s".to_owned())].into()
     }
 
@@ -273,7 +273,7 @@ impl NetworkControl for Pretend {
         Ok(NetworkTrace { host: host.to_owned(), ..NetworkTrace::default() })
     }
 
-    async fn fit(&self, _: &NetworkRange) -> Result<NetworkFit, ApiError> {
+    async fn check_range(&self, _: &NetworkRange) -> Result<NetworkFit, ApiError> {
         Ok(NetworkFit::default())
     }
 
