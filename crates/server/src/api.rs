@@ -62,7 +62,7 @@ impl std::ops::Deref for Api {
 
 impl Api {
     /// Returns the signal that ends a caller's streams.
-    pub(crate) fn end(&self, caller: Caller) -> StreamEnd {
+    pub(crate) fn stream_end(&self, caller: Caller) -> StreamEnd {
         StreamEnd::new(caller, self.stop.clone())
     }
 }
@@ -71,7 +71,7 @@ impl Api {
 struct Rules {
     access: Access,
     parameters: Vec<String>,
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
 }
 
 /// Builds the router for all routes.
@@ -92,7 +92,7 @@ pub(crate) fn router(
         let rules = Arc::new(Rules {
             access: route.access,
             parameters: route.parameters(),
-            limit: (!route.no_timeout).then_some(limit),
+            timeout: (!route.no_timeout).then_some(limit),
         });
         router = router.route(path, handler().layer(middleware::from_fn_with_state(rules, guard)));
     }
@@ -196,7 +196,7 @@ async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) ->
     if let Err(failure) = check(&rules, &request) {
         return failure.into_response();
     }
-    let Some(limit) = rules.limit else { return next.run(request).await };
+    let Some(limit) = rules.timeout else { return next.run(request).await };
     match tokio::time::timeout(limit, next.run(request)).await {
         Ok(response) => response,
         Err(_) => Failure::new(
@@ -215,7 +215,7 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
             format!("role `{}` of `{}` is not allowed to {what}", caller.role(), caller.name());
         Failure::new(Code::Forbidden, message).hint(format!("allowed for {roles}"))
     };
-    if !rules.access.admits(caller.role()) {
+    if !rules.access.allows(caller.role()) {
         let what = format!("{} {}", request.method(), request.uri().path());
         return Err(forbidden(&what, rules.access.roles()));
     }

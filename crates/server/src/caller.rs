@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{api::Api, respond::Failure};
 
 /// Interval at which streams recheck the caller's certificate.
-const CHECK: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The identity in a connection's certificate, or the reason it is unusable.
 pub(crate) type Peer = Result<Arc<Identity>, Arc<str>>;
@@ -68,7 +68,7 @@ impl Caller {
 
     /// Resolves when the certificate expires or is revoked.
     pub(crate) async fn invalidated(&self) -> ApiError {
-        let mut clock = tokio::time::interval(CHECK);
+        let mut clock = tokio::time::interval(RECHECK_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             clock.tick().await;

@@ -8,9 +8,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// The window for merging chunks. The engine sends each log line separately, and the per-chunk
 /// overhead exceeds the cost of the line itself.
-const MOMENT: Duration = Duration::from_millis(2);
+const MERGE_WINDOW: Duration = Duration::from_millis(2);
 /// Approximate maximum size of a merged chunk.
-const MOST: usize = 256 << 10;
+const MAX_CHUNK_BYTES: usize = 256 << 10;
 
 /// Returns the same bytes in fewer chunks. The first chunk after a pause is forwarded immediately.
 pub(crate) fn coalesce(
@@ -20,12 +20,12 @@ pub(crate) fn coalesce(
     stream::unfold(state, |(mut chunks, last)| async move {
         let first = chunks.next().await?;
         let now = Instant::now();
-        if last.is_none_or(|last| now.duration_since(last) >= MOMENT) {
+        if last.is_none_or(|last| now.duration_since(last) >= MERGE_WINDOW) {
             return Some((first, (chunks, Some(now))));
         }
         let mut all = BytesMut::from(first);
-        let gathered = timeout_at(now + MOMENT, async {
-            while all.len() < MOST
+        let gathered = timeout_at(now + MERGE_WINDOW, async {
+            while all.len() < MAX_CHUNK_BYTES
                 && let Some(chunk) = chunks.next().await
             {
                 all.extend_from_slice(&chunk);
@@ -54,7 +54,7 @@ mod tests {
         }
         assert_eq!(pieces.next().await.unwrap(), "a", "it may be the only one");
         assert_eq!(pieces.next().await.unwrap(), "bc");
-        tokio::time::sleep(MOMENT).await;
+        tokio::time::sleep(MERGE_WINDOW).await;
         let start = Instant::now();
         send("d");
         assert_eq!(pieces.next().await.unwrap(), "d");

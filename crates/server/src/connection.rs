@@ -14,7 +14,7 @@ use crate::{ServerConfig, caller::Peer};
 
 /// Connections that may wait per handshake slot of an address, so that a legitimate burst gets
 /// through.
-const WAITING: usize = 3;
+const WAITERS_PER_SLOT: usize = 3;
 
 /// Serves a router on these sockets.
 pub(crate) fn serve(
@@ -27,7 +27,7 @@ pub(crate) fn serve(
         pending: config.connections.max(config.handshakes),
         handshakes: config.handshakes,
         handshakes_per_address: config.handshakes_per_address,
-        waiting_per_address: config.handshakes_per_address.saturating_mul(WAITING),
+        waiting_per_address: config.handshakes_per_address.saturating_mul(WAITERS_PER_SLOT),
         handshake_timeout: config.handshake_timeout,
         connections: config.connections,
     };
@@ -35,7 +35,7 @@ pub(crate) fn serve(
     let http = http(config);
     let metric = "smr_api_handshakes_refused_total";
     Listener::start(sockets, tls, limits, metric, move |connection| {
-        answer(connection, Arc::clone(&http), router.clone())
+        serve_connection(connection, Arc::clone(&http), router.clone())
     })
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn http(config: &ServerConfig) -> Arc<Http> {
     Arc::new(Http::new(config.handshake_timeout))
 }
 
-async fn answer(connection: Connection, http: Arc<Http>, router: Router) {
+async fn serve_connection(connection: Connection, http: Arc<Http>, router: Router) {
     let peer = connection.tls().is_some().then(|| identity(&connection));
     if let Some(Err(reason)) = &peer {
         tracing::warn!(peer.address = %connection.address, %reason,

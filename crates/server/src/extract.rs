@@ -67,9 +67,9 @@ pub(crate) struct ActionPath {
 
 /// A [`Control`] for reads, with the consistency requested in [`ReadQuery`] and limited to what the
 /// caller's role may see.
-pub(crate) struct Reading(pub(crate) Control);
+pub(crate) struct ReadControl(pub(crate) Control);
 
-impl FromRequestParts<Api> for Reading {
+impl FromRequestParts<Api> for ReadControl {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Failure> {

@@ -72,7 +72,7 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
         })
         .collect();
     parameters.extend(query_parameters(route));
-    let (media, schema) = route.answer;
+    let (media, schema) = route.response;
     let content = match schema {
         Some(schema) => json!({media: {"schema": schema(generator)}}),
         None => json!({media: {}}),

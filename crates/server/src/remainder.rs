@@ -17,9 +17,9 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
 /// Maximum number of bytes to discard.
-const BYTES: usize = 64 * 1024 * 1024;
+const MAX_DRAIN_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum time to spend discarding.
-const TIME: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Drains the body of a rejected request before returning the response.
 pub(crate) async fn discard(request: Request, next: Next) -> Response {
@@ -29,14 +29,14 @@ pub(crate) async fn discard(request: Request, next: Next) -> Response {
     // With `Expect`, the client sends nothing until the body is first read.
     let has_expect = request.headers().contains_key(header::EXPECT);
     let (parts, body) = request.into_parts();
-    let shared = Arc::new(Mutex::new(Inner { body, begun: false }));
-    let body = Body::new(Shared(shared.clone()));
+    let shared = Arc::new(Mutex::new(Inner { body, was_polled: false }));
+    let body = Body::new(SharedBody(shared.clone()));
     let response = next.run(Request::from_parts(parts, body)).await;
     let status = response.status();
     // Do not wait any longer for a request that has already timed out.
     let is_error = status.is_client_error() || status.is_server_error();
     if is_error && status != StatusCode::GATEWAY_TIMEOUT && (!has_expect || begun(&shared)) {
-        drain(Body::new(Shared(shared))).await;
+        drain(Body::new(SharedBody(shared))).await;
     }
     response
 }
@@ -44,13 +44,13 @@ pub(crate) async fn discard(request: Request, next: Next) -> Response {
 struct Inner {
     body: Body,
     /// Whether the body has been polled.
-    begun: bool,
+    was_polled: bool,
 }
 
 /// A body that can still be drained after its reader has dropped it.
-struct Shared(Arc<Mutex<Inner>>);
+struct SharedBody(Arc<Mutex<Inner>>);
 
-impl HttpBody for Shared {
+impl HttpBody for SharedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -59,7 +59,7 @@ impl HttpBody for Shared {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        inner.begun = true;
+        inner.was_polled = true;
         Pin::new(&mut inner.body).poll_frame(context)
     }
 
@@ -73,19 +73,19 @@ impl HttpBody for Shared {
 }
 
 fn begun(shared: &Mutex<Inner>) -> bool {
-    shared.lock().unwrap_or_else(PoisonError::into_inner).begun
+    shared.lock().unwrap_or_else(PoisonError::into_inner).was_polled
 }
 
 async fn drain(mut body: Body) {
     let read = async {
-        let mut left = BYTES;
+        let mut left = MAX_DRAIN_BYTES;
         while let Some(Ok(frame)) = body.frame().await {
             let bytes = frame.data_ref().map_or(0, Bytes::len);
             let Some(rest) = left.checked_sub(bytes) else { return };
             left = rest;
         }
     };
-    let _ = tokio::time::timeout(TIME, read).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, read).await;
 }
 
 #[cfg(test)]
@@ -103,6 +103,6 @@ mod tests {
         let start = tokio::time::Instant::now();
         let trickle = stream::iter([piece()]).chain(stream::pending());
         drain(Body::from_stream(trickle)).await;
-        assert_eq!(start.elapsed(), TIME);
+        assert_eq!(start.elapsed(), DRAIN_TIMEOUT);
     }
 }

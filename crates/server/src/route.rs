@@ -31,7 +31,7 @@ pub(crate) enum Access {
 
 impl Access {
     /// Returns whether a role has this access.
-    pub(crate) fn admits(self, role: Role) -> bool {
+    pub(crate) fn allows(self, role: Role) -> bool {
         match self {
             Self::Read => role.may_read(),
             Self::Change => role.may_change(),
@@ -74,7 +74,7 @@ pub(crate) struct Route {
     /// Media type of the request body, and its schema if it is typed JSON.
     pub(crate) body: Option<(&'static str, Option<SchemaOf>)>,
     /// Media type of the response, and its schema if it is JSON.
-    pub(crate) answer: (&'static str, Option<SchemaOf>),
+    pub(crate) response: (&'static str, Option<SchemaOf>),
     /// Whether the route is exempt from the request timeout.
     pub(crate) no_timeout: bool,
     pub(crate) handler: fn() -> MethodRouter<Api>,
@@ -96,7 +96,7 @@ impl Route {
             summary: "",
             queries: Vec::new(),
             body: None,
-            answer: ("text/plain", None),
+            response: ("text/plain", None),
             no_timeout: false,
             handler,
         }
@@ -112,8 +112,8 @@ impl Route {
         self
     }
 
-    /// Marks a keyspace read, whose handler takes [`crate::extract::Reading`].
-    pub(crate) fn stored(self) -> Self {
+    /// Marks a keyspace read, whose handler takes [`crate::extract::ReadControl`].
+    pub(crate) fn keyspace_read(self) -> Self {
         self.query::<ReadQuery>()
     }
 
@@ -134,12 +134,12 @@ impl Route {
 
     /// Declares a response of this media type that consists of JSON documents of type `T`.
     pub(crate) fn lines<T: JsonSchema>(mut self, media: &'static str) -> Self {
-        self.answer = (media, Some(SchemaGenerator::subschema_for::<T>));
+        self.response = (media, Some(SchemaGenerator::subschema_for::<T>));
         self
     }
 
     pub(crate) fn media(mut self, media: &'static str) -> Self {
-        self.answer = (media, None);
+        self.response = (media, None);
         self
     }
 

@@ -41,7 +41,7 @@ use crate::route::{
     Route,
 };
 
-const DOCUMENTS: &str = "application/yaml";
+const YAML_MEDIA_TYPE: &str = "application/yaml";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
 /// Returns every route of the control API.
@@ -66,7 +66,7 @@ fn objects() -> Vec<Route> {
         Route::new(Change, M::POST, routes::APPLY, "apply", || post(objects::apply))
             .summary("Apply YAML or JSON documents; all are validated before any is written")
             .query::<ApplyQuery>()
-            .body(DOCUMENTS)
+            .body(YAML_MEDIA_TYPE)
             .json::<ApplyResponse>(),
         Route::new(Change, M::POST, routes::APPLY_PACKS, "apply_packs", || {
             post(objects::apply_packs)
@@ -78,17 +78,17 @@ fn objects() -> Vec<Route> {
         Route::new(Change, M::POST, routes::REMOVE, "remove", || post(objects::remove))
             .summary("Delete the objects defined in YAML or JSON documents")
             .query::<DeleteQuery>()
-            .body(DOCUMENTS)
+            .body(YAML_MEDIA_TYPE)
             .json::<DeleteResponse>(),
         Route::new(Read, M::GET, routes::OBJECTS, "list_objects", || get(objects::list))
             .summary("List objects; `reveal` requires the admin role")
             .query::<ObjectQuery>()
-            .stored()
+            .keyspace_read()
             .json::<ObjectList>(),
         Route::new(Read, M::GET, routes::OBJECT, "get_object", || get(objects::find))
             .summary("Get an object; `reveal` requires the admin role")
             .query::<ObjectQuery>()
-            .stored()
+            .keyspace_read()
             .json::<Object>(),
         Route::new(Change, M::PATCH, routes::OBJECT, "patch_object", || patch(objects::patch))
             .summary("Update an object's definition with a JSON merge patch (RFC 7396)")
@@ -108,11 +108,11 @@ fn replicas() -> Vec<Route> {
         Route::new(Read, M::GET, routes::REPLICAS, "list_replicas", || get(replicas::list))
             .summary("List the statuses of replicas")
             .query::<ReplicaQuery>()
-            .stored()
+            .keyspace_read()
             .json::<ReplicaList>(),
         Route::new(Read, M::GET, routes::REPLICA, "get_replica", || get(replicas::find))
             .summary("Get the details of a replica by its generated name")
-            .stored()
+            .keyspace_read()
             .json::<ReplicaDetail>(),
         Route::new(Change, M::POST, routes::RESTART, "restart_replica", || post(replicas::restart))
             .summary("Restart a replica, or all replicas of the named object one at a time")
@@ -147,17 +147,17 @@ fn replicas() -> Vec<Route> {
             .json::<UsageList>(),
         Route::new(Read, M::GET, routes::IMAGES, "list_images", || get(replicas::images))
             .summary("List the images replicas use")
-            .stored()
+            .keyspace_read()
             .json::<ImageList>(),
         Route::new(Read, M::GET, routes::EVENTS, "list_events", || get(streams::events))
             .summary("List events; with `follow`, stream them as lines (`StreamItem`)")
             .query::<EventQuery>()
-            .stored()
+            .keyspace_read()
             .json::<EventList>(),
         Route::new(Read, M::GET, routes::WATCH, "watch", || get(streams::watch))
             .summary("Stream objects, replica statuses, nodes and rollouts as they change")
             .query::<WatchQuery>()
-            .stored()
+            .keyspace_read()
             .lines::<StreamItem>(routes::NDJSON),
     ]
 }
@@ -196,7 +196,7 @@ fn cluster() -> Vec<Route> {
     vec![
         Route::new(Read, M::GET, routes::CLUSTER, "get_cluster", || get(cluster::status))
             .summary("Get the cluster's members and leader")
-            .stored()
+            .keyspace_read()
             .json::<ClusterStatus>(),
         Route::new(Access::Join, M::POST, routes::CLUSTER_JOIN, "join", || post(cluster::join))
             .summary("Join the cluster, as an administrator or with a join token")
@@ -212,7 +212,7 @@ fn cluster() -> Vec<Route> {
             get(cluster::settings)
         })
         .summary("Get the settings of the cluster")
-        .stored()
+        .keyspace_read()
         .json::<ClusterSettings>(),
         Route::new(Admin, M::PATCH, routes::CLUSTER_SETTINGS, "patch_settings", || {
             patch(cluster::patch_settings)
@@ -222,11 +222,11 @@ fn cluster() -> Vec<Route> {
         .json::<ClusterSettings>(),
         Route::new(Read, M::GET, routes::NODES, "list_nodes", || get(cluster::nodes))
             .summary("List nodes")
-            .stored()
+            .keyspace_read()
             .json::<NodeList>(),
         Route::new(Read, M::GET, routes::NODE, "get_node", || get(cluster::node))
             .summary("Get a node, by id or name")
-            .stored()
+            .keyspace_read()
             .json::<NodeView>(),
         Route::new(Admin, M::PATCH, routes::NODE, "patch_node", || patch(cluster::patch_node))
             .summary("Change availability, labels or role of a node")
@@ -258,7 +258,7 @@ fn certificates() -> Vec<Route> {
     vec![
         Route::new(Admin, M::GET, routes::TOKENS, "list_tokens", || get(certificates::tokens))
             .summary("List join tokens, without their secrets")
-            .stored()
+            .keyspace_read()
             .json::<TokenList>(),
         Route::new(Admin, M::POST, routes::USERS, "create_user", || {
             post(certificates::create_user)
@@ -287,7 +287,7 @@ fn certificates() -> Vec<Route> {
             get(certificates::list)
         })
         .summary("List issued certificates")
-        .stored()
+        .keyspace_read()
         .json::<CertificateList>(),
         Route::new(Access::Node, M::POST, routes::CERTIFICATES, "renew_certificate", || {
             post(certificates::renew)
@@ -307,7 +307,7 @@ fn certificates() -> Vec<Route> {
             get(certificates::authorities)
         })
         .summary("Get the cluster's certificate authorities and who trusts them")
-        .stored()
+        .keyspace_read()
         .json::<AuthoritiesInfo>(),
         Route::new(Admin, M::POST, routes::CLUSTER_AUTHORITIES, "rotate_authority", || {
             post(certificates::rotate)
@@ -323,7 +323,7 @@ fn placement() -> Vec<Route> {
     vec![
         Route::new(Read, M::GET, routes::ROLLOUT, "get_rollout", || get(placement::rollout))
             .summary("Get the status of a rollout and the previous definitions")
-            .stored()
+            .keyspace_read()
             .json::<RolloutView>(),
         Route::new(Change, M::POST, routes::ROLLOUT_ACTION, "change_rollout", || {
             post(placement::change_rollout)
@@ -333,17 +333,17 @@ fn placement() -> Vec<Route> {
         .json::<RolloutResponse>(),
         Route::new(Read, M::GET, routes::EXPLAIN, "explain_placement", || get(placement::explain))
             .summary("Explain the placement of an object or replica")
-            .stored()
+            .keyspace_read()
             .json::<PlacementExplanation>(),
         Route::new(Change, M::POST, routes::PLAN, "plan_placement", || post(placement::plan))
             .summary("Preview replica placement for documents without applying them")
             .query::<ApplyQuery>()
-            .stored()
-            .body(DOCUMENTS)
+            .keyspace_read()
+            .body(YAML_MEDIA_TYPE)
             .json::<PlacementPlan>(),
         Route::new(Read, M::GET, routes::VOLUMES, "list_volumes", || get(volumes::list))
             .summary("List the volumes that hold replica data, and their nodes")
-            .stored()
+            .keyspace_read()
             .json::<VolumeList>(),
         Route::new(Change, M::POST, routes::VOLUMES, "place_volume", || post(volumes::place))
             .summary("Set which node holds a volume's data")
@@ -363,11 +363,11 @@ fn repositories() -> Vec<Route> {
     vec![
         Route::new(Read, M::GET, routes::GITOPS, "list_gitops", || get(gitops::list))
             .summary("List Git repositories and their sync status")
-            .stored()
+            .keyspace_read()
             .json::<GitopsList>(),
         Route::new(Read, M::GET, routes::GITOPS_ONE, "get_gitops", || get(gitops::find))
             .summary("Get the sync status of each object in a repository")
-            .stored()
+            .keyspace_read()
             .json::<GitopsView>(),
         Route::new(Change, M::POST, routes::GITOPS_ACTION, "request_gitops", || {
             post(gitops::request)
@@ -390,7 +390,7 @@ fn alerts() -> Vec<Route> {
     vec![
         Route::new(Read, M::GET, routes::ALERTS, "list_alerts", || get(alerts::list))
             .summary("List active alerts and the receivers that were notified")
-            .stored()
+            .keyspace_read()
             .json::<AlertList>(),
         Route::new(Run, M::POST, routes::ALERTS_TEST, "test_alerts", || post(alerts::test))
             .summary("Send a test message to every alert receiver")

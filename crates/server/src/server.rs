@@ -12,7 +12,7 @@ use crate::{InProcessApi, ServerConfig, api, connection};
 /// The running control API server. Dropping it does not stop it; call [`Server::shutdown`].
 pub struct Server {
     listener: Listener,
-    within: InProcessApi,
+    in_process: InProcessApi,
     /// Ends streams.
     stop: CancellationToken,
     drain_timeout: Duration,
@@ -36,11 +36,11 @@ impl Server {
         let router = api::router(control, runtime, config.clone(), stop.clone());
         let listener = connection::serve(sockets, Some(tls), &config, router.clone());
         let signals = listener.ending().clone();
-        let in_process = InProcessApi { router, http: connection::http(&config), ending: signals };
+        let in_process = InProcessApi { router, http: connection::http(&config), signals };
         for address in listener.addresses() {
             tracing::info!(%address, "serving the control API");
         }
-        Ok(Self { listener, within: in_process, stop, drain_timeout: config.drain_timeout })
+        Ok(Self { listener, in_process, stop, drain_timeout: config.drain_timeout })
     }
 
     /// Returns the bound addresses, with the actual ports for port 0.
@@ -49,8 +49,8 @@ impl Server {
     }
 
     /// Returns in-process access to the same API.
-    pub fn within(&self) -> &InProcessApi {
-        &self.within
+    pub fn in_process(&self) -> &InProcessApi {
+        &self.in_process
     }
 
     /// Stops accepting connections, ends streams and gives requests up to

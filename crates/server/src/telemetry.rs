@@ -24,7 +24,7 @@ use crate::{
 pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Grace period for requests at shutdown.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running plaintext HTTP server.
 pub struct Telemetry {
@@ -75,7 +75,7 @@ impl Telemetry {
 
     /// Stops the server.
     pub async fn shutdown(self) {
-        connection::shutdown(&self.listener, DRAIN).await;
+        connection::shutdown(&self.listener, DRAIN_TIMEOUT).await;
     }
 }
 

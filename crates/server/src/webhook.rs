@@ -19,8 +19,8 @@ use axum::{Router, body::Body, extract::State, middleware, response::Response, r
 use futures_util::StreamExt as _;
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
-use message::{PayloadBuffer, addresses, normalize_url};
-use proof::{Rejection, TOLERANCE, Verifier};
+use message::{PayloadBuffer, repository_urls, normalize_url};
+use proof::{Rejection, MAX_SKEW_SECONDS, Verifier};
 use serde_json::Value;
 use smr_control::{Actor, Control};
 use smr_listener::{Connection, Error, Http, Limits, Listener, limit_key};
@@ -32,17 +32,17 @@ use crate::{
 };
 
 /// Maximum payload size in bytes, the same as GitHub's limit.
-const LARGEST: usize = 25 << 20;
+const MAX_PAYLOAD_BYTES: usize = 25 << 20;
 /// Maximum concurrent requests.
-const CONNECTIONS: usize = 32;
+const MAX_CONNECTIONS: usize = 32;
 /// Maximum concurrent requests per address, or per IPv6 /64.
-const OF_ONE_ADDRESS: usize = 16;
+const MAX_PER_ADDRESS: usize = 16;
 /// Timeout of a request, from connecting to the end of the response. Git servers wait ten seconds.
-const TIME: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of repositories without a `gitops` object to log.
-const UNMATCHED: usize = 100;
+const MAX_UNMATCHED_LOGGED: usize = 100;
 /// Maximum characters shown of such a repository's URL.
-const ADDRESS: usize = 200;
+const MAX_URL_CHARS: usize = 200;
 
 #[derive(Clone)]
 struct WebhookState {
@@ -61,7 +61,7 @@ pub async fn start_webhook(
     secret: &str,
     control: Control,
 ) -> Result<Telemetry, Error> {
-    start_webhook_with_timeout(address, secret, control, TIME).await
+    start_webhook_with_timeout(address, secret, control, REQUEST_TIMEOUT).await
 }
 
 /// Like [`start_webhook`], with a custom request timeout.
@@ -80,33 +80,33 @@ pub async fn start_webhook_with_timeout(
         .layer(middleware::from_fn(remainder::discard))
         .with_state(WebhookState { control, secret: secret.into(), unmatched: Arc::default() });
     let limits = Limits {
-        pending: CONNECTIONS,
-        handshakes: CONNECTIONS,
-        handshakes_per_address: OF_ONE_ADDRESS,
+        pending: MAX_CONNECTIONS,
+        handshakes: MAX_CONNECTIONS,
+        handshakes_per_address: MAX_PER_ADDRESS,
         waiting_per_address: 0,
         handshake_timeout: timeout,
-        connections: CONNECTIONS,
+        connections: MAX_CONNECTIONS,
     };
     let http = Arc::new(Http::new(timeout).for_one_request());
-    let callers = Callers::default();
+    let callers = RequestCounts::default();
     let metric = "smr_webhook_handshakes_refused_total";
     let listener = Listener::start(sockets, None, limits, metric, move |connection| {
-        answer(connection, timeout, callers.clone(), Arc::clone(&http), router.clone())
+        serve_connection(connection, timeout, callers.clone(), Arc::clone(&http), router.clone())
     });
     tracing::info!(%address, "listening for Git webhooks");
     Ok(Telemetry::new(listener, address))
 }
 
 /// Waits up to `time` for a connection slot, then allows `time` again for the request.
-async fn answer(
+async fn serve_connection(
     mut connection: Connection,
     time: Duration,
-    callers: Callers,
+    callers: RequestCounts,
     http: Arc<Http>,
     router: Router,
 ) {
     let address = connection.address;
-    let Some(_share) = callers.enter(address.ip()) else {
+    let Some(_share) = callers.acquire(address.ip()) else {
         tracing::debug!(peer.address = %address, "too many concurrent webhook requests from this address");
         return;
     };
@@ -120,16 +120,16 @@ async fn answer(
 
 /// The number of requests in progress per address.
 #[derive(Clone, Default)]
-struct Callers(Arc<Mutex<HashMap<IpAddr, usize>>>);
+struct RequestCounts(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
 /// A request slot of an address, released on drop.
-struct RequestSlot(Callers, IpAddr);
+struct RequestSlot(RequestCounts, IpAddr);
 
-impl Callers {
+impl RequestCounts {
     /// Takes a slot, or returns `None` if the address is at its limit. Loopback is unlimited,
     /// because it is a proxy for many clients.
-    fn enter(&self, address: IpAddr) -> Option<RequestSlot> {
-        let limit = if address.to_canonical().is_loopback() { usize::MAX } else { OF_ONE_ADDRESS };
+    fn acquire(&self, address: IpAddr) -> Option<RequestSlot> {
+        let limit = if address.to_canonical().is_loopback() { usize::MAX } else { MAX_PER_ADDRESS };
         let network = limit_key(address);
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = table.entry(network).or_default();
@@ -165,25 +165,25 @@ async fn receive(
         let chunk =
             chunk.map_err(|_| Failure::new(Code::BadRequest, "the request body is incomplete"))?;
         size += chunk.len();
-        if size > LARGEST {
-            let message = format!("the payload is larger than {} MiB", LARGEST >> 20);
+        if size > MAX_PAYLOAD_BYTES {
+            let message = format!("the payload is larger than {} MiB", MAX_PAYLOAD_BYTES >> 20);
             return Err(Failure::new(Code::TooLarge, message));
         }
         verifier.update(&chunk);
         payload.add(&chunk);
     }
-    if !verifier.holds() {
+    if !verifier.is_authentic() {
         return Err(refusal(Rejection::Unsigned));
     }
     // If the payload was too large to buffer, its repository is unknown, so refresh all of them.
-    let urls = match payload.whole() {
+    let urls = match payload.into_bytes() {
         None => None,
         Some(message) => {
             let message: Value = serde_json::from_slice(&message).map_err(|_| {
                 let hint = "set the content type of the webhook to `application/json`";
                 Failure::new(Code::BadRequest, "the payload is not JSON").hint(hint)
             })?;
-            Some(addresses(&message))
+            Some(repository_urls(&message))
         }
     };
     let mut refreshed = Vec::new();
@@ -205,12 +205,12 @@ async fn receive(
 /// Returns a note that no object matches the repository, and logs it once. This is not an error: an
 /// organization's webhook reports all its repositories, and Git hosts disable webhooks that fail.
 fn note_unmatched(state: &WebhookState, address: &str) -> String {
-    let address: String = address.chars().filter(|it| !it.is_control()).take(ADDRESS).collect();
+    let address: String = address.chars().filter(|it| !it.is_control()).take(MAX_URL_CHARS).collect();
     let note = format!(
         "no `gitops` object has the repository `{address}`; if it was renamed, update `repoURL`"
     );
     let mut logged = state.unmatched.lock().unwrap_or_else(PoisonError::into_inner);
-    if logged.len() < UNMATCHED && logged.insert(address) {
+    if logged.len() < MAX_UNMATCHED_LOGGED && logged.insert(address) {
         tracing::warn!("a webhook refreshed nothing: {note}");
     }
     note
@@ -223,7 +223,7 @@ fn refusal(rejection: Rejection) -> Failure {
             "configure the Git server with the secret from `gitops.webhook_secret_file`",
         ),
         Rejection::Stale => (
-            format!("the request's timestamp is off by more than {TOLERANCE} s"),
+            format!("the request's timestamp is off by more than {MAX_SKEW_SECONDS} s"),
             "check the clocks of this node and of the Git server",
         ),
     };
@@ -236,16 +236,16 @@ mod tests {
 
     #[test]
     fn one_address_leaves_places_to_the_others() {
-        let callers = Callers::default();
+        let callers = RequestCounts::default();
         let [stranger, beside, server, proxy] =
             ["2001:db8::1", "2001:db8::2", "192.0.2.1", "127.0.0.1"]
                 .map(|address| address.parse::<IpAddr>().unwrap());
-        let taken: Vec<RequestSlot> = std::iter::from_fn(|| callers.enter(stranger)).collect();
-        assert_eq!(taken.len(), OF_ONE_ADDRESS);
-        assert!(callers.enter(beside).is_none() && callers.enter(server).is_some());
+        let taken: Vec<RequestSlot> = std::iter::from_fn(|| callers.acquire(stranger)).collect();
+        assert_eq!(taken.len(), MAX_PER_ADDRESS);
+        assert!(callers.acquire(beside).is_none() && callers.acquire(server).is_some());
         let proxied: Vec<RequestSlot> =
-            std::iter::from_fn(|| callers.enter(proxy)).take(3 * CONNECTIONS).collect();
-        assert_eq!(proxied.len(), 3 * CONNECTIONS);
+            std::iter::from_fn(|| callers.acquire(proxy)).take(3 * MAX_CONNECTIONS).collect();
+        assert_eq!(proxied.len(), 3 * MAX_CONNECTIONS);
         drop((taken, proxied));
         assert!(callers.0.lock().unwrap().is_empty());
     }

@@ -10,23 +10,23 @@ use tokio::io::DuplexStream;
 use crate::connection;
 
 /// Buffer size in each direction.
-const BUFFER: usize = 64 * 1024;
+const BUFFER_BYTES: usize = 64 * 1024;
 
 /// A factory for in-process connections to the control API.
 #[derive(Clone)]
 pub struct InProcessApi {
     pub(crate) router: Router,
     pub(crate) http: Arc<Http>,
-    pub(crate) ending: ShutdownSignals,
+    pub(crate) signals: ShutdownSignals,
 }
 
 impl InProcessApi {
     /// Opens a plain HTTP connection authenticated as `identity`. Its requests undergo the same
     /// revocation, expiry and role checks as those on a TLS connection.
     pub fn connect(&self, identity: Identity) -> DuplexStream {
-        let (server, client) = tokio::io::duplex(BUFFER);
+        let (server, client) = tokio::io::duplex(BUFFER_BYTES);
         let service = connection::service(Some(Ok(Arc::new(identity))), self.router.clone());
-        let (http, signals) = (Arc::clone(&self.http), self.ending.clone());
+        let (http, signals) = (Arc::clone(&self.http), self.signals.clone());
         tokio::spawn(async move { http.serve_stream(server, signals, service).await });
         client
     }

@@ -43,7 +43,7 @@ impl Apis {
         let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
         let bound = server.addresses().to_vec();
         let dashboard_server =
-            DashboardServer::start(config, certificate, identity, control, server.within())?;
+            DashboardServer::start(config, certificate, identity, control, server.in_process())?;
         let render = telemetry::renderer(control.clone(), network.shared());
         let mut telemetry = Vec::new();
         for address in reachable(&config.telemetry.listen) {

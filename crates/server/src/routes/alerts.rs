@@ -5,11 +5,11 @@ use http::StatusCode;
 
 use crate::{
     api::Api,
-    extract::Reading,
+    extract::ReadControl,
     respond::{Failure, json},
 };
 
-pub(super) async fn list(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.alerts().await?))
 }
 

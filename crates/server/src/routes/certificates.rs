@@ -9,7 +9,7 @@ use smr_wire::{CertificateRequest, RevokeRequest, RotateRequest, TokenCreate, Us
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Json, Path, Reading},
+    extract::{Json, Path, ReadControl},
     respond::{Failure, json},
 };
 
@@ -25,7 +25,7 @@ pub(super) struct CertificatePath {
     serial: String,
 }
 
-pub(super) async fn tokens(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn tokens(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.tokens(Timestamp::now()).await?))
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn create_user(
     Ok(json(StatusCode::OK, &created))
 }
 
-pub(super) async fn list(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.certificates(Timestamp::now()).await?))
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn revoke(
     Ok(json(StatusCode::OK, &api.control.revoke(&path.serial, &request, &actor, now).await?))
 }
 
-pub(super) async fn authorities(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn authorities(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.authorities_info(Timestamp::now()).await?))
 }
 

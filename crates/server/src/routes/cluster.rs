@@ -14,7 +14,7 @@ use super::reached::Reachability;
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Json, Path, Query, Reading},
+    extract::{Json, Path, Query, ReadControl},
     respond::{Failure, json},
 };
 
@@ -26,11 +26,11 @@ pub(super) struct NodePath {
 
 pub(super) async fn status(
     State(api): State<Api>,
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
 ) -> Result<Response, Failure> {
     let mut status = control.cluster_status().await?;
-    if let Some(reachability) = Reachability::now(&api, &control).await {
-        reachability.judge_members(&mut status);
+    if let Some(reachability) = Reachability::probe(&api, &control).await {
+        reachability.set_member_health(&mut status);
     }
     Ok(json(StatusCode::OK, &status))
 }
@@ -70,7 +70,7 @@ pub(super) async fn transfer(
     Ok(json(StatusCode::OK, &status))
 }
 
-pub(super) async fn settings(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn settings(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.cluster_status().await?.settings))
 }
 
@@ -84,23 +84,23 @@ pub(super) async fn patch_settings(
 
 pub(super) async fn nodes(
     State(api): State<Api>,
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
 ) -> Result<Response, Failure> {
     let mut nodes = control.nodes().await?;
-    if let Some(reachability) = Reachability::now(&api, &control).await {
-        reachability.judge_nodes(&mut nodes.items);
+    if let Some(reachability) = Reachability::probe(&api, &control).await {
+        reachability.set_node_health(&mut nodes.items);
     }
     Ok(json(StatusCode::OK, &nodes))
 }
 
 pub(super) async fn node(
     State(api): State<Api>,
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Path(path): Path<NodePath>,
 ) -> Result<Response, Failure> {
     let mut node = control.node(&path.node).await?;
-    if let Some(reachability) = Reachability::now(&api, &control).await {
-        reachability.judge_nodes(std::slice::from_mut(&mut node));
+    if let Some(reachability) = Reachability::probe(&api, &control).await {
+        reachability.set_node_health(std::slice::from_mut(&mut node));
     }
     Ok(json(StatusCode::OK, &node))
 }

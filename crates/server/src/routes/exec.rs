@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Ping interval of a session without output, so that both ends detect a dead connection.
-const PING: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for sending the final message.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a client message.
@@ -84,7 +84,7 @@ async fn open(
         Container::Running => replicas.exec(&replica, query, is_forwarded).await?,
         Container::New => replicas.run(&replica, query, is_forwarded).await?,
     };
-    let end = api.end(caller);
+    let end = api.stream_end(caller);
     let upgrade = upgrade.max_message_size(MAX_MESSAGE).max_frame_size(MAX_MESSAGE);
     Ok(upgrade.on_upgrade(move |socket| run(socket, session, end)))
 }
@@ -116,7 +116,7 @@ async fn relay(
     loop {
         let item = tokio::select! {
             () = &mut pump => return None,
-            item = tokio::time::timeout(PING, output.next()) => item,
+            item = tokio::time::timeout(PING_INTERVAL, output.next()) => item,
         };
         let message = match item {
             Err(_) => Message::Ping(Bytes::new()),

@@ -7,16 +7,16 @@ use smr_wire::{Code, GitopsAction, GitopsCommit, routes};
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{ActionPath, Json, NamePath, Path, Reading},
+    extract::{ActionPath, Json, NamePath, Path, ReadControl},
     respond::{Failure, json},
 };
 
-pub(super) async fn list(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.gitops(None).await?))
 }
 
 pub(super) async fn find(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
 ) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.gitops_of(&path.group, &path.name).await?))

@@ -13,12 +13,12 @@ use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, Code, DeleteQuery, Object
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Path, Query, Reading, Text},
+    extract::{Path, Query, ReadControl, Text},
     respond::{Failure, json},
 };
 
 /// Source name for a request body that has none.
-pub(super) const UNNAMED: &str = "<request>";
+pub(super) const DEFAULT_SOURCE: &str = "<request>";
 
 /// Path parameters that identify an object.
 #[derive(Debug, Deserialize)]
@@ -66,11 +66,11 @@ pub(super) async fn apply(
     Query(query): Query<ApplyQuery>,
     Text(body): Text,
 ) -> Result<Response, Failure> {
-    let source = query.source.as_deref().unwrap_or(UNNAMED);
+    let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
     let options = ApplyOptions::from(&query);
     let actor = caller.actor();
     let applied = api.control.apply_with_options(&body, source, options, query.dry_run, &actor).await?;
-    Ok(settled(&api, &query, &applied).await)
+    Ok(apply_response(&api, &query, &applied).await)
 }
 
 pub(super) async fn apply_packs(
@@ -84,12 +84,12 @@ pub(super) async fn apply_packs(
             .hint("the API description at `/api/v1/openapi.json` lists the fields")
     })?;
     let applied = api.runtime.repositories.apply_packs(packs, &query, &caller.actor()).await?;
-    Ok(settled(&api, &query, &applied).await)
+    Ok(apply_response(&api, &query, &applied).await)
 }
 
 /// Returns the response to an apply. With `settle`, first waits until this node has processed the
 /// change.
-async fn settled(api: &Api, query: &ApplyQuery, applied: &ApplyResponse) -> Response {
+async fn apply_response(api: &Api, query: &ApplyQuery, applied: &ApplyResponse) -> Response {
     let changed = applied.results.iter().any(|result| result.action != ApplyAction::Unchanged);
     if query.settle && !query.dry_run && changed {
         // On timeout, later progress is visible in the statuses.
@@ -105,19 +105,19 @@ pub(super) async fn remove(
     Query(query): Query<DeleteQuery>,
     Text(body): Text,
 ) -> Result<Response, Failure> {
-    let source = query.source.as_deref().unwrap_or(UNNAMED);
+    let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
     Ok(json(StatusCode::OK, &api.control.remove(&body, source, &caller.actor()).await?))
 }
 
 pub(super) async fn list(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Query(query): Query<ObjectQuery>,
 ) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.list(&query).await?))
 }
 
 pub(super) async fn find(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Path(path): Path<ObjectPath>,
     Query(query): Query<ObjectQuery>,
 ) -> Result<Response, Failure> {

@@ -4,16 +4,16 @@ use axum::{extract::State, response::Response};
 use http::StatusCode;
 use smr_wire::{ApplyQuery, Code, RolloutAction, RolloutQuery};
 
-use super::objects::UNNAMED;
+use super::objects::DEFAULT_SOURCE;
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{ActionPath, NamePath, Path, Query, Reading, Text},
+    extract::{ActionPath, NamePath, Path, Query, ReadControl, Text},
     respond::{Failure, json},
 };
 
 pub(super) async fn rollout(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
 ) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.rollout(&path.group, &path.name).await?))
@@ -43,18 +43,18 @@ pub(super) async fn change_rollout(
 }
 
 pub(super) async fn explain(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
 ) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.explain_placement(&path.group, &path.name).await?))
 }
 
 pub(super) async fn plan(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     caller: Caller,
     Query(query): Query<ApplyQuery>,
     Text(body): Text,
 ) -> Result<Response, Failure> {
-    let source = query.source.as_deref().unwrap_or(UNNAMED);
+    let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
     Ok(json(StatusCode::OK, &control.plan(&body, source, &caller.actor()).await?))
 }

@@ -15,27 +15,27 @@ use crate::api::Api;
 
 /// The reachability of other nodes, for stale reads while there is no leader.
 pub(super) struct Reachability {
-    own: u64,
+    own_id: u64,
     /// The connection error for each other node; empty if it is reachable.
     others: BTreeMap<u64, String>,
 }
 
 impl Reachability {
     /// Checks reachability, or returns `None` if the stored health is current.
-    pub(super) async fn now(api: &Api, control: &Control) -> Option<Self> {
+    pub(super) async fn probe(api: &Api, control: &Control) -> Option<Self> {
         if !control.is_stale() || control.store().leader().is_some() {
             return None;
         }
-        Some(Self { own: control.node_id(), others: api.runtime.node.ping_members().await })
+        Some(Self { own_id: control.node_id(), others: api.runtime.node.ping_members().await })
     }
 
-    pub(super) fn judge_members(&self, status: &mut ClusterStatus) {
+    pub(super) fn set_member_health(&self, status: &mut ClusterStatus) {
         for info in &mut status.members {
             info.health = self.health_of(info.member.id).map(|(state, _)| state);
         }
     }
 
-    pub(super) fn judge_nodes(&self, nodes: &mut [NodeView]) {
+    pub(super) fn set_node_health(&self, nodes: &mut [NodeView]) {
         for node in nodes {
             let stored = node.health.take();
             node.health = self.health_of(node.status.id).map(|(state, message)| NodeHealth {
@@ -51,7 +51,7 @@ impl Reachability {
 
     /// Returns a node's health and the reason, or `None` if it is unknown.
     fn health_of(&self, id: u64) -> Option<(Health, String)> {
-        if id == self.own {
+        if id == self.own_id {
             return Some((Health::Ready, String::new()));
         }
         let why = self.others.get(&id)?;

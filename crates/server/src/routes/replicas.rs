@@ -8,7 +8,7 @@ use smr_wire::{Code, LogQuery, ReplicaQuery, RestartQuery, UsageQuery, routes};
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Path, Query, Reading},
+    extract::{Path, Query, ReadControl},
     respond::{self, Failure, json},
 };
 
@@ -20,14 +20,14 @@ pub(super) struct ReplicaPath {
 }
 
 pub(super) async fn list(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Query(query): Query<ReplicaQuery>,
 ) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.replicas(&query).await?))
 }
 
 pub(super) async fn find(
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Path(path): Path<ReplicaPath>,
 ) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.replica(&path.group, &path.replica).await?))
@@ -68,7 +68,7 @@ pub(super) async fn start(
     Ok(json(StatusCode::OK, &response))
 }
 
-pub(super) async fn images(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn images(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.images().await?))
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn logs(
     }
     let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
     let chunks = api.runtime.replicas.logs(&replica, &query, caller.role().is_node()).await?;
-    let mut response = respond::frames(chunks, api.end(caller));
+    let mut response = respond::frames(chunks, api.stream_end(caller));
     response
         .headers_mut()
         .insert(routes::LOG_FILTERS_HEADER, HeaderValue::from_static("until,find"));
@@ -110,5 +110,5 @@ pub(super) async fn debug(
 ) -> Result<Response, Failure> {
     let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
     let lines = api.runtime.replicas.debug_log(&replica, &query, caller.role().is_node()).await?;
-    Ok(respond::text(lines, api.end(caller)))
+    Ok(respond::text(lines, api.stream_end(caller)))
 }

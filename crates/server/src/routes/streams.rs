@@ -7,27 +7,27 @@ use smr_wire::{EventQuery, WatchQuery};
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Query, Reading},
+    extract::{Query, ReadControl},
     respond::{Failure, json, lines},
 };
 
 pub(super) async fn events(
     State(api): State<Api>,
     caller: Caller,
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Query(query): Query<EventQuery>,
 ) -> Result<Response, Failure> {
     if !query.follow {
         return Ok(json(StatusCode::OK, &control.events(&query).await?));
     }
-    Ok(lines(control.follow_events(&query).await?, api.end(caller)))
+    Ok(lines(control.follow_events(&query).await?, api.stream_end(caller)))
 }
 
 pub(super) async fn watch(
     State(api): State<Api>,
     caller: Caller,
-    Reading(control): Reading,
+    ReadControl(control): ReadControl,
     Query(query): Query<WatchQuery>,
 ) -> Result<Response, Failure> {
-    Ok(lines(control.watch(&query).await?, api.end(caller)))
+    Ok(lines(control.watch(&query).await?, api.stream_end(caller)))
 }

@@ -8,7 +8,7 @@ use smr_wire::{VolumeForget, VolumePlace};
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Json, Path, Query, Reading},
+    extract::{Json, Path, Query, ReadControl},
     respond::{Failure, json},
 };
 
@@ -19,7 +19,7 @@ pub(super) struct ReplicaPath {
     replica: String,
 }
 
-pub(super) async fn list(Reading(control): Reading) -> Result<Response, Failure> {
+pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
     Ok(json(StatusCode::OK, &control.volumes().await?))
 }
 

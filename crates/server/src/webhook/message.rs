@@ -4,33 +4,33 @@ use serde_json::Value;
 
 /// Maximum payload bytes to buffer. A push is usually a few kilobytes, or megabytes if it changes
 /// thousands of files.
-pub(super) const KEPT: usize = 1 << 20;
+pub(super) const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// A bounded buffer for a payload.
 #[derive(Default)]
 pub(super) struct PayloadBuffer {
     bytes: Vec<u8>,
-    is_cut: bool,
+    overflowed: bool,
 }
 
 impl PayloadBuffer {
     /// Appends a chunk, or discards the payload if it exceeds the limit.
     pub(super) fn add(&mut self, chunk: &[u8]) {
-        if self.is_cut || self.bytes.len() + chunk.len() > KEPT {
-            *self = Self { bytes: Vec::new(), is_cut: true };
+        if self.overflowed || self.bytes.len() + chunk.len() > MAX_BUFFERED_BYTES {
+            *self = Self { bytes: Vec::new(), overflowed: true };
         } else {
             self.bytes.extend_from_slice(chunk);
         }
     }
 
     /// Returns the payload if it fit in the buffer.
-    pub(super) fn whole(self) -> Option<Vec<u8>> {
-        (!self.is_cut).then_some(self.bytes)
+    pub(super) fn into_bytes(self) -> Option<Vec<u8>> {
+        (!self.overflowed).then_some(self.bytes)
     }
 }
 
 /// Returns all URLs of the repository in a payload, normalized.
-pub(super) fn addresses(message: &Value) -> Vec<String> {
+pub(super) fn repository_urls(message: &Value) -> Vec<String> {
     const FIELDS: [&str; 8] = [
         "clone_url",
         "ssh_url",

@@ -6,14 +6,14 @@ use jiff::Timestamp;
 use ring::hmac;
 
 /// Maximum difference between a signed timestamp and this node's clock, in seconds.
-pub(super) const TOLERANCE: u64 = 300;
+pub(super) const MAX_SKEW_SECONDS: u64 = 300;
 /// Maximum number of signatures checked per request. There are several during a key rotation.
-const SIGNATURES: usize = 8;
+const MAX_SIGNATURES: usize = 8;
 
 /// A streaming verifier, which does not need to buffer the payload.
 pub(super) enum Verifier {
     /// A header contained the secret itself (GitLab's secret token).
-    Known,
+    TokenMatched,
     /// The payload is signed with the secret.
     Signature(Box<Signature>),
 }
@@ -30,7 +30,7 @@ pub(super) enum Rejection {
 pub(super) struct Signature {
     expected: Vec<Vec<u8>>,
     key: hmac::Key,
-    found: hmac::Context,
+    computed: hmac::Context,
 }
 
 impl Verifier {
@@ -42,9 +42,9 @@ impl Verifier {
     ) -> Result<Self, Rejection> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        if text("x-gitlab-token").is_some_and(|it| is_equal(&key, it.as_bytes(), secret.as_bytes()))
+        if text("x-gitlab-token").is_some_and(|it| constant_time_eq(&key, it.as_bytes(), secret.as_bytes()))
         {
-            return Ok(Self::Known);
+            return Ok(Self::TokenMatched);
         }
         // Bitbucket's header is last: GitHub sends it too, with SHA-1.
         let names =
@@ -58,8 +58,8 @@ impl Verifier {
         let key = key.filter(|key| !key.is_empty()).ok_or(Rejection::Unsigned)?;
         let required = |name| text(name).ok_or(Rejection::Unsigned);
         let (id, time) = (required("webhook-id")?, required("webhook-timestamp")?);
-        let signatures = required("webhook-signature")?.split(' ').take(SIGNATURES);
-        if !time.parse().is_ok_and(|time| now.as_second().abs_diff(time) <= TOLERANCE) {
+        let signatures = required("webhook-signature")?.split(' ').take(MAX_SIGNATURES);
+        if !time.parse().is_ok_and(|time| now.as_second().abs_diff(time) <= MAX_SKEW_SECONDS) {
             return Err(Rejection::Stale);
         }
         let decode = |it: &str| BASE64_STANDARD.decode(it.strip_prefix("v1,")?).ok();
@@ -71,31 +71,31 @@ impl Verifier {
 
     fn signed(key: hmac::Key, expected: Vec<Vec<u8>>) -> Self {
         let found = hmac::Context::with_key(&key);
-        Self::Signature(Box::new(Signature { expected, key, found }))
+        Self::Signature(Box::new(Signature { expected, key, computed: found }))
     }
 
     /// Adds the next chunk of the payload.
     pub(super) fn update(&mut self, chunk: &[u8]) {
         if let Self::Signature(signature) = self {
-            signature.found.update(chunk);
+            signature.computed.update(chunk);
         }
     }
 
     /// Returns whether the complete payload is authentic.
-    pub(super) fn holds(self) -> bool {
+    pub(super) fn is_authentic(self) -> bool {
         match self {
-            Self::Known => true,
+            Self::TokenMatched => true,
             Self::Signature(signature) => {
-                let Signature { expected, key, found } = *signature;
+                let Signature { expected, key, computed: found } = *signature;
                 let found = found.sign();
-                expected.iter().any(|it| is_equal(&key, it, found.as_ref()))
+                expected.iter().any(|it| constant_time_eq(&key, it, found.as_ref()))
             }
         }
     }
 }
 
 /// Compares two values without leaking through timing where they differ.
-fn is_equal(key: &hmac::Key, left: &[u8], right: &[u8]) -> bool {
+fn constant_time_eq(key: &hmac::Key, left: &[u8], right: &[u8]) -> bool {
     hmac::verify(key, left, hmac::sign(key, right).as_ref()).is_ok()
 }
 
@@ -110,7 +110,7 @@ mod tests {
                 return false;
             };
             body.chunks(1).for_each(|part| proof.update(part));
-            proof.holds()
+            proof.is_authentic()
         };
         let signed = |name: &'static str, value: String| {
             HeaderMap::from_iter([(http::HeaderName::from_static(name), value.parse().unwrap())])

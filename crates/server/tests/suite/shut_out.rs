@@ -69,7 +69,7 @@ async fn shut_out(lab: &Lab, client: &Client, serial: &str) {
 
 /// Returns an in-process client, like the one the dashboard has for each user.
 fn within(lab: &Lab, role: Role) -> (Client, String) {
-    let (api, user) = (lab.server.within().clone(), lab.user(role));
+    let (api, user) = (lab.server.in_process().clone(), lab.user(role));
     let identity = user.identity().clone();
     let serial = identity.serial.clone();
     let connect = Arc::new(move || api.connect(identity.clone()));
