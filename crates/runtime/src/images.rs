@@ -19,22 +19,22 @@ use smr_wire::{
 use tokio::sync::Semaphore;
 
 /// Maximum concurrent image exports. Each makes the engine write a copy to disk.
-const SENT: usize = 2;
+const MAX_EXPORTS: usize = 2;
 /// Idle timeout while receiving an image.
-const SILENCE: Duration = Duration::from_mins(5);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// Maximum size of a pushed image.
-const LARGEST: u64 = 64 << 30;
+const MAX_IMAGE_BYTES: u64 = 64 << 30;
 
 /// This node's images, as served to other nodes.
 pub struct OwnImages {
     engine: Arc<dyn ContainerEngine>,
-    turns: Arc<Semaphore>,
+    export_permits: Arc<Semaphore>,
 }
 
 impl OwnImages {
     /// Creates a source for the images in `engine`.
     pub fn new(engine: Arc<dyn ContainerEngine>) -> Self {
-        Self { engine, turns: Arc::new(Semaphore::new(SENT)) }
+        Self { engine, export_permits: Arc::new(Semaphore::new(MAX_EXPORTS)) }
     }
 
     /// Returns the images that match a query.
@@ -42,7 +42,7 @@ impl OwnImages {
     /// # Errors
     /// Fails if the engine is unreachable.
     pub async fn offers(&self, query: &ImageQuery) -> Result<Vec<ImageOffer>, ServiceError> {
-        image_offers(&*self.engine, query).await.map_err(failed)
+        image_offers(&*self.engine, query).await.map_err(service_error)
     }
 
     /// Streams an image, first waiting for a free export slot.
@@ -50,10 +50,10 @@ impl OwnImages {
     /// # Errors
     /// Fails if the image is missing, the engine is unreachable or the node is stopping.
     pub async fn open(&self, request: &ImageRequest) -> Result<ImageStream, ServiceError> {
-        let permit = Arc::clone(&self.turns).acquire_owned().await;
+        let permit = Arc::clone(&self.export_permits).acquire_owned().await;
         let permit = permit.map_err(|_| ServiceError("the node is stopping".to_owned()))?;
         let skip_layers = usize::try_from(request.without).unwrap_or(0);
-        let chunks = self.engine.save_image(&request.id, skip_layers).await.map_err(failed)?;
+        let chunks = self.engine.save_image(&request.id, skip_layers).await.map_err(service_error)?;
         Ok(chunks
             .map(move |chunk| {
                 let _held = &permit;
@@ -63,7 +63,7 @@ impl OwnImages {
     }
 }
 
-fn failed(error: smr_engine::Error) -> ServiceError {
+fn service_error(error: smr_engine::Error) -> ServiceError {
     ServiceError(error.full_message())
 }
 
@@ -77,7 +77,7 @@ pub struct PeerImages {
 
 impl PeerImages {
     /// Queries every other member. A member that does not respond gives `None`.
-    async fn ask(&self, query: &ImageQuery) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
+    async fn query_all(&self, query: &ImageQuery) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
         let members = self.control.members().unwrap_or_default();
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
         let query_member = |member: smr_model::Member| async move {
@@ -100,7 +100,7 @@ impl PeerImages {
 #[async_trait]
 impl OtherNodesImages for PeerImages {
     async fn find(&self, query: &ImageQuery) -> Vec<(ImageHolder, Vec<ImageOffer>)> {
-        let found = self.ask(query).await.into_iter();
+        let found = self.query_all(query).await.into_iter();
         found.filter_map(|(holder, offers)| Some((holder, offers?))).collect()
     }
 
@@ -114,10 +114,10 @@ impl OtherNodesImages for PeerImages {
 fn with_idle_timeout(chunks: ImageStream) -> Archive<io::Error> {
     let next = |chunks: Option<ImageStream>| async move {
         let mut chunks = chunks?;
-        match tokio::time::timeout(SILENCE, chunks.next()).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await {
             Ok(chunk) => Some((chunk?, Some(chunks))),
             Err(_) => {
-                let text = format!("no data received for {} s", SILENCE.as_secs());
+                let text = format!("no data received for {} s", IDLE_TIMEOUT.as_secs());
                 Some((Err(io::Error::new(io::ErrorKind::TimedOut, text)), None))
             }
         }
@@ -140,7 +140,7 @@ impl Images for NodeImages {
     async fn stored(&self) -> Result<StoredImageList, ApiError> {
         let query = ImageQuery::default();
         let (own, others) =
-            tokio::join!(image_offers(&*self.engine, &query), self.others.ask(&query));
+            tokio::join!(image_offers(&*self.engine, &query), self.others.query_all(&query));
         let name = self.control.node_name().to_owned();
         let own = own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
         let nodes = std::iter::once((name, own.ok()));
@@ -151,12 +151,12 @@ impl Images for NodeImages {
 
     async fn plan(&self, push: &ImagePush) -> Result<ImagePushPlan, ApiError> {
         check_name(&push.image)?;
-        if push.size > LARGEST {
+        if push.size > MAX_IMAGE_BYTES {
             let message = format!(
                 "`{}` is {} GB, which exceeds the limit of {} GB",
                 push.image,
                 push.size / 1_000_000_000,
-                LARGEST / 1_000_000_000
+                MAX_IMAGE_BYTES / 1_000_000_000
             );
             return Err(ApiError::new(Code::TooLarge, message).hint("push it to a registry"));
         }
@@ -200,9 +200,9 @@ impl Images for NodeImages {
                     let chunk = chunk?;
                     bytes += chunk.len() as u64;
                     let too_large = || io::Error::other("the archive is too large");
-                    if bytes > LARGEST { Err(too_large()) } else { Ok(chunk) }
+                    if bytes > MAX_IMAGE_BYTES { Err(too_large()) } else { Ok(chunk) }
                 });
-                self.engine.load_image(chunks.boxed()).await.map_err(refused)?
+                self.engine.load_image(chunks.boxed()).await.map_err(load_error)?
             }
         };
         self.engine.tag_image(&id, &query.image).await.map_err(unavailable)?;
@@ -223,7 +223,7 @@ fn unavailable(error: smr_engine::Error) -> ApiError {
         .hint("`smrctl health` shows whether the node's container engine is responding")
 }
 
-fn refused(error: smr_engine::Error) -> ApiError {
+fn load_error(error: smr_engine::Error) -> ApiError {
     ApiError::new(Code::Unavailable, format!("failed to load the image: {}", error.full_message()))
 }
 

@@ -43,7 +43,7 @@ impl ReplicaStreams for AllReplicas {
         query: &LogQuery,
         is_forwarded: bool,
     ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError> {
-        let need = if query.previous { Need::Nothing } else { Need::Container };
+        let need = if query.previous { Need::Status } else { Need::Container };
         match self.node_of(replica, need, is_forwarded)? {
             Some(node) => logs(&node, replica, query).await,
             None => self.local.logs(replica, query, true).await,
@@ -80,7 +80,7 @@ impl ReplicaStreams for AllReplicas {
         query: &ExecQuery,
         is_forwarded: bool,
     ) -> Result<ExecSession, ApiError> {
-        match self.node_of(replica, Need::Nothing, is_forwarded)? {
+        match self.node_of(replica, Need::Status, is_forwarded)? {
             Some(node) => relay(node.run(&replica.group, &replica.generated_name(), query).await),
             None => self.local.run(replica, query, true).await,
         }
@@ -93,7 +93,7 @@ enum Need {
     /// The replica must have a container there.
     Container,
     /// The replica only needs a status there.
-    Nothing,
+    Status,
 }
 
 /// Returns a client for the node that has a container of `replica`, or `None` if that is this node
@@ -112,7 +112,7 @@ fn node_of(
     let statuses = found.kvs.iter();
     let mut holders: Vec<ReplicaStatus> = statuses
         .filter_map(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).ok())
-        .filter(|status| need == Need::Nothing || !status.container_id.is_empty())
+        .filter(|status| need == Need::Status || !status.container_id.is_empty())
         .collect();
     if holders.is_empty() || holders.iter().any(|status| status.node_id == control.node_id()) {
         // Serve locally if possible, so that a request never loops.

@@ -32,17 +32,17 @@ use self::{
 use crate::other_nodes::{OtherNodes, forwarded_error};
 
 /// Sampling interval.
-const EVERY: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before the second reading, which yields the first sample.
-const FIRST: Duration = Duration::from_secs(1);
+const FIRST_SAMPLE_DELAY: Duration = Duration::from_secs(1);
 /// Time without requests after which sampling stops.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a node's response.
-const PATIENCE: Duration = Duration::from_secs(10);
+const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum concurrent engine requests for container usage.
-const PARALLEL: usize = 8;
+const MAX_CONCURRENT_READS: usize = 8;
 /// The series name of the host, which no replica can have.
-const MACHINE: &str = "";
+const HOST_SERIES: &str = "";
 
 /// Resource usage of all nodes.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ pub struct UsageSampler {
     control: Control,
     engine: Arc<dyn ContainerEngine>,
     others: OtherNodes,
-    known: Arc<Mutex<SamplerState>>,
+    state: Arc<Mutex<SamplerState>>,
     /// Number of readings since sampling started.
     readings: watch::Sender<u64>,
 }
@@ -59,7 +59,7 @@ pub struct UsageSampler {
 struct SamplerState {
     series: BTreeMap<String, Series>,
     /// Time of the last request; `None` while sampling is stopped.
-    asked: Option<Instant>,
+    last_request: Option<Instant>,
 }
 
 impl UsageSampler {
@@ -67,36 +67,36 @@ impl UsageSampler {
     pub fn new(engine: Arc<dyn ContainerEngine>, others: OtherNodes) -> Self {
         let control = others.control.with_stale_reads(true);
         let readings = watch::Sender::new(0);
-        Self { control, engine, others, known: Arc::default(), readings }
+        Self { control, engine, others, state: Arc::default(), readings }
     }
 
-    fn known(&self) -> MutexGuard<'_, SamplerState> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, SamplerState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts or extends sampling on this node and waits for the first sample.
     async fn ensure_sampling(&self) {
         let mut readings = self.readings.subscribe();
-        if self.known().asked.replace(Instant::now()).is_none() {
+        if self.state().last_request.replace(Instant::now()).is_none() {
             self.readings.send_replace(0);
-            tokio::spawn(self.clone().read());
+            tokio::spawn(self.clone().run_sampling());
         }
         // If the engine does not respond in time, report no usage.
-        let _ = timeout(PATIENCE / 2, readings.wait_for(|count| *count >= 2)).await;
+        let _ = timeout(NODE_TIMEOUT / 2, readings.wait_for(|count| *count >= 2)).await;
     }
 
     /// Takes readings until there have been no requests for a while.
-    async fn read(self) {
+    async fn run_sampling(self) {
         let start = Instant::now();
         loop {
             let readings = self.readings_at(start).await;
             {
-                let mut known = self.known();
+                let mut known = self.state();
                 known.series.retain(|name, _| readings.iter().any(|(read, _)| read == name));
                 for (name, reading) in readings {
                     known.series.entry(name).or_default().add(reading);
                 }
-                if known.asked.is_none_or(|last_request| last_request.elapsed() > IDLE) {
+                if known.last_request.is_none_or(|last_request| last_request.elapsed() > IDLE_TIMEOUT) {
                     *known = SamplerState::default();
                     return;
                 }
@@ -106,7 +106,7 @@ impl UsageSampler {
                 *readings += 1;
                 count = *readings;
             });
-            sleep(if count == 1 { FIRST } else { EVERY }).await;
+            sleep(if count == 1 { FIRST_SAMPLE_DELAY } else { SAMPLE_INTERVAL }).await;
         }
     }
 
@@ -121,7 +121,7 @@ impl UsageSampler {
         let mut readings = Vec::new();
         match machine::read().await {
             Ok(it) => {
-                readings.push((MACHINE.to_owned(), reading(String::new(), it.cpu, it.memory)));
+                readings.push((HOST_SERIES.to_owned(), reading(String::new(), it.cpu, it.memory)));
             }
             Err(error) => tracing::debug!(%error, "cannot read the machine's resource usage"),
         }
@@ -134,7 +134,7 @@ impl UsageSampler {
                 (status, used)
             })
             .collect();
-        let mut requests = stream::iter(requests).buffer_unordered(PARALLEL);
+        let mut requests = stream::iter(requests).buffer_unordered(MAX_CONCURRENT_READS);
         while let Some((status, used)) = requests.next().await {
             match used {
                 Ok(Some(used)) => {
@@ -157,10 +157,10 @@ impl UsageSampler {
         replicas
     }
 
-    async fn own(&self, node: &NodeView, history: bool, scope: &Scope) -> UsageList {
+    async fn local_usage(&self, node: &NodeView, history: bool, scope: &Scope) -> UsageList {
         self.ensure_sampling().await;
         let mut replicas = self.replicas().await;
-        replicas.retain(|status| scope.has(&status.key));
+        replicas.retain(|status| scope.includes(&status.key));
         let mut specs: BTreeMap<ObjectKey, Option<Spec>> = BTreeMap::new();
         for status in &replicas {
             if let Entry::Vacant(entry) = specs.entry(status.key.object()) {
@@ -168,7 +168,7 @@ impl UsageSampler {
                 entry.insert(object.map(|object| object.definition.spec));
             }
         }
-        let known = self.known();
+        let known = self.state();
         let samples = |name: &str| {
             known.series.get(name).map(|series| series.samples(history)).unwrap_or_default()
         };
@@ -195,7 +195,7 @@ impl UsageSampler {
             memory: node.status.memory,
             reserved_cpu_millis: node.requested_cpu_millis,
             reserved_memory: node.requested_memory,
-            samples: samples(MACHINE),
+            samples: samples(HOST_SERIES),
         };
         let replicas = replicas.iter().filter_map(replica).collect();
         UsageList { nodes: vec![own], replicas, silent: Vec::new() }
@@ -209,7 +209,7 @@ impl UsageSampler {
         scope: &Scope,
     ) -> Result<UsageList, ApiError> {
         if node.status.id == self.control.node_id() {
-            return Ok(self.own(node, query.history, scope).await);
+            return Ok(self.local_usage(node, query.history, scope).await);
         }
         if let Some(health) = node.health.as_ref().filter(|health| health.state == Health::Down) {
             let message = format!("it is down: {}", health.message);
@@ -218,14 +218,14 @@ impl UsageSampler {
         let (client, _) = self.others.client(node.status.id)?;
         let query = UsageQuery { local: true, ..query.clone() };
         let timed_out = || ApiError::new(smr_wire::Code::Unavailable, "it is not responding");
-        timeout(PATIENCE, client.usage(&query)).await.map_err(|_| timed_out())?.map_err(forwarded_error)
+        timeout(NODE_TIMEOUT, client.usage(&query)).await.map_err(|_| timed_out())?.map_err(forwarded_error)
     }
 }
 
 #[async_trait]
 impl ResourceUsage for UsageSampler {
     async fn usage(&self, query: &UsageQuery) -> Result<UsageList, ApiError> {
-        let scope = Scope::read(query.of.as_deref())?;
+        let scope = Scope::parse(query.of.as_deref())?;
         let mut nodes = self.control.nodes().await?.items;
         nodes.retain(|node| !query.local || node.status.id == self.control.node_id());
         if let Scope::Workload(key) = &scope {

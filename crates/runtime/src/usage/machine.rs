@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 /// Milliseconds per CPU time unit in `/proc/stat`, independent of the kernel's tick rate.
-const TICK: u64 = 10;
+const TICK_MILLIS: u64 = 10;
 
 /// The resource usage of the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ fn parse(stat: &str, meminfo: &str) -> Option<Machine> {
         value.trim().trim_end_matches(" kB").parse().ok()
     };
     let memory = kib("MemTotal:")?.saturating_sub(kib("MemAvailable:")?) * 1024;
-    Some(Machine { cpu: Duration::from_millis(ticks * TICK), memory })
+    Some(Machine { cpu: Duration::from_millis(ticks * TICK_MILLIS), memory })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub(super) enum Scope {
 
 impl Scope {
     /// Parses [`smr_wire::UsageQuery::of`].
-    pub(super) fn read(of: Option<&str>) -> Result<Self, ApiError> {
+    pub(super) fn parse(of: Option<&str>) -> Result<Self, ApiError> {
         match of {
             None | Some("") => Ok(Self::All),
             Some("nodes") => Ok(Self::Nodes),
@@ -32,7 +32,7 @@ impl Scope {
         }
     }
 
-    pub(super) fn has(&self, replica: &ReplicaKey) -> bool {
+    pub(super) fn includes(&self, replica: &ReplicaKey) -> bool {
         match self {
             Self::All => true,
             Self::Nodes => false,
@@ -79,23 +79,23 @@ mod tests {
 
     #[test]
     fn one_workload_is_told_alone() {
-        let scope = Scope::read(Some("shop/web")).unwrap();
+        let scope = Scope::parse(Some("shop/web")).unwrap();
         let mut told = list();
         scope.narrow(&mut told);
         let names: Vec<&str> = told.replicas.iter().map(|it| it.replica.as_str()).collect();
         assert_eq!(names, ["containers/shop/shop-web-1"]);
-        assert!(scope.has(&ReplicaKey::new("shop", "web", 1)));
-        assert!(!Scope::Nodes.has(&ReplicaKey::new("shop", "web", 1)));
+        assert!(scope.includes(&ReplicaKey::new("shop", "web", 1)));
+        assert!(!Scope::Nodes.includes(&ReplicaKey::new("shop", "web", 1)));
         Scope::Nodes.narrow(&mut told);
         assert!(told.replicas.is_empty());
     }
 
     #[test]
     fn what_is_no_workload_is_refused() {
-        assert_eq!(Scope::read(None).unwrap(), Scope::All);
-        assert_eq!(Scope::read(Some("nodes")).unwrap(), Scope::Nodes);
+        assert_eq!(Scope::parse(None).unwrap(), Scope::All);
+        assert_eq!(Scope::parse(Some("nodes")).unwrap(), Scope::Nodes);
         for wrong in ["web", "/web", "shop/"] {
-            assert_eq!(Scope::read(Some(wrong)).unwrap_err().code, Code::BadRequest, "{wrong}");
+            assert_eq!(Scope::parse(Some(wrong)).unwrap_err().code, Code::BadRequest, "{wrong}");
         }
     }
 }

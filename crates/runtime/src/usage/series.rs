@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_wire::UsageSample;
 
 /// Number of samples retained: five minutes' worth.
-const KEPT: usize = 60;
+const MAX_SAMPLES: usize = 60;
 
 /// One reading of the counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl Series {
             && let Some(elapsed) = reading.clock.checked_sub(last.clock).filter(|it| !it.is_zero())
         {
             let cpu_millis = (used.as_secs_f64() / elapsed.as_secs_f64() * 1000.0).round() as u64;
-            if self.samples.len() == KEPT {
+            if self.samples.len() == MAX_SAMPLES {
                 self.samples.pop_front();
             }
             let Reading { time, memory, .. } = reading;
@@ -99,6 +99,6 @@ mod tests {
     fn history_is_bounded() {
         let mut series = Series::default();
         (0..1000).for_each(|second| series.add(reading("a", second, 0)));
-        assert_eq!(series.samples(true).len(), KEPT);
+        assert_eq!(series.samples(true).len(), MAX_SAMPLES);
     }
 }
