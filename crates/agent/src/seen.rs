@@ -48,7 +48,7 @@ pub(crate) fn problem(error: &Error) -> ActionError {
 
 /// Describes the process that holds a host port. `port` may be prefixed with an address.
 fn describe_port_holder(port: &str) -> Option<String> {
-    let PortHolder { name, process } =
+    let PortHolder { name, pid: process } =
         PortHolder::find_any(port.rsplit(':').next()?.parse().ok()?)?;
     Some(match name.as_str() {
         DOCKER_PROXY => "another container".to_owned(),

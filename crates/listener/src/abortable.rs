@@ -12,7 +12,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 /// A stream whose reads and writes fail once its token is cancelled.
 pub struct Abortable<S> {
     inner: S,
-    cut: CancellationToken,
+    abort: CancellationToken,
     /// Wakes a pending read on cancellation. Every user of a stream eventually reads.
     wake: Pin<Box<WaitForCancellationFutureOwned>>,
 }
@@ -21,11 +21,11 @@ impl<S> Abortable<S> {
     /// Wraps `inner` so that it fails when `abort` is cancelled.
     pub fn new(inner: S, abort: CancellationToken) -> Self {
         let wake = Box::pin(abort.clone().cancelled_owned());
-        Self { inner, cut: abort, wake }
+        Self { inner, abort, wake }
     }
 
     fn check(&self) -> io::Result<()> {
-        if self.cut.is_cancelled() { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+        if self.abort.is_cancelled() { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
     }
 }
 

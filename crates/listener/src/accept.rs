@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, time::Duration};
 use tokio::net::{TcpListener, TcpStream};
 
 /// The retry delay when file descriptors are exhausted; there is no event for their release.
-const EXHAUSTED: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Returns the next connection, with `TCP_NODELAY` set. Accept errors are retried.
 ///
@@ -20,17 +20,17 @@ pub async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
                 }
                 return (stream, address);
             }
-            Err(error) if is_about_one_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot accept connections, retrying");
-                tokio::time::sleep(EXHAUSTED).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
 /// Returns whether the error affects only one connection, which closed before it was accepted.
-fn is_about_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted

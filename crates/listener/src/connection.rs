@@ -23,15 +23,15 @@ pub struct Connection {
     /// The remote address.
     pub address: SocketAddr,
     /// The shutdown signals.
-    pub ending: ShutdownSignals,
-    pub(crate) stranger: Option<UnauthenticatedPermits>,
+    pub signals: ShutdownSignals,
+    pub(crate) unauthenticated: Option<UnauthenticatedPermits>,
     pub(crate) serving_permits: Arc<Semaphore>,
 }
 
 /// The permits that an unauthenticated connection holds, released on drop.
 pub struct UnauthenticatedPermits {
     pub(crate) _pending: OwnedSemaphorePermit,
-    pub(crate) _place: Option<HandshakeSlot>,
+    pub(crate) _slot: Option<HandshakeSlot>,
 }
 
 /// The shutdown signals for connections.
@@ -68,13 +68,13 @@ impl Connection {
     /// Returns the stream without admitting it, together with the permits to hold while it is in
     /// use.
     pub fn unadmitted(self) -> (Stream, Option<UnauthenticatedPermits>) {
-        (self.stream, self.stranger)
+        (self.stream, self.unauthenticated)
     }
 
     /// Admits the connection: releases its permits as an unauthenticated client and waits for a
     /// serving permit, which it returns.
     pub async fn admit(&mut self) -> Option<OwnedSemaphorePermit> {
-        self.stranger = None;
+        self.unauthenticated = None;
         Arc::clone(&self.serving_permits).acquire_owned().await.ok()
     }
 }

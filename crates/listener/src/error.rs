@@ -11,7 +11,7 @@ pub enum Error {
     /// Another process is listening on the address.
     #[error(
         "address `{address}` is in use{}",
-        holder.as_ref().map(|it| format!(" by process {} (`{}`)", it.process, it.name)).unwrap_or_default()
+        holder.as_ref().map(|it| format!(" by process {} (`{}`)", it.pid, it.name)).unwrap_or_default()
     )]
     InUse {
         /// The address.

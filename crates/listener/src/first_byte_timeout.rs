@@ -19,13 +19,13 @@ use tokio::{
 pub struct FirstByteTimeout<S> {
     inner: S,
     /// The deadline; `None` once the first read has completed.
-    patience: Option<Pin<Box<Sleep>>>,
+    deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> FirstByteTimeout<S> {
     /// Wraps `inner`, whose first byte must arrive within `timeout`.
     pub fn new(inner: S, timeout: Duration) -> Self {
-        Self { inner, patience: Some(Box::pin(tokio::time::sleep(timeout))) }
+        Self { inner, deadline: Some(Box::pin(tokio::time::sleep(timeout))) }
     }
 }
 
@@ -36,10 +36,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for FirstByteTimeout<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if let Poll::Ready(read) = Pin::new(&mut self.inner).poll_read(context, buffer) {
-            self.patience = None;
+            self.deadline = None;
             return Poll::Ready(read);
         }
-        let Some(deadline) = &mut self.patience else { return Poll::Pending };
+        let Some(deadline) = &mut self.deadline else { return Poll::Pending };
         ready!(deadline.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }

@@ -21,7 +21,7 @@ pub(crate) struct HandshakeLimit {
 type Table = HashMap<IpAddr, Entry>;
 
 struct Entry {
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// The number of connections that are handshaking or waiting.
     count: usize,
 }
@@ -29,7 +29,7 @@ struct Entry {
 /// A connection's slot in its address's quota, released on drop.
 pub(crate) struct HandshakeSlot {
     network: IpAddr,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     table: Arc<Mutex<Table>>,
 }
 
@@ -40,24 +40,24 @@ impl HandshakeLimit {
 
     /// Reserves a slot. Returns `None` if too many connections from this address are already
     /// waiting.
-    pub(crate) fn enter(&self, address: IpAddr) -> Option<HandshakeSlot> {
+    pub(crate) fn reserve(&self, address: IpAddr) -> Option<HandshakeSlot> {
         let network = limit_key(address);
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = || Entry { turns: Arc::new(Semaphore::new(self.limit)), count: 0 };
+        let new = || Entry { permits: Arc::new(Semaphore::new(self.limit)), count: 0 };
         let entry = table.entry(network).or_insert_with(new);
         if entry.count >= self.limit.saturating_add(self.waiting) {
             return None;
         }
         entry.count += 1;
-        let permits = Arc::clone(&entry.turns);
-        Some(HandshakeSlot { network, turns: permits, table: Arc::clone(&self.table) })
+        let permits = Arc::clone(&entry.permits);
+        Some(HandshakeSlot { network, permits, table: Arc::clone(&self.table) })
     }
 }
 
 impl HandshakeSlot {
     /// Waits until this connection may start its handshake.
-    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.turns.acquire().await.ok()
+    pub(crate) async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
+        self.permits.acquire().await.ok()
     }
 }
 
@@ -97,16 +97,16 @@ mod tests {
         let here: IpAddr = "2001:db8::1".parse().unwrap();
         let beside: IpAddr = "2001:db8::2:0:0:1".parse().unwrap();
         let elsewhere: IpAddr = "2001:db8:0:1::1".parse().unwrap();
-        let places: Vec<HandshakeSlot> = (0..8).map(|_| addresses.enter(here).unwrap()).collect();
-        assert!(addresses.enter(here).is_none());
-        assert!(addresses.enter(beside).is_none(), "the same network");
-        assert!(addresses.enter(elsewhere).is_some());
-        let turns = [places[0].turn().await, places[1].turn().await];
-        assert!(places[2].turn().now_or_never().is_none(), "two at a time");
+        let places: Vec<HandshakeSlot> = (0..8).map(|_| addresses.reserve(here).unwrap()).collect();
+        assert!(addresses.reserve(here).is_none());
+        assert!(addresses.reserve(beside).is_none(), "the same network");
+        assert!(addresses.reserve(elsewhere).is_some());
+        let turns = [places[0].acquire().await, places[1].acquire().await];
+        assert!(places[2].acquire().now_or_never().is_none(), "two at a time");
         drop(turns);
-        assert!(places[2].turn().now_or_never().is_some());
+        assert!(places[2].acquire().now_or_never().is_some());
         drop(places);
         assert!(addresses.table.lock().unwrap().is_empty());
-        assert!(addresses.enter(here).is_some());
+        assert!(addresses.reserve(here).is_some());
     }
 }

@@ -17,11 +17,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::{Connection, FirstByteTimeout, ShutdownSignals};
 
 /// The maximum number of headers in a request.
-const HEADERS: usize = 100;
+const MAX_HEADERS: usize = 100;
 /// The maximum total size of a request's headers.
-const HEADER_BYTES: usize = 64 * 1024;
+const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// The maximum number of concurrent requests on one HTTP/2 connection.
-const STREAMS: u32 = 256;
+const MAX_STREAMS: u32 = 256;
 /// The ping interval for an idle HTTP/2 connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
@@ -32,7 +32,7 @@ pub struct Http {
     builder: Builder<TokioExecutor>,
     header_timeout: Duration,
     /// Whether to serve only HTTP/1, with one request per connection.
-    is_for_one: bool,
+    is_single_request: bool,
 }
 
 impl Http {
@@ -43,23 +43,23 @@ impl Http {
             .http1()
             .timer(TokioTimer::new())
             .header_read_timeout(header_timeout)
-            .max_headers(HEADERS)
-            .max_buf_size(HEADER_BYTES);
+            .max_headers(MAX_HEADERS)
+            .max_buf_size(MAX_HEADER_BYTES);
         builder
             .http2()
             .timer(TokioTimer::new())
             .keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
-            .max_concurrent_streams(STREAMS)
-            .max_header_list_size(u32::try_from(HEADER_BYTES).unwrap_or(u32::MAX));
-        Self { builder, header_timeout, is_for_one: false }
+            .max_concurrent_streams(MAX_STREAMS)
+            .max_header_list_size(u32::try_from(MAX_HEADER_BYTES).unwrap_or(u32::MAX));
+        Self { builder, header_timeout, is_single_request: false }
     }
 
     /// Restricts connections to HTTP/1 and closes each after its first response.
     #[must_use]
     pub fn for_one_request(mut self) -> Self {
         self.builder.http1().keep_alive(false);
-        Self { builder: self.builder.http1_only(), is_for_one: true, ..self }
+        Self { builder: self.builder.http1_only(), is_single_request: true, ..self }
     }
 
     /// Admits a connection and serves its requests until it ends.
@@ -73,7 +73,7 @@ impl Http {
         B::Error: Into<BoxError>,
     {
         let Some(_place) = connection.admit().await else { return };
-        let Connection { stream, ending: signals, .. } = connection;
+        let Connection { stream, signals, .. } = connection;
         self.serve_stream(stream, signals, service).await;
     }
 
@@ -90,7 +90,7 @@ impl Http {
         B::Error: Into<BoxError>,
     {
         let stream = TokioIo::new(FirstByteTimeout::new(stream, self.header_timeout));
-        if self.is_for_one {
+        if self.is_single_request {
             // With upgrades enabled, hyper would accept HTTP/2 as well.
             return run(self.builder.serve_connection(stream, service), signals).await;
         }

@@ -56,7 +56,7 @@ struct Shared {
     handshakes: Semaphore,
     by_address: HandshakeLimit,
     places: Arc<Semaphore>,
-    ending: ShutdownSignals,
+    signals: ShutdownSignals,
     tasks: TaskTracker,
 }
 
@@ -85,7 +85,7 @@ impl Listener {
                 limits.waiting_per_address,
             ),
             places: Arc::new(Semaphore::new(limits.connections)),
-            ending: ShutdownSignals::default(),
+            signals: ShutdownSignals::default(),
             tasks: TaskTracker::new(),
         });
         let mut addresses = Vec::with_capacity(sockets.len());
@@ -102,14 +102,14 @@ impl Listener {
     }
 
     /// Returns the shutdown signals of the connections.
-    pub fn ending(&self) -> &ShutdownSignals {
-        &self.shared.ending
+    pub fn shutdown_signals(&self) -> &ShutdownSignals {
+        &self.shared.signals
     }
 
     /// Stops accepting, lets requests in progress finish, and aborts the remaining connections
     /// after `grace`. Returns how many were aborted.
     pub async fn shutdown(&self, grace: Duration) -> usize {
-        let Shared { ending: signals, tasks, .. } = &*self.shared;
+        let Shared { signals, tasks, .. } = &*self.shared;
         signals.closed.cancel();
         tasks.close();
         let left = match tokio::time::timeout(grace, tasks.wait()).await {
@@ -123,8 +123,8 @@ impl Listener {
 
     /// Stops accepting and aborts all connections immediately.
     pub fn abort(&self) {
-        self.shared.ending.closed.cancel();
-        self.shared.ending.abort.cancel();
+        self.shared.signals.closed.cancel();
+        self.shared.signals.abort.cancel();
     }
 }
 
@@ -138,7 +138,7 @@ where
     loop {
         let pending = Arc::clone(&shared.pending).acquire_owned();
         let (pending, (stream, address)) = tokio::select! {
-            () = shared.ending.closed.cancelled() => return,
+            () = shared.signals.closed.cancelled() => return,
             next = async { (pending.await, accept(&socket).await) } => next,
         };
         let Ok(pending) = pending else { return };
@@ -147,7 +147,7 @@ where
         tasks.spawn(async move {
             let connected = tokio::select! {
                 connected = connect(stream, address, pending, &shared) => connected,
-                () = shared.ending.closed.cancelled() => return,
+                () = shared.signals.closed.cancelled() => return,
             };
             match connected {
                 Ok(connection) => serve(connection).await,
@@ -170,7 +170,7 @@ async fn connect(
     let (stream, slot) = match &shared.tls {
         None => (Either::Left(stream), None),
         Some(tls) => {
-            let slot = shared.by_address.enter(address.ip());
+            let slot = shared.by_address.reserve(address.ip());
             let slot = slot.ok_or("too many pending handshakes from this address")?;
             let handshake = handshake(stream, tls, &slot, shared);
             let stream = tokio::time::timeout(shared.limits.handshake_timeout, handshake)
@@ -183,8 +183,8 @@ async fn connect(
     Ok(Connection {
         stream,
         address,
-        ending: shared.ending.clone(),
-        stranger: Some(UnauthenticatedPermits { _pending: pending, _place: slot }),
+        signals: shared.signals.clone(),
+        unauthenticated: Some(UnauthenticatedPermits { _pending: pending, _slot: slot }),
         serving_permits: Arc::clone(&shared.places),
     })
 }
@@ -195,7 +195,7 @@ async fn handshake(
     slot: &HandshakeSlot,
     shared: &Shared,
 ) -> std::io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
-    let _turn = slot.turn().await;
+    let _turn = slot.acquire().await;
     let _one_of_all = shared.handshakes.acquire().await;
     TlsAcceptor::from(tls()).accept(stream).await
 }

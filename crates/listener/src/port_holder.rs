@@ -6,9 +6,9 @@ use std::{
 };
 
 /// The `LISTEN` state in the kernel's TCP socket tables.
-const LISTENS: &str = "0A";
+const TCP_LISTEN: &str = "0A";
 /// The socket tables in `/proc/net`: TCP first, then UDP.
-const LISTS: [&str; 4] = ["tcp", "tcp6", "udp", "udp6"];
+const SOCKET_TABLES: [&str; 4] = ["tcp", "tcp6", "udp", "udp6"];
 
 /// The process that holds a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,18 +16,18 @@ pub struct PortHolder {
     /// The process name, as `ps` shows it.
     pub name: String,
     /// The PID.
-    pub process: u32,
+    pub pid: u32,
 }
 
 impl PortHolder {
     /// Returns the process that listens on a TCP port.
     pub fn find_tcp(port: u16) -> Option<Self> {
-        Self::find(Path::new("/proc"), port, &LISTS[..2])
+        Self::find(Path::new("/proc"), port, &SOCKET_TABLES[..2])
     }
 
     /// Returns the process that holds a TCP or UDP port.
     pub fn find_any(port: u16) -> Option<Self> {
-        Self::find(Path::new("/proc"), port, &LISTS)
+        Self::find(Path::new("/proc"), port, &SOCKET_TABLES)
     }
 
     fn find(proc: &Path, port: u16, tables: &[&str]) -> Option<Self> {
@@ -57,7 +57,7 @@ impl PortHolder {
         };
         let process = pids.find(owns_socket)?;
         let name = fs::read_to_string(proc.join(process.to_string()).join("comm")).ok()?;
-        Some(Self { name: name.trim().to_owned(), process })
+        Some(Self { name: name.trim().to_owned(), pid: process })
     }
 }
 
@@ -68,7 +68,7 @@ fn inodes(list: &str, port: u16, is_tcp: bool) -> Vec<String> {
         // sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
         let words: Vec<&str> = line.split_whitespace().collect();
         let (_, local) = words.get(1)?.rsplit_once(':')?;
-        let listens = !is_tcp || *words.get(3)? == LISTENS;
+        let listens = !is_tcp || *words.get(3)? == TCP_LISTEN;
         (local == hex && listens).then(|| words.get(9).map(|inode| (*inode).to_owned()))?
     };
     list.lines().skip(1).filter_map(inode).collect()
@@ -95,7 +95,7 @@ mod tests {
             fs::write(proc.join(process).join("comm"), format!("{name}\n")).unwrap();
             symlink(format!("socket:[{inode}]"), proc.join(process).join("fd/3")).unwrap();
         }
-        let of = |port| PortHolder::find(proc, port, &LISTS).map(|it| (it.name, it.process));
+        let of = |port| PortHolder::find(proc, port, &SOCKET_TABLES).map(|it| (it.name, it.pid));
         assert_eq!(of(8080), Some(("nginx".to_owned(), 812)));
         assert_eq!(of(80), Some(("sshd".to_owned(), 9)));
         assert_eq!(of(81), None);

@@ -35,7 +35,7 @@ impl Server {
         let stop = CancellationToken::new();
         let router = api::router(control, runtime, config.clone(), stop.clone());
         let listener = connection::serve(sockets, Some(tls), &config, router.clone());
-        let signals = listener.ending().clone();
+        let signals = listener.shutdown_signals().clone();
         let in_process = InProcessApi { router, http: connection::http(&config), signals };
         for address in listener.addresses() {
             tracing::info!(%address, "serving the control API");

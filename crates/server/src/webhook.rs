@@ -111,7 +111,7 @@ async fn serve_connection(
         return;
     };
     let Ok(Some(_place)) = tokio::time::timeout(time, connection.admit()).await else { return };
-    let Connection { stream, ending: signals, .. } = connection;
+    let Connection { stream, signals, .. } = connection;
     let served = http.serve_stream(stream, signals, connection::service(None, router));
     if tokio::time::timeout(time, served).await.is_err() {
         tracing::debug!(peer.address = %address, "webhook request timed out");

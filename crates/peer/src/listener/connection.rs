@@ -50,11 +50,11 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
     let _ = SockRef::from(connection.socket()).set_tcp_keepalive(&keep_alive);
     let caller = caller::read(connection.certificate());
     let shutdown = match &caller {
-        Ok(caller) => shared.ending_of(caller.id, &connection.ending),
+        Ok(caller) => shared.ending_of(caller.id, &connection.signals),
         Err(reason) => {
             tracing::warn!(peer.address = %connection.address, %reason, "the certificate is not valid for peer \
                 connections");
-            connection.ending.clone()
+            connection.signals.clone()
         }
     };
     let is_h1 = connection.tls().and_then(|tls| tls.alpn_protocol()) == Some(H1);

@@ -280,7 +280,7 @@ async fn an_address_in_use_names_its_holder() {
         panic!()
     };
     let Error::InUse { holder, .. } = &error else { panic!("{error}") };
-    assert_eq!(holder.as_ref().unwrap().process, std::process::id());
+    assert_eq!(holder.as_ref().unwrap().pid, std::process::id());
     assert!(
         error.to_string().starts_with(&format!("address `{}` is in use by process", lab.address))
     );
