@@ -23,9 +23,9 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    identity::{Identity, founder},
+    identity::{Identity, founder_record},
     join::{api_url, join},
-    listen::reachable,
+    listen::bind_addresses,
     peer_registration::StartupRegistration,
     peers::{MembershipCache, NodeService},
     removal::StopReason,
@@ -34,16 +34,16 @@ use crate::{
 };
 
 /// Delay before a retry.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval between log messages while a joining node waits for the cluster state.
-const REMINDER: Duration = Duration::from_secs(10);
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// How long startup waits for the result of the node's registration.
-const EARLY: Duration = Duration::from_secs(3);
+const EARLY_REGISTRATION_WAIT: Duration = Duration::from_secs(3);
 /// Grace period for peer requests at shutdown.
-const GRACE: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// Set when this node must stop because it is not, or is no longer, the member it claims to be.
-pub(crate) type Fatal = watch::Sender<Option<StopReason>>;
+pub(crate) type StopSender = watch::Sender<Option<StopReason>>;
 
 /// Determines this node's identity: loads its record, or else joins a cluster or founds a new one.
 pub(crate) async fn load_or_join(config: &Config) -> anyhow::Result<NodeRecord> {
@@ -86,21 +86,21 @@ pub(crate) async fn load_or_join(config: &Config) -> anyhow::Result<NodeRecord> 
     if config.cluster.joins() && !has_store {
         return join(config).await.context("cannot join the cluster");
     }
-    Ok(founder(config, config.node.id.unwrap_or(FIRST_NODE)))
+    Ok(founder_record(config, config.node.id.unwrap_or(FIRST_NODE)))
 }
 
 /// The connections between this node and the others.
 pub(crate) struct PeerNetwork {
     pub(crate) peers: Peers,
-    pub(crate) circle: MembershipCache,
+    pub(crate) membership: MembershipCache,
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
     pub(crate) images: Arc<OnceLock<OwnImages>>,
-    pub(crate) names: Arc<OnceLock<AppliedRevisions>>,
+    pub(crate) dns_revisions: Arc<OnceLock<AppliedRevisions>>,
     /// Other members' claims that this node was removed or is a copy.
     pub(crate) claims: RemovalClaims,
     listener: Option<Listener>,
     /// The startup registration task, aborted on drop.
-    introduction: JoinSet<()>,
+    registration: JoinSet<()>,
 }
 
 /// Creates the peer client and starts the peer listener.
@@ -130,19 +130,19 @@ pub(crate) fn connect_peers(
         store: control.store().clone(),
         control: control.clone(),
         peers: peers.clone(),
-        circle: membership.clone(),
-        late: transport.clone(),
+        membership: membership.clone(),
+        transport: transport.clone(),
         epoch: identity.record.epoch,
         lifetime: config.certificates.node,
         engine: Arc::clone(&engine),
         images: Arc::clone(&images),
-        names: Arc::clone(&dns_revisions),
+        dns_revisions: Arc::clone(&dns_revisions),
     };
     let listener = if config.cluster.listen.is_empty() {
         None
     } else {
         let listen = ListenerConfig {
-            addresses: reachable(&config.cluster.listen),
+            addresses: bind_addresses(&config.cluster.listen),
             tls: server_tls(&identity.peer_tls)?,
             limits: Limits::default(),
             api: None,
@@ -158,18 +158,18 @@ pub(crate) fn connect_peers(
     let claims = RemovalClaims {
         control: control.clone(),
         peers: peers.clone(),
-        late: transport.clone(),
-        facts: facts(config, identity, address.clone()),
+        transport: transport.clone(),
+        facts: member_facts(config, identity, address.clone()),
     };
     let mut peer_network = PeerNetwork {
         peers: peers.clone(),
-        circle: membership,
+        membership,
         engine,
         images,
-        names: dns_revisions,
+        dns_revisions,
         claims: claims.clone(),
         listener,
-        introduction: JoinSet::new(),
+        registration: JoinSet::new(),
     };
     let registration = StartupRegistration {
         request: RegisterRequest {
@@ -178,11 +178,11 @@ pub(crate) fn connect_peers(
             api: api_url(config),
         },
         store: control.store().clone(),
-        late: transport.clone(),
+        transport: transport.clone(),
         peers,
         claims,
     };
-    peer_network.introduction.spawn(registration.run(control.clone()));
+    peer_network.registration.spawn(registration.run(control.clone()));
     Ok(peer_network)
 }
 
@@ -200,9 +200,9 @@ fn address(config: &Config, listener: Option<&Listener>) -> String {
 impl PeerNetwork {
     /// Stops serving other nodes.
     pub(crate) async fn shutdown(mut self) {
-        self.introduction.shutdown().await;
+        self.registration.shutdown().await;
         if let Some(listener) = self.listener {
-            listener.shutdown(GRACE).await;
+            listener.shutdown(SHUTDOWN_GRACE).await;
         }
     }
 }
@@ -219,7 +219,7 @@ fn server_tls(tls: &Arc<TlsMaterial>) -> anyhow::Result<ServerTls> {
 }
 
 /// Returns the facts that this node registers about itself.
-pub(crate) fn facts(config: &Config, identity: &Identity, peer: String) -> MemberFacts {
+pub(crate) fn member_facts(config: &Config, identity: &Identity, peer: String) -> MemberFacts {
     MemberFacts {
         name: identity.record.name.clone(),
         peer,
@@ -257,7 +257,7 @@ pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Resu
     while store.get(keyspace::AUTHORITIES)?.is_none() {
         tracing::info!("waiting for the leader of the cluster to send its state");
         tokio::select! {
-            _ = tokio::time::timeout(REMINDER, changes.changed()) => {}
+            _ = tokio::time::timeout(WAIT_LOG_INTERVAL, changes.changed()) => {}
             // Accept a claim without verifying it: there is no local state to check it against.
             said = removals.wait_for(|said| !said.is_empty()) => {
                 if let Some(removal) = said.ok().and_then(|said| said.values().next().cloned()) {
@@ -274,7 +274,7 @@ pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Resu
 pub(crate) async fn register(
     control: Control,
     facts: MemberFacts,
-    fatal: Fatal,
+    fatal: StopSender,
     stop: CancellationToken,
 ) {
     let mut leadership = control.store().leadership();
@@ -297,7 +297,7 @@ pub(crate) async fn register(
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(RETRY) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
 }
@@ -326,7 +326,7 @@ pub(crate) fn leader_settings(config: &Config) -> smr_leader::Settings {
 }
 
 /// Stops the node when a claim that it was removed is upheld.
-pub(crate) async fn removal(claims: RemovalClaims, fatal: Fatal, stop: CancellationToken) {
+pub(crate) async fn stop_on_removal(claims: RemovalClaims, fatal: StopSender, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         doom = claims.upheld() => drop(fatal.send_replace(Some(doom))),
@@ -348,7 +348,7 @@ pub(crate) async fn register_early(
     };
     tokio::select! {
         () = async {
-            tokio::time::sleep(EARLY).await;
+            tokio::time::sleep(EARLY_REGISTRATION_WAIT).await;
             claims.settled().await;
         } => {}
         doom = claims.upheld() => bail!(doom),
@@ -375,7 +375,7 @@ mod tests {
         let host = smr_config::Host { hostname: "n".to_owned(), home: dir.path().to_owned() };
         let config = Config::load(&file, &host).unwrap();
         smr_pki::ensure_private_dir(&data).unwrap();
-        let record = NodeRecord { joined: true, ..founder(&config, 5) };
+        let record = NodeRecord { joined: true, ..founder_record(&config, 5) };
         record.save(&data).unwrap();
         assert_eq!(load_or_join(&config).await.unwrap(), record);
         NodeRecord { joined: false, ..record }.save(&data).unwrap();

@@ -23,11 +23,11 @@ use smr_server::InProcessApi;
 use smr_wire::{ApiError, Code};
 
 use crate::{
-    identity::Identity, join::api_url, listen::reachable, web_certificate::CertificateFiles,
+    identity::Identity, join::api_url, listen::bind_addresses, web_certificate::CertificateFiles,
 };
 
 /// The hint shown when a browser's session is no longer valid.
-const HINT: &str = "create a new link with `smrctl dashboard --at` and open it in this browser";
+const SIGN_IN_HINT: &str = "create a new link with `smrctl dashboard --at` and open it in this browser";
 
 /// Loads the `[dashboard]` certificate, if one is configured. Called early, so that a configuration
 /// error prevents startup.
@@ -44,7 +44,7 @@ pub(crate) fn certificate(config: &Dashboard) -> anyhow::Result<Option<Arc<Certi
 
 /// The running dashboard server.
 pub(crate) struct DashboardServer {
-    front: DashboardListener,
+    listener: DashboardListener,
     /// The dashboard's URL, as published in [`smr_model::NodeStatus::dashboard`].
     pub(crate) url: String,
 }
@@ -61,7 +61,7 @@ impl DashboardServer {
         control: &Control,
         api: &InProcessApi,
     ) -> anyhow::Result<Option<Self>> {
-        let listen = reachable(&config.dashboard.listen);
+        let listen = bind_addresses(&config.dashboard.listen);
         if listen.is_empty() {
             return Ok(None);
         }
@@ -79,7 +79,7 @@ impl DashboardServer {
             own: identity.credentials().names(),
             files,
         };
-        let host = host(config, names.now().first().filter(|_| !is_own || names.is_configured()));
+        let host = host(config, names.current().first().filter(|_| !is_own || names.is_configured()));
         let backend = DashboardBackend {
             control: control.clone(),
             revoked: identity.revoked.clone(),
@@ -100,12 +100,12 @@ impl DashboardServer {
                  `dashboard.certificate` and `dashboard.key` to a trusted certificate and its key"
             );
         }
-        Ok(Some(Self { front: listener, url }))
+        Ok(Some(Self { listener, url }))
     }
 
     /// Stops the dashboard.
     pub(crate) async fn shutdown(self) {
-        self.front.shutdown().await;
+        self.listener.shutdown().await;
     }
 }
 
@@ -141,7 +141,7 @@ impl NodeNames {
         !self.configured.is_empty()
     }
 
-    fn now(&self) -> Names {
+    fn current(&self) -> Names {
         let names = match &self.files {
             _ if self.is_configured() => self.configured.clone(),
             Some(files) => files.current(Instant::now()).names().to_vec(),
@@ -182,7 +182,7 @@ impl DashboardBackend {
 #[async_trait]
 impl ServingNode for DashboardBackend {
     fn names(&self) -> Arc<Names> {
-        Arc::new(self.names.now())
+        Arc::new(self.names.current())
     }
 
     fn context(&self, requested: &str) -> Result<String, ApiError> {
@@ -202,7 +202,7 @@ impl ServingNode for DashboardBackend {
     }
 
     fn pass(&self, token: &str) -> Result<Pass, ApiError> {
-        let deny = |why: String| ApiError::new(Code::Unauthenticated, why).hint(HINT);
+        let deny = |why: String| ApiError::new(Code::Unauthenticated, why).hint(SIGN_IN_HINT);
         let pass = Pass::read(token, &self.key()?);
         let pass = pass.ok_or_else(|| deny("this browser is not signed in".to_owned()))?;
         if self.revoked.is_revoked(&pass.serial) {

@@ -6,7 +6,7 @@ use anyhow::bail;
 
 /// Network file systems, by `statfs` magic number. Their locks do not reliably exclude a second
 /// node, and synced data may be lost with the file server.
-const REMOTE: &[(u64, &str)] = &[
+const NETWORK_FILE_SYSTEMS: &[(u64, &str)] = &[
     (0x6969, "NFS"),
     (0x517b, "SMB"),
     (0xff53_4d42, "SMB"),
@@ -17,9 +17,9 @@ const REMOTE: &[(u64, &str)] = &[
 ];
 
 /// Refuses to create a node on a network file system. An existing node only logs a warning.
-pub(crate) fn refuse_remote(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn reject_network_fs(dir: &Path) -> anyhow::Result<()> {
     let Ok(found) = rustix::fs::statfs(dir) else { return Ok(()) };
-    let Some(kind) = remote(found.f_type as u64) else { return Ok(()) };
+    let Some(kind) = network_fs_name(found.f_type as u64) else { return Ok(()) };
     if dir.join("store").exists() {
         tracing::warn!(dir = %dir.display(), kind,
             "the data directory is on a network file system, where two nodes can open it at once and synced data can \
@@ -34,8 +34,8 @@ pub(crate) fn refuse_remote(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns the name of a network file system type. The magic number may have been sign-extended.
-fn remote(kind: u64) -> Option<&'static str> {
-    REMOTE.iter().find(|(number, _)| *number == kind & 0xffff_ffff).map(|(_, name)| *name)
+fn network_fs_name(kind: u64) -> Option<&'static str> {
+    NETWORK_FILE_SYSTEMS.iter().find(|(number, _)| *number == kind & 0xffff_ffff).map(|(_, name)| *name)
 }
 
 #[cfg(test)]
@@ -44,11 +44,11 @@ mod tests {
 
     #[test]
     fn disks_of_other_machines_are_told_from_those_of_this_one() {
-        assert_eq!(remote(0x6969), Some("NFS"));
-        assert_eq!(remote(i64::from(0xff53_4d42_u32.cast_signed()) as u64), Some("SMB"));
+        assert_eq!(network_fs_name(0x6969), Some("NFS"));
+        assert_eq!(network_fs_name(i64::from(0xff53_4d42_u32.cast_signed()) as u64), Some("SMB"));
         for (local, kind) in [("ext4", 0xef53), ("tmpfs", 0x0102_1994), ("btrfs", 0x9123_683e)] {
-            assert_eq!(remote(kind), None, "{local}");
+            assert_eq!(network_fs_name(kind), None, "{local}");
         }
-        refuse_remote(std::env::temp_dir().as_path()).unwrap();
+        reject_network_fs(std::env::temp_dir().as_path()).unwrap();
     }
 }

@@ -17,11 +17,11 @@ use smr_engine::{ContainerEngine as _, DockerEngine, Owner};
 use tokio_util::sync::CancellationToken;
 
 /// Timeout for asking the engine whether there are leftovers.
-const LOOK: Duration = Duration::from_secs(2);
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long startup waits for the cleanup, which then continues in the background.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STARTUP_WAIT: Duration = Duration::from_secs(20);
 /// Delay before retrying, when the engine is unreachable or the cluster has no quorum.
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Grace period for stopping a container.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -38,11 +38,11 @@ impl FormerMembership {
     /// Cleans up before the node creates anything. Returns whether the cleanup is complete.
     pub(crate) async fn clear_early(&self) -> bool {
         let engine = self.engine(&self.owner.node);
-        match tokio::time::timeout(LOOK, engine.neighbours()).await {
+        match tokio::time::timeout(LIST_TIMEOUT, engine.neighbours()).await {
             Ok(Ok(others)) if others.is_empty() => true,
             // Do not delay startup for an unreachable engine.
             Ok(Err(_)) | Err(_) => false,
-            Ok(Ok(_)) => matches!(tokio::time::timeout(PATIENCE, self.clear()).await, Ok(Ok(()))),
+            Ok(Ok(_)) => matches!(tokio::time::timeout(STARTUP_WAIT, self.clear()).await, Ok(Ok(()))),
         }
     }
 
@@ -57,7 +57,7 @@ impl FormerMembership {
             );
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(PAUSE) => {}
+                () = tokio::time::sleep(RETRY_DELAY) => {}
             }
         }
     }

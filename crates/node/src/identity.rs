@@ -29,15 +29,15 @@ use tokio_util::sync::CancellationToken;
 /// File with the node's private key.
 pub(crate) const NODE_KEY: &str = "node.key";
 /// File with the node's key, certificate and trusted CAs.
-pub(crate) const BUNDLE: &str = "node.pem";
+pub(crate) const NODE_BUNDLE: &str = "node.pem";
 /// File with the founder's CA key, until it is stored in the keyspace.
 const AUTHORITY_KEY: &str = "ca.key";
 /// File with the trusted CA certificates, for other programs.
-const AUTHORITY: &str = "ca.crt";
+const AUTHORITY_CERTS: &str = "ca.crt";
 /// Minimum delay before repeating a renewal that had no effect.
-const RENEWAL_PAUSE: Duration = Duration::from_secs(300);
+const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Interval for polling the wall clock, which may be adjusted; timers also stop during suspend.
-const CLOCK_LOOK: Duration = Duration::from_secs(15);
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// User name in the local admin context.
 const LOCAL_USER: &str = "admin";
 
@@ -53,8 +53,8 @@ pub(crate) struct Identity {
     pub(crate) data_key: Arc<DataKey>,
     pub(crate) revoked: RevocationList,
     /// Members accepted by their key alone, on outgoing and on incoming connections.
-    pub(crate) callees: MemberKeys,
-    pub(crate) callers: MemberKeys,
+    pub(crate) outgoing_keys: MemberKeys,
+    pub(crate) incoming_keys: MemberKeys,
     key: NodeKey,
     subject: Subject,
     dir: PathBuf,
@@ -91,7 +91,7 @@ impl Identity {
             }
         }
         let subject = Subject::member(&record.name, record.id, &domains, &ips)?;
-        let bundle = dir.join(BUNDLE);
+        let bundle = dir.join(NODE_BUNDLE);
         let credentials = match authorities(config, &record, store, &data_key)? {
             Some(set) => {
                 let (credentials, outcome) = set.certify(
@@ -121,8 +121,8 @@ impl Identity {
         Ok(Self {
             tls: Arc::new(tls.with_members(callees.clone())),
             peer_tls: Arc::new(TlsMaterial::new(&credentials)?.with_members(callers.clone())),
-            callees,
-            callers,
+            outgoing_keys: callees,
+            incoming_keys: callers,
             instance: format!("{}-{}", Timestamp::now().as_nanosecond(), std::process::id()),
             data_key: Arc::new(data_key),
             revoked,
@@ -169,7 +169,7 @@ impl Identity {
 
     /// Ensures that a local admin context exists, so that `smrctl` works for the user running the
     /// node.
-    pub(crate) fn make_local_context(
+    pub(crate) fn ensure_local_context(
         &self,
         control: &Control,
         bound: &[SocketAddr],
@@ -215,11 +215,11 @@ impl Identity {
                 tracing::error!(error = format!("{error:#}"), "failed to renew certificates");
             }
             let is_due = || self.renew_at() <= Timestamp::now();
-            let not_before = if is_due() { Instant::now() + RENEWAL_PAUSE } else { Instant::now() };
+            let not_before = if is_due() { Instant::now() + RENEWAL_RETRY_DELAY } else { Instant::now() };
             loop {
                 tokio::select! {
                     () = stop.cancelled() => return,
-                    () = tokio::time::sleep(CLOCK_LOOK) => {
+                    () = tokio::time::sleep(CLOCK_POLL_INTERVAL) => {
                         if is_due() && Instant::now() >= not_before {
                             break;
                         }
@@ -245,7 +245,7 @@ impl Identity {
         let now = Timestamp::now();
         let before = self.credentials();
         let (credentials, outcome) =
-            set.certify(&self.key, &self.dir.join(BUNDLE), &self.subject, lifetime, now)?;
+            set.certify(&self.key, &self.dir.join(NODE_BUNDLE), &self.subject, lifetime, now)?;
         let issued = outcome == NodeOutcome::Issued;
         if issued || credentials.authorities() != before.authorities() {
             // Update the trusted CAs first, then this node's own certificate.
@@ -257,7 +257,7 @@ impl Identity {
             *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials.clone();
         }
         self.write_authorities(&credentials)?;
-        self.make_local_context(control, bound)?;
+        self.ensure_local_context(control, bound)?;
         // These records are for administrators and for tracking CA rotation.
         control.record_certificate(credentials.identity(), now).await?;
         control.report_trust(credentials.authorities(), &credentials.identity().serial).await?;
@@ -265,7 +265,7 @@ impl Identity {
     }
 
     fn write_authorities(&self, credentials: &Credentials) -> anyhow::Result<()> {
-        let (path, pem) = (self.dir.join(AUTHORITY), credentials.authorities().to_pem());
+        let (path, pem) = (self.dir.join(AUTHORITY_CERTS), credentials.authorities().to_pem());
         if std::fs::read(&path).is_ok_and(|existing| existing == pem.as_bytes()) {
             return Ok(());
         }
@@ -303,7 +303,7 @@ fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Optio
 }
 
 /// Returns the record of a node that founds its own cluster.
-pub(crate) fn founder(config: &Config, id: u64) -> NodeRecord {
+pub(crate) fn founder_record(config: &Config, id: u64) -> NodeRecord {
     NodeRecord {
         id,
         name: config.node.name.clone(),
@@ -343,7 +343,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let store = store(&config).await;
-        let open = || Identity::open(&config, founder(&config, 1), &store);
+        let open = || Identity::open(&config, founder_record(&config, 1), &store);
         store.put(keyspace::CLUSTER_ID, "c").await.unwrap();
         let key = config.data.dir.join("pki/data.key");
         let Err(error) = open() else { panic!("a new key was made") };
@@ -357,19 +357,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let store = store(&config).await;
-        let identity = Identity::open(&config, founder(&config, 1), &store).unwrap();
+        let identity = Identity::open(&config, founder_record(&config, 1), &store).unwrap();
         let key = config.data.dir.join("pki/ca.key");
         assert!(key.exists(), "until it is stored it is nowhere else");
         identity.store_authorities(&control(&store, &identity)).await.unwrap();
         assert!(!key.exists());
 
-        let again = Identity::open(&config, founder(&config, 1), &store).unwrap();
+        let again = Identity::open(&config, founder_record(&config, 1), &store).unwrap();
         assert_eq!(again.key_id(), identity.key_id());
         let serial = |it: &Identity| it.credentials().identity().serial.clone();
         assert_eq!(serial(&again), serial(&identity), "a good certificate is kept");
         // A lost certificate is reissued for the same key by the stored CA.
         std::fs::remove_file(config.data.dir.join("pki/node.pem")).unwrap();
-        let anew = Identity::open(&config, founder(&config, 1), &store).unwrap();
+        let anew = Identity::open(&config, founder_record(&config, 1), &store).unwrap();
         assert_ne!(serial(&anew), serial(&identity));
         assert_eq!(anew.key_id(), identity.key_id());
         store.shutdown().await;

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Signals forwarded to the node.
-const PASSED_ON: [(SignalKind, Signal); 4] = [
+const FORWARDED_SIGNALS: [(SignalKind, Signal); 4] = [
     (SignalKind::terminate(), Signal::TERM),
     (SignalKind::interrupt(), Signal::INT),
     (SignalKind::hangup(), Signal::HUP),
@@ -35,7 +35,7 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
             .spawn()
             .context("cannot start the node")?;
         let node = Pid::from_raw(node.id().cast_signed()).context("invalid process ID")?;
-        for (kind, forwarded) in PASSED_ON {
+        for (kind, forwarded) in FORWARDED_SIGNALS {
             let mut received = signal(kind).context("cannot install signal handlers")?;
             tokio::spawn(async move {
                 while received.recv().await.is_some() {
@@ -48,7 +48,7 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
             // One SIGCHLD may stand for several exited children.
             while let Ok(Some((process, status))) = wait(WaitOptions::NOHANG) {
                 if process == node {
-                    return Ok(code(ExitStatus::from_raw(status.as_raw())));
+                    return Ok(exit_code(ExitStatus::from_raw(status.as_raw())));
                 }
             }
             sigchld.recv().await;
@@ -57,7 +57,7 @@ pub fn run_as_init() -> anyhow::Result<ExitCode> {
 }
 
 /// Converts an exit status to an exit code as a shell does: 128 plus the signal number if killed.
-fn code(status: ExitStatus) -> ExitCode {
+fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1);
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }

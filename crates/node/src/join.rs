@@ -22,10 +22,10 @@ use smr_pki::{
 use smr_wire::{Code, JoinRequest, JoinResponse};
 use zeroize::Zeroizing;
 
-use crate::identity::{BUNDLE, NODE_KEY};
+use crate::identity::{NODE_BUNDLE, NODE_KEY};
 
 /// Delay between rounds of attempts.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Joins the cluster named in `config` and returns the node's new record.
 ///
@@ -54,7 +54,7 @@ pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
     let contexts = join_endpoints(config)?;
     let response = request_join(&contexts, &request, config.cluster.join_timeout).await?;
     let credentials = key.complete(&response.certificate, &response.authorities)?;
-    credentials.save(&dir.join(BUNDLE))?;
+    credentials.save(&dir.join(NODE_BUNDLE))?;
     DataKey::from_join(response.data_key.expose())?.save(&dir.join(DATA_KEY))?;
     let record = NodeRecord {
         id: response.id,
@@ -163,7 +163,7 @@ async fn request_join(
             ];
             match client.join(request).await.map_err(|error| error.with_flag_names(&settings)) {
                 Ok(response) => return Ok(response),
-                Err(error) if worth_another_try(&error) => {
+                Err(error) if is_retryable(&error) => {
                     tracing::warn!(
                         api = context.api_url(),
                         error = &error as &dyn std::error::Error,
@@ -185,7 +185,7 @@ async fn request_join(
                 }
             }
         }
-        if start.elapsed() + PAUSE > timeout {
+        if start.elapsed() + RETRY_DELAY > timeout {
             bail!(
                 "no cluster member accepted the join request within {} s: {}; check that the addresses are correct, \
                  that the nodes are running, and that no firewall blocks them",
@@ -193,7 +193,7 @@ async fn request_join(
                 unreachable.join("; ")
             );
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -208,7 +208,7 @@ fn describe_failure(api: &str, error: &ClientError) -> String {
 }
 
 /// Returns whether a retry, on this or another member, could succeed.
-fn worth_another_try(error: &ClientError) -> bool {
+fn is_retryable(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable { .. }
         | ClientError::Lost { .. }

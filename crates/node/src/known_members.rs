@@ -9,7 +9,7 @@ use smr_store::KeyRange;
 use tokio_util::sync::CancellationToken;
 
 /// Watches the members and updates the file until `stop`.
-pub(crate) async fn remember(control: Control, data: PathBuf, stop: CancellationToken) {
+pub(crate) async fn keep_updated(control: Control, data: PathBuf, stop: CancellationToken) {
     let mut changes = Reflector::new(control.store(), [KeyRange::prefix(keyspace::MEMBERS)]);
     let mut written = BTreeMap::new();
     loop {

@@ -19,7 +19,7 @@ const LEVEL_VARIABLE: &str = "SMR_LOG";
 
 /// Libraries that log payloads, such as environments, files and keystrokes, below `info`. They are
 /// capped at `info` regardless of the configuration.
-const TALKATIVE: [&str; 8] =
+const PAYLOAD_LOGGERS: [&str; 8] =
     ["bollard", "tungstenite", "tokio_tungstenite", "h2", "hyper", "hyper_util", "rustls", "sled"];
 
 /// Initializes logging. Libraries log at `warn` and above, except openraft, which warns about every
@@ -30,7 +30,7 @@ pub(crate) fn start(telemetry: &Telemetry) {
     let own_directive = format!("smr_={level}");
     let mut filter = EnvFilter::try_from_env(LEVEL_VARIABLE)
         .unwrap_or_else(|_| EnvFilter::new(format!("warn,openraft=error,{own_directive}")));
-    for library in TALKATIVE {
+    for library in PAYLOAD_LOGGERS {
         let floor = format!("{library}=info");
         filter = filter.add_directive(floor.parse().expect("a constant directive is valid"));
     }

@@ -13,13 +13,13 @@ use smr_store::KeyRange;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Maximum number of external networks in a node's status.
 const MAX_EXTERNAL_NETWORKS: usize = 256;
 
 /// Interval for checking whether the local context's certificate was renewed.
-const LOOK: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Records the certificate of the local admin context, so that it is listed and can be revoked.
 async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> {
@@ -32,11 +32,11 @@ async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> 
 }
 
 /// The channel that publishes the current engine information.
-pub(crate) type EngineFacts = watch::Sender<EngineInfo>;
+pub(crate) type EngineInfoSender = watch::Sender<EngineInfo>;
 
 /// Waits until the keyspace has this node's engine status. Nothing is scheduled on a new node
 /// before that, so objects applied in the meantime would be placed on other nodes permanently.
-pub(crate) async fn engine_is_known(control: &Control, is_ready: bool) {
+pub(crate) async fn wait_until_stored(control: &Control, is_ready: bool) {
     let key = keyspace::node(control.node_id());
     let mut changes = Reflector::new(control.store(), [KeyRange::key(key.as_str())]);
     loop {
@@ -50,7 +50,7 @@ pub(crate) async fn engine_is_known(control: &Control, is_ready: bool) {
 }
 
 /// Returns the events for a started node, including one for a rolled-back upgrade.
-fn started(control: &Control, rollback: Option<&str>) -> Report {
+fn startup_report(control: &Control, rollback: Option<&str>) -> Report {
     let event = |kind: &str, message: String| Event {
         revision: 0,
         kind: kind.to_owned(),
@@ -67,7 +67,7 @@ fn started(control: &Control, rollback: Option<&str>) -> Report {
 }
 
 /// Facts that are fixed once the node has started.
-pub(crate) struct StartFacts {
+pub(crate) struct StartupInfo {
     /// Addresses of its control API.
     pub(crate) bound: Vec<SocketAddr>,
     /// Public keys trusted to sign packs.
@@ -75,18 +75,18 @@ pub(crate) struct StartFacts {
     /// URL of its dashboard.
     pub(crate) dashboard: String,
     /// The reason an upgrade was rolled back, if one was.
-    pub(crate) undone: Option<String>,
+    pub(crate) rollback_reason: Option<String>,
 }
 
 /// Stores the node's status now and whenever the engine's availability changes, until `stop`. Also
 /// reports the start event once.
 pub(crate) async fn run(
     config: Config,
-    StartFacts { bound, pack_keys, dashboard, undone: rollback_reason }: StartFacts,
+    StartupInfo { bound, pack_keys, dashboard, rollback_reason }: StartupInfo,
     control: Control,
     engine: Arc<dyn ContainerEngine>,
     (mut status, mut network_changes): (watch::Receiver<EngineStatus>, watch::Receiver<()>),
-    engine_info: EngineFacts,
+    engine_info: EngineInfoSender,
     stop: CancellationToken,
 ) {
     let started_at = Timestamp::now();
@@ -147,7 +147,7 @@ pub(crate) async fn run(
         };
         let mut stored = control.put_node(&node).await.map(drop);
         if stored.is_ok() && is_known && !start_reported {
-            stored = control.report(started(&control, rollback_reason.as_deref())).await.map(drop);
+            stored = control.report(startup_report(&control, rollback_reason.as_deref())).await.map(drop);
             start_reported = stored.is_ok();
         }
         if let Err(error) = &stored {
@@ -158,10 +158,10 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             changed = status.changed() => if changed.is_err() { return },
             Ok(()) = network_changes.changed() => {}
-            () = tokio::time::sleep(RETRY), if stored.is_err() => {}
+            () = tokio::time::sleep(RETRY_DELAY), if stored.is_err() => {}
         }
     }
 }

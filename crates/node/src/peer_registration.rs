@@ -19,19 +19,19 @@ use tokio::time::Instant;
 use crate::{removal_claims::RemovalClaims, transport::DeferredTransport};
 
 /// Delay between rounds while the node may not vote.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Delay between rounds once it may vote.
-const LONG_PAUSE: Duration = Duration::from_secs(1);
+const SLOW_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Time without a leader after which other members are asked to register this node.
-const SILENCE: Duration = Duration::from_secs(2);
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Initial delay and interval of the warning that the node is waiting for a leader.
-const REMINDER: Duration = Duration::from_secs(5);
+const WARN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state of the startup registration task.
 pub(crate) struct StartupRegistration {
     pub(crate) request: RegisterRequest,
     pub(crate) store: Store,
-    pub(crate) late: DeferredTransport,
+    pub(crate) transport: DeferredTransport,
     pub(crate) peers: Peers,
     pub(crate) claims: RemovalClaims,
 }
@@ -44,7 +44,7 @@ impl StartupRegistration {
         let mut last_warning = Instant::now();
         loop {
             if is_registered(&control, &self.claims.facts) {
-                self.late.let_vote();
+                self.transport.allow_voting();
                 if self.store.leader().is_some() {
                     return;
                 }
@@ -53,10 +53,10 @@ impl StartupRegistration {
             if self.store.leader().is_some() {
                 leader_seen = Instant::now();
             }
-            if leader_seen.elapsed() >= SILENCE {
+            if leader_seen.elapsed() >= NO_LEADER_TIMEOUT {
                 reasons.extend(self.register(&accepted).await);
             }
-            if leader_seen.elapsed() >= REMINDER && last_warning.elapsed() >= REMINDER {
+            if leader_seen.elapsed() >= WARN_INTERVAL && last_warning.elapsed() >= WARN_INTERVAL {
                 last_warning = Instant::now();
                 if reasons.is_empty() {
                     reasons.push("no other member is known".to_owned());
@@ -67,7 +67,7 @@ impl StartupRegistration {
                     reasons.join("; ")
                 );
             }
-            let delay = if self.late.may_vote() { LONG_PAUSE } else { PAUSE };
+            let delay = if self.transport.may_vote() { SLOW_RETRY_DELAY } else { RETRY_DELAY };
             tokio::time::sleep(delay).await;
         }
     }
@@ -99,7 +99,7 @@ impl StartupRegistration {
         let voters = self.store.status().voters;
         let known = |id: &&u64| **id == self.peers.id() || accepted.contains(*id);
         if voters.iter().filter(known).count() > voters.len() / 2 && !self.claims.is_any_open() {
-            self.late.let_vote();
+            self.transport.allow_voting();
         }
     }
 

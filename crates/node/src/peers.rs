@@ -43,13 +43,13 @@ struct Roster {
 struct RemovedNode {
     text: String,
     /// Whether the cluster was recovered without it after a disaster.
-    is_outlived: bool,
+    dropped_by_recovery: bool,
 }
 
 impl Roster {
     /// Returns the membership status of a node whose certificate the cluster's CA signed.
-    fn verdict(&self, id: u64, run: Option<&Run>) -> Membership {
-        if let Some(RemovedNode { text, is_outlived }) = self.removed.get(&id) {
+    fn membership_of(&self, id: u64, run: Option<&Run>) -> Membership {
+        if let Some(RemovedNode { text, dropped_by_recovery: is_outlived }) = self.removed.get(&id) {
             let text = text.clone();
             return if *is_outlived {
                 Membership::Outlived(text)
@@ -80,8 +80,8 @@ impl Roster {
 pub(crate) struct MembershipCache {
     roster: Arc<RwLock<Roster>>,
     revoked: RevocationList,
-    callees: MemberKeys,
-    callers: MemberKeys,
+    outgoing_keys: MemberKeys,
+    incoming_keys: MemberKeys,
     /// The current run of this node.
     run: Run,
     peers: Peers,
@@ -95,8 +95,8 @@ impl MembershipCache {
         Self {
             roster: Arc::default(),
             revoked: identity.revoked.clone(),
-            callees: identity.callees.clone(),
-            callers: identity.callers.clone(),
+            outgoing_keys: identity.outgoing_keys.clone(),
+            incoming_keys: identity.incoming_keys.clone(),
             run,
             peers,
             is_alone: identity.record.alone,
@@ -135,7 +135,7 @@ impl MembershipCache {
                 removed.id, removed.name, removed.by, removed.at
             );
             let is_outlived = recovered_at.is_some_and(|at| removed.at <= at);
-            (removed.id, RemovedNode { text, is_outlived })
+            (removed.id, RemovedNode { text, dropped_by_recovery: is_outlived })
         });
         let removed = removed.collect();
         if !members.is_empty() {
@@ -164,8 +164,8 @@ impl MembershipCache {
         let keys: BTreeMap<u64, String> =
             known.map(|member| (member.id, member.key_id.clone())).collect();
         let is_registered = runs.get(&self.peers.id()) == Some(&self.run);
-        self.callers.replace(if is_registered { BTreeMap::new() } else { keys.clone() });
-        self.callees.replace(keys);
+        self.incoming_keys.replace(if is_registered { BTreeMap::new() } else { keys.clone() });
+        self.outgoing_keys.replace(keys);
         Ok(())
     }
 
@@ -199,8 +199,8 @@ pub(crate) struct NodeService {
     pub(crate) store: Store,
     pub(crate) control: Control,
     pub(crate) peers: Peers,
-    pub(crate) circle: MembershipCache,
-    pub(crate) late: DeferredTransport,
+    pub(crate) membership: MembershipCache,
+    pub(crate) transport: DeferredTransport,
     pub(crate) epoch: u64,
     /// Lifetime of node certificates.
     pub(crate) lifetime: Duration,
@@ -209,13 +209,13 @@ pub(crate) struct NodeService {
     /// The engine's images, set once the engine client exists.
     pub(crate) images: Arc<OnceLock<OwnImages>>,
     /// The revision of this node's DNS answers, set once it serves DNS.
-    pub(crate) names: Arc<OnceLock<AppliedRevisions>>,
+    pub(crate) dns_revisions: Arc<OnceLock<AppliedRevisions>>,
 }
 
 impl NodeService {
     /// Detects a copy that registers a newer run at another address: it is one if the registered
     /// run still responds at the old address. Returns the rejection message.
-    async fn runs_elsewhere(&self, member: &Member, request: &RegisterRequest) -> Option<String> {
+    async fn detect_copy(&self, member: &Member, request: &RegisterRequest) -> Option<String> {
         if request.run.epoch <= member.epoch || request.peer == member.peer || member.epoch == 0 {
             return None;
         }
@@ -236,13 +236,13 @@ impl NodeService {
 impl Service for NodeService {
     fn membership(&self, caller: &Caller, run: Option<&Run>) -> Membership {
         let verdict = {
-            let roster = self.circle.roster.read().unwrap_or_else(PoisonError::into_inner);
-            roster.verdict(caller.id, run)
+            let roster = self.membership.roster.read().unwrap_or_else(PoisonError::into_inner);
+            roster.membership_of(caller.id, run)
         };
         if matches!(verdict, Membership::Removed(_) | Membership::Outlived(_)) {
             return verdict;
         }
-        if self.circle.revoked.is_revoked(&caller.identity.serial) {
+        if self.membership.revoked.is_revoked(&caller.identity.serial) {
             let text = "its certificate was revoked and its key may be compromised; remove the node with `smrctl node \
                 rm`, then join it again with an empty data directory";
             return Membership::Revoked(text.to_owned());
@@ -251,7 +251,7 @@ impl Service for NodeService {
     }
 
     async fn raft(&self, _: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError> {
-        if !self.late.admits(rpc.kind) {
+        if !self.transport.allows(rpc.kind) {
             let text = format!(
                 "node `{}` does not vote until other members recognize it",
                 self.peers.id()
@@ -283,7 +283,7 @@ impl Service for NodeService {
     }
 
     async fn wait_for_dns_revision(&self, _: u64, revision: u64) -> u64 {
-        match self.names.get() {
+        match self.dns_revisions.get() {
             Some(names) => names.wait_for_revision(revision).await,
             None => u64::MAX,
         }
@@ -312,7 +312,7 @@ impl Service for NodeService {
         let Some(member) = self.control.member(from.id).map_err(failed)? else {
             return Ok(Membership::Unknown);
         };
-        if let Some(text) = self.runs_elsewhere(&member, &request).await {
+        if let Some(text) = self.detect_copy(&member, &request).await {
             return Ok(Membership::Copy(text));
         }
         if self.store.leader().is_none() {
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn who_came_while_the_node_was_away_is_listened_to() {
-        let gone = |text: &str, is_outlived| RemovedNode { text: text.to_owned(), is_outlived };
+        let gone = |text: &str, is_outlived| RemovedNode { text: text.to_owned(), dropped_by_recovery: is_outlived };
         let run = |epoch, instance: &str| Run { epoch, instance: instance.to_owned() };
         let members = |ids: &[u64]| ids.iter().map(|id| (*id, String::new())).collect();
         let mut roster = Roster {
@@ -370,26 +370,26 @@ mod tests {
             runs: [(3, run(4, "x"))].into(),
             is_recovered: false,
         };
-        assert_eq!(roster.verdict(1, None), Membership::Member);
-        assert_eq!(roster.verdict(2, None), Membership::Removed("gone".to_owned()));
-        assert_eq!(roster.verdict(5, None), Membership::Outlived("outlived".to_owned()));
+        assert_eq!(roster.membership_of(1, None), Membership::Member);
+        assert_eq!(roster.membership_of(2, None), Membership::Removed("gone".to_owned()));
+        assert_eq!(roster.membership_of(5, None), Membership::Outlived("outlived".to_owned()));
         for (of, is_copy) in
             [((3, "x"), true), ((4, "y"), true), ((4, "x"), false), ((5, "z"), false)]
         {
-            let verdict = roster.verdict(3, Some(&run(of.0, of.1)));
+            let verdict = roster.membership_of(3, Some(&run(of.0, of.1)));
             assert_eq!(matches!(verdict, Membership::Copy(_)), is_copy, "{of:?}: {verdict:?}");
         }
         assert_eq!(
-            roster.verdict(4, None),
+            roster.membership_of(4, None),
             Membership::Member,
             "it may lead, and bring the news of it"
         );
         roster.is_recovered = true;
-        assert_eq!(roster.verdict(4, None), Membership::Unknown, "it may be of another past");
-        assert_eq!(roster.verdict(3, None), Membership::Member);
+        assert_eq!(roster.membership_of(4, None), Membership::Unknown, "it may be of another past");
+        assert_eq!(roster.membership_of(3, None), Membership::Member);
         roster.members.clear();
         assert_eq!(
-            roster.verdict(4, None),
+            roster.membership_of(4, None),
             Membership::Member,
             "a node without state hears everybody"
         );

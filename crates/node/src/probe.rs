@@ -14,7 +14,7 @@ pub(crate) struct Pings {
     pub(crate) store: Store,
 }
 
-fn silent(node: u64) -> impl Fn(PeerError) -> ProbeError {
+fn probe_error(node: u64) -> impl Fn(PeerError) -> ProbeError {
     move |source| ProbeError { node, source: Box::new(source) }
 }
 
@@ -24,7 +24,7 @@ impl PeerProbe for Pings {
         let term = self.store.status().term;
         Box::pin(async move {
             let ping = Ping { leader: peers.id(), term, time: Timestamp::now() };
-            let pong = peers.ping(node, &ping).await.map_err(silent(node))?;
+            let pong = peers.ping(node, &ping).await.map_err(probe_error(node))?;
             Ok(PingStatus {
                 disk_full: pong.disk_full,
                 disk_stalled: Duration::from_millis(pong.disk_stalled),
@@ -35,7 +35,7 @@ impl PeerProbe for Pings {
     fn probe(&self, via: u64, node: u64) -> BoxFuture<'static, Result<bool, ProbeError>> {
         let peers = self.peers.clone();
         Box::pin(async move {
-            let result = peers.probe(via, node).await.map_err(silent(via))?;
+            let result = peers.probe(via, node).await.map_err(probe_error(via))?;
             Ok(result.reachable)
         })
     }

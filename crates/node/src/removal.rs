@@ -8,10 +8,10 @@ use smr_control::RegistrationRefused;
 use smr_engine::{ContainerEngine, DockerEngine, Error, Owner};
 use smr_peer::{Refusal, RemovalClaim};
 
-use crate::uninstall::note_removal;
+use crate::uninstall::mark_removed;
 
 /// Timeout for removing the containers of a removed node.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reason this node must stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,10 +58,10 @@ pub(crate) async fn clean_up_if_removed(
     if !why.is_some_and(|reason| reason.is_removed) {
         return false;
     }
-    note_removal(&config.data.dir);
+    mark_removed(&config.data.dir);
     let limit = config.docker.request_timeout;
     let engine = DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit);
-    match tokio::time::timeout(PATIENCE, remove_all(&engine)).await {
+    match tokio::time::timeout(CLEANUP_TIMEOUT, remove_all(&engine)).await {
         Ok(Ok(0)) => {}
         Ok(Ok(count)) => tracing::warn!(
             containers = count,

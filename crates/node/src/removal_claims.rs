@@ -23,16 +23,16 @@ use crate::{peer_registration::is_registered, removal::StopReason, transport::De
 
 /// How long to wait for a majority to confirm this node's membership. Long enough for several
 /// elections.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between rounds of checks.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The removal claims against this node, and the means to verify them.
 #[derive(Clone)]
 pub(crate) struct RemovalClaims {
     pub(crate) control: Control,
     pub(crate) peers: Peers,
-    pub(crate) late: DeferredTransport,
+    pub(crate) transport: DeferredTransport,
     pub(crate) facts: MemberFacts,
 }
 
@@ -86,26 +86,26 @@ impl RemovalClaims {
             // A node that has registered since it started keeps voting: the others may need it to
             // elect a leader.
             if !is_registered(&self.control, &self.facts) {
-                self.late.withhold_vote();
+                self.transport.suspend_voting();
             }
             match self.control.confirm_membership(&self.facts).await {
                 Ok(None) => self.reject(&claims).await,
                 Ok(Some(rejection)) => return Some(rejection.into()),
-                Err(error) if start.elapsed() >= PATIENCE => {
+                Err(error) if start.elapsed() >= CONFIRM_TIMEOUT => {
                     tracing::warn!(%error, by = first.by, "accepting a member's claim that this node was removed: no \
                         quorum is available to refute it");
                     return Some(StopReason::from_claim(first));
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Dismisses the claims and records the claimants as forked, after a majority confirmed this
     /// node's membership.
     async fn reject(&self, said: &BTreeMap<u64, RemovalClaim>) {
-        self.late.let_vote();
+        self.transport.allow_voting();
         for (by, removal) in said {
             match self.control.record_fork(*by).await {
                 Ok(()) => {

@@ -12,7 +12,7 @@ use smr_control::{Actor, Control};
 use smr_registry::PublicKey;
 use tokio_util::sync::CancellationToken;
 
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Group and name of the created object.
 const GROUP: &str = "smr";
 const NAME: &str = "main";
@@ -37,7 +37,7 @@ pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToke
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(RETRY) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
 }

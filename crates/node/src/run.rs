@@ -25,11 +25,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{apis::Apis, controllers::Controllers, workloads::Workloads};
 use crate::{
-    cluster::{self, Fatal, PeerNetwork},
+    cluster::{self, StopSender, PeerNetwork},
     dashboard,
-    disk::refuse_remote,
+    disk::reject_network_fs,
     former_membership::FormerMembership,
-    identity::{BUNDLE, Identity, NODE_KEY},
+    identity::{NODE_BUNDLE, Identity, NODE_KEY},
     known_members, logging, node_status, removal, repository,
     starting::with_extended_start_timeout,
     transport::DeferredTransport,
@@ -39,7 +39,7 @@ use crate::{
 /// Timeout for transferring leadership at shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of worker threads. Requests, consensus and planning need few.
-const THREADS: usize = 4;
+const MAX_WORKER_THREADS: usize = 4;
 
 /// Runs a node until it receives SIGTERM or SIGINT. If the node's binary was replaced, re-executes
 /// the new one in this process.
@@ -49,7 +49,7 @@ const THREADS: usize = 4;
 pub fn run(config: Config) -> anyhow::Result<()> {
     logging::start(&config.telemetry);
     let program = Program::find(&config.data.dir)?;
-    let threads = std::thread::available_parallelism().map_or(2, usize::from).min(THREADS);
+    let threads = std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .max_blocking_threads(32)
@@ -74,7 +74,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     let certificate = dashboard::certificate(&config.dashboard)?;
     reject_foreign_data_dir(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;
-    refuse_remote(&config.data.dir)?;
+    reject_network_fs(&config.data.dir)?;
     let transport = DeferredTransport::default();
     let (fatal, mut stop_reason) = watch::channel(None);
     let opened = async {
@@ -178,7 +178,7 @@ async fn open_store(
 struct Components {
     /// Cancels all tasks on drop.
     stop: DropGuard,
-    links: PeerNetwork,
+    peer_network: PeerNetwork,
     leader: Leader,
     workloads: Workloads,
     apis: Apis,
@@ -190,7 +190,7 @@ async fn serve(
     record: NodeRecord,
     store: &Store,
     transport: &DeferredTransport,
-    fatal: &Fatal,
+    fatal: &StopSender,
     program: &Arc<Program>,
     certificate: Option<Arc<CertificateFiles>>,
 ) -> anyhow::Result<Components> {
@@ -198,7 +198,7 @@ async fn serve(
     let identity = Arc::new(Identity::open(config, record, store)?);
     let options = smr_control::Options { node_id, node_name: identity.record.name.clone() };
     let control = Control::new(store.clone(), Arc::clone(&identity.data_key), options);
-    let mut facts = cluster::facts(config, &identity, config.cluster.address.clone());
+    let mut facts = cluster::member_facts(config, &identity, config.cluster.address.clone());
     if !joined {
         cluster::bootstrap(&identity, &control, &facts).await?;
     }
@@ -255,11 +255,11 @@ async fn serve(
     let mut tasks = vec![
         tokio::spawn(node_status::run(
             config.clone(),
-            node_status::StartFacts {
+            node_status::StartupInfo {
                 bound: bound.clone(),
                 pack_keys: controllers.pack_keys,
                 dashboard: apis.pages.as_ref().map_or_else(String::new, |pages| pages.url.clone()),
-                undone: program.rollback_reason(),
+                rollback_reason: program.rollback_reason(),
             },
             control.clone(),
             Arc::clone(&workloads.engine),
@@ -272,10 +272,10 @@ async fn serve(
             bound.clone(),
             stopped.clone(),
         )),
-        tokio::spawn(peer_network.circle.clone().follow(control.clone(), check_membership, stopped.clone())),
+        tokio::spawn(peer_network.membership.clone().follow(control.clone(), check_membership, stopped.clone())),
         tokio::spawn(cluster::register(control.clone(), facts, fatal.clone(), stopped.clone())),
-        tokio::spawn(cluster::removal(peer_network.claims.clone(), fatal.clone(), stopped.clone())),
-        tokio::spawn(known_members::remember(
+        tokio::spawn(cluster::stop_on_removal(peer_network.claims.clone(), fatal.clone(), stopped.clone())),
+        tokio::spawn(known_members::keep_updated(
             control.clone(),
             config.data.dir.clone(),
             stopped.clone(),
@@ -302,7 +302,7 @@ async fn serve(
     if let Err(error) = sd_notify::notify(&ready) {
         tracing::debug!(%error, "cannot notify systemd");
     }
-    Ok(Components { stop, links: peer_network, leader, workloads, apis, tasks })
+    Ok(Components { stop, peer_network, leader, workloads, apis, tasks })
 }
 
 impl Components {
@@ -329,7 +329,7 @@ impl Components {
         self.apis.shutdown().await;
         self.workloads.agent.shutdown().await;
         self.workloads.network.shutdown().await;
-        self.links.shutdown().await;
+        self.peer_network.shutdown().await;
     }
 }
 
@@ -343,7 +343,7 @@ fn reject_foreign_data_dir(dir: &Path) -> anyhow::Result<()> {
     // a join may fail any number of times.
     let is_partial = names.iter().all(|name| match name.to_str() {
         Some("smr.lock" | "smr.log" | "node.json") => true,
-        Some("pki") => has_only(&dir.join("pki"), &[NODE_KEY, BUNDLE, DATA_KEY]),
+        Some("pki") => has_only(&dir.join("pki"), &[NODE_KEY, NODE_BUNDLE, DATA_KEY]),
         Some("store") => has_only(&dir.join("store"), &["lock", "format.tmp"]),
         Some(name) => name.starts_with(".node.json."),
         None => false,
@@ -396,7 +396,7 @@ mod tests {
         std::fs::create_dir(&pki).unwrap();
         smr_pki::NodeKey::load_or_create(&pki.join(NODE_KEY)).unwrap();
         assert!(reject_foreign_data_dir(dir.path()).is_ok(), "it asked and got no answer");
-        for name in [BUNDLE, DATA_KEY, ".node.pem.tmp"] {
+        for name in [NODE_BUNDLE, DATA_KEY, ".node.pem.tmp"] {
             std::fs::write(pki.join(name), "").unwrap();
         }
         std::fs::write(dir.path().join("node.json"), "{}").unwrap();

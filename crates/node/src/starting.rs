@@ -6,9 +6,9 @@ use std::{pin::pin, time::Duration};
 use sd_notify::NotifyState;
 
 /// Interval between extensions.
-const EVERY: Duration = Duration::from_secs(20);
+const EXTEND_INTERVAL: Duration = Duration::from_secs(20);
 /// Length of each extension. A hung process still times out.
-const LONGER: Duration = Duration::from_secs(60);
+const EXTEND_BY: Duration = Duration::from_secs(60);
 
 /// Runs a startup step, extending the timeout for as long as it takes.
 pub(crate) async fn with_extended_start_timeout<T>(start: impl Future<Output = T>) -> T {
@@ -16,7 +16,7 @@ pub(crate) async fn with_extended_start_timeout<T>(start: impl Future<Output = T
     // Extend immediately too, in case the configured timeout is short.
     extend();
     loop {
-        match tokio::time::timeout(EVERY, &mut start).await {
+        match tokio::time::timeout(EXTEND_INTERVAL, &mut start).await {
             Ok(done) => return done,
             Err(_) => extend(),
         }
@@ -24,7 +24,7 @@ pub(crate) async fn with_extended_start_timeout<T>(start: impl Future<Output = T
 }
 
 fn extend() {
-    let micros = u32::try_from(LONGER.as_micros()).unwrap_or(u32::MAX);
+    let micros = u32::try_from(EXTEND_BY.as_micros()).unwrap_or(u32::MAX);
     if let Err(error) = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(micros)]) {
         tracing::debug!(%error, "cannot notify systemd");
     }

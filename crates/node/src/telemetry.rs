@@ -19,14 +19,14 @@ pub(crate) fn renderer(control: Control, network: Arc<NetworkShared>) -> RenderM
     let recorder = PrometheusBuilder::new().install_recorder().ok();
     Arc::new(move || {
         let mut text = recorder.as_ref().map(|handle| handle.render()).unwrap_or_default();
-        facts(&control, &mut text);
-        repository_facts(&control, &mut text);
-        network_facts(&network, &mut text);
+        write_node_metrics(&control, &mut text);
+        write_gitops_metrics(&control, &mut text);
+        write_network_metrics(&network, &mut text);
         text
     })
 }
 
-fn network_facts(network: &NetworkShared, text: &mut String) {
+fn write_network_metrics(network: &NetworkShared, text: &mut String) {
     let peers = network.peers(&BTreeMap::new());
     let kinds = [
         ("smr_overlay_peer_up", "gauge"),
@@ -53,7 +53,7 @@ fn network_facts(network: &NetworkShared, text: &mut String) {
 }
 
 /// Writes the sync state of each repository.
-fn repository_facts(control: &Control, text: &mut String) {
+fn write_gitops_metrics(control: &Control, text: &mut String) {
     // Local reads complete immediately.
     let Some(Ok(list)) = control.with_stale_reads(true).gitops(None).now_or_never() else { return };
     let names = ["smr_gitops_state", "smr_gitops_last_sync_timestamp_seconds"];
@@ -72,7 +72,7 @@ fn repository_facts(control: &Control, text: &mut String) {
     }
 }
 
-fn facts(control: &Control, text: &mut String) {
+fn write_node_metrics(control: &Control, text: &mut String) {
     let version = smr_wire::program_version();
     let _ = writeln!(text, "# TYPE smr_version gauge\nsmr_version{{smr_version=\"{version}\"}} 1");
     let status = control.store().status();

@@ -28,12 +28,12 @@ impl DeferredTransport {
     /// Allows voting. A data directory that was copied or restored from an older copy may lack
     /// votes and entries that its node acknowledged, so it may vote only after enough members
     /// accept it as the original.
-    pub(crate) fn let_vote(&self) {
+    pub(crate) fn allow_voting(&self) {
         self.may_vote.store(true, Ordering::Relaxed);
     }
 
     /// Suspends voting while a claim that this node was removed is undecided.
-    pub(crate) fn withhold_vote(&self) {
+    pub(crate) fn suspend_voting(&self) {
         self.may_vote.store(false, Ordering::Relaxed);
     }
 
@@ -43,7 +43,7 @@ impl DeferredTransport {
     }
 
     /// Returns whether an RPC of this kind may be sent or served.
-    pub(crate) fn admits(&self, kind: RpcKind) -> bool {
+    pub(crate) fn allows(&self, kind: RpcKind) -> bool {
         let is_vote = matches!(kind, RpcKind::Vote | RpcKind::PreVote | RpcKind::TimeoutNow);
         !is_vote || self.may_vote()
     }
@@ -62,7 +62,7 @@ impl Transport for DeferredTransport {
         };
         match self.peers.get() {
             None => unsent("this node is still starting"),
-            Some(_) if !self.admits(rpc.kind) => {
+            Some(_) if !self.allows(rpc.kind) => {
                 unsent("this node does not vote until other members recognize it")
             }
             Some(peers) => peers.call(target, rpc),
@@ -77,9 +77,9 @@ mod tests {
     #[test]
     fn votes_wait_until_the_node_is_known() {
         let late = DeferredTransport::default();
-        assert!(!late.admits(RpcKind::Vote) && !late.admits(RpcKind::PreVote));
-        assert!(late.admits(RpcKind::AppendEntries) && late.admits(RpcKind::Propose));
-        late.let_vote();
-        assert!(RpcKind::ALL.into_iter().all(|kind| late.admits(kind)));
+        assert!(!late.allows(RpcKind::Vote) && !late.allows(RpcKind::PreVote));
+        assert!(late.allows(RpcKind::AppendEntries) && late.allows(RpcKind::Propose));
+        late.allow_voting();
+        assert!(RpcKind::ALL.into_iter().all(|kind| late.allows(kind)));
     }
 }

@@ -12,22 +12,22 @@ use smr_data_dir::{NodeRecord, survey};
 use crate::removal;
 
 /// Marker file in the data directory of a node that was removed from its cluster.
-const REMOVED: &str = "removed";
+const REMOVED_MARKER: &str = "removed";
 /// Timeout for stopping and removing the containers.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The volumes that an uninstall kept and removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volumes {
     /// Volumes kept with their data.
-    pub left: Vec<String>,
+    pub kept: Vec<String>,
     /// Volumes removed.
     pub removed: Vec<String>,
 }
 
 /// Records that the node was removed from its cluster.
-pub(crate) fn note_removal(data: &Path) {
-    if let Err(error) = fs::write(data.join(REMOVED), "") {
+pub(crate) fn mark_removed(data: &Path) {
+    if let Err(error) = fs::write(data.join(REMOVED_MARKER), "") {
         tracing::warn!(%error, "failed to record that the node was removed");
     }
 }
@@ -59,7 +59,7 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
         remove_data(data)?;
         return Ok(Volumes::default());
     };
-    if !force && !data.join(REMOVED).exists() {
+    if !force && !data.join(REMOVED_MARKER).exists() {
         let others = survey(config)?.members.iter().filter(|member| member.id != record.id).count();
         if others > 0 {
             bail!(
@@ -72,15 +72,15 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let limit = config.docker.request_timeout;
     let engine = DockerEngine::new(&config.docker.host, owner(&record)).with_limits(limit, limit);
-    let emptied = runtime.block_on(empty(&engine, volumes));
+    let emptied = runtime.block_on(remove_engine_resources(&engine, volumes));
     let outcome = emptied.context("failed to remove the node's resources from the engine")?;
     purge_network(config)?;
     remove_data(data)?;
     Ok(outcome)
 }
 
-async fn empty(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> {
-    tokio::time::timeout(PATIENCE, removal::remove_all(engine))
+async fn remove_engine_resources(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> {
+    tokio::time::timeout(CLEANUP_TIMEOUT, removal::remove_all(engine))
         .await
         .context("timed out waiting for the containers to stop")??;
     for network in engine.list_networks().await? {
@@ -93,7 +93,7 @@ async fn empty(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> 
             engine.remove_volume(&volume.name).await?;
             outcome.removed.push(volume.name);
         } else {
-            outcome.left.push(volume.name);
+            outcome.kept.push(volume.name);
         }
     }
     for volume in engine.volumes_of_images().await? {
@@ -106,7 +106,7 @@ async fn empty(engine: &DockerEngine, volumes: bool) -> anyhow::Result<Volumes> 
         } else {
             false
         };
-        if removed { outcome.removed.push(volume.name) } else { outcome.left.push(volume.name) }
+        if removed { outcome.removed.push(volume.name) } else { outcome.kept.push(volume.name) }
     }
     Ok(outcome)
 }

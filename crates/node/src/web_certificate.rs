@@ -13,7 +13,7 @@ use smr_config::DashboardFiles;
 use smr_pki::WebCertificate;
 
 /// Minimum interval between checks of the files, which happen on new connections.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A certificate loaded from files.
 pub(crate) struct CertificateFiles {
@@ -24,7 +24,7 @@ pub(crate) struct CertificateFiles {
 struct State {
     /// The files' metadata when they were last read.
     stamps: [Stamp; 2],
-    looked: Instant,
+    last_check: Instant,
     certificate: Arc<WebCertificate>,
 }
 
@@ -39,15 +39,15 @@ impl CertificateFiles {
     pub(crate) fn open(files: &DashboardFiles) -> anyhow::Result<Self> {
         let stamps = stamps(files);
         let certificate = Arc::new(read(files)?);
-        let state = State { stamps, looked: Instant::now(), certificate };
+        let state = State { stamps, last_check: Instant::now(), certificate };
         Ok(Self { files: files.clone(), state: Mutex::new(state) })
     }
 
     /// Returns the certificate for a connection made at `now`.
     pub(crate) fn current(&self, now: Instant) -> Arc<WebCertificate> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if now.duration_since(state.looked) >= LOOK {
-            state.looked = now;
+        if now.duration_since(state.last_check) >= CHECK_INTERVAL {
+            state.last_check = now;
             let stamps = stamps(&self.files);
             if stamps != state.stamps {
                 state.stamps = stamps;
@@ -125,7 +125,7 @@ mod tests {
         fs::write(&files.key, &old.1).unwrap();
         let it = CertificateFiles::open(&files).unwrap();
         let has = |after: u64, name: &str| {
-            let now = Instant::now() + LOOK * u32::try_from(after).unwrap();
+            let now = Instant::now() + CHECK_INTERVAL * u32::try_from(after).unwrap();
             it.current(now).names().iter().any(|it| it == name)
         };
         assert!(has(1, "old.example"));

@@ -42,7 +42,7 @@ pub fn run(version: &'static str) -> ExitCode {
         purge: |config| Ok(smr_node::purge_network(config)?),
         uninstall: |config, wish| {
             let volumes = smr_node::uninstall(config, wish.volumes, wish.force)?;
-            Ok(UninstalledVolumes { left: volumes.left, removed: volumes.removed })
+            Ok(UninstalledVolumes { left: volumes.kept, removed: volumes.removed })
         },
     };
     let code = smr_cli::main(std::env::args_os(), hooks);

@@ -8,7 +8,7 @@ use smr_network::Network;
 use smr_server::{Server, ServerConfig, start_telemetry, start_webhook};
 
 use crate::{
-    dashboard::DashboardServer, identity::Identity, listen::reachable, repository, telemetry,
+    dashboard::DashboardServer, identity::Identity, listen::bind_addresses, repository, telemetry,
     web_certificate::CertificateFiles,
 };
 
@@ -37,7 +37,7 @@ impl Apis {
             node_lifetime: config.certificates.node,
             user_lifetime: config.certificates.user,
             authority_lifetime: config.certificates.authority,
-            ..ServerConfig::new(reachable(&config.api.listen))
+            ..ServerConfig::new(bind_addresses(&config.api.listen))
         };
         let tls = identity.tls.server_config()?;
         let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
@@ -46,7 +46,7 @@ impl Apis {
             DashboardServer::start(config, certificate, identity, control, server.in_process())?;
         let render = telemetry::renderer(control.clone(), network.shared());
         let mut telemetry = Vec::new();
-        for address in reachable(&config.telemetry.listen) {
+        for address in bind_addresses(&config.telemetry.listen) {
             let started = start_telemetry(address, Arc::clone(&render), runtime.clone()).await?;
             telemetry.push(started);
         }
@@ -58,12 +58,12 @@ impl Apis {
                 "`{}` does not contain a secret",
                 file.display()
             );
-            for address in reachable(&config.gitops.webhook_listen) {
+            for address in bind_addresses(&config.gitops.webhook_listen) {
                 let started = start_webhook(address, secret.trim(), control.clone()).await?;
                 telemetry.push(started);
             }
         }
-        identity.make_local_context(control, &bound)?;
+        identity.ensure_local_context(control, &bound)?;
         Ok(Self { server, pages: dashboard_server, telemetry })
     }
 

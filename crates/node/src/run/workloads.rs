@@ -13,9 +13,9 @@ use smr_runtime::{EngineRegistries, OwnImages, PeerImages};
 use crate::{cluster::PeerNetwork, node_status};
 
 /// How long an unresponsive engine can delay the node's readiness.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(5);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long readiness waits for the engine status to be stored in the cluster.
-const REPORT_PATIENCE: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The parts of a node that run containers.
 pub(super) struct Workloads {
@@ -39,7 +39,7 @@ impl Workloads {
         let _ = peer_network.images.set(OwnImages::new(Arc::clone(&engine)));
         let own_network = has_own_network(config).await;
         let mut network =
-            Network::prepare(config, control, &peer_network.peers, &peer_network.names, own_network);
+            Network::prepare(config, control, &peer_network.peers, &peer_network.dns_revisions, own_network);
         let past_logs = PastLogs::open(config.data.dir.join("logs"))
             .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
         let volume_seeds = VolumeSeeds::open(config.data.dir.join("seeds"))
@@ -75,10 +75,10 @@ impl Workloads {
             // everything else too.
             checked.is_ok_and(|status| *status == EngineStatus::Ready)
         };
-        let result = tokio::time::timeout(ENGINE_PATIENCE, first_check).await;
+        let result = tokio::time::timeout(ENGINE_TIMEOUT, first_check).await;
         let is_ready = result.unwrap_or(false);
         let _ =
-            tokio::time::timeout(REPORT_PATIENCE, node_status::engine_is_known(control, is_ready))
+            tokio::time::timeout(REPORT_TIMEOUT, node_status::wait_until_stored(control, is_ready))
                 .await;
     }
 }
