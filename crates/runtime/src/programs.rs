@@ -38,7 +38,7 @@ impl Programs for NodePrograms {
         body: BoxStream<'static, Result<Bytes, ApiError>>,
     ) -> Result<ProgramInfo, ApiError> {
         if node == self.control.node_id() {
-            return self.program.exchange(self.control.node_name(), query, body).await;
+            return self.program.upgrade(self.control.node_name(), query, body).await;
         }
         let (client, member) = self.others.client(node)?;
         client.put_program(&member.name, query, body).await.map_err(forwarded_error)
@@ -46,7 +46,7 @@ impl Programs for NodePrograms {
 
     async fn end_trial(&self, node: u64, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
         if node == self.control.node_id() {
-            return self.program.end(self.control.node_name(), end).await;
+            return self.program.end_trial(self.control.node_name(), end).await;
         }
         let (client, member) = self.others.client(node)?;
         client.end_trial(&member.name, end).await.map_err(forwarded_error)

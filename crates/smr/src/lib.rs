@@ -47,7 +47,7 @@ pub fn run(version: &'static str) -> ExitCode {
     };
     let code = smr_cli::main(std::env::args_os(), hooks);
     if let Some(trial) = trial {
-        trial.ended(code == ExitCode::SUCCESS);
+        trial.on_exit(code == ExitCode::SUCCESS);
     }
     code
 }

@@ -14,7 +14,7 @@ use ring::digest::{Context, SHA256};
 use rustix::fs::{Access, access};
 
 /// Timeout for a binary to print its version.
-const PATIENCE: Duration = Duration::from_secs(10);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the path of the running binary, even if the file has since been replaced.
 pub(crate) fn current_binary_path() -> io::Result<PathBuf> {
@@ -99,7 +99,7 @@ pub(crate) async fn version(program: &Path) -> Result<String, String> {
     command.args(["version", "--client"]).env_clear().stdin(Stdio::null()).kill_on_drop(true);
     let mut tries = 0;
     let output = loop {
-        match tokio::time::timeout(PATIENCE, command.output()).await {
+        match tokio::time::timeout(VERSION_TIMEOUT, command.output()).await {
             Err(_) => return Err("`version --client` timed out".to_owned()),
             // Another thread forked while the file was open for writing; retry.
             Ok(Err(error)) if error.kind() == io::ErrorKind::ExecutableFileBusy && tries < 20 => {
@@ -122,7 +122,7 @@ pub(crate) async fn version(program: &Path) -> Result<String, String> {
 }
 
 /// Atomically replaces `binary` with `new` and keeps the previous file as `previous`.
-pub(crate) fn exchange(new: &Path, binary: &Path, previous: &Path) -> io::Result<()> {
+pub(crate) fn replace(new: &Path, binary: &Path, previous: &Path) -> io::Result<()> {
     // Link instead of renaming, so that `binary` exists at all times.
     match fs::remove_file(previous) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

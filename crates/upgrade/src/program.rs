@@ -23,20 +23,20 @@ use crate::{
 };
 
 /// Maximum size of a binary.
-const MOST_BYTES: u64 = 512 << 20;
+const MAX_BINARY_BYTES: u64 = 512 << 20;
 /// Default length of a trial in seconds.
-const CONFIRM: u64 = 120;
+const DEFAULT_TRIAL_SECONDS: u64 = 120;
 
 /// This node's binary.
 pub struct Program {
     place: PathBuf,
-    data: PathBuf,
+    data_dir: PathBuf,
     sha256: OnceCell<String>,
     restart: watch::Sender<bool>,
     /// Held while a new binary is being received and installed.
-    taking: AsyncMutex<()>,
+    upload_lock: AsyncMutex<()>,
     /// The reason the last upgrade was rolled back, if it was.
-    undone: Mutex<Option<String>>,
+    rollback_reason: Mutex<Option<String>>,
 }
 
 /// Builds the error for a rejected request.
@@ -61,7 +61,7 @@ impl Program {
             (Some(marker), None) => {
                 if place::sha256_of(&marker.program).is_ok_and(|found| found == marker.sha256) {
                     let why = "the node exited before the upgrade was confirmed".to_owned();
-                    let program = marker.take_back(data, why)?;
+                    let program = marker.roll_back(data, why)?;
                     tracing::warn!(program = %program.display(), "rolling back to the previous binary");
                     let error = trial::exec(&program, None);
                     return Err(error).context("cannot run the previous binary");
@@ -70,18 +70,18 @@ impl Program {
                 None
             }
             (_, Some(trial)) => {
-                trial.serve(restart.clone());
+                trial.set_restart_channel(restart.clone());
                 None
             }
             (None, None) => None,
         };
         Ok(Arc::new(Self {
             place: place::current_binary_path().context("cannot find the node's own binary")?,
-            data: data.to_owned(),
+            data_dir: data.to_owned(),
             sha256: OnceCell::new(),
             restart,
-            taking: AsyncMutex::new(()),
-            undone: Mutex::new(rollback_reason),
+            upload_lock: AsyncMutex::new(()),
+            rollback_reason: Mutex::new(rollback_reason),
         }))
     }
 
@@ -98,14 +98,14 @@ impl Program {
 
     /// Returns the reason the last upgrade was rolled back, if it was.
     pub fn rollback_reason(&self) -> Option<String> {
-        self.undone.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.rollback_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// `exec`s the binary now installed at this one's path. Returns only on failure.
     pub fn reexec(&self) -> anyhow::Error {
         let marker =
-            TrialMarker::load(&self.data).ok().flatten().filter(|marker| marker.undone.is_none());
-        let marker = marker.map(|_| TrialMarker::path(&self.data));
+            TrialMarker::load(&self.data_dir).ok().flatten().filter(|marker| marker.undone.is_none());
+        let marker = marker.map(|_| TrialMarker::path(&self.data_dir));
         let error = trial::exec(&self.place, marker.as_deref());
         anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))
     }
@@ -134,14 +134,14 @@ impl Program {
                 "the node runs in a container: the upgrade lasts only until the container is recreated from its image"
                     .to_owned()
             }),
-            former: trial.map(|trial| trial.former().to_owned()),
+            former: trial.map(|trial| trial.previous_version().to_owned()),
             undone: self.rollback_reason(),
         })
     }
 
     /// Receives a new binary, verifies it, installs it in place of the running one and requests a
     /// restart.
-    pub async fn exchange(
+    pub async fn upgrade(
         &self,
         node: &str,
         query: &ProgramQuery,
@@ -153,12 +153,12 @@ impl Program {
             let message = "parameter `sha256` is not a valid SHA-256 digest";
             return Err(refused(Code::BadRequest, message).hint("expected 64 hexadecimal digits"));
         }
-        let confirm = query.confirm.unwrap_or(CONFIRM);
+        let confirm = query.confirm.unwrap_or(DEFAULT_TRIAL_SECONDS);
         if !(10..=3600).contains(&confirm) {
             let message = format!("parameter `confirm` cannot be `{confirm}`");
             return Err(refused(Code::BadRequest, message).hint("expected 10 to 3600 seconds"));
         }
-        let Ok(_taking) = self.taking.try_lock() else {
+        let Ok(_taking) = self.upload_lock.try_lock() else {
             return Err(refused(Code::Conflict, "the node is already receiving a new binary"));
         };
         let running = self.info(node).await?;
@@ -202,8 +202,8 @@ impl Program {
         while let Some(chunk) = body.next().await {
             let chunk = chunk?;
             length += chunk.len() as u64;
-            if length > MOST_BYTES {
-                let message = format!("the binary exceeds the limit of {} MiB", MOST_BYTES >> 20);
+            if length > MAX_BINARY_BYTES {
+                let message = format!("the binary exceeds the limit of {} MiB", MAX_BINARY_BYTES >> 20);
                 return Err(refused(Code::TooLarge, message));
             }
             digest.update(&chunk);
@@ -252,17 +252,17 @@ impl Program {
             confirm,
             undone: None,
         };
-        marker.save(&self.data)
+        marker.save(&self.data_dir)
             .map_err(|error| internal("cannot record the pending upgrade", format!("{error:#}")))?;
-        place::exchange(new, &self.place, &previous).map_err(|error| {
-            let _ = TrialMarker::remove(&self.data);
+        place::replace(new, &self.place, &previous).map_err(|error| {
+            let _ = TrialMarker::remove(&self.data_dir);
             failed(error)
         })?;
         Ok(version)
     }
 
     /// Ends the trial: confirms the new binary or rolls back to the previous one.
-    pub async fn end(&self, node: &str, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
+    pub async fn end_trial(&self, node: &str, end: TrialEnd) -> Result<ProgramInfo, ApiError> {
         let Some(trial) = Trial::current().filter(|trial| trial.is_running()) else {
             let message = "no upgrade is awaiting confirmation on this node";
             return Err(
@@ -271,14 +271,14 @@ impl Program {
         };
         match end {
             TrialEnd::Confirm => trial.confirm(),
-            TrialEnd::Undo => trial.undo("the client requested a rollback".to_owned()),
+            TrialEnd::Undo => trial.roll_back("the client requested a rollback".to_owned()),
         }
         .map_err(|error| {
             internal("cannot confirm or roll back the upgrade", format!("{error:#}"))
         })?;
         let mut info = self.info(node).await?;
         if end == TrialEnd::Undo {
-            info.former = Some(trial.former().to_owned());
+            info.former = Some(trial.previous_version().to_owned());
             self.restart.send_replace(true);
         }
         Ok(info)
@@ -286,7 +286,7 @@ impl Program {
 }
 
 /// Grace period for a node to stop during a rollback.
-pub(crate) const STOP: Duration = Duration::from_secs(20);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[cfg(test)]
 mod tests;

@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use smr_pki::{read_private, write_private};
 use tokio::sync::watch;
 
-use crate::{place, program::STOP};
+use crate::{place, program::STOP_TIMEOUT};
 
 /// Name of the marker file in the data directory.
-const FILE: &str = "upgrade.json";
+const MARKER_FILE: &str = "upgrade.json";
 /// Environment variable that puts a process on trial. It holds the process ID and the marker's
 /// path.
-const VARIABLE: &str = "SMR_TRIAL";
+const TRIAL_ENV_VAR: &str = "SMR_TRIAL";
 
 static TRIAL: OnceLock<Trial> = OnceLock::new();
 
@@ -47,7 +47,7 @@ pub(crate) struct TrialMarker {
 
 impl TrialMarker {
     pub(crate) fn path(data: &Path) -> PathBuf {
-        data.join(FILE)
+        data.join(MARKER_FILE)
     }
 
     pub(crate) fn load(data: &Path) -> anyhow::Result<Option<Self>> {
@@ -74,11 +74,11 @@ impl TrialMarker {
     }
 
     /// Restores the previous binary, records the reason and returns the binary's path.
-    pub(crate) fn take_back(self, data: &Path, why: String) -> anyhow::Result<PathBuf> {
-        self.undo(&Self::path(data), why)
+    pub(crate) fn roll_back(self, data: &Path, why: String) -> anyhow::Result<PathBuf> {
+        self.roll_back_at(&Self::path(data), why)
     }
 
-    fn undo(&self, path: &Path, why: String) -> anyhow::Result<PathBuf> {
+    fn roll_back_at(&self, path: &Path, why: String) -> anyhow::Result<PathBuf> {
         place::restore_previous(&self.program, &self.former).with_context(|| {
             format!("cannot restore `{}` as `{}`", self.former.display(), self.program.display())
         })?;
@@ -101,14 +101,14 @@ fn remove(path: &Path) -> anyhow::Result<()> {
 enum State {
     Running,
     Confirmed,
-    Undone,
+    RolledBack,
 }
 
 /// The trial of the running binary. It succeeds only if it is confirmed.
 #[derive(Debug)]
 pub struct Trial {
     path: PathBuf,
-    mark: TrialMarker,
+    marker: TrialMarker,
     state: Mutex<State>,
     changed: Condvar,
     /// Triggers a graceful restart; set once the node is running.
@@ -119,7 +119,7 @@ impl Trial {
     /// Starts the trial if this binary is on one. Call it first in `main`, so that any later
     /// failure rolls back.
     pub fn begin() -> Option<&'static Self> {
-        let value = std::env::var_os(VARIABLE)?.into_string().ok()?;
+        let value = std::env::var_os(TRIAL_ENV_VAR)?.into_string().ok()?;
         let (pid, path) = value.split_once(':')?;
         // A child process inherits the variable but is not on trial.
         if pid != std::process::id().to_string() {
@@ -130,7 +130,7 @@ impl Trial {
         let limit = Duration::from_secs(marker.confirm);
         let trial = TRIAL.get_or_init(|| Self {
             path,
-            mark: marker,
+            marker,
             state: Mutex::new(State::Running),
             changed: Condvar::new(),
             restart: OnceLock::new(),
@@ -149,22 +149,22 @@ impl Trial {
 
     /// Handles the end of the program; `stop_requested` is whether it was asked to stop. If it exits on
     /// its own before confirmation, rolls back and `exec`s the previous binary.
-    pub fn ended(&self, stop_requested: bool) {
+    pub fn on_exit(&self, stop_requested: bool) {
         if stop_requested || !self.is_running() {
             return;
         }
         let why = "the new binary exited with an error; see the node's log for details".to_owned();
-        if let Err(error) = self.undo(why) {
+        if let Err(error) = self.roll_back(why) {
             tracing::error!(error = format!("{error:#}"), "failed to restore the previous binary");
             return;
         }
-        let error = exec(&self.mark.program, None);
+        let error = exec(&self.marker.program, None);
         tracing::error!(%error, "cannot run the previous binary");
     }
 
     /// Returns the previous version.
-    pub(crate) fn former(&self) -> &str {
-        &self.mark.from
+    pub(crate) fn previous_version(&self) -> &str {
+        &self.marker.from
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -172,7 +172,7 @@ impl Trial {
     }
 
     /// Registers the channel for restarting the node gracefully.
-    pub(crate) fn serve(&self, restart: watch::Sender<bool>) {
+    pub(crate) fn set_restart_channel(&self, restart: watch::Sender<bool>) {
         let _ = self.restart.set(restart);
     }
 
@@ -187,14 +187,14 @@ impl Trial {
     }
 
     /// Restores the previous binary, which runs from the next restart on.
-    pub(crate) fn undo(&self, why: String) -> anyhow::Result<()> {
+    pub(crate) fn roll_back(&self, why: String) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         anyhow::ensure!(
             *state == State::Running,
             "the upgrade was already confirmed or rolled back"
         );
-        self.mark.undo(&self.path, why)?;
-        *state = State::Undone;
+        self.marker.roll_back_at(&self.path, why)?;
+        *state = State::RolledBack;
         self.changed.notify_all();
         Ok(())
     }
@@ -212,7 +212,7 @@ impl Trial {
         if state == State::Running {
             let why = format!("the upgrade was not confirmed within {} s", limit.as_secs());
             tracing::error!(why, "rolling back to the previous binary");
-            if let Err(error) = self.undo(why) {
+            if let Err(error) = self.roll_back(why) {
                 tracing::error!(
                     error = format!("{error:#}"),
                     "failed to restore the previous binary"
@@ -223,10 +223,10 @@ impl Trial {
         if let Some(restart) = self.restart.get() {
             restart.send_replace(true);
             // Normally the process calls `exec` during this sleep, which ends this thread.
-            std::thread::sleep(STOP);
+            std::thread::sleep(STOP_TIMEOUT);
             tracing::error!("the node did not stop in time");
         }
-        let error = exec(&self.mark.program, None);
+        let error = exec(&self.marker.program, None);
         tracing::error!(%error, "cannot run the previous binary");
     }
 }
@@ -236,11 +236,11 @@ pub(crate) fn exec(program: &Path, marker: Option<&Path>) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "smr".into());
     let mut command = Command::new(program);
-    command.arg0(name).args(without_stdin_token(arguments)).env_remove(VARIABLE);
+    command.arg0(name).args(without_stdin_token(arguments)).env_remove(TRIAL_ENV_VAR);
     if let Some(marker) = marker {
         let mut value = OsString::from(format!("{}:", std::process::id()));
         value.push(marker);
-        command.env(VARIABLE, value);
+        command.env(TRIAL_ENV_VAR, value);
     }
     command.exec()
 }

@@ -30,11 +30,11 @@ async fn a_program_is_exchanged_and_taken_back_and_the_reason_is_kept() {
     script(&new, "echo v0.2.0");
     let mark = mark(dir.path(), &place::sha256_of(&new).unwrap());
     mark.save(dir.path()).unwrap();
-    place::exchange(&new, &smr, &mark.former).unwrap();
+    place::replace(&new, &smr, &mark.former).unwrap();
     assert_eq!(place::version(&smr).await.unwrap(), "0.2.0");
     assert_eq!(place::sha256_of(&smr).unwrap(), mark.sha256);
     assert_eq!(TrialMarker::load(dir.path()).unwrap().unwrap(), mark);
-    mark.clone().take_back(dir.path(), "it was no good".to_owned()).unwrap();
+    mark.clone().roll_back(dir.path(), "it was no good".to_owned()).unwrap();
     assert_eq!(place::version(&smr).await.unwrap(), "0.1.0");
     let undone = TrialMarker::load(dir.path()).unwrap().unwrap().undone;
     assert_eq!(undone.as_deref(), Some("v0.2.0: it was no good"));
@@ -92,15 +92,15 @@ async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() 
     let sha256 = "0".repeat(64);
     for (sha256, confirm) in [("", None), ("xyz", None), (sha256.as_str(), Some(1))] {
         let query = ProgramQuery { sha256: sha256.to_owned(), confirm };
-        let error = program.exchange("n1", &query, empty()).await.unwrap_err();
+        let error = program.upgrade("n1", &query, empty()).await.unwrap_err();
         assert_eq!(error.code, Code::BadRequest, "{error}");
     }
     let query = ProgramQuery { sha256, confirm: None };
-    let error = program.exchange("n1", &query, empty()).await.unwrap_err();
+    let error = program.upgrade("n1", &query, empty()).await.unwrap_err();
     assert!(error.message.contains("SHA-256 mismatch"), "{error}");
     assert!(!place::with_suffix(&place::current_binary_path().unwrap(), ".new").exists());
     assert!(!program.is_replaced());
-    let error = program.end("n1", TrialEnd::Confirm).await.unwrap_err();
+    let error = program.end_trial("n1", TrialEnd::Confirm).await.unwrap_err();
     assert_eq!(error.code, Code::Conflict);
 }
 
