@@ -17,8 +17,8 @@ use smr_pki::{DataKey, KeyLock, PkiError, SecretString};
 use smr_wire::BackupInfo;
 
 use self::file::{BackupOrigin, finish};
-pub use self::restore::{Restore, restore_backup};
-use crate::{DATA_KEY, NodeRecord, record::read_damaged};
+pub use self::restore::{RestoreParams, restore_backup};
+use crate::{DATA_KEY, NodeRecord, record::read_if_intact};
 
 /// Turns the store backup at `path` into a complete backup file by appending its origin, the data
 /// key encrypted with `lock` if given, and an HMAC. Blocks.
@@ -40,7 +40,7 @@ pub fn complete_backup(
         key: None,
     };
     if let Some(lock) = lock {
-        origin.seal(lock, data_key)?;
+        origin.encrypt_key(lock, data_key)?;
     }
     finish(path, &origin, data_key)
 }
@@ -51,7 +51,7 @@ pub fn complete_backup(
 /// # Errors
 /// Fails if the file is unreadable or its trailer is corrupt.
 pub fn backup_has_data_key(file: &Path) -> anyhow::Result<bool> {
-    Ok(file::peek_note(file)?.is_some_and(|origin| origin.key.is_some()))
+    Ok(file::peek_origin(file)?.is_some_and(|origin| origin.key.is_some()))
 }
 
 /// Reads and verifies a whole backup. Tampering can be detected only with the passphrase, or with
@@ -78,10 +78,10 @@ fn authenticate(
     data: Option<&Path>,
     passphrase: Option<&SecretString>,
 ) -> anyhow::Result<Option<DataKey>> {
-    let Some(origin) = &backup.note else { return Ok(None) };
+    let Some(origin) = &backup.origin else { return Ok(None) };
     if let Some(passphrase) = passphrase {
-        match origin.open(passphrase)? {
-            Some(key) if backup.is_proved_by(&key) => return Ok(Some(key)),
+        match origin.decrypt_key(passphrase)? {
+            Some(key) if backup.is_authentic(&key) => return Ok(Some(key)),
             Some(_) => bail!("the backup was modified after it was created; use another copy"),
             None => {}
         }
@@ -96,10 +96,10 @@ fn authenticate(
         loaded => loaded?,
     };
     let Some(key) = key else { return Ok(None) };
-    if backup.is_proved_by(&key) {
+    if backup.is_authentic(&key) {
         return Ok(Some(key));
     }
-    let own = read_damaged(data).map(|record| record.cluster);
+    let own = read_if_intact(data).map(|record| record.cluster);
     if own.is_some_and(|own| own == origin.cluster) {
         bail!(
             "the backup was modified after it was created, or `{}` is no longer the key of cluster `{}`; use another \
@@ -112,7 +112,7 @@ fn authenticate(
 }
 
 /// Fails if a running node holds the lock of the store.
-pub(crate) fn refuse_a_running_node(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn ensure_node_stopped(dir: &Path) -> anyhow::Result<()> {
     let Ok(lock) = File::open(dir.join("lock")) else { return Ok(()) };
     if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
         bail!("a node is running on `{}`; stop it first with `smr stop`", dir.display());
@@ -125,7 +125,7 @@ fn backup_info(
     backup: &file::CheckedBackup,
     authentic: bool,
 ) -> BackupInfo {
-    let origin = backup.note.as_ref();
+    let origin = backup.origin.as_ref();
     BackupInfo {
         revision: store.revision,
         keys: store.keys,

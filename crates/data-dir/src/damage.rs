@@ -9,7 +9,7 @@ use smr_config::Config;
 use smr_store::Inspection;
 
 use crate::{
-    LocalCopy, MemberAddress, NodeRecord, backup::refuse_a_running_node, record::read_damaged,
+    LocalCopy, MemberAddress, NodeRecord, backup::ensure_node_stopped, record::read_if_intact,
     store_dir,
 };
 
@@ -21,17 +21,17 @@ use crate::{
 pub fn last_known_cluster(config: &Config) -> anyhow::Result<Option<LocalCopy>> {
     let store = store_dir(config);
     if store.exists() {
-        refuse_a_running_node(&store)?;
+        ensure_node_stopped(&store)?;
     }
-    let record = read_damaged(&config.data.dir);
+    let record = read_if_intact(&config.data.dir);
     let log = smr_store::inspect(&store).ok();
     Ok(match (&record, &log) {
         (None, None) => None,
-        _ => Some(known(record, log, config)),
+        _ => Some(merge_sources(record, log, config)),
     })
 }
 
-fn known(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -> LocalCopy {
+fn merge_sources(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -> LocalCopy {
     let id = record.as_ref().map(|it| it.id).or(log.as_ref().map(|it| it.node_id));
     let name = record.as_ref().map_or(&config.node.name, |it| &it.name).clone();
     let cluster = record.as_ref().map(|it| it.cluster.clone()).unwrap_or_default();
@@ -70,7 +70,7 @@ fn known(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -
 
 /// Returns advice for repairing a data directory, phrased to end a sentence.
 pub fn repair_advice(data: &Path) -> String {
-    let record = read_damaged(data);
+    let record = read_if_intact(data);
     let peers_in_record = record.as_ref().is_some_and(|it| it.members.keys().any(|id| *id != it.id));
     let peers_in_log = smr_store::inspect(&data.join("store")).is_ok_and(|it| it.members.len() > 1);
     if !peers_in_record && !peers_in_log {

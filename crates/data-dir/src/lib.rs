@@ -1,7 +1,7 @@
 //! The data directory of a node: its identity record, backup files and offline operations.
 //!
 //! Start reading at [`NodeRecord`]. [`restore_backup`] restores a backup into a directory,
-//! [`recover`] makes its node the only member of its cluster, [`survey`] reads its cluster state,
+//! [`recover`] makes its node the only member of its cluster, [`inspect_local_copy`] reads its cluster state,
 //! and [`last_known_cluster`] does so for a corrupt directory.
 //!
 //! Out of scope: the store's own files (`smr-store`), and keys and certificates (`smr-pki`).
@@ -40,10 +40,10 @@ use std::path::PathBuf;
 
 use smr_config::Config;
 
-pub use backup::{Restore, backup_has_data_key, complete_backup, restore_backup, verify_backup};
+pub use backup::{RestoreParams, backup_has_data_key, complete_backup, restore_backup, verify_backup};
 pub use damage::{last_known_cluster, repair_advice};
 pub use record::NodeRecord;
-pub use recover::{LocalCopy, MemberAddress, recover, survey};
+pub use recover::{LocalCopy, MemberAddress, recover, inspect_local_copy};
 
 /// The default node ID, that of a cluster's first node.
 pub const FIRST_NODE: u64 = 1;

@@ -12,7 +12,7 @@ use smr_pki::{read_private, write_private};
 use crate::damage::repair_advice;
 
 /// Name of the file in the data directory.
-pub(crate) const FILE: &str = "node.json";
+pub(crate) const RECORD_FILE: &str = "node.json";
 
 /// A node's identity record. It is written before the node takes part in the cluster, so an
 /// interrupted join continues with the same identity.
@@ -42,7 +42,7 @@ pub struct NodeRecord {
 
 impl NodeRecord {
     fn path(data: &Path) -> PathBuf {
-        data.join(FILE)
+        data.join(RECORD_FILE)
     }
 
     /// Reads the record of a data directory, if there is one.
@@ -90,7 +90,7 @@ impl NodeRecord {
 }
 
 /// Returns the record of a data directory, or `None` if it is missing or unreadable.
-pub(crate) fn read_damaged(data: &Path) -> Option<NodeRecord> {
+pub(crate) fn read_if_intact(data: &Path) -> Option<NodeRecord> {
     serde_json::from_slice(&read_private(&NodeRecord::path(data)).ok()??).ok()
 }
 

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use smr_config::Config;
 use smr_store::{Member, OpenError};
 
-use crate::{NodeRecord, backup::refuse_a_running_node, damage::repair_advice, store_dir};
+use crate::{NodeRecord, backup::ensure_node_stopped, damage::repair_advice, store_dir};
 
 /// The cluster state on the disk of a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct MemberAddress {
 ///
 /// # Errors
 /// Fails if the node is running, the directory holds no member, or files are corrupt.
-pub fn survey(config: &Config) -> anyhow::Result<LocalCopy> {
+pub fn inspect_local_copy(config: &Config) -> anyhow::Result<LocalCopy> {
     let data = &config.data.dir;
     let store = store_dir(config);
     let (Some(record), true) = (NodeRecord::load(data)?, store.exists()) else {
@@ -60,7 +60,7 @@ pub fn survey(config: &Config) -> anyhow::Result<LocalCopy> {
             data.display()
         );
     };
-    refuse_a_running_node(&store)?;
+    ensure_node_stopped(&store)?;
     let known = smr_store::inspect(&store).map_err(|error| match error {
         OpenError::Damaged { .. } => anyhow::anyhow!("{error}; {}", repair_advice(data)),
         error => error.into(),
@@ -84,13 +84,13 @@ pub fn survey(config: &Config) -> anyhow::Result<LocalCopy> {
 /// it starts. Returns the directory with a copy of its previous log and snapshots.
 ///
 /// # Errors
-/// Fails like [`survey`], or if the disk is full. The node is unchanged in that case.
+/// Fails like [`inspect_local_copy`], or if the disk is full. The node is unchanged in that case.
 pub fn recover(config: &Config) -> anyhow::Result<PathBuf> {
     let data = &config.data.dir;
-    let local = survey(config)?;
+    let local = inspect_local_copy(config)?;
     let store = store_dir(config);
     let kept = data.join(format!("store.until-{}", Timestamp::now().as_second()));
-    if let Err(error) = keep(&store, &kept) {
+    if let Err(error) = copy_store(&store, &kept) {
         let _ = fs::remove_dir_all(&kept);
         return Err(error).with_context(|| {
             format!("cannot keep a copy of `{}` in `{}`", store.display(), kept.display())
@@ -107,7 +107,7 @@ pub fn recover(config: &Config) -> anyhow::Result<PathBuf> {
 }
 
 /// Copies everything needed to rebuild the applied state.
-fn keep(store: &Path, to: &Path) -> io::Result<()> {
+fn copy_store(store: &Path, to: &Path) -> io::Result<()> {
     smr_pki::ensure_private_dir(to).map_err(io::Error::other)?;
     fs::copy(store.join("format"), to.join("format"))?;
     fs::File::create(to.join("lock"))?;
@@ -140,7 +140,7 @@ mod tests {
     async fn a_survivor_keeps_its_state_and_what_its_log_was() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
-        let error = survey(&config).unwrap_err().to_string();
+        let error = inspect_local_copy(&config).unwrap_err().to_string();
         assert!(error.contains("does not contain the data of a cluster member"), "{error}");
 
         let store = Store::open(Options::new(store_dir(&config))).await.unwrap();
@@ -155,13 +155,13 @@ mod tests {
             members: std::collections::BTreeMap::new(),
         };
         record.save(&config.data.dir).unwrap();
-        let error = survey(&config).unwrap_err().to_string();
+        let error = inspect_local_copy(&config).unwrap_err().to_string();
         assert!(error.contains("a node is running on"), "{error}");
         assert!(recover(&config).is_err());
         assert_eq!(NodeRecord::load(&config.data.dir).unwrap(), Some(record.clone()));
         store.shutdown().await;
 
-        let local = survey(&config).unwrap();
+        let local = inspect_local_copy(&config).unwrap();
         assert_eq!((local.id, local.name.as_str(), local.epoch), (1, "n1", 4));
         assert_eq!(local.voters, [1]);
         assert!(local.last_log_index > 0 && local.last_log_index >= local.committed_index);

@@ -31,8 +31,8 @@ mod web_certificate;
 pub use init::run_as_init;
 pub use run::run;
 pub use smr_data_dir::{
-    LocalCopy, MemberAddress, Restore, backup_has_data_key, last_known_cluster, recover,
-    restore_backup, survey, verify_backup,
+    LocalCopy, MemberAddress, RestoreParams, backup_has_data_key, last_known_cluster, recover,
+    restore_backup, inspect_local_copy, verify_backup,
 };
 pub use smr_upgrade::Trial;
 pub use uninstall::{Volumes, purge_network, uninstall};

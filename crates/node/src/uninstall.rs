@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail};
 use smr_config::Config;
 use smr_engine::{ContainerEngine as _, DockerEngine, Error, Owner};
 
-use smr_data_dir::{NodeRecord, survey};
+use smr_data_dir::{NodeRecord, inspect_local_copy};
 
 use crate::removal;
 
@@ -60,7 +60,7 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
         return Ok(Volumes::default());
     };
     if !force && !data.join(REMOVED_MARKER).exists() {
-        let others = survey(config)?.members.iter().filter(|member| member.id != record.id).count();
+        let others = inspect_local_copy(config)?.members.iter().filter(|member| member.id != record.id).count();
         if others > 0 {
             bail!(
                 "node `{0}` was a member of a cluster with {others} other node(s); if it is still listed there, \

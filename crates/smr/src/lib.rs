@@ -28,7 +28,7 @@ pub fn run(version: &'static str) -> ExitCode {
         sealed: |file| Ok(smr_node::backup_has_data_key(file)?),
         verify: |file, keys| Ok(smr_node::verify_backup(file, keys.data, keys.passphrase)?),
         restore: |file, config, wish| {
-            let how = smr_node::Restore {
+            let how = smr_node::RestoreParams {
                 passphrase: wish.passphrase,
                 name: wish.name.map(str::to_owned),
                 replace: wish.replace,
@@ -36,7 +36,7 @@ pub fn run(version: &'static str) -> ExitCode {
             };
             Ok(smr_node::restore_backup(file, config, &how)?)
         },
-        survey: |config| Ok(to_survey(smr_node::survey(config)?)),
+        survey: |config| Ok(to_survey(smr_node::inspect_local_copy(config)?)),
         last_known_cluster: |config| Ok(smr_node::last_known_cluster(config)?.map(to_survey)),
         recover: |config| Ok(smr_node::recover(config)?),
         purge: |config| Ok(smr_node::purge_network(config)?),

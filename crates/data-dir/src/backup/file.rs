@@ -20,14 +20,14 @@ use serde::{Deserialize, Serialize};
 use smr_pki::{DataKey, KeyLock, LockedKey, SecretString};
 
 const MAGIC: &[u8; 8] = b"smrbak2\n";
-const PROOF_LEN: usize = 64;
+const MAC_LEN: usize = 64;
 /// Size of the trailer: hash, proof and magic.
-const TAIL: u64 = (SHA256_OUTPUT_LEN + PROOF_LEN + MAGIC.len()) as u64;
+const TRAILER_LEN: u64 = (SHA256_OUTPUT_LEN + MAC_LEN + MAGIC.len()) as u64;
 /// Maximum size of a note. Real ones are a few hundred bytes.
-const MAX_NOTE: u32 = 64 << 10;
-const PIECE: usize = 64 << 10;
+const MAX_ORIGIN_BYTES: u32 = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 /// The fingerprint label of the proof.
-const PROOF: &str = "backup 2";
+const MAC_LABEL: &str = "backup 2";
 
 /// The origin of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,13 +52,13 @@ impl BackupOrigin {
     }
 
     /// Encrypts the data key into the note.
-    pub(crate) fn seal(&mut self, lock: &KeyLock, key: &DataKey) -> anyhow::Result<()> {
+    pub(crate) fn encrypt_key(&mut self, lock: &KeyLock, key: &DataKey) -> anyhow::Result<()> {
         self.key = Some(lock.seal(key, &self.aad())?);
         Ok(())
     }
 
     /// Decrypts the data key. Returns `None` if the backup was made without a passphrase.
-    pub(crate) fn open(&self, passphrase: &SecretString) -> anyhow::Result<Option<DataKey>> {
+    pub(crate) fn decrypt_key(&self, passphrase: &SecretString) -> anyhow::Result<Option<DataKey>> {
         let Some(locked) = &self.key else { return Ok(None) };
         Ok(Some(locked.open(passphrase, &self.aad())?))
     }
@@ -68,15 +68,15 @@ impl BackupOrigin {
 #[derive(Debug)]
 pub(crate) struct CheckedBackup {
     /// `None` for a format 1 file.
-    pub(crate) note: Option<BackupOrigin>,
+    pub(crate) origin: Option<BackupOrigin>,
     hash: Vec<u8>,
-    proof: Vec<u8>,
+    mac: Vec<u8>,
 }
 
 impl CheckedBackup {
     /// Returns whether the file was written with this data key and has not been modified.
-    pub(crate) fn is_proved_by(&self, key: &DataKey) -> bool {
-        self.note.is_some() && key.fingerprint(PROOF, &self.hash).as_bytes() == self.proof
+    pub(crate) fn is_authentic(&self, key: &DataKey) -> bool {
+        self.origin.is_some() && key.fingerprint(MAC_LABEL, &self.hash).as_bytes() == self.mac
     }
 }
 
@@ -88,22 +88,22 @@ pub(crate) fn finish(path: &Path, origin: &BackupOrigin, key: &DataKey) -> anyho
     let length = file.metadata().with_context(failed)?.len();
     copy_and_hash(&mut file, length, &mut hash, &mut io::sink()).with_context(failed)?;
     let text = serde_json::to_vec(origin).context("cannot write the backup metadata")?;
-    let size = u32::try_from(text.len()).ok().filter(|size| *size <= MAX_NOTE);
+    let size = u32::try_from(text.len()).ok().filter(|size| *size <= MAX_ORIGIN_BYTES);
     let size = size.context("the backup metadata is too large")?.to_be_bytes();
     hash.update(&text);
     hash.update(&size);
     let hash = hash.finish();
-    let mac = key.fingerprint(PROOF, hash.as_ref());
+    let mac = key.fingerprint(MAC_LABEL, hash.as_ref());
     let end = [&text, &size[..], hash.as_ref(), mac.as_bytes(), MAGIC].concat();
     file.write_all(&end).and_then(|()| file.sync_all()).with_context(failed)
 }
 
 /// Reads the note without verifying it, to find out what to ask the user for. Returns `None` for
 /// format 1.
-pub(crate) fn peek_note(path: &Path) -> anyhow::Result<Option<BackupOrigin>> {
+pub(crate) fn peek_origin(path: &Path) -> anyhow::Result<Option<BackupOrigin>> {
     let mut file = open(path)?;
     let length = file.metadata()?.len();
-    Ok(ending(&mut file, length)?.map(|(origin, _)| origin))
+    Ok(read_origin(&mut file, length)?.map(|(origin, _)| origin))
 }
 
 /// Reads `path` once and writes it to `copy`, so that the result also holds for the copy. Blocks.
@@ -111,23 +111,23 @@ pub(crate) fn read(path: &Path, copy: &mut impl Write) -> anyhow::Result<Checked
     let failed = || format!("cannot read or copy `{}`", path.display());
     let mut file = open(path)?;
     let length = file.metadata().with_context(failed)?.len();
-    let Some((origin, body)) = ending(&mut file, length)? else {
+    let Some((origin, body)) = read_origin(&mut file, length)? else {
         ensure!(ends_with_the_store(path)?, "the backup is truncated or corrupt; use another copy");
         file.seek(SeekFrom::Start(0)).with_context(failed)?;
         copy_and_hash(&mut file, length, &mut Hash::new(&SHA256), copy).with_context(failed)?;
         copy.flush().with_context(failed)?;
-        return Ok(CheckedBackup { note: None, hash: Vec::new(), proof: Vec::new() });
+        return Ok(CheckedBackup { origin: None, hash: Vec::new(), mac: Vec::new() });
     };
     file.seek(SeekFrom::Start(0)).with_context(failed)?;
     let mut hash = Hash::new(&SHA256);
     copy_and_hash(&mut file, body, &mut hash, copy).with_context(failed)?;
-    let mut tail = [0; TAIL as usize];
+    let mut tail = [0; TRAILER_LEN as usize];
     file.read_exact(&mut tail).with_context(failed)?;
     copy.write_all(&tail).and_then(|()| copy.flush()).with_context(failed)?;
     let (expected, rest) = tail.split_at(SHA256_OUTPUT_LEN);
     let hash = hash.finish().as_ref().to_vec();
     ensure!(hash == expected, "the backup is corrupt: checksum mismatch; use another copy");
-    Ok(CheckedBackup { note: Some(origin), hash, proof: rest[..PROOF_LEN].to_vec() })
+    Ok(CheckedBackup { origin: Some(origin), hash, mac: rest[..MAC_LEN].to_vec() })
 }
 
 fn open(path: &Path) -> anyhow::Result<File> {
@@ -136,10 +136,10 @@ fn open(path: &Path) -> anyhow::Result<File> {
 
 /// Returns the note and the length of the hashed part, or `None` if the file has no trailer of this
 /// format.
-fn ending(file: &mut File, length: u64) -> anyhow::Result<Option<(BackupOrigin, u64)>> {
+fn read_origin(file: &mut File, length: u64) -> anyhow::Result<Option<(BackupOrigin, u64)>> {
     let damaged = "the backup is corrupt: its metadata is unreadable; use another copy";
     let mut magic = [0; MAGIC.len()];
-    let Some(hashed) = length.checked_sub(TAIL).filter(|hashed| *hashed > 4) else {
+    let Some(hashed) = length.checked_sub(TRAILER_LEN).filter(|hashed| *hashed > 4) else {
         return Ok(None);
     };
     file.seek(SeekFrom::Start(length - MAGIC.len() as u64))?;
@@ -151,7 +151,7 @@ fn ending(file: &mut File, length: u64) -> anyhow::Result<Option<(BackupOrigin, 
     file.seek(SeekFrom::Start(hashed - 4))?;
     file.read_exact(&mut size)?;
     let size = u32::from_be_bytes(size);
-    if size > MAX_NOTE || u64::from(size) > hashed - 4 {
+    if size > MAX_ORIGIN_BYTES || u64::from(size) > hashed - 4 {
         bail!(damaged);
     }
     let mut text = vec![0; size as usize];
@@ -178,10 +178,10 @@ fn copy_and_hash(
     hash: &mut Hash,
     to: &mut impl Write,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; PIECE];
+    let mut buffer = vec![0; BUFFER_BYTES];
     let mut left = length;
     while left > 0 {
-        let limit = usize::try_from(left).map_or(PIECE, |left| left.min(PIECE));
+        let limit = usize::try_from(left).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES));
         match from.read(&mut buffer[..limit])? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             read => {
@@ -233,15 +233,15 @@ pub(super) mod tests {
         let mut copy = Vec::new();
         let complete = read(&path, &mut copy).unwrap();
         let good = std::fs::read(&path).unwrap();
-        assert_eq!((copy, complete.note.clone()), (good.clone(), Some(note())));
-        assert!(complete.is_proved_by(&key));
-        assert!(!complete.is_proved_by(&DataKey::from_bytes(&[8; 32])));
+        assert_eq!((copy, complete.origin.clone()), (good.clone(), Some(note())));
+        assert!(complete.is_authentic(&key));
+        assert!(!complete.is_authentic(&DataKey::from_bytes(&[8; 32])));
 
         let found = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
             let read = read(&path, &mut io::sink());
             // Only the store can verify a format 1 file.
-            !read.is_ok_and(|it| it.is_proved_by(&key))
+            !read.is_ok_and(|it| it.is_authentic(&key))
         };
         for at in 0..good.len() {
             let mut bad = good.clone();
@@ -258,10 +258,10 @@ pub(super) mod tests {
     fn a_file_of_the_first_format_is_one_only_when_nothing_is_missing() {
         let dir = tempfile::tempdir().unwrap();
         let path = zipped(dir.path());
-        assert_eq!(read(&path, &mut io::sink()).unwrap().note, None);
-        assert_eq!(peek_note(&path).unwrap(), None);
+        assert_eq!(read(&path, &mut io::sink()).unwrap().origin, None);
+        assert_eq!(peek_origin(&path).unwrap(), None);
         finish(&path, &note(), &DataKey::from_bytes(&[7; 32])).unwrap();
-        assert_eq!(peek_note(&path).unwrap(), Some(note()));
+        assert_eq!(peek_origin(&path).unwrap(), Some(note()));
         let length = std::fs::metadata(&path).unwrap().len();
         File::options().write(true).open(&path).unwrap().set_len(length - 1).unwrap();
         let error = read(&path, &mut io::sink()).unwrap_err();
@@ -272,12 +272,12 @@ pub(super) mod tests {
     fn the_key_is_in_the_note_for_those_with_the_passphrase() {
         let key = DataKey::from_bytes(&[7; 32]);
         let mut note = note();
-        assert!(note.open(&phrase()).unwrap().is_none());
-        note.seal(&KeyLock::new(&phrase(), CHEAP).unwrap(), &key).unwrap();
-        let opened = note.open(&phrase()).unwrap().unwrap();
+        assert!(note.decrypt_key(&phrase()).unwrap().is_none());
+        note.encrypt_key(&KeyLock::new(&phrase(), CHEAP).unwrap(), &key).unwrap();
+        let opened = note.decrypt_key(&phrase()).unwrap().unwrap();
         assert_eq!(opened.fingerprint("a", b"b"), key.fingerprint("a", b"b"));
         // The key cannot be decrypted from a note that names another cluster.
         note.cluster = "d".into();
-        assert!(note.open(&phrase()).is_err());
+        assert!(note.decrypt_key(&phrase()).is_err());
     }
 }

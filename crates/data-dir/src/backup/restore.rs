@@ -13,7 +13,7 @@ use smr_config::Config;
 use smr_pki::{DataKey, SecretString, ensure_private_dir};
 use smr_wire::BackupInfo;
 
-use super::{authenticate, backup_info, data_key_path, file, refuse_a_running_node};
+use super::{authenticate, backup_info, data_key_path, file, ensure_node_stopped};
 use crate::{
     FIRST_NODE,
     record::{self, NodeRecord},
@@ -22,7 +22,7 @@ use crate::{
 
 /// Options for a restore.
 #[derive(Debug, Default)]
-pub struct Restore<'a> {
+pub struct RestoreParams<'a> {
     /// Passphrase the backup was made with.
     pub passphrase: Option<&'a SecretString>,
     /// New name of the node. Defaults to its previous name, or else the configured one.
@@ -39,16 +39,16 @@ pub struct Restore<'a> {
 ///
 /// # Errors
 /// Fails without changing anything if the backup is corrupt, modified or cannot be authenticated,
-/// if the node is running, or if state exists and [`Restore::replace`] is not set.
+/// if the node is running, or if state exists and [`RestoreParams::replace`] is not set.
 pub fn restore_backup(
     path: &Path,
     config: &Config,
-    options: &Restore<'_>,
+    options: &RestoreParams<'_>,
 ) -> anyhow::Result<BackupInfo> {
     let data = &config.data.dir;
     let store = store_dir(config);
     if store.exists() {
-        refuse_a_running_node(&store)?;
+        ensure_node_stopped(&store)?;
         if !options.replace {
             bail!(
                 "`{}` already contains state; restore with `--force` to move it aside",
@@ -64,8 +64,8 @@ pub fn restore_backup(
     let key = authenticate(&backup, Some(data), options.passphrase)?;
     require_authentic(&backup, key.as_ref(), options, config)?;
     // Tolerate a corrupt record, which may be the reason for the restore.
-    let previous = record::read_damaged(data);
-    let record = record(&backup, previous.as_ref(), config, options);
+    let previous = record::read_if_intact(data);
+    let record = restored_record(&backup, previous.as_ref(), config, options);
     let new_store = scratch.dir.join("store");
     let info = smr_store::restore_backup_as(&scratch.file(), &new_store, record.id)?;
 
@@ -81,7 +81,7 @@ pub fn restore_backup(
             swap.record_created(&pki);
             key.save(&data_key_path(config))?;
         }
-        swap.put_aside(&data.join(record::FILE))?;
+        swap.put_aside(&data.join(record::RECORD_FILE))?;
         swap.put_aside(&store)?;
         fs::rename(&new_store, &store)
             .with_context(|| format!("cannot move the state to `{}`", store.display()))?;
@@ -99,10 +99,10 @@ pub fn restore_backup(
 fn require_authentic(
     backup: &file::CheckedBackup,
     key: Option<&DataKey>,
-    options: &Restore<'_>,
+    options: &RestoreParams<'_>,
     config: &Config,
 ) -> anyhow::Result<()> {
-    let Some(origin) = &backup.note else {
+    let Some(origin) = &backup.origin else {
         if options.unproved {
             return Ok(());
         }
@@ -139,13 +139,13 @@ fn is_current_data_key(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
 
 /// Builds the restored node's record. A member of the same cluster keeps its ID. Any other node
 /// takes the ID of the node that made the backup, so that it inherits that node's replicas.
-fn record(
+fn restored_record(
     backup: &file::CheckedBackup,
     previous: Option<&NodeRecord>,
     config: &Config,
-    options: &Restore<'_>,
+    options: &RestoreParams<'_>,
 ) -> NodeRecord {
-    let origin = backup.note.as_ref();
+    let origin = backup.origin.as_ref();
     let is_same_cluster = |record: &&NodeRecord| origin.is_none_or(|origin| origin.cluster == record.cluster);
     let previous = previous.filter(is_same_cluster);
     let id = config.node.id.or(previous.map(|it| it.id)).or(origin.map(|it| it.node));
@@ -204,8 +204,8 @@ struct Swap {
 }
 
 enum Step {
-    Aside { from: PathBuf, to: PathBuf },
-    Made(PathBuf),
+    MovedAside { from: PathBuf, to: PathBuf },
+    Created(PathBuf),
 }
 
 impl Swap {
@@ -218,7 +218,7 @@ impl Swap {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let to = path.with_file_name(format!("{name}.{}", self.suffix));
         match fs::rename(path, &to) {
-            Ok(()) => self.steps.push(Step::Aside { from: path.to_owned(), to }),
+            Ok(()) => self.steps.push(Step::MovedAside { from: path.to_owned(), to }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 return Err(error)
@@ -229,15 +229,15 @@ impl Swap {
     }
 
     fn record_created(&mut self, path: &Path) {
-        self.steps.push(Step::Made(path.to_owned()));
+        self.steps.push(Step::Created(path.to_owned()));
     }
 
     /// Rolls back all steps, on a best-effort basis.
     fn undo(self) {
         for step in self.steps.into_iter().rev() {
             let _ = match step {
-                Step::Aside { from, to } => fs::rename(to, from),
-                Step::Made(path) => fs::remove_dir_all(path),
+                Step::MovedAside { from, to } => fs::rename(to, from),
+                Step::Created(path) => fs::remove_dir_all(path),
             };
         }
     }

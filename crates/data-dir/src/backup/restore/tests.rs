@@ -38,7 +38,7 @@ async fn backup(dir: &Path, sealed: bool) -> PathBuf {
     let path = store_backup(dir).await;
     let mut note: BackupOrigin = note();
     if sealed {
-        note.seal(&KeyLock::new(&phrase(), CHEAP).unwrap(), &key()).unwrap();
+        note.encrypt_key(&KeyLock::new(&phrase(), CHEAP).unwrap(), &key()).unwrap();
     }
     finish(&path, &note, &key()).unwrap();
     path
@@ -62,20 +62,20 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
     let path = backup(dir.path(), true).await;
     let config = config(dir.path());
     let data = &config.data.dir;
-    let refused = |how: &Restore<'_>| {
+    let refused = |how: &RestoreParams<'_>| {
         let error = restore_backup(&path, &config, how).unwrap_err();
         assert_eq!(names(data), [""; 0], "nothing was made");
         format!("{error:#}")
     };
-    let error = refused(&Restore::default());
+    let error = refused(&RestoreParams::default());
     assert!(error.contains("--passphrase-file"), "{error}");
     let wrong = SecretString::from("wrong horse battery".to_owned());
-    let error = refused(&Restore { passphrase: Some(&wrong), ..Restore::default() });
+    let error = refused(&RestoreParams { passphrase: Some(&wrong), ..RestoreParams::default() });
     assert!(error.contains("wrong passphrase"), "{error}");
 
     let phrase = phrase();
     let how =
-        Restore { passphrase: Some(&phrase), name: Some("phoenix".into()), ..Restore::default() };
+        RestoreParams { passphrase: Some(&phrase), name: Some("phoenix".into()), ..RestoreParams::default() };
     let info = restore_backup(&path, &config, &how).unwrap();
     assert!(info.authentic && info.has_key);
     assert_eq!((info.cluster.as_str(), info.node.as_str()), ("c", "n3"));
@@ -121,7 +121,7 @@ async fn what_is_there_is_put_aside_and_a_member_stays_who_it_was() {
     };
     of("another").save(data).unwrap();
     let phrase = phrase();
-    let how = Restore { passphrase: Some(&phrase), replace: true, ..Restore::default() };
+    let how = RestoreParams { passphrase: Some(&phrase), replace: true, ..RestoreParams::default() };
     restore_backup(&path, &config, &how).unwrap();
     assert_eq!(names(data), ["node.json", "node.json", "pki", "pki", "store", "store"]);
     let record = NodeRecord::load(data).unwrap().unwrap();
@@ -129,7 +129,7 @@ async fn what_is_there_is_put_aside_and_a_member_stays_who_it_was() {
 
     // A member of the same cluster needs no passphrase and keeps its identity.
     of("c").save(data).unwrap();
-    let how = Restore { replace: true, ..Restore::default() };
+    let how = RestoreParams { replace: true, ..RestoreParams::default() };
     restore_backup(&path, &config, &how).unwrap();
     let record = NodeRecord::load(data).unwrap().unwrap();
     assert_eq!((record.id, record.name.as_str(), record.epoch), (5, "five", 9));
@@ -141,12 +141,12 @@ async fn without_a_passphrase_only_the_data_key_proves_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = backup(dir.path(), false).await;
     let config = config(dir.path());
-    let error = restore_backup(&path, &config, &Restore::default()).unwrap_err().to_string();
+    let error = restore_backup(&path, &config, &RestoreParams::default()).unwrap_err().to_string();
     assert!(error.contains("copy `pki/data.key`"), "{error}");
     assert!(!verify_backup(&path, Some(&config.data.dir), None).unwrap().authentic);
     key().save(&data_key_path(&config)).unwrap();
     assert!(verify_backup(&path, Some(&config.data.dir), None).unwrap().authentic);
-    assert!(restore_backup(&path, &config, &Restore::default()).unwrap().authentic);
+    assert!(restore_backup(&path, &config, &RestoreParams::default()).unwrap().authentic);
 
     // The same key and cluster with different content: a tampered file.
     let bytes = fs::read(&path).unwrap();
@@ -160,10 +160,10 @@ async fn a_file_of_the_first_format_is_taken_on_ones_word() {
     let dir = tempfile::tempdir().unwrap();
     let path = store_backup(dir.path()).await;
     let config = config(dir.path());
-    let error = restore_backup(&path, &config, &Restore::default()).unwrap_err().to_string();
+    let error = restore_backup(&path, &config, &RestoreParams::default()).unwrap_err().to_string();
     assert!(error.contains("--unproved"), "{error}");
     assert_eq!(names(&config.data.dir), [""; 0]);
-    let how = Restore { unproved: true, ..Restore::default() };
+    let how = RestoreParams { unproved: true, ..RestoreParams::default() };
     let info = restore_backup(&path, &config, &how).unwrap();
     assert!(!info.authentic && info.cluster.is_empty());
     assert_eq!(NodeRecord::load(&config.data.dir).unwrap().unwrap().id, 1);
