@@ -35,7 +35,7 @@ use smr_state::{
 pub(crate) use self::memtable::StateView;
 use self::{
     history::{HistoryIndex, ObsoleteFiles, Writer},
-    memtable::{FlushBatch, Memtable, Spill},
+    memtable::{FlushBatch, Memtable, FlushUrgency},
 };
 
 use crate::{
@@ -44,17 +44,17 @@ use crate::{
     clean_shutdown::CleanShutdown,
 };
 
-/// Key of the marker. Older versions kept history in sled and use [`OLD_MARKER`]. They would
+/// Key of the marker. Older versions kept history in sled and use [`OLD_MARKER_KEY`]. They would
 /// misread this state, which has no history in sled, so the keys differ: each version misses its
 /// marker in the other's state and rebuilds it.
-const MARKER: &[u8] = b"\xff/marker2";
-const OLD_MARKER: &[u8] = b"\xff/marker";
+const MARKER_KEY: &[u8] = b"\xff/marker2";
+const OLD_MARKER_KEY: &[u8] = b"\xff/marker";
 /// Value of the marker during a flush.
-const VOID: &[u8] = b"";
+const MARKER_FLUSHING: &[u8] = b"";
 /// Entries of storage written per batch while loading a snapshot.
 const LOAD_ENTRIES: usize = 1_000;
 /// Entries read per chunk from a frozen view.
-const PIECE_ENTRIES: usize = 250;
+const CHUNK_ENTRIES: usize = 250;
 
 /// The position of the applied state in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -138,7 +138,7 @@ struct Inner {
 impl Inner {
     fn view(&self) -> Result<StateView<'_>, Fault> {
         let db = self.db.as_ref().ok_or(Fault::Closed)?;
-        Ok(self.recent.over(SledView(db), &self.past))
+        Ok(self.recent.view(SledView(db), &self.past))
     }
 }
 
@@ -150,7 +150,7 @@ pub(crate) struct Applied {
     /// Held while entries are applied.
     applying: Mutex<()>,
     /// Held while changes are flushed. Lock order: after `applying`.
-    spilling: Mutex<Option<Writer>>,
+    history_writer: Mutex<Option<Writer>>,
     inner: RwLock<Inner>,
     frozen: Mutex<Vec<Weak<Mutex<BeforeImages>>>>,
 }
@@ -178,14 +178,14 @@ impl Applied {
         if !clean_shutdown.is_trusted() {
             remove(dir).map_err(sled::Error::Io)?;
         }
-        clean_shutdown.begin().map_err(sled::Error::Io)?;
+        clean_shutdown.mark_in_use().map_err(sled::Error::Io)?;
         let db = open_sled(dir, cache_bytes)?;
         let (head, history) = read_head(&db)?;
         let (history_index, writer) = open_history(dir, &db, &head, history)?;
         Ok(Self {
             trust: clean_shutdown,
             applying: Mutex::default(),
-            spilling: Mutex::new(Some(writer)),
+            history_writer: Mutex::new(Some(writer)),
             dir: dir.to_owned(),
             cache_bytes,
             inner: RwLock::new(Inner {
@@ -233,38 +233,38 @@ impl Applied {
     }
 
     /// Buffers the outcome of a batch of commands. Returns whether the caller should run
-    /// [`spill_due`](Self::spill_due).
+    /// [`flush_due`](Self::flush_due).
     pub(crate) fn write(&self, outcome: Outcome, mut marker: Marker) -> Result<bool, Fault> {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         self.save_images(&inner.view()?, &outcome.changes)?;
         marker.revision = outcome.meta.revision;
-        let due = inner.recent.take(outcome.changes)?;
+        let due = inner.recent.add(outcome.changes)?;
         inner.head = Head { marker, meta: outcome.meta };
         drop(inner);
-        if due == Spill::Now {
-            self.spill_due()?;
+        if due == FlushUrgency::Now {
+            self.flush_due()?;
         }
-        Ok(due == Spill::Soon)
+        Ok(due == FlushUrgency::Soon)
     }
 
     /// Flushes the changes that are due. Reads and writes continue meanwhile.
-    pub(crate) fn spill_due(&self) -> Result<(), Fault> {
+    pub(crate) fn flush_due(&self) -> Result<(), Fault> {
         self.flush(false)
     }
 
     /// Flushes all changes and the marker.
-    pub(crate) fn spill(&self) -> Result<(), Fault> {
+    pub(crate) fn flush_all(&self) -> Result<(), Fault> {
         self.flush(true)
     }
 
     fn flush(&self, all: bool) -> Result<(), Fault> {
-        let mut writing = lock(&self.spilling);
+        let mut writing = lock(&self.history_writer);
         let writer = writing.as_mut().ok_or(Fault::Closed)?;
         let free = fs2::available_space(&self.dir).unwrap_or(u64::MAX);
         let (db, batch, stored_marker) = {
             let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
             let db = inner.db.clone().ok_or(Fault::Closed)?;
-            let Some(batch) = inner.recent.begin(all, free)? else { return Ok(()) };
+            let Some(batch) = inner.recent.begin_flush(all, free)? else { return Ok(()) };
             let stored_marker = batch.rest.as_ref().map(|(_, dropped)| StoredMarker {
                 marker: inner.head.marker.clone(),
                 history: inner.past.count_after(batch.history.iter().chain(dropped.iter())),
@@ -272,7 +272,7 @@ impl Applied {
             (db, batch, stored_marker)
         };
         // Treat a panic in sled like an error: the state will be rebuilt.
-        let store = || store(&db, writer, &batch, stored_marker.as_ref());
+        let store = || write_batch(&db, writer, &batch, stored_marker.as_ref());
         let stored = std::panic::catch_unwind(AssertUnwindSafe(store));
         let stored = stored.unwrap_or(Err(Fault::Panicked)).inspect_err(|_| leak_sled(&db));
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
@@ -282,9 +282,9 @@ impl Applied {
             for key in batch.rest.iter().flat_map(|(_, dropped)| dropped.keys()) {
                 inner.past.remove(key);
             }
-            obsolete = inner.past.tidy(writer);
+            obsolete = inner.past.take_obsolete(writer);
         });
-        inner.recent.end(&result);
+        inner.recent.end_flush(&result);
         drop(inner);
         // Safe to delete: the marker in sled no longer refers to these files.
         obsolete.remove();
@@ -305,7 +305,7 @@ impl Applied {
         marker: Marker,
         mut next: impl FnMut() -> Result<Option<(Vec<u8>, Vec<u8>)>, E>,
     ) -> Result<(), E> {
-        let mut writing = lock(&self.spilling);
+        let mut writing = lock(&self.history_writer);
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         let closed = inner.db.is_none();
         if closed {
@@ -346,7 +346,7 @@ impl Applied {
         }
         // Written last: a crash before this leaves no marker, and the next start loads again.
         let history = inner.past.count();
-        let inserted = db.insert(MARKER, encode(&StoredMarker { marker, history }));
+        let inserted = db.insert(MARKER_KEY, encode(&StoredMarker { marker, history }));
         inserted.and_then(|_| db.flush()).inspect_err(|_| leak_sled(&db)).map_err(Fault::from)?;
         inner.head = read_head(&db)?.0;
         inner.db = Some(db);
@@ -372,8 +372,8 @@ impl Applied {
     pub(crate) fn close(&self) {
         let _applying = self.applying();
         // A failure here is already recorded, and the next start handles it.
-        let _ = self.spill();
-        *lock(&self.spilling) = None;
+        let _ = self.flush_all();
+        *lock(&self.history_writer) = None;
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         let db = inner.db.take();
         let is_intact = !inner.recent.has_failed();
@@ -384,7 +384,7 @@ impl Applied {
         let Some(db) = db.filter(|_| is_intact) else { return };
         let flushed = db.flush().map_err(io::Error::other);
         drop(db);
-        if let Err(error) = flushed.and_then(|_| self.trust.end()) {
+        if let Err(error) = flushed.and_then(|_| self.trust.mark_clean()) {
             tracing::warn!(error = %error, "cannot sync the applied state, the next start may replay more");
         }
     }
@@ -428,7 +428,7 @@ impl Frozen {
     ) -> Result<(), E> {
         let mut cursor = DATA_START.to_vec();
         loop {
-            let chunk = self.piece(&cursor)?;
+            let chunk = self.read_chunk(&cursor)?;
             for (key, value) in &chunk.entries {
                 visit(key, value)?;
             }
@@ -439,7 +439,7 @@ impl Frozen {
         }
     }
 
-    fn piece(&self, from: &[u8]) -> Result<Piece, Fault> {
+    fn read_chunk(&self, from: &[u8]) -> Result<Chunk, Fault> {
         let inner = self.applied.read_lock();
         let view = inner.view()?;
         let mut images = lock(&self.images);
@@ -452,7 +452,7 @@ impl Frozen {
         view.scan(from, DATA_END, &mut |key, value| {
             entries.insert(key.to_vec(), value.to_vec());
             seen += 1;
-            if seen == PIECE_ENTRIES {
+            if seen == CHUNK_ENTRIES {
                 last = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
@@ -470,11 +470,11 @@ impl Frozen {
             };
         }
         images.cursor = next.clone().unwrap_or_else(|| DATA_END.to_vec());
-        Ok(Piece { entries, next })
+        Ok(Chunk { entries, next })
     }
 }
 
-struct Piece {
+struct Chunk {
     entries: BTreeMap<Vec<u8>, Vec<u8>>,
     next: Option<Vec<u8>>,
 }
@@ -519,7 +519,7 @@ fn open_sled(dir: &Path, cache_bytes: u64) -> Result<sled::Db, Fault> {
         // A corrupt file can make sled panic. Rebuild the state instead of crashing the node.
         match std::panic::catch_unwind(AssertUnwindSafe(|| config.open())) {
             Ok(Ok(db)) => {
-                owner_only(dir).map_err(sled::Error::Io)?;
+                restrict_to_owner(dir).map_err(sled::Error::Io)?;
                 return Ok(db);
             }
             // We hold the directory lock, so sled's lock belongs to a previous handle that is still
@@ -537,7 +537,7 @@ fn open_sled(dir: &Path, cache_bytes: u64) -> Result<sled::Db, Fault> {
 
 /// Restricts the existing files to the owner. Sled creates files according to the process umask;
 /// the mode of the directory protects those created later.
-fn owner_only(dir: &Path) -> io::Result<()> {
+fn restrict_to_owner(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let mode = if entry.file_type()?.is_dir() { 0o700 } else { 0o600 };
@@ -547,7 +547,7 @@ fn owner_only(dir: &Path) -> io::Result<()> {
 }
 
 /// Writes history, then the other changes, then the marker, which is invalid in between.
-fn store(
+fn write_batch(
     db: &sled::Db,
     writer: &mut Writer,
     batch: &FlushBatch,
@@ -560,7 +560,7 @@ fn store(
     let appended = writer.append(added)?;
     if let (Some((others, _)), Some(marker)) = (&batch.rest, marker) {
         // Each step must reach the file before the next one begins.
-        db.insert(MARKER, VOID)?;
+        db.insert(MARKER_KEY, MARKER_FLUSHING)?;
         db.flush()?;
         for (key, change) in others.iter() {
             match change {
@@ -569,7 +569,7 @@ fn store(
             };
         }
         db.flush()?;
-        db.insert(MARKER, encode(marker))?;
+        db.insert(MARKER_KEY, encode(marker))?;
         db.flush()?;
     }
     Ok(appended)
@@ -601,8 +601,8 @@ fn open_history(
 }
 
 fn read_head(db: &sled::Db) -> Result<(Head, u64), Fault> {
-    let Some(bytes) = db.get(MARKER)? else {
-        return match db.get(OLD_MARKER)? {
+    let Some(bytes) = db.get(MARKER_KEY)? else {
+        return match db.get(OLD_MARKER_KEY)? {
             Some(_) => Err(Fault::Version),
             None if db.is_empty() => Ok((Head::default(), 0)),
             None => Err(Fault::Marker),

@@ -50,7 +50,7 @@ struct BackupHeader {
     created_unix_seconds: u64,
 }
 
-const KIND: &str = "smr-backup";
+const BACKUP_KIND: &str = "smr-backup";
 
 /// Reads a backup in full and checks it.
 pub fn verify_backup(file: &Path) -> Result<BackupInfo, BackupError> {
@@ -129,7 +129,7 @@ pub(crate) async fn create(
 fn write(frozen: &Frozen, path: &Path, now: SystemTime) -> io::Result<BackupInfo> {
     let now = now.duration_since(SystemTime::UNIX_EPOCH);
     let header = BackupHeader {
-        kind: KIND.to_owned(),
+        kind: BACKUP_KIND.to_owned(),
         revision: frozen.head.meta.revision,
         last_log_id: frozen.head.marker.last_applied,
         created_unix_seconds: now.map_or(0, |since| since.as_secs()),
@@ -211,7 +211,7 @@ fn read(
     let mut reader = SnapshotReader::new(stream).map_err(|error| unusable(unzip_error(error)))?;
     let header: BackupHeader = postcard::from_bytes(reader.header())
         .ok()
-        .filter(|header: &BackupHeader| header.kind == KIND)
+        .filter(|header: &BackupHeader| header.kind == BACKUP_KIND)
         .ok_or_else(|| unusable(SnapshotError::NotASnapshot))?;
     let mut keys = 0;
     while let Some((key, value)) =

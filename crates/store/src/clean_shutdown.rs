@@ -21,35 +21,35 @@ const SUSPECT: &str = "suspect\n";
 #[derive(Debug)]
 pub(crate) struct CleanShutdown {
     state: PathBuf,
-    note: PathBuf,
+    status_file: PathBuf,
     suspect: AtomicBool,
 }
 
 impl CleanShutdown {
     pub(crate) fn new(state: &Path) -> Self {
         let note = state.with_extension("note");
-        Self { state: state.to_owned(), note, suspect: AtomicBool::new(false) }
+        Self { state: state.to_owned(), status_file: note, suspect: AtomicBool::new(false) }
     }
 
     /// Returns whether the state can be reused.
     pub(crate) fn is_trusted(&self) -> bool {
-        let note = fs::read_to_string(&self.note).unwrap_or_default();
-        note == CLEAN || open_note().is_some_and(|open| note == open)
+        let note = fs::read_to_string(&self.status_file).unwrap_or_default();
+        note == CLEAN || in_use_status().is_some_and(|open| note == open)
     }
 
     /// Marks the state as in use.
-    pub(crate) fn begin(&self) -> io::Result<()> {
-        self.write(&open_note().unwrap_or_default())
+    pub(crate) fn mark_in_use(&self) -> io::Result<()> {
+        self.write(&in_use_status().unwrap_or_default())
     }
 
     fn write(&self, text: &str) -> io::Result<()> {
-        write_durably(&self.note, text.as_bytes()).or_else(|error| {
+        write_durably(&self.status_file, text.as_bytes()).or_else(|error| {
             // A missing file also forces a rebuild, and removing it needs no disk space.
-            match fs::remove_file(&self.note) {
+            match fs::remove_file(&self.status_file) {
                 Err(missing) if missing.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
-            sync_dir(self.note.parent().unwrap_or(&self.state))
+            sync_dir(self.status_file.parent().unwrap_or(&self.state))
         })
     }
 
@@ -58,22 +58,22 @@ impl CleanShutdown {
         if !self.suspect.swap(true, Ordering::AcqRel)
             && let Err(error) = self.write(SUSPECT)
         {
-            tracing::warn!(error = %error, file = %self.note.display(), "cannot mark the applied state as failed");
+            tracing::warn!(error = %error, file = %self.status_file.display(), "cannot mark the applied state as failed");
         }
     }
 
     /// Syncs the closed state and marks it as clean.
-    pub(crate) fn end(&self) -> io::Result<()> {
+    pub(crate) fn mark_clean(&self) -> io::Result<()> {
         if self.suspect.load(Ordering::Acquire) {
             return Ok(());
         }
         sync_tree(&self.state)?;
-        write_durably(&self.note, CLEAN.as_bytes())
+        write_durably(&self.status_file, CLEAN.as_bytes())
     }
 }
 
 /// Returns the status of a state in use, which contains the current boot ID.
-fn open_note() -> Option<String> {
+fn in_use_status() -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(format!("open {}\n", boot.trim()))
 }
@@ -101,15 +101,15 @@ mod tests {
         fs::create_dir(&state).unwrap();
         assert!(!CleanShutdown::new(&state).is_trusted(), "nothing known");
         let trust = CleanShutdown::new(&state);
-        trust.begin().unwrap();
+        trust.mark_in_use().unwrap();
         assert!(CleanShutdown::new(&state).is_trusted(), "the process was killed");
-        trust.end().unwrap();
+        trust.mark_clean().unwrap();
         assert!(CleanShutdown::new(&state).is_trusted(), "closed");
         fs::write(state.with_extension("note"), "open another-run\n").unwrap();
         assert!(!CleanShutdown::new(&state).is_trusted(), "the system was started anew");
-        trust.begin().unwrap();
+        trust.mark_in_use().unwrap();
         trust.mark_suspect();
-        trust.end().unwrap();
+        trust.mark_clean().unwrap();
         assert!(!CleanShutdown::new(&state).is_trusted(), "it failed");
     }
 }

@@ -22,16 +22,16 @@ pub(crate) struct Cluster {
     pub(crate) node_id: NodeId,
     pub(crate) heartbeat: Duration,
     /// Minimum time without contact from a leader before a voter starts an election.
-    pub(crate) election: Duration,
+    pub(crate) election_timeout: Duration,
     pub(crate) propose_timeout: Duration,
     transport: Arc<dyn Transport>,
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
-    heard: Mutex<Heard>,
+    leader_contact: Mutex<LeaderContact>,
     /// Time of the last forwarded write. Its writer waits until it is applied on the forwarding
     /// member.
-    forwarded: Mutex<Option<Instant>>,
+    last_forwarded: Mutex<Option<Instant>>,
     /// The term in which this node is the leader, and when its leadership began.
-    since: Mutex<Option<(u64, Instant)>>,
+    leader_since: Mutex<Option<(u64, Instant)>>,
     /// Set on a leader that lost its quorum. It sends no heartbeats to unresponsive members, so
     /// that they can elect a new leader.
     pub(crate) suspended: AtomicBool,
@@ -41,20 +41,20 @@ pub(crate) struct Cluster {
     /// Set during a leadership transfer, which pauses proposals.
     pub(crate) paused: watch::Sender<bool>,
     /// Number of proposal groups being written locally.
-    pub(crate) writing: watch::Sender<u64>,
+    pub(crate) writes_in_flight: watch::Sender<u64>,
 }
 
 /// The contact state of another member.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Contact {
     /// Send time of the last message that the member answered.
-    pub(crate) answered: Option<Instant>,
+    pub(crate) last_ack: Option<Instant>,
     pub(crate) snapshot: Option<SnapshotProgress>,
 }
 
 /// The last contact from a leader.
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct LeaderContact {
     leader: Option<NodeId>,
     at: Instant,
 }
@@ -63,7 +63,7 @@ struct Heard {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Route {
     /// This node is the leader in this term and has a quorum.
-    Here { term: u64 },
+    Local { term: u64 },
     /// This node is the leader but has no quorum.
     NoQuorum,
     /// Another node is the leader.
@@ -77,24 +77,24 @@ impl Cluster {
         Self {
             node_id: options.node_id,
             heartbeat: options.heartbeat,
-            election: options.election_timeout,
+            election_timeout: options.election_timeout,
             propose_timeout: options.propose_timeout,
             transport: Arc::clone(&options.transport),
             contacts: Mutex::default(),
-            forwarded: Mutex::default(),
-            heard: Mutex::new(Heard { leader: None, at: Instant::now() }),
-            since: Mutex::default(),
+            last_forwarded: Mutex::default(),
+            leader_contact: Mutex::new(LeaderContact { leader: None, at: Instant::now() }),
+            leader_since: Mutex::default(),
             suspended: AtomicBool::new(false),
             applied: watch::Sender::new(applied),
             leadership: watch::Sender::new(Leadership::default()),
             paused: watch::Sender::new(false),
-            writing: watch::Sender::new(0),
+            writes_in_flight: watch::Sender::new(0),
         }
     }
 
     /// Returns the timeout after which a leader, or a leader's quorum, is considered lost.
     pub(crate) fn leader_timeout(&self) -> Duration {
-        self.election * 2
+        self.election_timeout * 2
     }
 
     /// Sends a message and records the contact if it is answered.
@@ -106,7 +106,7 @@ impl Cluster {
     ) -> Result<Vec<u8>, TransportError> {
         let sent = Instant::now();
         let response = self.transport.call(target.clone(), Rpc { kind, body }).await?;
-        self.answered(target.id, sent);
+        self.record_ack(target.id, sent);
         Ok(response)
     }
 
@@ -114,26 +114,26 @@ impl Cluster {
     /// unresponsive target first.
     pub(crate) async fn probe_if_suspended(&self, target: &Member) -> Result<(), TransportError> {
         let is_silent = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.leader_timeout());
-        if self.suspended.load(Ordering::Relaxed) && is_silent(self.contact(target.id).answered) {
+        if self.suspended.load(Ordering::Relaxed) && is_silent(self.contact(target.id).last_ack) {
             self.call(target, RpcKind::Probe, Vec::new()).await?;
         }
         Ok(())
     }
 
-    fn answered(&self, id: NodeId, sent: Instant) {
+    fn record_ack(&self, id: NodeId, sent: Instant) {
         let mut contacts = lock(&self.contacts);
         let contact = contacts.entry(id).or_default();
-        contact.answered = contact.answered.max(Some(sent));
+        contact.last_ack = contact.last_ack.max(Some(sent));
     }
 
     /// Records that another member forwarded a write.
     pub(crate) fn note_forwarded(&self) {
-        *lock(&self.forwarded) = Some(Instant::now());
+        *lock(&self.last_forwarded) = Some(Instant::now());
     }
 
     /// Returns whether writers on other members may be waiting for a commit.
     pub(crate) fn has_waiting_followers(&self) -> bool {
-        lock(&self.forwarded).is_some_and(|at| at.elapsed() < self.heartbeat)
+        lock(&self.last_forwarded).is_some_and(|at| at.elapsed() < self.heartbeat)
     }
 
     /// Returns whether a leadership transfer is in progress.
@@ -155,13 +155,13 @@ impl Cluster {
     }
 
     /// Records contact from a leader.
-    pub(crate) fn heard(&self, leader: NodeId) {
-        *lock(&self.heard) = Heard { leader: Some(leader), at: Instant::now() };
+    pub(crate) fn record_leader_contact(&self, leader: NodeId) {
+        *lock(&self.leader_contact) = LeaderContact { leader: Some(leader), at: Instant::now() };
     }
 
     /// Returns the last leader heard from and the time of that contact.
-    pub(crate) fn last_heard(&self) -> (Option<NodeId>, Instant) {
-        let contact = lock(&self.heard);
+    pub(crate) fn last_leader_contact(&self) -> (Option<NodeId>, Instant) {
+        let contact = lock(&self.leader_contact);
         (contact.leader, contact.at)
     }
 
@@ -176,7 +176,7 @@ impl Cluster {
                 .iter()
                 .map(|id| match contacts.get(id) {
                     _ if *id == self.node_id => Some(now),
-                    Some(contact) => contact.answered,
+                    Some(contact) => contact.last_ack,
                     None => None,
                 })
                 .collect();
@@ -202,12 +202,12 @@ impl Cluster {
         if metrics.state == ServerState::Leader {
             let term = metrics.vote.leader_id().term;
             return if self.has_quorum(&metrics.membership_config, self.leading_since(term)) {
-                Route::Here { term }
+                Route::Local { term }
             } else {
                 Route::NoQuorum
             };
         }
-        let (_, at) = self.last_heard();
+        let (_, at) = self.last_leader_contact();
         match metrics.current_leader {
             Some(id) if id != self.node_id && at.elapsed() <= self.leader_timeout() => {
                 let node = metrics.membership_config.membership().get_node(&id);
@@ -220,7 +220,7 @@ impl Cluster {
 
     /// Returns when this node was first seen as the leader of `term`; on the first call, now.
     pub(crate) fn leading_since(&self, term: u64) -> Instant {
-        let mut since = lock(&self.since);
+        let mut since = lock(&self.leader_since);
         match *since {
             Some((known, at)) if known == term => at,
             _ => {

@@ -40,10 +40,10 @@ pub(crate) struct Election {
 
 /// A term in which this node is the leader.
 #[derive(Debug, Clone, Copy)]
-struct Term {
+struct LeaderTerm {
     term: u64,
     /// Last log index when the term began.
-    begin: u64,
+    start_index: u64,
 }
 
 impl Election {
@@ -57,12 +57,12 @@ impl Election {
     async fn watch(&self) {
         let mut server = self.raft.server_metrics();
         let mut applied = self.cluster.applied.subscribe();
-        let mut leading: Option<Term> = None;
-        let mut wait = self.random_wait(self.cluster.election);
+        let mut leading: Option<LeaderTerm> = None;
+        let mut wait = self.random_wait(self.cluster.election_timeout);
         let mut timer_start = Instant::now();
         loop {
-            self.observe(&mut leading);
-            let (_, last_contact) = self.cluster.last_heard();
+            self.publish_leadership(&mut leading);
+            let (_, last_contact) = self.cluster.last_leader_contact();
             let (electable, sole_voter) = {
                 let metrics = server.borrow_and_update();
                 let voters = &metrics.membership_config;
@@ -80,13 +80,13 @@ impl Election {
             } else if sole_voter || last_contact.max(timer_start).elapsed() >= wait {
                 let campaigned = self.campaign().await;
                 // After a lost election, retry soon, with jitter to avoid a split vote.
-                wait = self.random_wait(self.cluster.election / if campaigned { 2 } else { 4 });
+                wait = self.random_wait(self.cluster.election_timeout / if campaigned { 2 } else { 4 });
                 timer_start = Instant::now();
             } else if last_contact > timer_start {
-                wait = self.random_wait(self.cluster.election);
+                wait = self.random_wait(self.cluster.election_timeout);
                 timer_start = last_contact;
             }
-            let ready = leading.is_none_or(|term| *applied.borrow_and_update() >= term.begin);
+            let ready = leading.is_none_or(|term| *applied.borrow_and_update() >= term.start_index);
             // A sole voter cannot lose contact with other voters, so it can poll slowly.
             let poll_interval = if sole_voter { self.cluster.propose_timeout } else { self.cluster.heartbeat };
             let due = (last_contact.max(timer_start) + wait).saturating_duration_since(Instant::now());
@@ -100,7 +100,7 @@ impl Election {
     }
 
     /// Publishes the current leadership.
-    fn observe(&self, leading: &mut Option<Term>) {
+    fn publish_leadership(&self, leading: &mut Option<LeaderTerm>) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let is_leader = metrics.state == ServerState::Leader;
@@ -109,20 +109,20 @@ impl Election {
         let mut now = Leadership { leader: None, term, is_me: false, ready: false };
         if is_leader {
             if leading.is_none_or(|known| known.term != term) {
-                *leading = Some(Term { term, begin: metrics.last_log_index.unwrap_or(0) });
+                *leading = Some(LeaderTerm { term, start_index: metrics.last_log_index.unwrap_or(0) });
             }
             let since = self.cluster.leading_since(term);
             let quorum = self.cluster.has_quorum(&metrics.membership_config, since);
             self.cluster.suspended.store(!quorum, Ordering::Relaxed);
             if quorum {
-                let start_index = leading.map_or(u64::MAX, |term| term.begin);
+                let start_index = leading.map_or(u64::MAX, |term| term.start_index);
                 let ready = *self.cluster.applied.borrow() >= start_index;
                 now = Leadership { leader: Some(me), term, is_me: true, ready };
             }
         } else {
             *leading = None;
             self.cluster.suspended.store(false, Ordering::Relaxed);
-            let (_, last_contact) = self.cluster.last_heard();
+            let (_, last_contact) = self.cluster.last_leader_contact();
             let known = metrics.current_leader.filter(|id| *id != me);
             now.leader = known.filter(|_| last_contact.elapsed() <= self.cluster.leader_timeout());
         }
@@ -146,7 +146,7 @@ impl Election {
         let cluster = &self.cluster;
         let mut metrics = self.raft.server_metrics();
         let decided = metrics.wait_for(|metrics| metrics.current_leader.is_some());
-        let _ = timeout(cluster.election / 2, decided).await;
+        let _ = timeout(cluster.election_timeout / 2, decided).await;
         true
     }
 
@@ -156,7 +156,7 @@ impl Election {
         let request = PreVote {
             candidate: cluster.node_id,
             term: self.wal.vote().map_or(0, |vote| vote.leader_id().term),
-            last_log_id: self.wal.ends().1,
+            last_log_id: self.wal.bounds().1,
         };
         let mut responses: FuturesUnordered<_> = voters(membership)
             .into_iter()
@@ -165,7 +165,7 @@ impl Election {
                 let body = encode(&request);
                 async move {
                     let response = cluster.call(&voter, RpcKind::PreVote, body);
-                    let response = timeout(cluster.election / 2, response).await.ok()?.ok()?;
+                    let response = timeout(cluster.election_timeout / 2, response).await.ok()?.ok()?;
                     decode::<bool>(&response).ok()?.then_some(voter.id)
                 }
             })
@@ -199,7 +199,7 @@ pub(crate) fn handle(
 }
 
 fn would_vote(cluster: &Cluster, raft: &Raft, wal: &Wal, request: &PreVote) -> bool {
-    if request.last_log_id < wal.ends().1 {
+    if request.last_log_id < wal.bounds().1 {
         return false;
     }
     let metrics = raft.server_metrics();
@@ -208,7 +208,7 @@ fn would_vote(cluster: &Cluster, raft: &Raft, wal: &Wal, request: &PreVote) -> b
         let since = cluster.leading_since(metrics.vote.leader_id().term);
         return !cluster.has_quorum(&metrics.membership_config, since);
     }
-    let (leader, at) = cluster.last_heard();
+    let (leader, at) = cluster.last_leader_contact();
     // A pre-vote from the current leader means that it has stepped down.
-    leader == Some(request.candidate) || at.elapsed() >= cluster.election
+    leader == Some(request.candidate) || at.elapsed() >= cluster.election_timeout
 }

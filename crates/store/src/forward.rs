@@ -78,9 +78,9 @@ impl Declined {
 /// The reason a delivery failed.
 enum Failure {
     /// The commands were definitely not applied and can be retried on another member.
-    Elsewhere,
+    Retry,
     /// The commands were not applied, and consensus has stopped on this member.
-    Ended,
+    Stopped,
     Final(Error),
 }
 
@@ -94,14 +94,14 @@ impl Forwarder {
     /// Delivers a group of proposals, retrying across leader changes, and responds to their
     /// writers.
     pub(crate) async fn deliver(self: Arc<Self>, mut group: Vec<Proposal>) {
-        let Some(oldest_arrival) = group.iter().map(|proposal| proposal.arrived).min() else { return };
+        let Some(oldest_arrival) = group.iter().map(|proposal| proposal.queued_at).min() else { return };
         let began = Instant::now();
         let deadline = began + self.cluster.propose_timeout;
-        let give_up = oldest_arrival + self.cluster.leader_timeout() + self.cluster.election;
+        let give_up = oldest_arrival + self.cluster.leader_timeout() + self.cluster.election_timeout;
         let unknown = || Error::Unknown { after: began.elapsed() };
         let done = loop {
             let route = self.cluster.route(&self.raft);
-            group = refuse_misplaced(group, &route);
+            group = refuse_out_of_scope(group, &route);
             if group.is_empty() {
                 return;
             }
@@ -115,19 +115,19 @@ impl Forwarder {
                 })
                 .collect();
             let attempt = match &route {
-                Route::Here { .. } => timeout_at(deadline, self.write(&commands)).await,
+                Route::Local { .. } => timeout_at(deadline, self.write(&commands)).await,
                 Route::To(leader) => timeout_at(deadline, self.send(leader, &commands)).await,
                 Route::NoQuorum => Ok(Err(Error::NoQuorum.into())),
-                Route::NoLeader => Ok(Err(Failure::Elsewhere)),
+                Route::NoLeader => Ok(Err(Failure::Retry)),
             };
             match attempt.unwrap_or_else(|_| Err(unknown().into())) {
                 Ok(done) => break Ok((done, counts)),
                 Err(Failure::Final(Error::Unknown { .. })) => break Err(unknown()),
                 Err(Failure::Final(error)) => break Err(error),
-                Err(Failure::Elsewhere) => {}
-                Err(Failure::Ended) => return refuse_at_end(group),
+                Err(Failure::Retry) => {}
+                Err(Failure::Stopped) => return refuse_after_stop(group),
             }
-            if !self.await_change(give_up).await {
+            if !self.wait_leader_change(give_up).await {
                 break Err(self.no_leader());
             }
             let mut commands = commands.into_iter();
@@ -141,7 +141,7 @@ impl Forwarder {
                 for (proposal, count) in group.into_iter().zip(counts) {
                     let results = results.by_ref().take(count).collect();
                     // The writer may have stopped waiting.
-                    let _ = proposal.answer.send(Ok(ProposalOutcome { index, results }));
+                    let _ = proposal.reply.send(Ok(ProposalOutcome { index, results }));
                 }
             }
             Err(error) => refuse(group, &error),
@@ -150,20 +150,20 @@ impl Forwarder {
 
     /// Fails queued proposals early when there is no quorum, or no leader for too long.
     pub(crate) fn fail_undeliverable(&self, waiting: &mut VecDeque<Proposal>) {
-        waiting.retain(|proposal| !proposal.is_given_up());
+        waiting.retain(|proposal| !proposal.is_abandoned());
         match self.cluster.route(&self.raft) {
             Route::NoQuorum => refuse(waiting.drain(..), &Error::NoQuorum),
             Route::NoLeader => {
-                let max_wait = self.cluster.leader_timeout() + self.cluster.election;
-                let expired = waiting.iter().take_while(|p| p.arrived.elapsed() >= max_wait).count();
+                let max_wait = self.cluster.leader_timeout() + self.cluster.election_timeout;
+                let expired = waiting.iter().take_while(|p| p.queued_at.elapsed() >= max_wait).count();
                 refuse(waiting.drain(..expired), &self.no_leader());
             }
-            Route::Here { .. } | Route::To(_) => {}
+            Route::Local { .. } | Route::To(_) => {}
         }
     }
 
     /// Waits for a possible change of leader. Returns `false` once `give_up` has passed.
-    pub(crate) async fn await_change(&self, give_up: Instant) -> bool {
+    pub(crate) async fn wait_leader_change(&self, give_up: Instant) -> bool {
         if Instant::now() >= give_up {
             return false;
         }
@@ -175,7 +175,7 @@ impl Forwarder {
     }
 
     pub(crate) fn no_leader(&self) -> Error {
-        let (_, at) = self.cluster.last_heard();
+        let (_, at) = self.cluster.last_leader_contact();
         let membership = self.raft.server_metrics().borrow().membership_config.clone();
         let voters = voters(&membership).into_iter().map(|member| member.id).collect();
         Error::NoLeader { silent: at.elapsed(), voters }
@@ -185,9 +185,9 @@ impl Forwarder {
     async fn write(&self, commands: &[Command]) -> Result<ProposalOutcome, Failure> {
         // Register before checking the flag: a transfer that pauses and then waits for the count to
         // reach zero cannot miss this write.
-        let _writing = Writing::begin(&self.cluster);
+        let _writing = WriteGuard::begin(&self.cluster);
         if *self.cluster.paused.borrow() {
-            return Err(Failure::Elsewhere);
+            return Err(Failure::Retry);
         }
         if let Some(after) = self.cluster.disk_stalled(&self.space.wal) {
             let membership = self.raft.server_metrics().borrow().membership_config.clone();
@@ -202,12 +202,12 @@ impl Forwarder {
         let reservation = SpaceReservation::take(&self.bytes_in_flight, bytes);
         self.space.check(reservation.total).await?;
         let Ok(result) = self.raft.client_write_ff(batch).await else {
-            return Err(Failure::Ended);
+            return Err(Failure::Stopped);
         };
         let result = tokio::select! {
             biased;
             result = result => result,
-            _ = self.cluster.disk_given_up(&self.space.wal) => return Err(unknown()),
+            _ = self.cluster.wait_disk_timeout(&self.space.wal) => return Err(unknown()),
         };
         match result {
             Ok(Ok(written)) => {
@@ -219,12 +219,12 @@ impl Forwarder {
                     // it.
                     Err(Error::Unknown { after: std::time::Duration::ZERO }.into())
                 } else {
-                    Err(Failure::Elsewhere)
+                    Err(Failure::Retry)
                 }
             }
             // Consensus stopped before appending the commands. Nothing else appends, so they will
             // never be applied.
-            Err(_) if !appended.load(Ordering::Acquire) => Err(Failure::Ended),
+            Err(_) if !appended.load(Ordering::Acquire) => Err(Failure::Stopped),
             Ok(Err(ClientWriteError::ChangeMembershipError(_))) | Err(_) => {
                 Err(Error::Stopped.into())
             }
@@ -240,18 +240,18 @@ impl Forwarder {
         let body = encode(&ProposeRequest { commands: encode_commands(commands) });
         let response = tokio::select! {
             response = self.cluster.call(leader, RpcKind::Propose, body) => response,
-            () = self.lost(leader.id) => return Err(unknown()),
+            () = self.wait_leader_lost(leader.id) => return Err(unknown()),
         };
         let response = match response {
             Ok(response) => response,
-            Err(error) if error.source.is::<NotSent>() => return Err(Failure::Elsewhere),
+            Err(error) if error.source.is::<NotSent>() => return Err(Failure::Retry),
             Err(_) => return Err(unknown()),
         };
         let ProposeAnswer { index, results } =
             match decode::<Result<ProposeAnswer, Declined>>(&response)? {
                 Ok(response) if response.results.len() == commands.len() => response,
                 Ok(_) | Err(Declined::Failed) => return Err(Error::BadMessage.into()),
-                Err(Declined::NotLeader(_)) => return Err(Failure::Elsewhere),
+                Err(Declined::NotLeader(_)) => return Err(Failure::Retry),
                 Err(Declined::NoQuorum) => return Err(Error::NoQuorum.into()),
                 Err(Declined::DiskFull(dir)) => return Err(Error::DiskFull { dir }.into()),
                 Err(Declined::Unknown) => return Err(unknown()),
@@ -262,7 +262,7 @@ impl Forwarder {
     }
 
     /// Resolves once `leader` no longer appears to be the leader.
-    async fn lost(&self, leader: NodeId) {
+    async fn wait_leader_lost(&self, leader: NodeId) {
         let mut ticker = tokio::time::interval(self.cluster.heartbeat);
         let mut since = Instant::now();
         // Allow a grace period: during a transfer there is briefly no leader, but the old one still
@@ -283,24 +283,24 @@ fn unknown() -> Failure {
 
 /// Fails proposals that were not applied because this member has stopped. Forwarding members get
 /// `NotLeader` and retry on the next leader; local clients get `Stopped`.
-fn refuse_at_end(group: Vec<Proposal>) {
+fn refuse_after_stop(group: Vec<Proposal>) {
     let (forwarded, own): (Vec<_>, Vec<_>) =
-        group.into_iter().partition(|proposal| proposal.scope == Scope::Here);
+        group.into_iter().partition(|proposal| proposal.scope == Scope::Local);
     refuse(forwarded, &Error::NotLeader { leader: None });
     refuse(own, &Error::Stopped);
 }
 
 /// Rejects the proposals whose scope requires a leadership that this node does not hold, and
 /// returns the rest.
-fn refuse_misplaced(group: Vec<Proposal>, route: &Route) -> Vec<Proposal> {
+fn refuse_out_of_scope(group: Vec<Proposal>, route: &Route) -> Vec<Proposal> {
     let leader = match route {
         Route::To(member) => Some(member.id),
-        Route::Here { .. } | Route::NoQuorum | Route::NoLeader => None,
+        Route::Local { .. } | Route::NoQuorum | Route::NoLeader => None,
     };
     let in_scope = |scope: Scope| match (scope, route) {
-        (Scope::Cluster, _) | (_, Route::NoQuorum) | (Scope::Here, Route::Here { .. }) => true,
-        (Scope::Term(wanted), Route::Here { term }) => wanted == *term,
-        (Scope::Here | Scope::Term(_), _) => false,
+        (Scope::Cluster, _) | (_, Route::NoQuorum) | (Scope::Local, Route::Local { .. }) => true,
+        (Scope::Term(wanted), Route::Local { term }) => wanted == *term,
+        (Scope::Local | Scope::Term(_), _) => false,
     };
     let (accepted, rejected): (Vec<_>, Vec<_>) =
         group.into_iter().partition(|proposal| in_scope(proposal.scope));
@@ -316,7 +316,7 @@ pub(crate) async fn handle(
 ) -> Result<Vec<u8>, Error> {
     let request: ProposeRequest = decode(body)?;
     let commands = decode_commands(&request.commands).map_err(|_| Error::BadMessage)?;
-    let (proposal, receiver) = Proposal::new(commands, Scope::Here);
+    let (proposal, receiver) = Proposal::new(commands, Scope::Local);
     if proposals.send(proposal).await.is_err() {
         return Ok(decline());
     }
@@ -336,18 +336,18 @@ pub(crate) fn decline() -> Vec<u8> {
 }
 
 /// A guard that counts as a write in progress until dropped.
-struct Writing<'a>(&'a Cluster);
+struct WriteGuard<'a>(&'a Cluster);
 
-impl<'a> Writing<'a> {
+impl<'a> WriteGuard<'a> {
     fn begin(cluster: &'a Cluster) -> Self {
-        cluster.writing.send_modify(|count| *count += 1);
+        cluster.writes_in_flight.send_modify(|count| *count += 1);
         Self(cluster)
     }
 }
 
-impl Drop for Writing<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        self.0.writing.send_modify(|count| *count -= 1);
+        self.0.writes_in_flight.send_modify(|count| *count -= 1);
     }
 }
 

@@ -18,7 +18,7 @@ impl Store {
     /// [`Error::BadMessage`], [`Error::Stopped`] and [`Error::DiskStalled`]; all other errors are
     /// encoded in the response.
     pub async fn handle(&self, rpc: Rpc) -> Result<Vec<u8>, Error> {
-        match self.running() {
+        match self.check_running() {
             // Decline explicitly, so the sender retries on the next leader. An error would leave
             // the outcome unknown.
             Err(_) if rpc.kind == RpcKind::Propose => return Ok(forward::decline()),
@@ -30,15 +30,15 @@ impl Store {
             RpcKind::AppendEntries => {
                 let request: AppendEntriesRequest<TypeConfig> = decode(&rpc.body)?;
                 let vote = request.vote;
-                self.heard(&vote);
+                self.record_leader_contact(&vote);
                 self.check_disk()?;
                 let response = raft.append_entries(request).await;
                 // A former leader may still be syncing its own entries, which the response
                 // acknowledges.
-                let last = inner.wal.ends().1.map_or(0, |id| id.index);
+                let last = inner.wal.bounds().1.map_or(0, |id| id.index);
                 inner.wal.wait_durable(last).await.map_err(|_| Error::Stopped)?;
                 // The write may have been slow, and the leader was alive in the meantime.
-                self.heard(&vote);
+                self.record_leader_contact(&vote);
                 Ok(encode(&response))
             }
             RpcKind::Vote => {
@@ -47,7 +47,7 @@ impl Store {
             }
             RpcKind::InstallSnapshot => {
                 let request: InstallSnapshotRequest<TypeConfig> = decode(&rpc.body)?;
-                self.heard(&request.vote);
+                self.record_leader_contact(&request.vote);
                 self.check_disk()?;
                 Ok(encode(&raft.install_snapshot(request).await))
             }
@@ -56,7 +56,7 @@ impl Store {
                 let max_wait = inner.cluster.propose_timeout;
                 forward::handle(&inner.proposals, max_wait, &rpc.body).await
             }
-            RpcKind::ReadIndex => read_index::handle(&inner.forwarder, &inner.questions).await,
+            RpcKind::ReadIndex => read_index::handle(&inner.forwarder, &inner.read_requests).await,
             RpcKind::PreVote => {
                 self.check_disk()?;
                 election::handle(&inner.cluster, raft, &inner.wal, &rpc.body)
@@ -70,9 +70,9 @@ impl Store {
     }
 
     /// Records contact from a leader, unless its vote is stale.
-    fn heard(&self, vote: &Vote) {
+    fn record_leader_contact(&self, vote: &Vote) {
         if vote.is_committed() && self.inner().wal.vote().is_none_or(|known| *vote >= known) {
-            self.inner().cluster.heard(vote.leader_id().node_id);
+            self.inner().cluster.record_leader_contact(vote.leader_id().node_id);
         }
     }
 }

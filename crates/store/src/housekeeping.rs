@@ -84,7 +84,7 @@ pub(crate) async fn run(
         let is_leader = raft.server_metrics().borrow().state == ServerState::Leader;
         if is_leader && let Some(revision) = housekeeping.compaction(&head.meta) {
             let Some(proposals) = proposals.upgrade() else { return };
-            let (proposal, response) = Proposal::here(Command::Compact { revision });
+            let (proposal, response) = Proposal::local(Command::Compact { revision });
             if proposals.send(proposal).await.is_err() {
                 return;
             }

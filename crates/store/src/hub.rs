@@ -23,7 +23,7 @@ const QUEUE_BYTES: usize = 2 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct Queue {
     state: Mutex<QueueState>,
-    pub(crate) arrived: Notify,
+    pub(crate) notify: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +95,7 @@ impl Queue {
             state.drop_all(batch.revision);
         }
         drop(state);
-        self.arrived.notify_one();
+        self.notify.notify_one();
     }
 
     /// Drops all queued batches. `next` is the first revision that was never queued.
@@ -103,12 +103,12 @@ impl Queue {
         let mut state = lock(&self.state);
         state.drop_all(next);
         drop(state);
-        self.arrived.notify_one();
+        self.notify.notify_one();
     }
 
     fn close(&self) {
         lock(&self.state).closed = true;
-        self.arrived.notify_one();
+        self.notify.notify_one();
     }
 }
 
@@ -144,12 +144,12 @@ impl Hub {
         }
         let id = registry.next_id;
         registry.next_id += 1;
-        let queue = Arc::new(Queue { state: Mutex::default(), arrived: Notify::new() });
+        let queue = Arc::new(Queue { state: Mutex::default(), notify: Notify::new() });
         if registry.closed {
             queue.close();
         }
         registry.watches.insert(id, (range.clone(), Arc::clone(&queue)));
-        if let Some(ids) = registry.place(range) {
+        if let Some(ids) = registry.index_for(range) {
             ids.push(id);
         }
         Some((id, queue))
@@ -163,10 +163,10 @@ impl Hub {
     pub(crate) fn unregister(&self, id: u64) {
         let mut registry = lock(&self.0);
         let Some((range, _)) = registry.watches.remove(&id) else { return };
-        if let Some(ids) = registry.place(&range) {
+        if let Some(ids) = registry.index_for(&range) {
             ids.retain(|other| *other != id);
         }
-        registry.tidy(&range);
+        registry.prune_index(&range);
     }
 
     /// Dispatches commits; `revision` is the newest one.
@@ -204,7 +204,7 @@ impl Hub {
 
 impl Registry {
     /// Returns the index list for watches of `range`.
-    fn place(&mut self, range: &KeyRange) -> Option<&mut Vec<u64>> {
+    fn index_for(&mut self, range: &KeyRange) -> Option<&mut Vec<u64>> {
         Some(match range {
             KeyRange::Key(key) => self.by_key.entry(key.clone()).or_default(),
             KeyRange::Prefix(prefix) => {
@@ -216,7 +216,7 @@ impl Registry {
     }
 
     /// Removes the index lists of `range` if they are empty.
-    fn tidy(&mut self, range: &KeyRange) {
+    fn prune_index(&mut self, range: &KeyRange) {
         match range {
             KeyRange::Key(key) if self.by_key.get(key).is_some_and(Vec::is_empty) => {
                 self.by_key.remove(key);
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_watch_that_is_not_read_holds_little_and_learns_where_to_go_on() {
-        let queue = Queue { state: Mutex::default(), arrived: Notify::new() };
+        let queue = Queue { state: Mutex::default(), notify: Notify::new() };
         let half = QUEUE_BYTES / 2;
         for revision in 5..7 {
             queue.push(batch(revision, half));
@@ -301,7 +301,7 @@ mod tests {
 
     #[test]
     fn one_large_change_is_handed_over_all_the_same() {
-        let queue = Queue { state: Mutex::default(), arrived: Notify::new() };
+        let queue = Queue { state: Mutex::default(), notify: Notify::new() };
         queue.push(batch(5, QUEUE_BYTES * 2));
         assert!(matches!(queue.take(), QueuePoll::Batch(_)));
         assert!(matches!(queue.take(), QueuePoll::Empty));

@@ -48,7 +48,7 @@ pub(crate) async fn run(
                     let Some(proposals) = proposals.upgrade() else { return };
                     let command = Command::ExpireLease { id: *id, renewals: *renewals };
                     // Ignore the result: if the lease still exists in a second, retry.
-                    let _ = proposals.send(Proposal::here(command).0).await;
+                    let _ = proposals.send(Proposal::local(command).0).await;
                     *deadline = now + Duration::from_secs(1);
                 }
             }

@@ -68,7 +68,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let (last_purged_log_id, last_log_id) = self.wal.ends();
+        let (last_purged_log_id, last_log_id) = self.wal.bounds();
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 

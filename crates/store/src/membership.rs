@@ -14,9 +14,9 @@ use tokio::time::{Instant, timeout};
 use crate::{Error, Member, MemberStatus, NodeId, Store};
 
 /// Maximum lag, in entries, at which a member counts as caught up.
-const CAUGHT_UP: u64 = 1000;
+const MAX_CAUGHT_UP_LAG: u64 = 1000;
 /// Multiplier of the progress timeout for a member that still responds.
-const INSTALL_PATIENCE: u32 = 6;
+const INSTALL_TIMEOUT_FACTOR: u32 = 6;
 
 impl Store {
     /// Returns the members known to this node with their addresses, sorted by ID.
@@ -49,7 +49,7 @@ impl Store {
                     let entries = |index: Option<u64>| index.map_or(0, |index| index + 1);
                     entries(last).saturating_sub(entries(matched))
                 }),
-                last_contact: match contact.answered {
+                last_contact: match contact.last_ack {
                     _ if me => Some(Duration::ZERO),
                     at => at.map(|at| at.elapsed()),
                 },
@@ -83,7 +83,7 @@ impl Store {
             let Some(status) = all.into_iter().find(|status| status.id == id) else {
                 return Err(Error::Membership);
             };
-            if status.matched.is_some() && status.lag.is_some_and(|lag| lag <= CAUGHT_UP) {
+            if status.matched.is_some() && status.lag.is_some_and(|lag| lag <= MAX_CAUGHT_UP_LAG) {
                 return Ok(());
             }
             let progress = (status.matched, status.snapshot.map(|snapshot| snapshot.sent));
@@ -94,7 +94,7 @@ impl Store {
                 silent_since = Instant::now();
             }
             // Installing a snapshot is slow and reports no progress.
-            let limit = inner.cluster.propose_timeout * if alive { INSTALL_PATIENCE } else { 1 };
+            let limit = inner.cluster.propose_timeout * if alive { INSTALL_TIMEOUT_FACTOR } else { 1 };
             if silent_since.elapsed() > limit {
                 return Err(Error::Unreachable { id });
             }
@@ -108,7 +108,7 @@ impl Store {
     /// [`members_status`](Self::members_status) reports its progress. Errors as for
     /// [`add_learner`](Self::add_learner).
     pub async fn begin_learner(&self, member: Member) -> Result<(), Error> {
-        let _alone = self.inner().changing.lock().await;
+        let _alone = self.inner().membership_lock.lock().await;
         self.leader_term()?;
         let known = self.members().into_iter().find(|known| known.id == member.id);
         let nodes = BTreeMap::from([(member.id, BasicNode { addr: member.address.clone() })]);
@@ -141,7 +141,7 @@ impl Store {
     /// As for [`begin_learner`](Self::begin_learner); [`Error::Membership`] if one of them is not a
     /// member.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
-        let _alone = self.inner().changing.lock().await;
+        let _alone = self.inner().membership_lock.lock().await;
         self.leader_term()?;
         self.change_voters(voters).await
     }
@@ -159,7 +159,7 @@ impl Store {
             self.leader_term()?;
             return Err(Error::Membership);
         }
-        let _alone = self.inner().changing.lock().await;
+        let _alone = self.inner().membership_lock.lock().await;
         self.leader_term()?;
         let membership = self.inner().raft.server_metrics().borrow().membership_config.clone();
         let membership = membership.membership();

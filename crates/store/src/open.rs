@@ -76,7 +76,7 @@ fn reconcile(
 ) -> Result<(), OpenError> {
     let snapshot = snapshots.current();
     let snapshot_end = snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id);
-    let (purged, last) = wal.ends();
+    let (purged, last) = wal.bounds();
 
     // Entries are synced before they are applied, so a shorter log has lost files.
     let applied_end = applied.head().marker.last_applied;

@@ -16,7 +16,7 @@ const BATCH_COMMANDS: usize = 512;
 /// Size in bytes at which a batch stops growing.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// Maximum entries in flight: the next batch is collected while one is being synced.
-const IN_FLIGHT: usize = 2;
+const MAX_IN_FLIGHT: usize = 2;
 
 /// The outcome of a proposal: its log index and one result per command.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub(crate) struct ProposalOutcome {
 }
 
 /// The response channel of a proposal.
-pub(crate) type Answer = oneshot::Sender<Result<ProposalOutcome, Error>>;
+pub(crate) type ReplySender = oneshot::Sender<Result<ProposalOutcome, Error>>;
 
 /// The condition under which commands may be proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) enum Scope {
     /// On any leader: the commands are forwarded if necessary.
     Cluster,
     /// Only if this node is the leader.
-    Here,
+    Local,
     /// Only if this node is the leader in this term.
     Term(u64),
 }
@@ -43,8 +43,8 @@ pub(crate) enum Scope {
 pub(crate) struct Proposal {
     pub(crate) commands: Vec<Command>,
     pub(crate) scope: Scope,
-    pub(crate) arrived: Instant,
-    pub(crate) answer: Answer,
+    pub(crate) queued_at: Instant,
+    pub(crate) reply: ReplySender,
 }
 
 impl Proposal {
@@ -53,19 +53,19 @@ impl Proposal {
         scope: Scope,
     ) -> (Self, oneshot::Receiver<Result<ProposalOutcome, Error>>) {
         let (reply, receiver) = oneshot::channel();
-        (Self { commands, scope, arrived: Instant::now(), answer: reply }, receiver)
+        (Self { commands, scope, queued_at: Instant::now(), reply }, receiver)
     }
 
     /// Returns whether the writer has stopped waiting, so the proposal can be dropped unsent.
-    pub(crate) fn is_given_up(&self) -> bool {
-        self.scope != Scope::Here && self.answer.is_closed()
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.scope != Scope::Local && self.reply.is_closed()
     }
 
     /// Creates a proposal for an internal task that runs only on the leader.
-    pub(crate) fn here(
+    pub(crate) fn local(
         command: Command,
     ) -> (Self, oneshot::Receiver<Result<ProposalOutcome, Error>>) {
-        Self::new(vec![command], Scope::Here)
+        Self::new(vec![command], Scope::Local)
     }
 }
 
@@ -89,11 +89,11 @@ impl DiskSpace {
         if fs2::available_space(&self.dir).is_ok_and(|free| free < self.min_free_bytes + bytes) {
             return Err(full());
         }
-        if self.wal.has_room(bytes) {
+        if self.wal.has_space(bytes) {
             return Ok(());
         }
         let wal = Arc::clone(&self.wal);
-        let allocated = tokio::task::spawn_blocking(move || wal.make_room()).await;
+        let allocated = tokio::task::spawn_blocking(move || wal.allocate_space()).await;
         if matches!(allocated, Ok(Ok(()))) { Ok(()) } else { Err(full()) }
     }
 }
@@ -107,7 +107,7 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Pro
     let mut ticker = tokio::time::interval(forwarder.cluster.heartbeat);
     let mut open = true;
     while open || !waiting.is_empty() || !in_flight.is_empty() {
-        while !waiting.is_empty() && in_flight.len() < IN_FLIGHT && !*paused.borrow_and_update() {
+        while !waiting.is_empty() && in_flight.len() < MAX_IN_FLIGHT && !*paused.borrow_and_update() {
             let group = take_group(&mut waiting);
             in_flight.push(Arc::clone(&forwarder).deliver(group));
         }
@@ -143,7 +143,7 @@ fn take_group(waiting: &mut VecDeque<Proposal>) -> Vec<Proposal> {
         if (bytes > BATCH_BYTES || count > BATCH_COMMANDS) && !group.is_empty() {
             break;
         }
-        group.extend(waiting.pop_front().filter(|proposal| !proposal.is_given_up()));
+        group.extend(waiting.pop_front().filter(|proposal| !proposal.is_abandoned()));
     }
     group
 }
@@ -151,7 +151,7 @@ fn take_group(waiting: &mut VecDeque<Proposal>) -> Vec<Proposal> {
 /// Fails all proposals with the same error.
 pub(crate) fn refuse(group: impl IntoIterator<Item = Proposal>, error: &Error) {
     for proposal in group {
-        let _ = proposal.answer.send(Err(error.clone()));
+        let _ = proposal.reply.send(Err(error.clone()));
     }
 }
 

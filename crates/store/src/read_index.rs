@@ -39,28 +39,28 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Rea
 
 async fn round(forwarder: &Forwarder) -> Result<u64, Error> {
     let cluster = &forwarder.cluster;
-    let give_up = Instant::now() + cluster.leader_timeout() + cluster.election;
+    let give_up = Instant::now() + cluster.leader_timeout() + cluster.election_timeout;
     loop {
         let found = match cluster.route(&forwarder.raft) {
-            Route::Here { .. } => confirm(forwarder).await?,
-            Route::To(leader) => ask(forwarder, &leader).await?,
+            Route::Local { .. } => confirm_leadership(forwarder).await?,
+            Route::To(leader) => request_from_leader(forwarder, &leader).await?,
             Route::NoQuorum => return Err(Error::NoQuorum),
             Route::NoLeader => None,
         };
         if let Some(index) = found {
             return Ok(index);
         }
-        if !forwarder.await_change(give_up).await {
-            let is_leader = matches!(cluster.route(&forwarder.raft), Route::Here { .. });
+        if !forwarder.wait_leader_change(give_up).await {
+            let is_leader = matches!(cluster.route(&forwarder.raft), Route::Local { .. });
             return Err(if is_leader { Error::NoQuorum } else { forwarder.no_leader() });
         }
     }
 }
 
 /// Confirms this node's leadership with a quorum. Returns `None` if the caller should retry.
-async fn confirm(forwarder: &Forwarder) -> Result<Option<u64>, Error> {
+async fn confirm_leadership(forwarder: &Forwarder) -> Result<Option<u64>, Error> {
     let request = forwarder.raft.get_read_log_id();
-    match timeout(forwarder.cluster.election, request).await {
+    match timeout(forwarder.cluster.election_timeout, request).await {
         Ok(Ok((id, _))) => Ok(Some(id.map_or(0, |id| id.index))),
         Ok(Err(RaftError::Fatal(_))) => Err(Error::Stopped),
         Ok(Err(RaftError::APIError(
@@ -71,10 +71,10 @@ async fn confirm(forwarder: &Forwarder) -> Result<Option<u64>, Error> {
 }
 
 /// Requests the read index from the leader. Returns `None` if the caller should retry.
-async fn ask(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Error> {
+async fn request_from_leader(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Error> {
     let cluster = &forwarder.cluster;
     let request = cluster.call(leader, RpcKind::ReadIndex, encode(&()));
-    let Ok(Ok(response)) = timeout(cluster.election, request).await else { return Ok(None) };
+    let Ok(Ok(response)) = timeout(cluster.election_timeout, request).await else { return Ok(None) };
     match decode::<Result<u64, Declined>>(&response)? {
         Ok(index) => Ok(Some(index)),
         Err(Declined::NoQuorum) => Err(Error::NoQuorum),
@@ -88,7 +88,7 @@ pub(crate) async fn handle(
     read_requests: &mpsc::Sender<ReadIndexRequest>,
 ) -> Result<Vec<u8>, Error> {
     let declined = match forwarder.cluster.route(&forwarder.raft) {
-        Route::Here { .. } => None,
+        Route::Local { .. } => None,
         Route::NoQuorum => Some(Declined::NoQuorum),
         Route::To(leader) => Some(Declined::NotLeader(Some(leader.id))),
         Route::NoLeader => Some(Declined::NotLeader(None)),

@@ -93,7 +93,7 @@ pub fn recover(dir: &Path, survivor: &Member) -> Result<RecoverInfo, OpenError> 
     options.node_id = survivor.id;
     let disk = open_disk(&options)?;
     let result =
-        take_over(&disk, survivor).map_err(|source| OpenError::Io { file: disk.dir.wal(), source });
+        force_single_member(&disk, survivor).map_err(|source| OpenError::Io { file: disk.dir.wal(), source });
     let revision = disk.applied.head().meta.revision;
     let applied = disk.applied.head().marker.last_applied.map_or(0, |id| id.index);
     disk.snapshots.close();
@@ -107,9 +107,9 @@ pub fn recover(dir: &Path, survivor: &Member) -> Result<RecoverInfo, OpenError> 
 }
 
 /// Appends a single-member configuration in a new term.
-fn take_over(disk: &Disk, survivor: &Member) -> io::Result<()> {
+fn force_single_member(disk: &Disk, survivor: &Member) -> io::Result<()> {
     let wal: &Wal = &disk.wal;
-    let last = wal.ends().1.max(disk.applied.head().marker.last_applied);
+    let last = wal.bounds().1.max(disk.applied.head().marker.last_applied);
     let voted = wal.vote().map_or(0, |vote| vote.leader_id().term);
     let term = voted.max(last.map_or(0, |id| id.leader_id.term)) + 1;
     let vote = Vote::new(term, survivor.id);

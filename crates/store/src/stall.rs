@@ -21,7 +21,7 @@ impl Cluster {
 
     /// Resolves with the duration of the stall once further waiting is pointless. A slow disk may
     /// still respond, so this is no earlier than the leader timeout.
-    pub(crate) async fn disk_given_up(&self, wal: &Wal) -> Duration {
+    pub(crate) async fn wait_disk_timeout(&self, wal: &Wal) -> Duration {
         let limit = self.leader_timeout().max(self.propose_timeout / 2);
         loop {
             let busy = wal.busy_for();
@@ -50,7 +50,7 @@ impl Store {
     pub(crate) fn blame_disk(&self, error: Error) -> Error {
         let after = self.inner().wal.busy_for();
         match error {
-            Error::NoQuorum | Error::NoLeader { .. } if after >= self.inner().cluster.election => {
+            Error::NoQuorum | Error::NoLeader { .. } if after >= self.inner().cluster.election_timeout => {
                 self.inner().forwarder.space.stalled(after)
             }
             _ => error,
@@ -58,8 +58,8 @@ impl Store {
     }
 
     /// Resolves with an error once further waiting for the disk is pointless.
-    pub(crate) async fn disk_given_up(&self) -> Error {
-        let after = self.inner().cluster.disk_given_up(&self.inner().wal).await;
+    pub(crate) async fn wait_disk_timeout(&self) -> Error {
+        let after = self.inner().cluster.wait_disk_timeout(&self.inner().wal).await;
         self.inner().forwarder.space.stalled(after)
     }
 }

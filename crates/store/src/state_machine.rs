@@ -91,7 +91,7 @@ impl StateMachine {
         let leases = outcome.changes.keys().any(|key| key.first() == Some(&b'l'));
         let (index, meta) = (marker.last_applied.map_or(0, |id| id.index), outcome.meta);
         if self.applied.write(outcome, marker).map_err(state_fault)? {
-            self.spill();
+            self.spawn_flush();
         }
         self.house.applied(index, &meta);
         self.hub.publish(commits, revision);
@@ -104,10 +104,10 @@ impl StateMachine {
     }
 
     /// Flushes buffered changes in the background. A failure is reported by the next write.
-    fn spill(&self) {
+    fn spawn_flush(&self) {
         let (applied, dir) = (Arc::clone(&self.applied), Arc::clone(&self.dir));
         tokio::task::spawn_blocking(move || {
-            let _ = applied.spill_due();
+            let _ = applied.flush_due();
             drop(dir);
         });
     }

@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// Capacity of the proposal queue. Writers wait when it is full.
-const WAITING_PROPOSALS: usize = 4096;
+const PROPOSAL_QUEUE_SIZE: usize = 4096;
 /// Bytes of a snapshot per message.
 const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
 
@@ -68,11 +68,11 @@ pub(crate) struct Inner {
     pub(crate) raft: Raft,
     pub(crate) cluster: Arc<Cluster>,
     /// Held during membership changes and leadership transfers.
-    pub(crate) changing: tokio::sync::Mutex<()>,
+    pub(crate) membership_lock: tokio::sync::Mutex<()>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) wal: Arc<Wal>,
     pub(crate) proposals: mpsc::Sender<Proposal>,
-    pub(crate) questions: mpsc::Sender<ReadIndexRequest>,
+    pub(crate) read_requests: mpsc::Sender<ReadIndexRequest>,
     dir: Arc<DataDir>,
     applied: Arc<Applied>,
     snapshots: SharedSnapshots,
@@ -100,7 +100,7 @@ impl Store {
         };
         let wal = Arc::clone(&disk.wal);
         let error = match Self::start(&options, disk).await {
-            Ok(store) => match store.settle(&options).await {
+            Ok(store) => match store.bootstrap(&options).await {
                 Ok(()) => return Ok(store),
                 Err(source) => {
                     store.shutdown().await;
@@ -196,17 +196,17 @@ impl Store {
     /// [`Error::NoLeader`], [`Error::NoQuorum`], [`Error::DiskStalled`], or [`Error::Unknown`] if
     /// this node does not catch up in time.
     pub async fn barrier(&self) -> Result<Revision, Error> {
-        self.running()?;
+        self.check_running()?;
         tokio::select! {
             biased;
             caught_up = self.catch_up() => caught_up.map_err(|error| self.blame_disk(error)),
-            stalled = self.disk_given_up() => Err(stalled),
+            stalled = self.wait_disk_timeout() => Err(stalled),
         }
     }
 
     async fn catch_up(&self) -> Result<Revision, Error> {
         let (reply, response) = oneshot::channel();
-        self.0.questions.send(reply).await.map_err(|_| Error::Stopped)?;
+        self.0.read_requests.send(reply).await.map_err(|_| Error::Stopped)?;
         let index = response.await.unwrap_or(Err(Error::Stopped))?;
         let after = self.0.cluster.propose_timeout;
         match timeout(after, self.0.cluster.wait_applied(index)).await {
@@ -282,7 +282,7 @@ impl Store {
     /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         match self.0.cluster.route(&self.0.raft) {
-            Route::Here { .. } => Some(self.0.cluster.node_id),
+            Route::Local { .. } => Some(self.0.cluster.node_id),
             Route::To(leader) => Some(leader.id),
             Route::NoQuorum | Route::NoLeader => None,
         }
@@ -391,7 +391,7 @@ impl Store {
             state_machine,
         )
         .await?;
-        let (proposals, inbox) = mpsc::channel(WAITING_PROPOSALS);
+        let (proposals, inbox) = mpsc::channel(PROPOSAL_QUEUE_SIZE);
         let space = DiskSpace {
             dir: options.dir.clone(),
             min_free_bytes: options.min_free_bytes,
@@ -403,7 +403,7 @@ impl Store {
             space,
             bytes_in_flight: AtomicU64::new(0),
         });
-        let (read_requests, read_inbox) = mpsc::channel(WAITING_PROPOSALS);
+        let (read_requests, read_inbox) = mpsc::channel(PROPOSAL_QUEUE_SIZE);
         let mut tasks = JoinSet::new();
         tasks.spawn(proposer::run(Arc::clone(&forwarder), inbox));
         tasks.spawn(read_index::run(Arc::clone(&forwarder), read_inbox));
@@ -425,11 +425,11 @@ impl Store {
         let inner = Inner {
             raft,
             cluster,
-            changing: tokio::sync::Mutex::default(),
+            membership_lock: tokio::sync::Mutex::default(),
             forwarder,
             wal,
             proposals,
-            questions: read_requests,
+            read_requests,
             dir,
             applied,
             snapshots,
@@ -440,7 +440,7 @@ impl Store {
     }
 
     /// Bootstraps the cluster if needed. A sole voter then waits until it is the leader.
-    async fn settle(
+    async fn bootstrap(
         &self,
         options: &Options,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
@@ -476,7 +476,7 @@ impl Store {
     }
 
     /// Fails if consensus has stopped, after a shutdown or a disk failure.
-    pub(crate) fn running(&self) -> Result<(), Error> {
+    pub(crate) fn check_running(&self) -> Result<(), Error> {
         let stopped = self.0.raft.server_metrics().has_changed().is_err();
         if stopped || self.0.wal.failure().is_some() { Err(Error::Stopped) } else { Ok(()) }
     }
@@ -490,7 +490,7 @@ impl Store {
     }
 
     async fn propose(&self, command: Command, scope: Scope) -> Result<Response, Error> {
-        self.running()?;
+        self.check_running()?;
         let (proposal, response) = Proposal::new(vec![command], scope);
         let after = self.0.cluster.propose_timeout;
         let proposed = async {

@@ -53,7 +53,7 @@ impl Store {
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         let inner = self.inner();
         let (cluster, raft) = (&*inner.cluster, &inner.raft);
-        let _alone = inner.changing.lock().await;
+        let _alone = inner.membership_lock.lock().await;
         let term = self.leader_term()?;
         if to == cluster.node_id {
             return Ok(());
@@ -64,11 +64,11 @@ impl Store {
 
         let deadline = Instant::now() + cluster.leader_timeout();
         let paused = Pause::begin(cluster, raft);
-        let mut writing = cluster.writing.subscribe();
+        let mut writing = cluster.writes_in_flight.subscribe();
         let mut metrics = raft.metrics();
         let caught_up = async {
             writing.wait_for(|count| *count == 0).await?;
-            let last = inner.wal.ends().1;
+            let last = inner.wal.bounds().1;
             let caught_up = |metrics: &RaftMetrics<NodeId, BasicNode>| match &metrics.replication {
                 Some(all) => all.get(&to).copied().flatten() >= last,
                 None => true,
@@ -132,9 +132,9 @@ impl Store {
 
     /// Returns the current term if this node is the leader.
     pub(crate) fn leader_term(&self) -> Result<u64, Error> {
-        self.running()?;
+        self.check_running()?;
         match self.inner().cluster.route(&self.inner().raft) {
-            Route::Here { term } => Ok(term),
+            Route::Local { term } => Ok(term),
             Route::NoQuorum => Err(Error::NoQuorum),
             Route::To(leader) => Err(Error::NotLeader { leader: Some(leader.id) }),
             Route::NoLeader => Err(Error::NotLeader { leader: None }),
@@ -160,7 +160,7 @@ pub(crate) async fn handle(
     while Instant::now() < deadline {
         raft.trigger().elect().await.map_err(|_| Error::Stopped)?;
         let won = server.wait_for(|metrics| metrics.state == ServerState::Leader);
-        match timeout(cluster.election, won).await {
+        match timeout(cluster.election_timeout, won).await {
             Ok(Ok(_)) => return Ok(encode(&true)),
             Ok(Err(_)) => return Err(Error::Stopped),
             Err(_) => {}

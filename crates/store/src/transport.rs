@@ -224,15 +224,15 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> RpcResult<AppendEntriesResponse<u64>, RaftError<u64>> {
         // Commit-only messages are sent out of band. The follower already has all earlier entries,
         // so report success.
-        let Some(rpc) = self.commits.take(&self.sender, rpc) else {
+        let Some(rpc) = self.commits.intercept(&self.sender, rpc) else {
             return Ok(AppendEntriesResponse::Success);
         };
-        self.commits.sent(&rpc);
-        if LongAppends::is_for(&rpc) {
+        self.commits.record_sent(&rpc);
+        if LongAppends::is_large(&rpc) {
             return self.long_appends.append(&self.sender, rpc).await;
         }
         let answer = self.sender.append(&rpc).await?;
-        self.commits.answered(&rpc, &answer);
+        self.commits.record_response(&rpc, &answer);
         Ok(answer)
     }
 

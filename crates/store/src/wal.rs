@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     failure: Mutex<Option<(io::ErrorKind, String)>>,
     counters: Counters,
     /// Start time of the log thread's current operation; `None` while it is idle.
-    at_work: Mutex<Option<Instant>>,
+    busy_since: Mutex<Option<Instant>>,
     /// Notified when entries become durable, and when the log fails or closes.
     synced: watch::Sender<()>,
     closed: AtomicBool,
@@ -60,8 +60,8 @@ impl Shared {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn at_work(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.at_work.lock().unwrap_or_else(PoisonError::into_inner)
+    fn busy_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.busy_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -107,7 +107,7 @@ impl Wal {
             }
         };
         let shared = Arc::new(Shared { index: Mutex::new(recovered.index), ..Shared::default() });
-        shared.counters.room.store(segment.size - segment.offset, Ordering::Release);
+        shared.counters.free_bytes.store(segment.size - segment.offset, Ordering::Release);
         let (spare, jobs, spare_thread) =
             Spare::start(dir.to_owned(), segment_bytes).map_err(failed)?;
         let writer = Writer {
@@ -119,7 +119,7 @@ impl Wal {
             closed: VecDeque::from(recovered.closed),
             spare: Arc::clone(&spare),
             jobs: jobs.clone(),
-            marked: None,
+            end_marker: None,
             broken: false,
         };
         let (requests, inbox) = mpsc::channel();
@@ -217,7 +217,7 @@ impl Wal {
     }
 
     /// Returns the purge point and the last entry.
-    pub(crate) fn ends(&self) -> (Option<LogId>, Option<LogId>) {
+    pub(crate) fn bounds(&self) -> (Option<LogId>, Option<LogId>) {
         let index = self.shared.index();
         (index.purged, index.last())
     }
@@ -253,12 +253,12 @@ impl Wal {
     }
 
     /// Returns whether `bytes` of entries fit into the space that is already allocated.
-    pub(crate) fn has_room(&self, bytes: u64) -> bool {
-        self.shared.counters.room.load(Ordering::Acquire) > bytes || self.spare.is_ready()
+    pub(crate) fn has_space(&self, bytes: u64) -> bool {
+        self.shared.counters.free_bytes.load(Ordering::Acquire) > bytes || self.spare.is_ready()
     }
 
     /// Tries to allocate space. Blocks while one file is written.
-    pub(crate) fn make_room(&self) -> Result<(), NoSpace> {
+    pub(crate) fn allocate_space(&self) -> Result<(), NoSpace> {
         let seen = self.spare.attempts();
         if let Some(jobs) = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
             let _ = jobs.send(Job::Prepare);
@@ -284,7 +284,7 @@ impl Wal {
 
     /// Returns how long the current write or sync has been running.
     pub(crate) fn busy_for(&self) -> Duration {
-        self.shared.at_work().map_or(Duration::ZERO, |since| since.elapsed())
+        self.shared.busy_since().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Returns the error that stopped the log, if any.

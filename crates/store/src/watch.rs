@@ -102,7 +102,7 @@ impl Watch {
                         self.next = batch.revision + 1;
                         return Some(Ok(batch));
                     }
-                    QueuePoll::Empty => queue.arrived.notified().await,
+                    QueuePoll::Empty => queue.notify.notified().await,
                     QueuePoll::Lagged { from } => {
                         self.hub.unregister(*id);
                         // Skip ahead: no earlier revision matched this watch, and that history may

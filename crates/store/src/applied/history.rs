@@ -24,7 +24,7 @@ const FILE_BYTES: u64 = 1024 * 1024;
 /// First bytes of a file, with the version of its format.
 const MAGIC: &[u8; 8] = b"smrpast\x01";
 /// Size of a record's header.
-const HEAD_BYTES: usize = 9;
+const RECORD_HEADER_BYTES: usize = 9;
 
 /// A history storage key: a prefix byte, the revision and the position within the revision.
 type Key = [u8; 13];
@@ -72,11 +72,11 @@ struct HistoryFile {
 #[derive(Debug, Default)]
 pub(super) struct HistoryIndex {
     dir: PathBuf,
-    pieces: BTreeMap<u64, HistoryFile>,
-    places: BTreeMap<Key, ValueLocation>,
+    files: BTreeMap<u64, HistoryFile>,
+    locations: BTreeMap<Key, ValueLocation>,
     /// The most recently read file. Only one is kept open, because there may be more files than the
     /// descriptor limit allows.
-    open: Mutex<Option<(u64, Arc<File>)>>,
+    open_file: Mutex<Option<(u64, Arc<File>)>>,
 }
 
 /// Appends to the newest file.
@@ -104,17 +104,17 @@ impl HistoryIndex {
         sequences.sort_unstable();
         let mut index = Self { dir: dir.clone(), ..Self::default() };
         for &sequence in &sequences {
-            index.read_back(sequence, &is_live)?;
+            index.load_file(sequence, &is_live)?;
         }
         let writer = Writer::start(dir, sequences.last().map_or(1, |last| last + 1))?;
-        index.tidy(&writer).remove();
+        index.take_obsolete(&writer).remove();
         Ok((index, writer))
     }
 
-    fn read_back(&mut self, sequence: u64, is_live: &impl Fn(&[u8]) -> bool) -> Result<(), Fault> {
+    fn load_file(&mut self, sequence: u64, is_live: &impl Fn(&[u8]) -> bool) -> Result<(), Fault> {
         let path = path(&self.dir, sequence);
         let bytes = fs::read(&path).map_err(fault)?;
-        self.pieces.entry(sequence).or_default();
+        self.files.entry(sequence).or_default();
         if !bytes.starts_with(MAGIC) {
             return if MAGIC.starts_with(&bytes) { Ok(()) } else { Err(Fault::Marker) };
         }
@@ -137,32 +137,32 @@ impl HistoryIndex {
     }
 
     fn insert(&mut self, key: Key, location: ValueLocation) {
-        self.pieces.entry(location.sequence).or_default().live += 1;
-        if let Some(old) = self.places.insert(key, location) {
+        self.files.entry(location.sequence).or_default().live += 1;
+        if let Some(old) = self.locations.insert(key, location) {
             self.release(old);
         }
     }
 
     /// Removes one value from the index.
     pub(super) fn remove(&mut self, key: &[u8]) {
-        if let Some(old) = self.places.remove(key) {
+        if let Some(old) = self.locations.remove(key) {
             self.release(old);
         }
     }
 
     fn release(&mut self, location: ValueLocation) {
-        if let Some(file) = self.pieces.get_mut(&location.sequence) {
+        if let Some(file) = self.files.get_mut(&location.sequence) {
             file.live -= 1;
         }
     }
 
     /// Drops files without live values from the index and returns them for removal.
-    pub(super) fn tidy(&mut self, writer: &Writer) -> ObsoleteFiles {
-        self.pieces.entry(writer.sequence).or_default();
+    pub(super) fn take_obsolete(&mut self, writer: &Writer) -> ObsoleteFiles {
+        self.files.entry(writer.sequence).or_default();
         let dir = &self.dir;
         let mut obsolete = ObsoleteFiles::default();
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        self.pieces.retain(|sequence, file| {
+        let mut open = self.open_file.lock().unwrap_or_else(PoisonError::into_inner);
+        self.files.retain(|sequence, file| {
             let keep = file.live > 0 || *sequence == writer.sequence;
             if !keep {
                 // An open file would keep its disk space.
@@ -178,7 +178,7 @@ impl HistoryIndex {
     /// is the empty keyspace and has no events.
     pub(super) fn is_complete(&self, compacted: u64, newest: u64) -> bool {
         let mut seen = compacted.max(1);
-        for found in self.places.keys().map(|key| revision(key)) {
+        for found in self.locations.keys().map(|key| revision(key)) {
             match found {
                 Some(found) if found == seen + 1 => seen = found,
                 Some(found) if found == seen && seen > compacted.max(1) => {}
@@ -190,7 +190,7 @@ impl HistoryIndex {
 
     /// Returns the number of values.
     pub(super) fn count(&self) -> u64 {
-        self.places.len() as u64
+        self.locations.len() as u64
     }
 
     /// Returns the number of values after applying `changes`.
@@ -199,7 +199,7 @@ impl HistoryIndex {
         changes: impl Iterator<Item = (&'a Vec<u8>, &'a Option<Vec<u8>>)>,
     ) -> u64 {
         changes.fold(self.count(), |count, (key, change)| {
-            match (self.places.contains_key(key.as_slice()), change) {
+            match (self.locations.contains_key(key.as_slice()), change) {
                 (false, Some(_)) => count + 1,
                 (true, None) => count - 1,
                 _ => count,
@@ -215,7 +215,7 @@ impl HistoryIndex {
     }
 
     fn file(&self, sequence: u64) -> io::Result<Arc<File>> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open_file.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, file)) = open.as_ref().filter(|(open, _)| *open == sequence) {
             return Ok(Arc::clone(file));
         }
@@ -229,13 +229,13 @@ impl View for HistoryIndex {
     type Error = Fault;
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        self.places.get(key).map(|location| self.read(key, *location)).transpose()
+        self.locations.get(key).map(|location| self.read(key, *location)).transpose()
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visitor<'_>) -> Result<(), Fault> {
         if start < end {
             let range = (Bound::Included(start), Bound::Excluded(end));
-            for (key, location) in self.places.range::<[u8], _>(range) {
+            for (key, location) in self.locations.range::<[u8], _>(range) {
                 if visit(key, &self.read(key, *location)?).is_break() {
                     break;
                 }
@@ -247,7 +247,7 @@ impl View for HistoryIndex {
     fn keys(&self, start: &[u8], end: &[u8]) -> Result<BTreeSet<Vec<u8>>, Fault> {
         // A range that ends before it starts would panic.
         let range = (Bound::Included(start), Bound::Excluded(end.max(start)));
-        Ok(self.places.range::<[u8], _>(range).map(|(key, _)| key.to_vec()).collect())
+        Ok(self.locations.range::<[u8], _>(range).map(|(key, _)| key.to_vec()).collect())
     }
 }
 
@@ -293,11 +293,11 @@ impl Writer {
 }
 
 fn read_record(bytes: &[u8], at: usize, sequence: u64) -> Option<(Key, ValueLocation)> {
-    let head = bytes.get(at..at + HEAD_BYTES)?;
-    let key_end = at + HEAD_BYTES + usize::from(head[0]);
+    let head = bytes.get(at..at + RECORD_HEADER_BYTES)?;
+    let key_end = at + RECORD_HEADER_BYTES + usize::from(head[0]);
     let length = u32::from_le_bytes(head[1..5].try_into().ok()?);
     let sum = u32::from_le_bytes(head[5..9].try_into().ok()?);
-    let key = bytes.get(at + HEAD_BYTES..key_end)?;
+    let key = bytes.get(at + RECORD_HEADER_BYTES..key_end)?;
     let value = bytes.get(key_end..key_end.checked_add(length as usize)?)?;
     let location = ValueLocation { sequence, offset: key_end as u64, length, checksum: sum };
     let is_valid = is_history_key(key) && checksum(key, value) == sum;
@@ -348,7 +348,7 @@ mod tests {
         let entries = entries.iter().map(|(key, value)| (key.as_slice(), value.as_slice()));
         let appended = writer.append(entries).unwrap();
         past.insert_all(appended);
-        past.tidy(writer).remove();
+        past.take_obsolete(writer).remove();
     }
 
     fn found(past: &HistoryIndex) -> Vec<u64> {
@@ -372,12 +372,12 @@ mod tests {
         }
         assert!(past.is_complete(0, 39) && !past.is_complete(0, 40));
         assert_eq!(found(&past), (2..40).collect::<Vec<_>>());
-        let files = past.pieces.len();
+        let files = past.files.len();
         assert!(files > 3, "{files}");
         (2..30).for_each(|it| past.remove(&key(it)));
         append(&mut past, &mut writer, 40..41, 1);
-        assert!(past.pieces.len() < files);
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), past.pieces.len());
+        assert!(past.files.len() < files);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), past.files.len());
         assert!(past.is_complete(29, 40) && !past.is_complete(28, 40) && !past.is_complete(30, 40));
 
         drop((past, writer));
@@ -393,7 +393,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (mut past, mut writer) = HistoryIndex::open(dir.path().to_owned(), |_| true).unwrap();
         append(&mut past, &mut writer, 2..5, 100);
-        writer.file.write_all_at(&[0], past.places[&key(3)].offset).unwrap();
+        writer.file.write_all_at(&[0], past.locations[&key(3)].offset).unwrap();
         assert!(matches!(past.get(&key(3)), Err(Fault::Corrupt { .. })));
         assert!(past.get(&key(2)).is_ok());
         drop((past, writer));

@@ -22,9 +22,9 @@ use super::{
 const FLUSH_CHANGES: usize = 4096;
 /// Divisor of sled's cache size that gives the byte threshold for a full flush. The threshold is
 /// kept low because no disk space is reserved for buffered changes.
-const MANY_BYTES_OF_CACHE: u64 = 4;
+const FLUSH_CACHE_DIVISOR: u64 = 4;
 /// Divisor of the byte threshold that gives the threshold for flushing history.
-const HISTORY_OF_MANY: usize = 4;
+const HISTORY_DIVISOR: usize = 4;
 /// Multiple of the thresholds at which writers block on the flush.
 const BLOCKING_FACTOR: usize = 4;
 
@@ -32,15 +32,15 @@ const BLOCKING_FACTOR: usize = 4;
 /// a full disk, and it rewrites whole tree nodes; the multiple is lower for large flushes. Skipping
 /// a flush is safe because all buffered changes are in the log.
 const FREE_BYTES: u64 = 4 * 1024 * 1024;
-const FREE_TIMES: u64 = 8;
-const FREE_TIMES_OF_MANY: u64 = 2;
+const FREE_FACTOR: u64 = 8;
+const FREE_FACTOR_LARGE: u64 = 2;
 /// Maximum bytes buffered while waiting for disk space. Beyond this the store must stop: a restart
 /// replays the log into sled in small steps, which needs less space.
 const MAX_BUFFERED_BYTES: usize = 16 * 1024 * 1024;
 
 /// The urgency of the next flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Spill {
+pub(super) enum FlushUrgency {
     Later,
     Soon,
     Now,
@@ -53,7 +53,7 @@ struct ChangeBuffer {
     /// Total size of the keys and values in `changes`.
     bytes: usize,
     /// Older changes that are being flushed.
-    leaving: Arc<Changes>,
+    flushing: Arc<Changes>,
 }
 
 impl ChangeBuffer {
@@ -72,15 +72,15 @@ impl ChangeBuffer {
         }
     }
 
-    fn begin(&mut self) -> Arc<Changes> {
-        self.leaving = Arc::new(std::mem::take(&mut self.changes));
+    fn begin_flush(&mut self) -> Arc<Changes> {
+        self.flushing = Arc::new(std::mem::take(&mut self.changes));
         self.bytes = 0;
-        Arc::clone(&self.leaving)
+        Arc::clone(&self.flushing)
     }
 
     /// Runs `read` on `base` with the buffered changes on top.
     fn over<T, V: View>(&self, base: &V, read: impl FnOnce(&dyn View<Error = V::Error>) -> T) -> T {
-        let older = Layer { base, changes: &self.leaving };
+        let older = Layer { base, changes: &self.flushing };
         read(&Layer { base: &older, changes: &self.changes })
     }
 }
@@ -97,13 +97,13 @@ pub(super) struct Memtable {
     /// New entries of history.
     history: ChangeBuffer,
     /// Compacted history entries. They stay in the files until sled records the compaction.
-    dropped: ChangeBuffer,
-    many_bytes: usize,
+    compacted: ChangeBuffer,
+    flush_bytes: usize,
     /// Percentage of the thresholds that triggers the next flush. It is randomized so that members
     /// applying the same entries do not all flush at once.
-    share: usize,
-    /// Whether [`Spill::Soon`] was returned and the flush has not started yet.
-    asked: bool,
+    flush_percent: usize,
+    /// Whether [`FlushUrgency::Soon`] was returned and the flush has not started yet.
+    flush_requested: bool,
     /// The error of a failed flush.
     failure: Option<Fault>,
 }
@@ -122,18 +122,18 @@ impl Memtable {
         Self {
             others: ChangeBuffer::default(),
             history: ChangeBuffer::default(),
-            dropped: ChangeBuffer::default(),
-            many_bytes: usize::try_from(cache_bytes / MANY_BYTES_OF_CACHE)
+            compacted: ChangeBuffer::default(),
+            flush_bytes: usize::try_from(cache_bytes / FLUSH_CACHE_DIVISOR)
                 .unwrap_or(usize::MAX)
                 .min(1 << 40),
-            share: 100,
-            asked: false,
+            flush_percent: 100,
+            flush_requested: false,
             failure: None,
         }
     }
 
     /// Adds changes.
-    pub(super) fn take(&mut self, changes: Changes) -> Result<Spill, Fault> {
+    pub(super) fn add(&mut self, changes: Changes) -> Result<FlushUrgency, Fault> {
         if let Some(fault) = &self.failure {
             return Err(fault.clone());
         }
@@ -144,66 +144,66 @@ impl Memtable {
                 self.history.insert(key, change);
             } else {
                 self.history.remove(&key);
-                self.dropped.insert(key, None);
+                self.compacted.insert(key, None);
             }
         }
         if self.is_due(BLOCKING_FACTOR * 100) {
-            return Ok(Spill::Now);
+            return Ok(FlushUrgency::Now);
         }
-        let is_due = self.is_due(self.share) && self.is_idle() && !self.asked;
-        self.asked |= is_due;
-        Ok(if is_due { Spill::Soon } else { Spill::Later })
+        let is_due = self.is_due(self.flush_percent) && self.is_idle() && !self.flush_requested;
+        self.flush_requested |= is_due;
+        Ok(if is_due { FlushUrgency::Soon } else { FlushUrgency::Later })
     }
 
     /// Returns whether any buffer has reached `percent` percent of its threshold.
     fn is_due(&self, percent: usize) -> bool {
-        let history = self.many_bytes / HISTORY_OF_MANY;
-        self.has_much(percent) || self.history.bytes >= history / 100 * percent
+        let history = self.flush_bytes / HISTORY_DIVISOR;
+        self.is_full_flush_due(percent) || self.history.bytes >= history / 100 * percent
     }
 
     /// Returns whether the changes for sled have reached `percent` percent of a threshold.
-    fn has_much(&self, percent: usize) -> bool {
-        let count = self.others.changes.len() + self.dropped.changes.len();
-        let bytes = self.others.bytes + self.dropped.bytes;
-        count >= FLUSH_CHANGES * percent / 100 || bytes >= self.many_bytes / 100 * percent
+    fn is_full_flush_due(&self, percent: usize) -> bool {
+        let count = self.others.changes.len() + self.compacted.changes.len();
+        let bytes = self.others.bytes + self.compacted.bytes;
+        count >= FLUSH_CHANGES * percent / 100 || bytes >= self.flush_bytes / 100 * percent
     }
 
     fn is_idle(&self) -> bool {
-        [&self.others, &self.history, &self.dropped].iter().all(|buffer| buffer.leaving.is_empty())
+        [&self.others, &self.history, &self.compacted].iter().all(|buffer| buffer.flushing.is_empty())
     }
 
     /// Starts a flush of all changes, or of those that are due. Returns `None` if there is nothing
     /// to flush or the `free` bytes on disk are too few.
-    pub(super) fn begin(&mut self, all: bool, free: u64) -> Result<Option<FlushBatch>, Fault> {
+    pub(super) fn begin_flush(&mut self, all: bool, free: u64) -> Result<Option<FlushBatch>, Fault> {
         if let Some(fault) = &self.failure {
             return Err(fault.clone());
         }
-        self.asked = false;
-        let all = all || self.has_much(self.share);
-        let buffers = [&self.others, &self.history, &self.dropped];
+        self.flush_requested = false;
+        let all = all || self.is_full_flush_due(self.flush_percent);
+        let buffers = [&self.others, &self.history, &self.compacted];
         let buffers = if all { &buffers[..] } else { &buffers[1..2] };
         if buffers.iter().all(|buffer| buffer.changes.is_empty()) {
             return Ok(None);
         }
         let bytes: usize = buffers.iter().map(|buffer| buffer.bytes).sum();
         let written = bytes as u64;
-        let written = (FREE_TIMES * written).min(FREE_BYTES + FREE_TIMES_OF_MANY * written);
+        let written = (FREE_FACTOR * written).min(FREE_BYTES + FREE_FACTOR_LARGE * written);
         if free < FREE_BYTES + written {
             // Stopping is better than letting sled hang, and its data is still intact.
             return if bytes < MAX_BUFFERED_BYTES { Ok(None) } else { Err(Fault::Full) };
         }
-        self.share = 50 + (RandomState::new().build_hasher().finish() % 51) as usize;
-        let history = self.history.begin();
-        let rest = all.then(|| (self.others.begin(), self.dropped.begin()));
+        self.flush_percent = 50 + (RandomState::new().build_hasher().finish() % 51) as usize;
+        let history = self.history.begin_flush();
+        let rest = all.then(|| (self.others.begin_flush(), self.compacted.begin_flush()));
         Ok(Some(FlushBatch { history, rest }))
     }
 
     /// Records the result of a flush. After a failure, reads still see the unflushed changes.
-    pub(super) fn end(&mut self, written: &Result<(), Fault>) {
+    pub(super) fn end_flush(&mut self, written: &Result<(), Fault>) {
         match written {
             Ok(()) => {
-                for buffer in [&mut self.others, &mut self.history, &mut self.dropped] {
-                    buffer.leaving = Arc::default();
+                for buffer in [&mut self.others, &mut self.history, &mut self.compacted] {
+                    buffer.flushing = Arc::default();
                 }
             }
             Err(fault) => self.failure = Some(fault.clone()),
@@ -216,8 +216,8 @@ impl Memtable {
     }
 
     /// Returns a view of the stored state with the buffered changes on top.
-    pub(super) fn over<'a>(&'a self, sled: SledView<'a>, history_index: &'a HistoryIndex) -> StateView<'a> {
-        StateView { sled, past: history_index, recent: self }
+    pub(super) fn view<'a>(&'a self, sled: SledView<'a>, history_index: &'a HistoryIndex) -> StateView<'a> {
+        StateView { sled, history_index, memtable: self }
     }
 }
 
@@ -226,18 +226,18 @@ impl Memtable {
 #[derive(Debug)]
 pub(crate) struct StateView<'a> {
     sled: SledView<'a>,
-    past: &'a HistoryIndex,
-    recent: &'a Memtable,
+    history_index: &'a HistoryIndex,
+    memtable: &'a Memtable,
 }
 
 impl StateView<'_> {
     fn others<T>(&self, read: impl FnOnce(&dyn View<Error = Fault>) -> T) -> T {
-        self.recent.others.over(&self.sled, read)
+        self.memtable.others.over(&self.sled, read)
     }
 
     fn history<T>(&self, read: impl FnOnce(&dyn View<Error = Fault>) -> T) -> T {
-        let Memtable { history, dropped, .. } = self.recent;
-        let older = Layer { base: self.past, changes: &history.leaving };
+        let Memtable { history, compacted: dropped, .. } = self.memtable;
+        let older = Layer { base: self.history_index, changes: &history.flushing };
         dropped.over(&Layer { base: &older, changes: &history.changes }, read)
     }
 }
@@ -288,10 +288,10 @@ mod tests {
     use super::*;
 
     const MANY_BYTES: usize = 1024 * 1024;
-    const HISTORY_BYTES: usize = MANY_BYTES / HISTORY_OF_MANY;
+    const HISTORY_BYTES: usize = MANY_BYTES / HISTORY_DIVISOR;
 
     fn empty() -> Memtable {
-        Memtable::new(MANY_BYTES as u64 * MANY_BYTES_OF_CACHE)
+        Memtable::new(MANY_BYTES as u64 * FLUSH_CACHE_DIVISOR)
     }
 
     fn changes(kind: u8, keys: std::ops::Range<usize>, bytes: usize) -> Changes {
@@ -306,61 +306,61 @@ mod tests {
     #[test]
     fn many_changes_and_large_ones_are_due_and_too_many_are_urgent() {
         let mut recent = empty();
-        assert_eq!(recent.take(others(0..FLUSH_CHANGES - 1, 1)).unwrap(), Spill::Later);
-        assert_eq!(recent.take(others(0..9, 2)).unwrap(), Spill::Later, "the same keys again");
-        assert_eq!(recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(), Spill::Soon);
-        assert_eq!(recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(), Spill::Later, "said once");
-        let leaving = recent.begin(false, u64::MAX).unwrap().unwrap();
+        assert_eq!(recent.add(others(0..FLUSH_CHANGES - 1, 1)).unwrap(), FlushUrgency::Later);
+        assert_eq!(recent.add(others(0..9, 2)).unwrap(), FlushUrgency::Later, "the same keys again");
+        assert_eq!(recent.add(others(0..FLUSH_CHANGES, 1)).unwrap(), FlushUrgency::Soon);
+        assert_eq!(recent.add(others(0..FLUSH_CHANGES, 1)).unwrap(), FlushUrgency::Later, "said once");
+        let leaving = recent.begin_flush(false, u64::MAX).unwrap().unwrap();
         assert_eq!(leaving.rest.unwrap().0.len(), FLUSH_CHANGES);
         assert_eq!(recent.others.bytes, 0);
         assert_eq!(
-            recent.take(others(0..FLUSH_CHANGES, 1)).unwrap(),
-            Spill::Later,
+            recent.add(others(0..FLUSH_CHANGES, 1)).unwrap(),
+            FlushUrgency::Later,
             "one at a time"
         );
-        assert_eq!(recent.take(others(0..1, MANY_BYTES * BLOCKING_FACTOR)).unwrap(), Spill::Now);
-        recent.end(&Ok(()));
-        assert_eq!(recent.take(Changes::new()).unwrap(), Spill::Now);
+        assert_eq!(recent.add(others(0..1, MANY_BYTES * BLOCKING_FACTOR)).unwrap(), FlushUrgency::Now);
+        recent.end_flush(&Ok(()));
+        assert_eq!(recent.add(Changes::new()).unwrap(), FlushUrgency::Now);
     }
 
     #[test]
     fn history_goes_more_often_and_alone_and_is_not_given_up_before_sled_knows() {
         let mut recent = empty();
-        recent.take(others(0..3, 1)).unwrap();
+        recent.add(others(0..3, 1)).unwrap();
         let entries = changes(HISTORY_START[0], 0..4, HISTORY_BYTES / 4);
-        assert_eq!(recent.take(entries.clone()).unwrap(), Spill::Soon);
-        let leaving = recent.begin(false, u64::MAX).unwrap().unwrap();
+        assert_eq!(recent.add(entries.clone()).unwrap(), FlushUrgency::Soon);
+        let leaving = recent.begin_flush(false, u64::MAX).unwrap().unwrap();
         assert!(leaving.history.len() == 4 && leaving.rest.is_none());
-        recent.end(&Ok(()));
-        assert!(recent.begin(false, u64::MAX).unwrap().is_none(), "nothing else is due");
+        recent.end_flush(&Ok(()));
+        assert!(recent.begin_flush(false, u64::MAX).unwrap().is_none(), "nothing else is due");
         let dropped: Changes = entries.into_keys().map(|key| (key, None)).collect();
-        recent.take(dropped).unwrap();
-        assert!(recent.begin(false, u64::MAX).unwrap().is_none());
-        let (others, dropped) = recent.begin(true, u64::MAX).unwrap().unwrap().rest.unwrap();
+        recent.add(dropped).unwrap();
+        assert!(recent.begin_flush(false, u64::MAX).unwrap().is_none());
+        let (others, dropped) = recent.begin_flush(true, u64::MAX).unwrap().unwrap().rest.unwrap();
         assert_eq!((others.len(), dropped.len()), (3, 4));
     }
 
     #[test]
     fn nothing_goes_to_a_disk_that_is_nearly_full() {
         let mut recent = empty();
-        recent.take(others(0..3, 1024)).unwrap();
-        assert!(recent.begin(true, FREE_BYTES).unwrap().is_none());
+        recent.add(others(0..3, 1024)).unwrap();
+        assert!(recent.begin_flush(true, FREE_BYTES).unwrap().is_none());
         assert_eq!(recent.others.changes.len(), 3);
-        recent.take(others(0..1, MAX_BUFFERED_BYTES)).unwrap();
-        assert!(matches!(recent.begin(true, FREE_BYTES), Err(Fault::Full)), "sled would hang");
+        recent.add(others(0..1, MAX_BUFFERED_BYTES)).unwrap();
+        assert!(matches!(recent.begin_flush(true, FREE_BYTES), Err(Fault::Full)), "sled would hang");
         assert_eq!(recent.others.changes.len(), 3, "and stays as it was");
         let free = 3 * recent.others.bytes as u64;
-        assert!(recent.begin(true, free).unwrap().is_some(), "room for all of it");
+        assert!(recent.begin_flush(true, free).unwrap().is_some(), "room for all of it");
     }
 
     #[test]
     fn after_a_failure_nothing_more_is_taken_and_what_is_there_stays() {
         let mut recent = empty();
-        recent.take(others(0..3, 1)).unwrap();
-        assert!(recent.begin(true, u64::MAX).unwrap().is_some());
-        recent.end(&Err(Fault::Panicked));
-        assert_eq!(recent.others.leaving.len(), 3);
-        assert!(matches!(recent.take(others(0..1, 1)), Err(Fault::Panicked)));
-        assert!(matches!(recent.begin(true, u64::MAX), Err(Fault::Panicked)));
+        recent.add(others(0..3, 1)).unwrap();
+        assert!(recent.begin_flush(true, u64::MAX).unwrap().is_some());
+        recent.end_flush(&Err(Fault::Panicked));
+        assert_eq!(recent.others.flushing.len(), 3);
+        assert!(matches!(recent.add(others(0..1, 1)), Err(Fault::Panicked)));
+        assert!(matches!(recent.begin_flush(true, u64::MAX), Err(Fault::Panicked)));
     }
 }

@@ -130,7 +130,7 @@ fn whatever_is_where_it_reads_like_a_plain_map() {
             }
         };
         if due || random.below(150) == 0 {
-            both.applied.spill().unwrap();
+            both.applied.flush_all().unwrap();
         }
         match random.below(200) {
             0 => frozen.push((both.applied.freeze(), both.model.clone())),
@@ -144,7 +144,7 @@ fn whatever_is_where_it_reads_like_a_plain_map() {
             }
             3 => {
                 // After a kill, the files hold some earlier consistent state.
-                both.applied.spill().unwrap();
+                both.applied.flush_all().unwrap();
                 let killed = root.path().join(format!("killed{step}"));
                 let (model, head) = (both.model.clone(), both.applied.head());
                 both.put(0..3, 10);
@@ -181,7 +181,7 @@ fn history_that_lost_anything_anywhere_is_noticed() {
     let mut both = Both::open(&dir);
     for round in 0..40 {
         both.put(round..round + 4, 20_000);
-        both.applied.spill().unwrap();
+        both.applied.flush_all().unwrap();
     }
     let model = both.model.clone();
     both.applied.close();
@@ -256,17 +256,17 @@ fn what_was_not_written_to_its_end_is_refused() {
 /// Simulates a process that was killed during a flush.
 fn make_unfinished(dir: &Path) {
     let db = open_sled(dir, 1024 * 1024).unwrap();
-    db.insert(MARKER, VOID).unwrap();
+    db.insert(MARKER_KEY, MARKER_FLUSHING).unwrap();
     db.flush().unwrap();
 }
 
 /// Simulates the state of an older version, except for its history.
 fn make_old(dir: &Path) {
     let db = open_sled(dir, 1024 * 1024).unwrap();
-    assert!(!db.is_empty() && db.get(OLD_MARKER).unwrap().is_none(), "it takes this for damage");
+    assert!(!db.is_empty() && db.get(OLD_MARKER_KEY).unwrap().is_none(), "it takes this for damage");
     let StoredMarker { marker, .. } =
-        postcard::from_bytes(&db.remove(MARKER).unwrap().unwrap()).unwrap();
-    db.insert(OLD_MARKER, postcard::to_stdvec(&marker).unwrap()).unwrap();
+        postcard::from_bytes(&db.remove(MARKER_KEY).unwrap().unwrap()).unwrap();
+    db.insert(OLD_MARKER_KEY, postcard::to_stdvec(&marker).unwrap()).unwrap();
     db.flush().unwrap();
 }
 
@@ -315,7 +315,7 @@ fn reads_are_right_while_changes_go_to_the_files() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !stopped() {
-                applied.spill().unwrap();
+                applied.flush_all().unwrap();
             }
         });
         for _ in 0..2 {
@@ -354,15 +354,15 @@ fn after_a_failure_reads_are_right_and_the_next_start_builds_anew() {
     let dir = root.path().join("state");
     let mut both = Both::open(&dir);
     both.put(0..10, 110_000);
-    both.applied.spill().unwrap();
+    both.applied.flush_all().unwrap();
     // The file is full; block the creation of the next one.
     fs::create_dir(dir.join("history").join(format!("{:020}", 2))).unwrap();
     both.put(20..22, 1_000);
-    assert!(both.applied.spill().is_err());
+    assert!(both.applied.flush_all().is_err());
     both.check();
     let model = both.model.clone();
     assert!(both.try_apply(&put(0..1, 1)).is_err());
-    assert!(both.applied.spill().is_err());
+    assert!(both.applied.flush_all().is_err());
     assert_eq!(contents(&both.applied), model);
     both.applied.close();
     let applied = Applied::open(&dir, 1024 * 1024).unwrap();
@@ -383,7 +383,7 @@ fn on_a_full_disk_writing_ends_in_an_error_and_goes_on_when_there_is_room() {
     let dir = root.path().join("state");
     let mut both = Both::open(&dir);
     both.put(0..10, 1_000);
-    both.applied.spill().unwrap();
+    both.applied.flush_all().unwrap();
     let ballast = root.path().join("ballast");
     let free = fs2::available_space(root.path()).unwrap();
     fs::write(&ballast, vec![1; free as usize - 1024 * 1024]).unwrap();
@@ -392,7 +392,7 @@ fn on_a_full_disk_writing_ends_in_an_error_and_goes_on_when_there_is_room() {
     both.check();
     fs::remove_file(ballast).unwrap();
     both.put(0..1, 1);
-    both.applied.spill().unwrap();
+    both.applied.flush_all().unwrap();
     both.check();
     both.applied.close();
     both.applied = Arc::new(Applied::open(&dir, 1024 * 1024).unwrap());
@@ -419,7 +419,7 @@ fn everything_is_replaced_while_others_read_and_bring_things_to_the_files() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !stopped() {
-                applied.spill().unwrap();
+                applied.flush_all().unwrap();
             }
         });
         scope.spawn(|| {
@@ -455,7 +455,7 @@ fn everything_is_replaced_while_others_read_and_bring_things_to_the_files() {
         assert!(both.applied.replace(head.marker.clone(), next).is_err(), "{stop_after}");
         let read = both.applied.read(|view| smr_state::get(view, "/k1"));
         assert!(matches!(read, Err(Error::Stopped)), "{read:?}");
-        assert!(matches!(both.applied.spill(), Err(Fault::Closed)));
+        assert!(matches!(both.applied.flush_all(), Err(Fault::Closed)));
         both.applied.close();
         match Applied::open(&dir, 1024 * 1024) {
             Ok(applied) => {
@@ -480,7 +480,7 @@ fn a_sled_that_cannot_write_is_not_waited_for() {
         // Large enough for sled to store it in a separate file.
         both.put(0..1, 200_000);
         fs::remove_dir_all(dir.path()).unwrap();
-        let spilled = both.applied.spill();
+        let spilled = both.applied.flush_all();
         assert!(matches!(spilled, Err(Fault::Sled { .. })), "{spilled:?}");
         if is_closed {
             both.applied.close();

@@ -19,7 +19,7 @@ use super::Sender;
 use crate::batch::{LogId, TypeConfig};
 
 /// Delay of a commit notification when no writer is waiting on a follower.
-const LATER: Duration = Duration::from_millis(2);
+const NOTIFY_DELAY: Duration = Duration::from_millis(2);
 
 /// The commit notification state of one replication stream.
 #[derive(Clone, Default)]
@@ -29,7 +29,7 @@ pub(super) struct Commits(Arc<Shared>);
 struct Shared {
     state: Mutex<State>,
     /// Notified when the deadline moves earlier.
-    earlier: Notify,
+    rescheduled: Notify,
 }
 
 #[derive(Default)]
@@ -38,24 +38,24 @@ struct State {
     /// entries: it is used for leadership checks, which need a real response.
     acknowledged: Option<LogId>,
     /// The newest commit point that has been sent or scheduled.
-    told: Option<LogId>,
-    waiting: Option<(Instant, AppendEntriesRequest<TypeConfig>)>,
+    notified: Option<LogId>,
+    pending: Option<(Instant, AppendEntriesRequest<TypeConfig>)>,
     /// Whether a task is running to send `waiting`.
     is_running: bool,
 }
 
 impl Commits {
     /// Records the commit point of an outgoing message.
-    pub(super) fn sent(&self, rpc: &AppendEntriesRequest<TypeConfig>) {
+    pub(super) fn record_sent(&self, rpc: &AppendEntriesRequest<TypeConfig>) {
         let mut state = self.lock();
-        if rpc.leader_commit >= state.told {
-            state.told = rpc.leader_commit;
-            state.waiting = None;
+        if rpc.leader_commit >= state.notified {
+            state.notified = rpc.leader_commit;
+            state.pending = None;
         }
     }
 
     /// Records the entries that the follower acknowledged.
-    pub(super) fn answered(
+    pub(super) fn record_response(
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
         response: &AppendEntriesResponse<u64>,
@@ -67,7 +67,7 @@ impl Commits {
 
     /// Schedules a commit-only message for sending and returns `None`. Returns any other message
     /// unchanged.
-    pub(super) fn take(
+    pub(super) fn intercept(
         &self,
         sender: &Sender,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -80,18 +80,18 @@ impl Commits {
         // The caller responds on the follower's behalf and the leader counts that response, so the
         // follower must have acknowledged exactly this entry.
         let is_known = state.acknowledged.is_some() && rpc.prev_log_id == state.acknowledged;
-        if !is_known || !rpc.entries.is_empty() || rpc.leader_commit <= state.told {
+        if !is_known || !rpc.entries.is_empty() || rpc.leader_commit <= state.notified {
             return Some(rpc);
         }
-        state.told = rpc.leader_commit;
+        state.notified = rpc.leader_commit;
         let now = Instant::now();
-        let due = if sender.cluster.has_waiting_followers() { now } else { now + LATER };
-        let before = state.waiting.as_ref().map(|(due, _)| *due);
-        state.waiting = Some((before.map_or(due, |before| before.min(due)), rpc));
+        let due = if sender.cluster.has_waiting_followers() { now } else { now + NOTIFY_DELAY };
+        let before = state.pending.as_ref().map(|(due, _)| *due);
+        state.pending = Some((before.map_or(due, |before| before.min(due)), rpc));
         if !std::mem::replace(&mut state.is_running, true) {
             tokio::spawn(self.clone().run(sender.clone()));
         } else if before.is_some_and(|before| due < before) {
-            self.0.earlier.notify_one();
+            self.0.rescheduled.notify_one();
         }
         None
     }
@@ -101,11 +101,11 @@ impl Commits {
             if due > Instant::now() {
                 tokio::select! {
                     () = sleep_until(due) => {}
-                    () = self.0.earlier.notified() => {}
+                    () = self.0.rescheduled.notified() => {}
                 }
                 continue;
             }
-            let Some((_, rpc)) = self.lock().waiting.take() else { continue };
+            let Some((_, rpc)) = self.lock().pending.take() else { continue };
             if sender.cluster.is_paused() {
                 continue;
             }
@@ -122,7 +122,7 @@ impl Commits {
     /// Returns the deadline of the pending notification. `None` ends the task.
     fn due(&self) -> Option<Instant> {
         let mut state = self.lock();
-        let due = state.waiting.as_ref().map(|(due, _)| *due);
+        let due = state.pending.as_ref().map(|(due, _)| *due);
         state.is_running = due.is_some();
         due
     }
@@ -188,15 +188,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let sender = sender(dir.path(), Arc::new(Dead::default()));
         let commits = Commits::default();
-        commits.sent(&message(4, 1, true));
-        assert!(commits.take(&sender, message(5, 2, false)).is_some(), "sent is not answered");
+        commits.record_sent(&message(4, 1, true));
+        assert!(commits.intercept(&sender, message(5, 2, false)).is_some(), "sent is not answered");
         let success = AppendEntriesResponse::Success;
-        commits.answered(&message(4, 1, true), &AppendEntriesResponse::Conflict);
-        assert!(commits.take(&sender, message(5, 2, false)).is_some());
-        commits.answered(&message(4, 1, true), &success);
-        assert!(commits.take(&sender, message(9, 2, false)).is_some(), "another place in the log");
-        assert!(commits.take(&sender, message(5, 2, false)).is_none());
-        assert!(commits.take(&sender, message(5, 2, false)).is_some(), "a sign of life");
+        commits.record_response(&message(4, 1, true), &AppendEntriesResponse::Conflict);
+        assert!(commits.intercept(&sender, message(5, 2, false)).is_some());
+        commits.record_response(&message(4, 1, true), &success);
+        assert!(commits.intercept(&sender, message(9, 2, false)).is_some(), "another place in the log");
+        assert!(commits.intercept(&sender, message(5, 2, false)).is_none());
+        assert!(commits.intercept(&sender, message(5, 2, false)).is_some(), "a sign of life");
     }
 
     #[tokio::test]
@@ -205,10 +205,10 @@ mod tests {
         let dead = Arc::new(Dead::default());
         let sender = sender(dir.path(), Arc::clone(&dead) as _);
         let commits = Commits::default();
-        commits.answered(&message(4, 0, true), &AppendEntriesResponse::Success);
-        assert!(commits.take(&sender, message(5, 1, false)).is_none());
+        commits.record_response(&message(4, 0, true), &AppendEntriesResponse::Success);
+        assert!(commits.intercept(&sender, message(5, 1, false)).is_none());
         dead.1.notified().await;
-        assert!(commits.take(&sender, message(5, 2, false)).is_none());
+        assert!(commits.intercept(&sender, message(5, 2, false)).is_none());
         timeout(Duration::from_secs(30), dead.1.notified()).await.expect("the next one is sent");
         assert_eq!(dead.0.load(Ordering::Relaxed), 2);
     }

@@ -22,21 +22,21 @@ use crate::batch::{LogId, TypeConfig, Vote};
 
 /// Size from which an append counts as large. Any link fast enough for a cluster delivers smaller
 /// ones within a heartbeat interval.
-const LARGE: usize = 64 * 1024;
+const LARGE_APPEND_BYTES: usize = 64 * 1024;
 
 /// Timeout of the first attempt, as a multiple of the leader timeout.
-const FIRST: u32 = 4;
+const TIMEOUT_FACTOR: u32 = 4;
 /// Maximum number of times the timeout is doubled.
-const DOUBLED: u32 = 6;
+const MAX_DOUBLINGS: u32 = 6;
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Answer = RpcResult<AppendEntriesResponse<u64>, openraft::error::RaftError<u64>>;
+type AppendResult = RpcResult<AppendEntriesResponse<u64>, openraft::error::RaftError<u64>>;
 
 /// Large messages to one member.
 #[derive(Default)]
 pub(super) struct LongAppends {
     /// The transfer in progress.
-    under_way: Option<InFlightAppend>,
+    in_flight: Option<InFlightAppend>,
     /// Number of consecutive failed attempts.
     failures: u32,
 }
@@ -46,40 +46,40 @@ struct InFlightAppend {
     prev: Option<LogId>,
     last: LogId,
     /// The sending task, aborted on drop.
-    task: JoinSet<Answer>,
+    task: JoinSet<AppendResult>,
 }
 
 impl LongAppends {
     /// Returns whether a message may take longer than a heartbeat interval.
-    pub(super) fn is_for(rpc: &Request) -> bool {
+    pub(super) fn is_large(rpc: &Request) -> bool {
         let bytes = |entry: &crate::batch::Entry| match &entry.payload {
             openraft::EntryPayload::Normal(batch) => batch.len(),
             _ => 0,
         };
-        rpc.entries.iter().map(bytes).sum::<usize>() >= LARGE
+        rpc.entries.iter().map(bytes).sum::<usize>() >= LARGE_APPEND_BYTES
     }
 
     /// Sends entries, or waits for the transfer of the same entries that is in progress. Dropping
     /// the future does not cancel the transfer.
-    pub(super) async fn append(&mut self, sender: &Sender, rpc: Request) -> Answer {
+    pub(super) async fn append(&mut self, sender: &Sender, rpc: Request) -> AppendResult {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else {
             return sender.append(&rpc).await;
         };
         let is_same = |it: &InFlightAppend| it.vote == rpc.vote && it.prev == rpc.prev_log_id;
-        let in_flight = match self.under_way.take().filter(is_same) {
+        let in_flight = match self.in_flight.take().filter(is_same) {
             Some(in_flight) => in_flight,
             None => {
                 let (vote, prev) = (rpc.vote, rpc.prev_log_id);
                 let mut task = JoinSet::new();
-                let times = FIRST << self.failures.min(DOUBLED);
+                let times = TIMEOUT_FACTOR << self.failures.min(MAX_DOUBLINGS);
                 task.spawn(send(sender.clone(), rpc, sender.cluster.leader_timeout() * times));
                 InFlightAppend { vote, prev, last, task }
             }
         };
         let sent = in_flight.last;
-        let task = &mut self.under_way.insert(in_flight).task;
+        let task = &mut self.in_flight.insert(in_flight).task;
         let response = task.join_next().await;
-        self.under_way = None;
+        self.in_flight = None;
         self.failures = if matches!(response, Some(Ok(Ok(_)))) { 0 } else { self.failures + 1 };
         match response {
             // The retry may contain more entries than the original transfer.
@@ -94,7 +94,7 @@ impl LongAppends {
 }
 
 /// Sends entries. Gives up after `limit`, or when the member stops answering heartbeats.
-async fn send(sender: Sender, rpc: Request, limit: Duration) -> Answer {
+async fn send(sender: Sender, rpc: Request, limit: Duration) -> AppendResult {
     let empty_append = Request { entries: Vec::new(), ..rpc.clone() };
     let unresponsive = async {
         let max_silence = sender.cluster.leader_timeout();

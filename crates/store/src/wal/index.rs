@@ -24,7 +24,7 @@ pub(crate) struct EntryLocation {
 struct Slot {
     log_id: LogId,
     /// `None` until the append is durable.
-    place: Option<EntryLocation>,
+    location: Option<EntryLocation>,
     entry: Option<Entry>,
     bytes: usize,
 }
@@ -60,7 +60,7 @@ impl Index {
         let index = entry.log_id.index;
         self.cached_bytes += bytes;
         self.cached_from = self.cached_from.min(index);
-        let slot = Slot { log_id: entry.log_id, place: None, entry: Some(entry), bytes };
+        let slot = Slot { log_id: entry.log_id, location: None, entry: Some(entry), bytes };
         if let Some(old) = self.slots.insert(index, slot)
             && old.entry.is_some()
         {
@@ -72,21 +72,21 @@ impl Index {
     pub(crate) fn insert_stored(&mut self, log_id: LogId, location: EntryLocation) {
         self.cached_from = self.cached_from.max(log_id.index + 1);
         let bytes = location.length as usize;
-        self.slots.insert(log_id.index, Slot { log_id, place: Some(location), entry: None, bytes });
+        self.slots.insert(log_id.index, Slot { log_id, location: Some(location), entry: None, bytes });
     }
 
     /// Records the location of an entry and evicts bodies that exceed the cache size.
-    pub(crate) fn placed(&mut self, log_id: LogId, location: EntryLocation) {
+    pub(crate) fn set_location(&mut self, log_id: LogId, location: EntryLocation) {
         if let Some(slot) = self.slots.get_mut(&log_id.index)
             && slot.log_id == log_id
         {
-            slot.place = Some(location);
+            slot.location = Some(location);
         }
         while self.cached_bytes > CACHE_BYTES {
             let Some((&index, slot)) = self.slots.range_mut(self.cached_from..).next() else {
                 break;
             };
-            if slot.place.is_none() {
+            if slot.location.is_none() {
                 break;
             }
             if slot.entry.take().is_some() {
@@ -98,7 +98,7 @@ impl Index {
 
     /// Returns whether all entries up to and including `upto` are in the files.
     pub(crate) fn is_durable(&self, upto: u64) -> bool {
-        self.slots.get(&upto).is_none_or(|slot| slot.place.is_some())
+        self.slots.get(&upto).is_none_or(|slot| slot.location.is_some())
     }
 
     /// Returns the commit point, capped at the newest entry that is in the files.
@@ -106,8 +106,8 @@ impl Index {
         let committed = self.committed?;
         let mut before = self.slots.range(..=committed.index).rev();
         match before.next() {
-            Some((_, newest)) if newest.place.is_none() => {
-                before.find(|(_, slot)| slot.place.is_some()).map(|(_, slot)| slot.log_id)
+            Some((_, newest)) if newest.location.is_none() => {
+                before.find(|(_, slot)| slot.location.is_some()).map(|(_, slot)| slot.log_id)
             }
             _ => Some(committed),
         }
@@ -147,7 +147,7 @@ impl Index {
         let slots = self.slots.range(range);
         slots
             .take_while(fits)
-            .map_while(|(_, slot)| match (&slot.entry, slot.place) {
+            .map_while(|(_, slot)| match (&slot.entry, slot.location) {
                 (Some(entry), _) => Some(EntryLookup::Cached(entry.clone())),
                 (None, Some(location)) => Some(EntryLookup::At(slot.log_id, location)),
                 (None, None) => None,

@@ -15,7 +15,7 @@ use super::segment::{Allocated, allocate_spare, segment_path, spare_path};
 use crate::dir::sync_dir;
 
 /// Maximum number of files kept for reuse: about as many as one purge releases.
-const MOST: usize = 4;
+const MAX_SPARE_FILES: usize = 4;
 
 /// State of the preallocated files.
 #[derive(Debug, Default)]
@@ -134,7 +134,7 @@ impl Spare {
     }
 
     fn retire_one(&self, path: &Path) -> io::Result<()> {
-        let reusable = self.lock().ready.len() < MOST
+        let reusable = self.lock().ready.len() < MAX_SPARE_FILES
             && fs::metadata(path).is_ok_and(|meta| meta.len() == self.size);
         if !reusable {
             match fs::remove_file(path) {
@@ -193,7 +193,7 @@ mod tests {
             state: Mutex::default(),
             changed: Condvar::new(),
         };
-        let files = MOST as u64 + 2;
+        let files = MAX_SPARE_FILES as u64 + 2;
         for sequence in 1..=files {
             fs::write(segment_path(dir.path(), sequence), [7; 4096]).unwrap();
         }
@@ -202,8 +202,8 @@ mod tests {
         let mut retired = (1..=files + 1).collect();
         spare.retire(&mut retired);
         assert!(retired.is_empty());
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), MOST);
-        let taken: Vec<_> = (0..MOST).map(|_| spare.take().unwrap()).collect();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), MAX_SPARE_FILES);
+        let taken: Vec<_> = (0..MAX_SPARE_FILES).map(|_| spare.take().unwrap()).collect();
         assert!(!spare.is_ready());
         assert!(taken.iter().all(|it| fs::metadata(&it.path).unwrap().len() == 4096));
     }

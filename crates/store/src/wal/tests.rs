@@ -50,8 +50,8 @@ fn entry(term: u64, index: u64, bytes: u64) -> Entry {
 
 fn read(wal: &Wal) -> Model {
     let entries = wal.entries(..).unwrap().into_iter().map(|entry| (entry.log_id.index, entry));
-    let model = Model { entries: entries.collect(), vote: wal.vote(), purged: wal.ends().0 };
-    assert_eq!(wal.ends().1, model.last());
+    let model = Model { entries: entries.collect(), vote: wal.vote(), purged: wal.bounds().0 };
+    assert_eq!(wal.bounds().1, model.last());
     model
 }
 
@@ -246,7 +246,7 @@ fn a_new_file_does_not_call_committed_what_is_in_no_file_yet() {
     bytes[start..].fill(0);
     fs::write(&newest, &bytes).unwrap();
     let found = Wal::open(&image, SEGMENT).unwrap();
-    assert_eq!(found.ends().1, Some(committed));
+    assert_eq!(found.bounds().1, Some(committed));
     assert_eq!(found.committed(), Some(committed), "not what the log does not hold");
 }
 

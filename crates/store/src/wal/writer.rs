@@ -47,7 +47,7 @@ pub(crate) struct Counters {
     pub(crate) syncs: AtomicU64,
     pub(crate) appended: AtomicU64,
     /// Bytes left in the current file.
-    pub(crate) room: AtomicU64,
+    pub(crate) free_bytes: AtomicU64,
     /// Bytes of frames written.
     pub(crate) bytes: AtomicU64,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Writer {
     pub(crate) spare: Arc<Spare>,
     pub(crate) jobs: mpsc::Sender<Job>,
     /// Offset of the empty frame that marks everything before it as durable.
-    pub(crate) marked: Option<u64>,
+    pub(crate) end_marker: Option<u64>,
     /// Set after a failed write or sync. The state on disk is then unknown, so all later requests
     /// fail.
     pub(crate) broken: bool,
@@ -75,12 +75,12 @@ impl Writer {
         loop {
             let waiting = pending.take().or_else(|| inbox.try_recv().ok());
             let next = waiting.or_else(|| {
-                self.mark();
-                *self.shared.at_work() = None;
+                self.write_end_marker();
+                *self.shared.busy_since() = None;
                 inbox.recv().ok()
             });
             let Some(first) = next else { break };
-            *self.shared.at_work() = Some(Instant::now());
+            *self.shared.busy_since() = Some(Instant::now());
             let mut bytes = first.records.len();
             let mut group = vec![first];
             while bytes < FRAME_BYTES
@@ -95,7 +95,7 @@ impl Writer {
             }
             self.append(group);
         }
-        self.mark();
+        self.write_end_marker();
         if !self.broken
             && let Err(error) = self.segment.file.sync_data()
         {
@@ -106,17 +106,17 @@ impl Writer {
     /// Writes an empty frame after the last one, so that later corruption of the last frame is not
     /// mistaken for a torn append. It is not synced or part of the log, and the next frame
     /// overwrites it.
-    fn mark(&mut self) {
+    fn write_end_marker(&mut self) {
         let at = self.segment.offset;
         let fits = at + FRAME_HEADER_BYTES as u64 <= self.segment.size;
-        if self.broken || !fits || self.marked == Some(at) {
+        if self.broken || !fits || self.end_marker == Some(at) {
             return;
         }
         let mut frame = [0; FRAME_HEADER_BYTES];
         seal_frame(&mut frame, self.segment.header.salt, at);
         // Best effort: the next append reports a failing disk.
         if self.segment.file.write_all_at(&frame, at).is_ok() {
-            self.marked = Some(at);
+            self.end_marker = Some(at);
         }
     }
 
@@ -182,11 +182,11 @@ impl Writer {
         counters.syncs.fetch_add(1, Ordering::Relaxed);
         counters.appended.fetch_add(locations.len() as u64, Ordering::Relaxed);
         counters.bytes.fetch_add(needed, Ordering::Relaxed);
-        counters.room.store(self.segment.size - self.segment.offset, Ordering::Release);
+        counters.free_bytes.store(self.segment.size - self.segment.offset, Ordering::Release);
         let mut index = self.shared.index();
         for (id, location) in locations {
             self.max_index = self.max_index.max(Some(id.index));
-            index.placed(id, location);
+            index.set_location(id, location);
         }
         Ok(())
     }
@@ -214,7 +214,7 @@ impl Writer {
         };
         let segment = start_segment(&self.dir, file, size, header, &first)?;
         self.shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
-        self.marked = None;
+        self.end_marker = None;
         let old = std::mem::replace(&mut self.segment, segment);
         self.closed
             .push_back(Closed { sequence: old.header.sequence, max_index: self.max_index.take() });
