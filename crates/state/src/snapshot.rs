@@ -123,20 +123,20 @@ impl<R: Read> SnapshotReader<R> {
             entries: 0,
             ended: false,
         };
-        let magic: [u8; 8] = reader.array().map_err(|error| match error {
+        let magic: [u8; 8] = reader.read_array().map_err(|error| match error {
             SnapshotError::Damaged { .. } => SnapshotError::NotASnapshot,
             other => other,
         })?;
         if &magic != MAGIC {
             return Err(SnapshotError::NotASnapshot);
         }
-        let found = reader.number()?;
+        let found = reader.read_u32()?;
         if found > SNAPSHOT_VERSION {
             return Err(SnapshotError::Newer { found, supported: SNAPSHOT_VERSION });
         }
-        let length = reader.number()?;
-        let checksum = reader.number()?;
-        reader.header = reader.checked(length, checksum)?;
+        let length = reader.read_u32()?;
+        let checksum = reader.read_u32()?;
+        reader.header = reader.read_checked(length, checksum)?;
         Ok(reader)
     }
 
@@ -174,23 +174,23 @@ impl<R: Read> SnapshotReader<R> {
             return Ok(false);
         }
         let offset = self.offset;
-        let length = self.number()?;
+        let length = self.read_u32()?;
         if length == 0 {
-            let count: [u8; 8] = self.array()?;
-            let checksum = self.number()?;
+            let count: [u8; 8] = self.read_array()?;
+            let checksum = self.read_u32()?;
             if crc32fast::hash(&count) != checksum || u64::from_le_bytes(count) != self.entries {
                 return Err(SnapshotError::Damaged { offset });
             }
             self.ended = true;
             return Ok(false);
         }
-        let checksum = self.number()?;
-        self.block = self.checked(length, checksum)?;
+        let checksum = self.read_u32()?;
+        self.block = self.read_checked(length, checksum)?;
         self.at = 0;
         Ok(true)
     }
 
-    fn checked(&mut self, length: u32, checksum: u32) -> Result<Vec<u8>, SnapshotError> {
+    fn read_checked(&mut self, length: u32, checksum: u32) -> Result<Vec<u8>, SnapshotError> {
         let offset = self.offset;
         let length = length as usize;
         if length > MAX_BLOCK_BYTES {
@@ -205,11 +205,11 @@ impl<R: Read> SnapshotReader<R> {
         }
     }
 
-    fn number(&mut self) -> Result<u32, SnapshotError> {
-        self.array().map(u32::from_le_bytes)
+    fn read_u32(&mut self) -> Result<u32, SnapshotError> {
+        self.read_array().map(u32::from_le_bytes)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], SnapshotError> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], SnapshotError> {
         let mut bytes = [0; N];
         self.fill(&mut bytes)?;
         Ok(bytes)

@@ -37,7 +37,7 @@ fn set_revision(outcome: &mut TxnOutcome, revision: Revision) {
 impl<V: View> Machine<'_, V> {
     pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Error<V::Error>> {
         txn.validate()?;
-        let path = self.path(txn)?;
+        let path = self.choose_branches(txn)?;
         self.check_puts(txn, &path)?;
         self.check_reads(txn, &path)?;
         let mut outcome = self.run(txn, &path)?;
@@ -46,7 +46,7 @@ impl<V: View> Machine<'_, V> {
     }
 
     /// Evaluates all compares, including nested ones, before anything is changed.
-    fn path(&self, txn: &Txn) -> Result<BranchPath, Error<V::Error>> {
+    fn choose_branches(&self, txn: &Txn) -> Result<BranchPath, Error<V::Error>> {
         let mut succeeded = true;
         for compare in &txn.compares {
             if !self.holds(compare)? {
@@ -57,7 +57,7 @@ impl<V: View> Machine<'_, V> {
         let mut path = BranchPath { succeeded, nested: Vec::new() };
         for op in path.ops(txn) {
             if let Op::Txn(inner) = op {
-                path.nested.push(self.path(inner)?);
+                path.nested.push(self.choose_branches(inner)?);
             }
         }
         Ok(path)
