@@ -13,7 +13,7 @@ use smr_control::{Actor, Control, MemberFacts, Reflector, Registration, keyspace
 use smr_data_dir::{FIRST_NODE, NodeRecord, repair_advice, store_dir};
 use smr_network::AppliedRevisions;
 use smr_peer::{
-    ClientTls, Deadlines, Limits, Listener, ListenerConfig, Peers, PeersConfig, RegisterRequest,
+    ClientTls, Timeouts, Limits, Listener, ListenerConfig, Peers, PeersConfig, RegisterRequest,
     Run, ServerTls,
 };
 use smr_pki::{ExpectedPeer, ExpiredPeers, TlsMaterial};
@@ -116,7 +116,7 @@ pub(crate) fn connect_peers(
         cluster: cluster.to_owned(),
         id: identity.record.id,
         tls: client_tls(&identity.tls),
-        deadlines: Deadlines { raft: election, ..Deadlines::default() },
+        timeouts: Timeouts { raft: election, ..Timeouts::default() },
         run: Some(current_run(identity)),
     });
     // Until there is local state, use the members from the time this node joined.

@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn only_who_was_removed_on_purpose_drops_what_it_has() {
         let removed = |refusal| {
-            StopReason::from_claim(RemovalClaim { by: 1, refusal, text: "why".to_owned() })
+            StopReason::from_claim(RemovalClaim { claimant: 1, refusal, text: "why".to_owned() })
                 .is_removed
         };
         assert!(removed(Refusal::Removed));

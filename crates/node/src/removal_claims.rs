@@ -92,7 +92,7 @@ impl RemovalClaims {
                 Ok(None) => self.reject(&claims).await,
                 Ok(Some(rejection)) => return Some(rejection.into()),
                 Err(error) if start.elapsed() >= CONFIRM_TIMEOUT => {
-                    tracing::warn!(%error, by = first.by, "accepting a member's claim that this node was removed: no \
+                    tracing::warn!(%error, by = first.claimant, "accepting a member's claim that this node was removed: no \
                         quorum is available to refute it");
                     return Some(StopReason::from_claim(first));
                 }
@@ -143,14 +143,14 @@ mod tests {
     use super::*;
 
     fn said(by: &[u64], refusal: Refusal) -> BTreeMap<u64, RemovalClaim> {
-        let removal = |by: &u64| (*by, RemovalClaim { by: *by, refusal, text: String::new() });
+        let removal = |by: &u64| (*by, RemovalClaim { claimant: *by, refusal, text: String::new() });
         by.iter().map(removal).collect()
     }
 
     #[test]
     fn the_word_of_a_minority_ends_nobody() {
         let believes = |by: &[u64], voters: &[u64], refusal| {
-            conclusive_claim(&said(by, refusal), voters).map(|removal| removal.by)
+            conclusive_claim(&said(by, refusal), voters).map(|removal| removal.claimant)
         };
         assert_eq!(believes(&[3], &[1, 2, 3], Refusal::Outlived), None);
         assert_eq!(

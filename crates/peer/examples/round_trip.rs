@@ -13,7 +13,7 @@ use std::{
 use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_peer::{
-    Caller, Deadlines, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership,
+    Caller, Timeouts, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership,
     Peers, PeersConfig, Ping, Pong, ProbeResult, RegisterRequest, Run, Service, ServiceError,
 };
 use smr_pki::{Authority, Subject, TlsMaterial};
@@ -58,8 +58,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         let subject = Subject::member(&format!("node-{id}"), id, &[], &[])?;
         let material = TlsMaterial::new(&authority.issue(&subject, day, Timestamp::now())?)?;
         let (client, server) = smr_peer::tls(&material)?;
-        let (cluster, deadlines) = ("cluster".to_owned(), Deadlines::default());
-        let peers = Peers::new(PeersConfig { cluster, id, tls: client, deadlines, run: None });
+        let (cluster, deadlines) = ("cluster".to_owned(), Timeouts::default());
+        let peers = Peers::new(PeersConfig { cluster, id, tls: client, timeouts, run: None });
         Ok::<_, smr_pki::PkiError>((peers, server))
     };
     let (far, tls) = peers(2)?;

@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// Initial backoff, doubled after each further failure.
-const PAUSE: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// Maximum backoff.
-const LONGEST_PAUSE: Duration = Duration::from_millis(800);
+const MAX_BACKOFF: Duration = Duration::from_millis(800);
 /// HTTP/2 flow control window per stream.
 const STREAM_WINDOW: u32 = 4 << 20;
 /// HTTP/2 flow control window per connection.
@@ -50,7 +50,7 @@ impl KeepAlive {
 
 /// A reconnecting HTTP/2 connection to one peer.
 pub(crate) struct Connection {
-    patience: KeepAlive,
+    keep_alive: KeepAlive,
     state: Mutex<State>,
 }
 
@@ -72,16 +72,16 @@ enum Phase {
 #[derive(Clone)]
 pub(crate) struct Link {
     sender: SendRequest<Body>,
-    gauge: Arc<ConnectionInfo>,
+    info: Arc<ConnectionInfo>,
     /// Whether it has ever received a response.
-    proven: Arc<AtomicBool>,
+    has_responded: Arc<AtomicBool>,
     serial: u64,
 }
 
 impl Connection {
     pub(crate) fn new(keep_alive: KeepAlive) -> Self {
         let state = State { serial: 0, failures: 0, phase: Phase::Idle };
-        Self { patience: keep_alive, state: Mutex::new(state) }
+        Self { keep_alive, state: Mutex::new(state) }
     }
 
     /// Sends a request and waits for the response headers, without a deadline.
@@ -96,14 +96,14 @@ impl Connection {
             let mut link = self.link(target).await?;
             let mut error = match link.sender.try_send_request(request).await {
                 Ok(response) => {
-                    self.prove(&link);
+                    self.record_response(&link);
                     return Ok(response);
                 }
                 Err(error) => error,
             };
             match error.take_message() {
                 // The connection closed while idle and nothing was sent: retry once.
-                Some(unsent) if !is_retry && link.proven.load(Relaxed) => request = unsent,
+                Some(unsent) if !is_retry && link.has_responded.load(Relaxed) => request = unsent,
                 _ => return Err(link.failure(target.id, error.into_error())),
             }
             is_retry = true;
@@ -138,7 +138,7 @@ impl Connection {
             let mut state = self.state();
             match &state.phase {
                 Phase::Open(link)
-                    if !link.sender.is_closed() && !target.is_revoked(&link.gauge) =>
+                    if !link.sender.is_closed() && !target.is_revoked(&link.info) =>
                 {
                     return Ok(link.clone());
                 }
@@ -178,7 +178,7 @@ impl Connection {
                 if state.serial == serial {
                     match &connected {
                         Ok(link) => state.phase = Phase::Open(link.clone()),
-                        Err(error) => state.pause(error.clone()),
+                        Err(error) => state.back_off(error.clone()),
                     }
                 }
             }
@@ -187,8 +187,8 @@ impl Connection {
         result
     }
 
-    fn prove(&self, link: &Link) {
-        if link.proven.swap(true, Relaxed) {
+    fn record_response(&self, link: &Link) {
+        if link.has_responded.swap(true, Relaxed) {
             return;
         }
         let mut state = self.state();
@@ -199,13 +199,13 @@ impl Connection {
 
     /// Handles a closed connection. One that never got a response counts as a failure; otherwise a
     /// peer that keeps hanging up would be redialed without backoff.
-    fn ended(&self, serial: u64, error: Option<PeerError>) {
+    fn on_closed(&self, serial: u64, error: Option<PeerError>) {
         let mut state = self.state();
         if state.serial != serial {
             return;
         }
         match error {
-            Some(error) => state.pause(error),
+            Some(error) => state.back_off(error),
             None => state.phase = Phase::Idle,
         }
     }
@@ -216,8 +216,8 @@ impl Connection {
 }
 
 impl State {
-    fn pause(&mut self, error: PeerError) {
-        let pause = PAUSE.saturating_mul(1 << self.failures.min(6)).min(LONGEST_PAUSE);
+    fn back_off(&mut self, error: PeerError) {
+        let pause = INITIAL_BACKOFF.saturating_mul(1 << self.failures.min(6)).min(MAX_BACKOFF);
         self.failures += 1;
         self.phase = Phase::Backoff { until: Instant::now() + pause, error };
     }
@@ -226,10 +226,10 @@ impl State {
 impl Link {
     fn failure(&self, target: u64, error: hyper::Error) -> PeerError {
         // An earlier response proves that the certificate was accepted.
-        if self.proven.load(Relaxed) {
+        if self.has_responded.load(Relaxed) {
             PeerError::Broken { target, source: Arc::new(error) }
         } else {
-            failure(&self.gauge, target, error)
+            failure(&self.info, target, error)
         }
     }
 }
@@ -243,12 +243,12 @@ pub(crate) fn failure(info: &ConnectionInfo, target: u64, error: hyper::Error) -
 
 async fn open(target: &Target, serial: u64, owner: &Arc<Connection>) -> Result<Link, PeerError> {
     let (stream, info) = target.dial(H2).await?;
-    let (sender, connection) = http(owner.patience)
+    let (sender, connection) = http(owner.keep_alive)
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| failure(&info, target.id, error))?;
     let proven = Arc::new(AtomicBool::new(false));
-    let link = Link { sender, gauge: info.clone(), proven: proven.clone(), serial };
+    let link = Link { sender, info: info.clone(), has_responded: proven.clone(), serial };
     let target = target.clone();
     let owner = Arc::downgrade(owner);
     // Use a weak reference: `owner` holds the sender, and the connection stays open while a sender
@@ -264,7 +264,7 @@ async fn open(target: &Target, serial: u64, owner: &Arc<Connection>) -> Result<L
             Ok(()) => Some(target.unreachable(std::io::Error::other("connection closed by peer"))),
         };
         if let Some(owner) = owner.upgrade() {
-            owner.ended(serial, error);
+            owner.on_closed(serial, error);
         }
     });
     Ok(link)

@@ -66,14 +66,14 @@ impl Target {
         let stream = TlsConnector::from(Arc::new(config))
             .connect(name, stream)
             .await
-            .map_err(|error| self.handshake(error))?;
+            .map_err(|error| self.handshake_error(error))?;
         let (_, session) = stream.get_ref();
         let found = caller::read(session.peer_certificates().and_then(<[_]>::first));
         let serial = match found {
             Ok(caller) if caller.id == self.id => caller.identity.serial,
-            Ok(caller) => return Err(self.wrong(node(caller.id))),
+            Ok(caller) => return Err(self.wrong_peer(node(caller.id))),
             Err(_) => {
-                return Err(self.wrong("a server that is not a node of this cluster".to_owned()));
+                return Err(self.wrong_peer("a server that is not a node of this cluster".to_owned()));
             }
         };
         let info = Arc::new(ConnectionInfo { serial, ..ConnectionInfo::default() });
@@ -85,11 +85,11 @@ impl Target {
         self.revoked.get().is_some_and(|revoked| revoked.is_revoked(&info.serial))
     }
 
-    fn wrong(&self, found: String) -> PeerError {
+    fn wrong_peer(&self, found: String) -> PeerError {
         PeerError::WrongPeer { target: self.id, address: self.address.clone(), found }
     }
 
-    fn handshake(&self, error: io::Error) -> PeerError {
+    fn handshake_error(&self, error: io::Error) -> PeerError {
         let tls = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
         match tls {
             // The peer is not authenticated yet, so ignore a claim that our certificate is revoked:
@@ -100,7 +100,7 @@ impl Target {
             }
             Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(other)))) => {
                 match other.downcast_ref() {
-                    Some(PeerRefusal::OtherNode { found, .. }) => self.wrong(node(*found)),
+                    Some(PeerRefusal::OtherNode { found, .. }) => self.wrong_peer(node(*found)),
                     _ => self.unreachable(error),
                 }
             }

@@ -93,7 +93,7 @@ pub enum PeerError {
     },
     /// The response is malformed.
     #[error("the response from node `{target}` is not {expected}")]
-    BadAnswer {
+    BadResponse {
         /// The node.
         target: u64,
         /// A description of the expected response.
@@ -115,7 +115,7 @@ impl PeerError {
             | Self::Removed { target, .. }
             | Self::Refused { target, .. }
             | Self::Failed { target, .. }
-            | Self::BadAnswer { target, .. } => *target,
+            | Self::BadResponse { target, .. } => *target,
         }
     }
 
@@ -132,7 +132,7 @@ impl PeerError {
             Self::TimedOut { .. }
             | Self::Broken { .. }
             | Self::Failed { .. }
-            | Self::BadAnswer { .. } => false,
+            | Self::BadResponse { .. } => false,
         }
     }
 

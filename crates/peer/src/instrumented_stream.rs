@@ -34,27 +34,27 @@ pub(crate) struct Traffic {
 /// A stream wrapper that updates a [`ConnectionInfo`] and [`Traffic`] counters.
 pub(crate) struct InstrumentedStream<S> {
     inner: S,
-    gauge: Arc<ConnectionInfo>,
+    info: Arc<ConnectionInfo>,
     traffic: Arc<Traffic>,
     /// The error that ended writing.
-    broken: Option<io::ErrorKind>,
+    write_error: Option<io::ErrorKind>,
 }
 
 impl<S> InstrumentedStream<S> {
     pub(crate) fn new(inner: S, info: Arc<ConnectionInfo>, traffic: Arc<Traffic>) -> Self {
-        Self { inner, gauge: info, traffic, broken: None }
+        Self { inner, info, traffic, write_error: None }
     }
 
-    fn note(&self, error: &io::Error) {
+    fn record_alert(&self, error: &io::Error) {
         let tls = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
         if let Some(rustls::Error::AlertReceived(alert)) = tls {
-            let _ = self.gauge.alert.set(*alert);
+            let _ = self.info.alert.set(*alert);
         }
     }
 }
 
 impl<S: AsyncRead + Unpin> InstrumentedStream<S> {
-    fn written(
+    fn finish_write(
         &mut self,
         context: &mut Context<'_>,
         written: io::Result<usize>,
@@ -65,8 +65,8 @@ impl<S: AsyncRead + Unpin> InstrumentedStream<S> {
                 Poll::Ready(Ok(count))
             }
             Err(error) => {
-                self.note(&error);
-                self.broken = Some(error.kind());
+                self.record_alert(&error);
+                self.write_error = Some(error.kind());
                 self.closing_alert(context).map(Err)
             }
         }
@@ -75,7 +75,7 @@ impl<S: AsyncRead + Unpin> InstrumentedStream<S> {
     /// Drains the read side after a write error, to find the alert that the peer sent before
     /// closing. The read side is certain to end.
     fn closing_alert(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let kind = self.broken.unwrap_or(io::ErrorKind::BrokenPipe);
+        let kind = self.write_error.unwrap_or(io::ErrorKind::BrokenPipe);
         let mut scratch = [0; 1024];
         loop {
             let mut buffer = ReadBuf::new(&mut scratch);
@@ -83,7 +83,7 @@ impl<S: AsyncRead + Unpin> InstrumentedStream<S> {
                 Ok(()) if !buffer.filled().is_empty() => {}
                 Ok(()) => return Poll::Ready(kind.into()),
                 Err(error) => {
-                    self.note(&error);
+                    self.record_alert(&error);
                     return Poll::Ready(kind.into());
                 }
             }
@@ -101,7 +101,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for InstrumentedStream<S> {
         let poll = Pin::new(&mut self.inner).poll_read(context, buffer);
         if let Poll::Ready(result) = &poll {
             if let Err(error) = result {
-                self.note(error);
+                self.record_alert(error);
             }
             self.traffic.received.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
         }
@@ -115,19 +115,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for InstrumentedStream<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.broken.is_some() {
+        if self.write_error.is_some() {
             return self.closing_alert(context).map(Err);
         }
         let written = ready!(Pin::new(&mut self.inner).poll_write(context, bytes));
-        self.written(context, written)
+        self.finish_write(context, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.broken.is_some() {
+        if self.write_error.is_some() {
             return self.closing_alert(context).map(Err);
         }
         let flushed = ready!(Pin::new(&mut self.inner).poll_flush(context));
-        self.written(context, flushed.map(|()| 0)).map_ok(|_| ())
+        self.finish_write(context, flushed.map(|()| 0)).map_ok(|_| ())
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -139,11 +139,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for InstrumentedStream<S> {
         context: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.broken.is_some() {
+        if self.write_error.is_some() {
             return self.closing_alert(context).map(Err);
         }
         let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(context, bufs));
-        self.written(context, written)
+        self.finish_write(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -176,7 +176,7 @@ impl Drop for Listener {
 
 impl Shared {
     /// Returns the shutdown signals for the connections of node `id`.
-    fn ending_of(&self, id: u64, all: &ShutdownSignals) -> ShutdownSignals {
+    fn shutdown_signals(&self, id: u64, all: &ShutdownSignals) -> ShutdownSignals {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let abort_token = nodes.entry(id).or_insert_with(|| all.abort.child_token()).clone();
         ShutdownSignals { closed: all.closed.clone(), abort: abort_token }

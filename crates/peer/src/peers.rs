@@ -23,16 +23,16 @@ use book::{AddressBook, Peer};
 pub use images::ImageStream;
 
 /// Maximum size of a response that is read into memory.
-const ANSWER: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Assumed minimum network throughput: 4 MB/s.
 const BYTES_PER_MICROSECOND: u64 = 4;
 
 /// Size from which appends use the snapshot connection, so that they do not delay heartbeats.
-const LARGE: usize = 64 << 10;
+const LARGE_APPEND_BYTES: usize = 64 << 10;
 
 /// Assumed minimum throughput for large appends: 32 KB/s.
-const SLOWEST_PER_MILLISECOND: u64 = 32;
+const MIN_BYTES_PER_MILLI: u64 = 32;
 
 /// Provides the TLS configuration for the node with this ID. Called for each new connection, so
 /// that renewed certificates and new revocations take effect at once. See [`crate::tls()`].
@@ -40,7 +40,7 @@ pub type ClientTls = Arc<dyn Fn(u64) -> Result<ClientConfig, PkiError> + Send + 
 
 /// Timeouts by type of call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Deadlines {
+pub struct Timeouts {
     /// Connecting, from the first packet to the end of the TLS handshake.
     pub connect: Duration,
     /// Appends, votes and heartbeats: about one election timeout.
@@ -57,7 +57,7 @@ pub struct Deadlines {
     pub enrol: Duration,
 }
 
-impl Default for Deadlines {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             connect: Duration::from_secs(1),
@@ -81,7 +81,7 @@ pub struct PeersConfig {
     /// TLS configurations.
     pub tls: ClientTls,
     /// Timeouts of calls.
-    pub deadlines: Deadlines,
+    pub timeouts: Timeouts,
     /// The current run of this node; `None` for tools that run alongside the node.
     pub run: Option<Run>,
 }
@@ -90,7 +90,7 @@ pub struct PeersConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemovalClaim {
     /// The node that makes the claim.
-    pub by: u64,
+    pub claimant: u64,
     /// [`Refusal::Removed`], [`Refusal::Outlived`], [`Refusal::Revoked`] or [`Refusal::Copy`].
     pub refusal: Refusal,
     /// The explanation.
@@ -109,7 +109,7 @@ struct Inner {
     sender: HeaderValue,
     run: Option<HeaderValue>,
     version: HeaderValue,
-    deadlines: Deadlines,
+    timeouts: Timeouts,
     /// Precomputed URIs of the store RPCs.
     uris: [(RpcKind, Uri); RpcKind::ALL.len()],
     book: AddressBook,
@@ -133,9 +133,9 @@ impl Peers {
                 sender: text(config.id.to_string()),
                 run: config.run.map(|run| text(run.header())),
                 version: text(format!("{major}.{minor}")),
-                deadlines: config.deadlines,
+                timeouts: config.timeouts,
                 uris: RpcKind::ALL.map(|kind| (kind, uri(&protocol::path(kind)))),
-                book: AddressBook::new(config.tls, config.deadlines.connect),
+                book: AddressBook::new(config.tls, config.timeouts.connect),
                 removals: watch::Sender::new(BTreeMap::new()),
             }),
         }
@@ -173,7 +173,7 @@ impl Peers {
     /// [`crate::Listener`] calls this automatically when a node connects.
     pub fn heard_from(&self, id: u64) {
         if let Ok(peer) = self.inner.book.find(id) {
-            peer.counters.heard();
+            peer.counters.record_contact();
             for connection in [&peer.raft, &peer.snapshot, &peer.api] {
                 connection.reset_backoff();
             }
@@ -182,9 +182,9 @@ impl Peers {
 
     /// Records a request on an existing inbound connection. This does not cancel the backoff: it
     /// says nothing new about the outbound path.
-    pub(crate) fn contact(&self, id: u64) {
+    pub(crate) fn record_contact(&self, id: u64) {
         if let Ok(peer) = self.inner.book.find(id) {
-            peer.counters.heard();
+            peer.counters.record_contact();
         }
     }
 
@@ -209,15 +209,15 @@ impl Peers {
     /// Sends the leader's health check to `target`.
     pub async fn ping(&self, target: u64, ping: &Ping) -> Result<Pong, PeerError> {
         let body = encode(ping);
-        let bytes = self.ask(target, protocol::PING, body, self.inner.deadlines.ping).await?;
+        let bytes = self.post(target, protocol::PING, body, self.inner.timeouts.ping).await?;
         decode(target, &bytes, "a pong")
     }
 
     /// Checks whether this node can reach `target`, to answer another node's probe.
     pub async fn reach(&self, target: u64) -> ProbeResult {
-        self.try_now(target);
+        self.reset_backoff(target);
         let started = Instant::now();
-        let result = self.ask(target, protocol::ALIVE, Vec::new(), self.inner.deadlines.ping).await;
+        let result = self.post(target, protocol::ALIVE, Vec::new(), self.inner.timeouts.ping).await;
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         match result {
             Ok(_) => ProbeResult { reachable: true, message: String::new(), micros },
@@ -228,7 +228,7 @@ impl Peers {
     /// Asks node `via` whether it can reach node `target`.
     pub async fn probe(&self, via: u64, target: u64) -> Result<ProbeResult, PeerError> {
         let path = format!("{}{target}", protocol::PROBE);
-        let bytes = self.ask(via, &path, Vec::new(), self.inner.deadlines.probe).await?;
+        let bytes = self.post(via, &path, Vec::new(), self.inner.timeouts.probe).await?;
         decode(via, &bytes, "a probe result")
     }
 
@@ -240,32 +240,32 @@ impl Peers {
         revision: u64,
     ) -> Result<u64, PeerError> {
         let path = format!("{}{revision}", protocol::ZONE);
-        let bytes = self.ask(target, &path, Vec::new(), self.inner.deadlines.probe).await?;
+        let bytes = self.post(target, &path, Vec::new(), self.inner.timeouts.probe).await?;
         decode(target, &bytes, "a revision")
     }
 
     /// Asks node `via` for a new certificate. Works with an expired one, too.
     pub async fn enrol(&self, via: u64, request: &EnrolRequest) -> Result<EnrolAnswer, PeerError> {
         let body = encode(request);
-        let bytes = self.ask(via, protocol::ENROL, body, self.inner.deadlines.enrol).await?;
+        let bytes = self.post(via, protocol::ENROL, body, self.inner.timeouts.enrol).await?;
         decode(via, &bytes, "a certificate")
     }
 
     /// Asks node `via` to record this node's addresses in the cluster.
     pub async fn register(&self, via: u64, request: &RegisterRequest) -> Result<(), PeerError> {
         let body = encode(request);
-        let deadline = self.inner.deadlines.enrol;
-        self.ask(via, protocol::REGISTER, body, deadline).await.map(drop)
+        let deadline = self.inner.timeouts.enrol;
+        self.post(via, protocol::REGISTER, body, deadline).await.map(drop)
     }
 
     /// Cancels the backoff, so that an earlier failure does not produce a false result.
-    fn try_now(&self, target: u64) {
+    fn reset_backoff(&self, target: u64) {
         if let Ok(peer) = self.inner.book.find(target) {
             peer.raft.reset_backoff();
         }
     }
 
-    async fn ask(
+    async fn post(
         &self,
         target: u64,
         path: &str,
@@ -288,15 +288,15 @@ impl Transport for Peers {
         Box::pin(async move {
             let id = target.id;
             let peer = inner.book.for_store_member(target);
-            let deadline = inner.deadline(rpc.kind, rpc.body.len());
+            let deadline = inner.timeout(rpc.kind, rpc.body.len());
             let connection = match rpc.kind {
                 RpcKind::InstallSnapshot => &peer.snapshot,
-                RpcKind::AppendEntries if rpc.body.len() >= LARGE => &peer.snapshot,
+                RpcKind::AppendEntries if rpc.body.len() >= LARGE_APPEND_BYTES => &peer.snapshot,
                 _ => &peer.raft,
             };
             let uri = inner.uri(rpc.kind);
             let result =
-                inner.exchange(&peer, connection, uri, rpc.body, deadline, is_light(rpc.kind)).await;
+                inner.exchange(&peer, connection, uri, rpc.body, deadline, measures_rtt(rpc.kind)).await;
             result.map_err(|error| {
                 let is_unsent = error.is_unsent();
                 let source = Box::new(error);
@@ -308,24 +308,24 @@ impl Transport for Peers {
 }
 
 /// Returns whether the RPC measures pure round-trip time, involving no disk or third node.
-fn is_light(kind: RpcKind) -> bool {
+fn measures_rtt(kind: RpcKind) -> bool {
     matches!(kind, RpcKind::PreVote | RpcKind::Probe)
 }
 
 impl Inner {
     /// Returns the timeout of an RPC, which grows with its size.
-    fn deadline(&self, kind: RpcKind, bytes: usize) -> Duration {
+    fn timeout(&self, kind: RpcKind, bytes: usize) -> Duration {
         let deadline = match kind {
             // The store gives up earlier if the peer stops answering heartbeats.
-            RpcKind::AppendEntries if bytes >= LARGE => {
-                let transfer_time = Duration::from_millis(bytes as u64 / SLOWEST_PER_MILLISECOND);
-                self.deadlines.snapshot + transfer_time
+            RpcKind::AppendEntries if bytes >= LARGE_APPEND_BYTES => {
+                let transfer_time = Duration::from_millis(bytes as u64 / MIN_BYTES_PER_MILLI);
+                self.timeouts.snapshot + transfer_time
             }
             RpcKind::AppendEntries | RpcKind::Vote | RpcKind::PreVote | RpcKind::Probe => {
-                self.deadlines.raft
+                self.timeouts.raft
             }
-            RpcKind::Propose | RpcKind::ReadIndex | RpcKind::TimeoutNow => self.deadlines.forward,
-            RpcKind::InstallSnapshot => self.deadlines.snapshot,
+            RpcKind::Propose | RpcKind::ReadIndex | RpcKind::TimeoutNow => self.timeouts.forward,
+            RpcKind::InstallSnapshot => self.timeouts.snapshot,
         };
         deadline + Duration::from_micros(bytes as u64 / BYTES_PER_MICROSECOND)
     }
@@ -352,11 +352,11 @@ impl Inner {
         };
         match &result {
             Ok(_) => {
-                peer.counters.answered(measure_rtt.then(|| started.elapsed()));
+                peer.counters.record_response(measure_rtt.then(|| started.elapsed()));
                 self.withdraw_removal(peer.target.id);
             }
             Err(error) => {
-                peer.counters.failed(error);
+                peer.counters.record_failure(error);
                 self.note_revocation(error);
                 if matches!(error, PeerError::Refused { refusal: Refusal::Expired, .. }) {
                     connection.renew();
@@ -377,7 +377,7 @@ impl Inner {
                  to rejoin as a new node, empty its data directory first"
             );
             self.record_removal_claim(RemovalClaim {
-                by: *target,
+                claimant: *target,
                 refusal: Refusal::Revoked,
                 text,
             });
@@ -386,9 +386,9 @@ impl Inner {
 
     fn record_removal_claim(&self, removal: RemovalClaim) {
         self.removals.send_if_modified(|known| {
-            let changed = known.get(&removal.by) != Some(&removal);
+            let changed = known.get(&removal.claimant) != Some(&removal);
             if changed {
-                known.insert(removal.by, removal);
+                known.insert(removal.claimant, removal);
             }
             changed
         });
@@ -436,10 +436,10 @@ impl Inner {
     ) -> Result<Vec<u8>, PeerError> {
         let status = response.status();
         let refusal = refusal(&response);
-        let bytes = match body::read(response.into_body(), ANSWER).await {
+        let bytes = match body::read(response.into_body(), MAX_RESPONSE_BYTES).await {
             Ok(bytes) => bytes,
             Err(body::ReadError::TooLarge) => {
-                return Err(PeerError::BadAnswer { target, expected: "within the size limit" });
+                return Err(PeerError::BadResponse { target, expected: "within the size limit" });
             }
             Err(body::ReadError::Broken(error)) => {
                 return Err(PeerError::Broken { target, source: Arc::new(error) });
@@ -455,13 +455,13 @@ impl Inner {
     fn refused(&self, target: u64, refusal: Option<Refusal>, text: String) -> PeerError {
         match refusal {
             Some(refusal @ (Refusal::Removed | Refusal::Outlived | Refusal::Copy)) => {
-                self.record_removal_claim(RemovalClaim { by: target, refusal, text: text.clone() });
+                self.record_removal_claim(RemovalClaim { claimant: target, refusal, text: text.clone() });
                 PeerError::Removed { target, text }
             }
             Some(refusal @ Refusal::Revoked) => {
                 let reason =
                     format!("node `{target}` rejected this node's certificate as revoked: {text}");
-                self.record_removal_claim(RemovalClaim { by: target, refusal, text: reason });
+                self.record_removal_claim(RemovalClaim { claimant: target, refusal, text: reason });
                 PeerError::Refused { target, refusal, text }
             }
             Some(refusal) => PeerError::Refused { target, refusal, text },
@@ -489,5 +489,5 @@ fn decode<T: serde::de::DeserializeOwned>(
     bytes: &[u8],
     expected: &'static str,
 ) -> Result<T, PeerError> {
-    serde_json::from_slice(bytes).map_err(|_| PeerError::BadAnswer { target, expected })
+    serde_json::from_slice(bytes).map_err(|_| PeerError::BadResponse { target, expected })
 }

@@ -44,28 +44,28 @@ pub(crate) struct Counters {
     failed: AtomicU64,
     /// Nanoseconds; 0 for none yet.
     round_trip: AtomicU64,
-    heard: Mutex<Option<Instant>>,
+    last_contact: Mutex<Option<Instant>>,
     trouble: Mutex<Option<PeerError>>,
 }
 
 impl Counters {
-    pub(crate) fn heard(&self) {
-        *lock(&self.heard) = Some(Instant::now());
+    pub(crate) fn record_contact(&self) {
+        *lock(&self.last_contact) = Some(Instant::now());
     }
 
-    pub(crate) fn answered(&self, round_trip: Option<Duration>) {
-        self.heard();
+    pub(crate) fn record_response(&self, round_trip: Option<Duration>) {
+        self.record_contact();
         self.answered.fetch_add(1, Relaxed);
         *lock(&self.trouble) = None;
-        self.averaged(round_trip);
+        self.record_round_trip(round_trip);
     }
 
-    pub(crate) fn failed(&self, error: &PeerError) {
+    pub(crate) fn record_failure(&self, error: &PeerError) {
         self.failed.fetch_add(1, Relaxed);
         *lock(&self.trouble) = Some(error.clone());
     }
 
-    fn averaged(&self, sample: Option<Duration>) {
+    fn record_round_trip(&self, sample: Option<Duration>) {
         let Some(sample) = sample else { return };
         let sample = u64::try_from(sample.as_nanos()).unwrap_or(u64::MAX).max(1);
         // A concurrent update may lose a sample, which is acceptable for an average.
@@ -77,7 +77,7 @@ impl Counters {
     }
 
     pub(crate) fn fill(&self, stats: &mut PeerStats) {
-        stats.silent_for = lock(&self.heard).map(|at| at.elapsed());
+        stats.silent_for = lock(&self.last_contact).map(|at| at.elapsed());
         stats.answered = self.answered.load(Relaxed);
         stats.failed = self.failed.load(Relaxed);
         stats.round_trip = match self.round_trip.load(Relaxed) {
@@ -99,14 +99,14 @@ mod tests {
     #[test]
     fn the_average_follows_and_an_answer_ends_the_trouble() {
         let counters = Counters::default();
-        counters.failed(&PeerError::NoAddress { target: 2 });
+        counters.record_failure(&PeerError::NoAddress { target: 2 });
         let mut stats = PeerStats::default();
         counters.fill(&mut stats);
         assert_eq!((stats.failed, stats.silent_for), (1, None));
         assert_eq!(stats.last_error, "the address of node `2` is not known");
-        counters.answered(Some(Duration::from_micros(80)));
-        counters.answered(Some(Duration::from_micros(160)));
-        counters.answered(None);
+        counters.record_response(Some(Duration::from_micros(80)));
+        counters.record_response(Some(Duration::from_micros(160)));
+        counters.record_response(None);
         counters.fill(&mut stats);
         assert_eq!(stats.round_trip, Some(Duration::from_micros(90)));
         assert_eq!((stats.answered, stats.last_error.as_str()), (3, ""));

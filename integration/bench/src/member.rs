@@ -17,7 +17,7 @@ use anyhow::{Context, bail, ensure};
 use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_peer::{
-    Caller, Deadlines, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership,
+    Caller, Timeouts, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership,
     Peers, PeersConfig, Ping, Pong, ProbeResult, RegisterRequest, Run, Service, ServiceError,
 };
 use smr_pki::{Authority, Credentials, Subject, TlsMaterial};
@@ -207,7 +207,7 @@ fn own_peers(dir: &Path, id: u64) -> anyhow::Result<(Peers, TlsMaterial)> {
         cluster: CLUSTER.to_owned(),
         id,
         tls,
-        deadlines: Deadlines::default(),
+        timeouts: Timeouts::default(),
         run: None,
     };
     Ok((Peers::new(config), material))

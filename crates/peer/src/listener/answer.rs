@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Maximum size of a message other than a store RPC.
-const SMALL: usize = 256 << 10;
+const MAX_MESSAGE_BYTES: usize = 256 << 10;
 
 /// A rejection with its explanation.
 struct Refused(Refusal, String);
@@ -51,7 +51,7 @@ pub(super) struct PeerClient {
 }
 
 /// Handles one request.
-pub(super) async fn answer(
+pub(super) async fn handle(
     shared: &Shared,
     client: &PeerClient,
     request: Request<Incoming>,
@@ -59,7 +59,7 @@ pub(super) async fn answer(
     let result = match admit(shared, &client.caller, &request) {
         Ok(caller) => {
             if client.is_known.swap(true, Relaxed) {
-                shared.peers.contact(caller.id);
+                shared.peers.record_contact(caller.id);
             } else {
                 shared.peers.heard_from(caller.id);
             }
@@ -94,7 +94,7 @@ fn admit<'a>(
     let caller = caller.as_ref().map_err(|text| Refused(Refusal::Role, text.clone()))?;
     let headers = request.headers();
     let (major, minor) = protocol::PROTOCOL;
-    let version = text(headers, &protocol::VERSION);
+    let version = header_text(headers, &protocol::VERSION);
     if protocol::version(version).is_none_or(|(peer_major, _)| peer_major != major) {
         let text = format!(
             "node `{}` uses peer protocol version {major}.{minor} and does not support version `{version}`; upgrade \
@@ -103,7 +103,7 @@ fn admit<'a>(
         );
         return Err(Refused(Refusal::Protocol, text));
     }
-    let cluster = text(headers, &protocol::CLUSTER);
+    let cluster = header_text(headers, &protocol::CLUSTER);
     if cluster != shared.peers.cluster() {
         let text = format!(
             "node `{}` belongs to cluster `{}`, not to `{cluster}`; correct the address",
@@ -112,7 +112,7 @@ fn admit<'a>(
         );
         return Err(Refused(Refusal::Cluster, text));
     }
-    let (sender, target) = (text(headers, &protocol::SENDER), text(headers, &protocol::TARGET));
+    let (sender, target) = (header_text(headers, &protocol::SENDER), header_text(headers, &protocol::TARGET));
     if sender.parse() != Ok(caller.id) {
         let text = format!(
             "the certificate belongs to node `{}`, but the request claims to be from node `{sender}`",
@@ -124,7 +124,7 @@ fn admit<'a>(
         let text = format!("this is node `{}`, not node `{target}`", shared.peers.id());
         return Err(Refused(Refusal::Node, text));
     }
-    let run = Run::parse(text(headers, &protocol::RUN));
+    let run = Run::parse(header_text(headers, &protocol::RUN));
     require_member(shared, caller, shared.service.membership(caller, run.as_ref()))?;
     if request.uri().path() != protocol::ENROL && caller.is_expired() {
         let text = format!(
@@ -223,8 +223,8 @@ async fn serve_proxied(
         let text = "this node has no control API".to_owned();
         return Err(Refused(Refusal::Path, text).into());
     };
-    let user = text(request.headers(), &protocol::USER).to_owned();
-    let Ok(role) = text(request.headers(), &protocol::ROLE).parse::<Role>() else {
+    let user = header_text(request.headers(), &protocol::USER).to_owned();
+    let Ok(role) = header_text(request.headers(), &protocol::ROLE).parse::<Role>() else {
         let text = "the forwarded request does not identify a user".to_owned();
         return Err(Refused(Refusal::Message, text).into());
     };
@@ -263,7 +263,7 @@ async fn parse<T: DeserializeOwned>(
     request: Request<Incoming>,
     timeout: Duration,
 ) -> Result<T, Refused> {
-    let bytes = read(request, SMALL, timeout).await?;
+    let bytes = read(request, MAX_MESSAGE_BYTES, timeout).await?;
     serde_json::from_slice(&bytes)
         .map_err(|error| Refused(Refusal::Message, format!("cannot parse the message: {error}")))
 }
@@ -273,6 +273,6 @@ fn json(message: &impl Serialize) -> Result<Response<Body>, Failure> {
     Ok(Response::new(body::full(bytes)))
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
+fn header_text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
     headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default()
 }

@@ -18,7 +18,7 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::{
     Shared,
-    answer::{PeerClient, answer},
+    answer::{PeerClient, handle},
 };
 use crate::{
     Body, caller,
@@ -28,7 +28,7 @@ use crate::{
 /// TCP keep-alive interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// HTTP/2 ping interval and timeout.
-const ALIVE: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// HTTP/2 flow control window per stream.
 const STREAM_WINDOW: u32 = 4 << 20;
 /// HTTP/2 flow control window per connection.
@@ -50,7 +50,7 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
     let _ = SockRef::from(connection.socket()).set_tcp_keepalive(&keep_alive);
     let caller = caller::read(connection.certificate());
     let shutdown = match &caller {
-        Ok(caller) => shared.ending_of(caller.id, &connection.signals),
+        Ok(caller) => shared.shutdown_signals(caller.id, &connection.signals),
         Err(reason) => {
             tracing::warn!(peer.address = %connection.address, %reason, "the certificate is not valid for peer \
                 connections");
@@ -85,7 +85,7 @@ fn serve_http(
     let service = service_fn(move |request: Request<Incoming>| {
         let (shared, client) = (shared.clone(), client.clone());
         let response: BoxFuture<'static, Result<Response<Body>, Infallible>> =
-            Box::pin(async move { Ok(answer(&shared, &client, request).await) });
+            Box::pin(async move { Ok(handle(&shared, &client, request).await) });
         response
     });
     if is_h1 {
@@ -102,7 +102,7 @@ fn serve_http(
         .max_send_buf_size(1 << 20)
         .max_concurrent_streams(limits.streams)
         .auto_date_header(false)
-        .keep_alive_interval(ALIVE)
-        .keep_alive_timeout(ALIVE);
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL);
     Box::pin(run(http.serve_connection(TokioIo::new(stream), service), shutdown))
 }

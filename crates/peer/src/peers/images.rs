@@ -12,9 +12,9 @@ use super::{Peers, decode, encode, uri};
 use crate::{PeerError, body, protocol};
 
 /// Timeout for listing images; the engine may be busy or have many.
-const LOOK: Duration = Duration::from_secs(10);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the first byte; the engine builds the whole archive before sending it.
-const FIRST_BYTE: Duration = Duration::from_mins(15);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// A stream of chunks of an image archive.
 pub type ImageStream = BoxStream<'static, Result<Bytes, io::Error>>;
@@ -29,7 +29,7 @@ impl Peers {
     ) -> Result<Vec<ImageOffer>, PeerError> {
         let peer = self.inner.book.find(target)?;
         let (path, body) = (uri(protocol::IMAGES), encode(query));
-        let bytes = self.inner.exchange(&peer, &peer.api, path, body, LOOK, false).await?;
+        let bytes = self.inner.exchange(&peer, &peer.api, path, body, LIST_TIMEOUT, false).await?;
         decode(target, &bytes, "a list of images")
     }
 
@@ -42,19 +42,19 @@ impl Peers {
     ) -> Result<ImageStream, PeerError> {
         let peer = self.inner.book.find(target)?;
         let request = self.inner.request(target, uri(protocol::IMAGE), body::full(encode(request)));
-        let sent = tokio::time::timeout(FIRST_BYTE, peer.api.send(&peer.target, request)).await;
+        let sent = tokio::time::timeout(FIRST_BYTE_TIMEOUT, peer.api.send(&peer.target, request)).await;
         let response = match sent {
             Ok(response) => response,
-            Err(_) => Err(PeerError::TimedOut { target, after: FIRST_BYTE }),
+            Err(_) => Err(PeerError::TimedOut { target, after: FIRST_BYTE_TIMEOUT }),
         };
         match &response {
-            Ok(_) => peer.counters.answered(None),
-            Err(error) => peer.counters.failed(error),
+            Ok(_) => peer.counters.record_response(None),
+            Err(error) => peer.counters.record_failure(error),
         }
         let response = response?;
         if response.status() != StatusCode::OK {
             self.inner.receive(target, response).await?;
-            return Err(PeerError::BadAnswer { target, expected: "an image" });
+            return Err(PeerError::BadResponse { target, expected: "an image" });
         }
         Ok(BodyDataStream::new(response.into_body()).map_err(io::Error::other).boxed())
     }

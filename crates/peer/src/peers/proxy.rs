@@ -12,7 +12,7 @@ use super::{Peer, Peers};
 use crate::{Body, OnBehalfOf, PeerError, body, protocol};
 
 /// Hop-by-hop headers.
-const HOP: [HeaderName; 5] = [
+const HOP_BY_HOP_HEADERS: [HeaderName; 5] = [
     header::CONNECTION,
     header::TRANSFER_ENCODING,
     header::TE,
@@ -38,23 +38,23 @@ impl Peers {
         let result = if request.headers().contains_key(header::UPGRADE) {
             self.proxy_upgrade(&peer, user, request).await
         } else {
-            self.pass_on(&peer, user, request).await
+            self.proxy_plain(&peer, user, request).await
         };
         match &result {
-            Ok(_) => peer.counters.answered(None),
-            Err(error) => peer.counters.failed(error),
+            Ok(_) => peer.counters.record_response(None),
+            Err(error) => peer.counters.record_failure(error),
         }
         result
     }
 
-    async fn pass_on(
+    async fn proxy_plain(
         &self,
         peer: &Peer,
         user: &OnBehalfOf,
         request: Request<Body>,
     ) -> Result<Response<Body>, PeerError> {
         let (mut parts, body) = request.into_parts();
-        for name in HOP {
+        for name in HOP_BY_HOP_HEADERS {
             parts.headers.remove(name);
         }
         parts.headers.remove(header::HOST);
@@ -66,7 +66,7 @@ impl Peers {
         uri.authority = Some(http::uri::Authority::from_static("node"));
         parts.uri = Uri::from_parts(uri).unwrap_or_default();
         let response = peer.api.send(&peer.target, Request::from_parts(parts, body)).await?;
-        self.hand_back(peer, response).await
+        self.relay_response(peer, response).await
     }
 
     async fn proxy_upgrade(
@@ -94,7 +94,7 @@ impl Peers {
         let response = sender.send_request(Request::from_parts(parts, body)).await;
         let mut response = response.map_err(to_peer_error)?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return self.hand_back(peer, response).await;
+            return self.relay_response(peer, response).await;
         }
         if let Some(downstream) = downstream {
             let upstream = hyper::upgrade::on(&mut response);
@@ -116,7 +116,7 @@ impl Peers {
     }
 
     /// Returns the API's response, or an error if the peer listener rejected the request.
-    async fn hand_back(
+    async fn relay_response(
         &self,
         peer: &Peer,
         response: Response<hyper::body::Incoming>,
@@ -125,7 +125,7 @@ impl Peers {
             return Ok(response.map(body::streamed));
         };
         let target = peer.target.id;
-        let text = match body::read(response.into_body(), super::ANSWER).await {
+        let text = match body::read(response.into_body(), super::MAX_RESPONSE_BYTES).await {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(body::ReadError::Broken(error)) => {
                 return Err(PeerError::Broken { target, source: Arc::new(error) });

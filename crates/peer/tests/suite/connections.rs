@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use smr_peer::{Deadlines, PeerError};
+use smr_peer::{Timeouts, PeerError};
 use smr_store::RpcKind;
 use tokio::sync::Notify;
 
@@ -19,7 +19,7 @@ async fn a_slow_answer_times_out_and_the_connection_stays() {
             }
         })
     });
-    let deadlines = Deadlines { raft: Duration::from_millis(200), ..Deadlines::default() };
+    let deadlines = Timeouts { raft: Duration::from_millis(200), ..Timeouts::default() };
     let peers = peers(1, &cluster.member(1), CLUSTER, deadlines);
     let error = call(&peers, 2, node.address(), RpcKind::AppendEntries, "").await.unwrap_err();
     assert!(matches!(error, PeerError::TimedOut { target: 2, .. }));

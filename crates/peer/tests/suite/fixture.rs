@@ -14,7 +14,7 @@ use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use jiff::Timestamp;
 use smr_model::{ImageOffer, ImageQuery, ImageRequest};
 use smr_peer::{
-    Api, Caller, Deadlines, EnrolAnswer, EnrolRequest, ImageStream, Limits, Listener,
+    Api, Caller, Timeouts, EnrolAnswer, EnrolRequest, ImageStream, Limits, Listener,
     ListenerConfig, Membership, PeerError, Peers, PeersConfig, Ping, Pong, ProbeResult,
     RegisterRequest, Run, Service, ServiceError,
 };
@@ -163,7 +163,7 @@ impl Cluster {
 
     /// Returns a client for node `id` with its own certificate.
     pub(crate) fn peers(&self, id: u64) -> Peers {
-        peers(id, &self.member(id), CLUSTER, Deadlines::default())
+        peers(id, &self.member(id), CLUSTER, Timeouts::default())
     }
 
     /// Starts a node that answers every message with the sender, the kind and the body.
@@ -189,7 +189,7 @@ impl Cluster {
         let (_, server) = smr_peer::tls(&material).unwrap();
         let handshakes = Arc::new(AtomicUsize::new(0));
         let counter = handshakes.clone();
-        let peers = peers(plan.id, &material, CLUSTER, Deadlines::default());
+        let peers = peers(plan.id, &material, CLUSTER, Timeouts::default());
         peers.set_revocation_list(self.revoked.clone());
         let service = Arc::new(Fake {
             membership: Mutex::new(Membership::Member),
@@ -210,16 +210,16 @@ impl Cluster {
     }
 }
 
-pub(crate) fn peers(id: u64, material: &TlsMaterial, cluster: &str, deadlines: Deadlines) -> Peers {
+pub(crate) fn peers(id: u64, material: &TlsMaterial, cluster: &str, deadlines: Timeouts) -> Peers {
     let (tls, _) = smr_peer::tls(material).unwrap();
-    Peers::new(PeersConfig { cluster: cluster.to_owned(), id, tls, deadlines, run: None })
+    Peers::new(PeersConfig { cluster: cluster.to_owned(), id, tls, timeouts: deadlines, run: None })
 }
 
 /// Returns a client for a specific run of a node.
 pub(crate) fn run_of(id: u64, material: &TlsMaterial, run: Run) -> Peers {
     let (tls, _) = smr_peer::tls(material).unwrap();
-    let (cluster, deadlines) = (CLUSTER.to_owned(), Deadlines::default());
-    Peers::new(PeersConfig { cluster, id, tls, deadlines, run: Some(run) })
+    let (cluster, deadlines) = (CLUSTER.to_owned(), Timeouts::default());
+    Peers::new(PeersConfig { cluster, id, tls, timeouts: deadlines, run: Some(run) })
 }
 
 /// Sends a store RPC and unwraps any error into a `PeerError`.

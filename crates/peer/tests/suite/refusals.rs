@@ -11,7 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::Timestamp;
 use rustls::pki_types::ServerName;
 use smr_peer::{
-    Deadlines, EnrolRequest, Limits, Listener, ListenerConfig, Membership, PeerError, Refusal,
+    Timeouts, EnrolRequest, Limits, Listener, ListenerConfig, Membership, PeerError, Refusal,
     RegisterRequest, Run,
 };
 use smr_pki::{Role, Subject};
@@ -25,7 +25,7 @@ async fn a_user_is_refused_in_the_handshake() {
     let node = cluster.node(2);
     let user = Subject::user("kim", Role::Admin).unwrap();
     let material = cluster.material(&user, Timestamp::now());
-    let peers = peers(1, &material, CLUSTER, Deadlines::default());
+    let peers = peers(1, &material, CLUSTER, Timeouts::default());
     let error = knock(&peers, &node).await.unwrap_err();
     assert!(matches!(error, PeerError::Rejected { .. }), "{}", error.report());
 }
@@ -45,7 +45,7 @@ async fn a_user_that_passes_the_handshake_is_refused_with_a_sentence() {
     let listener = Listener::start(config, node.peers.clone(), node.service.clone()).unwrap();
     let user = Subject::user("kim", Role::Admin).unwrap();
     let material = cluster.material(&user, Timestamp::now());
-    let peers = peers(1, &material, CLUSTER, Deadlines::default());
+    let peers = peers(1, &material, CLUSTER, Timeouts::default());
     let error = call(&peers, 2, listener.addresses()[0], RpcKind::Vote, "").await.unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -81,7 +81,7 @@ async fn a_node_of_another_authority_is_not_talked_to() {
 async fn a_sender_that_is_not_its_certificate_is_refused() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
-    let peers = peers(1, &cluster.member(4), CLUSTER, Deadlines::default());
+    let peers = peers(1, &cluster.member(4), CLUSTER, Timeouts::default());
     check(
         &knock(&peers, &node).await.unwrap_err(),
         Refusal::Node,
@@ -93,7 +93,7 @@ async fn a_sender_that_is_not_its_certificate_is_refused() {
 async fn a_node_of_another_cluster_is_refused() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
-    let peers = peers(1, &cluster.member(1), "beef", Deadlines::default());
+    let peers = peers(1, &cluster.member(1), "beef", Timeouts::default());
     check(
         &knock(&peers, &node).await.unwrap_err(),
         Refusal::Cluster,
@@ -182,7 +182,7 @@ async fn a_certificate_that_is_revoked_is_refused_in_the_handshake() {
     let credentials = cluster.authority.issue(&subject, HOUR, Timestamp::now()).unwrap();
     material.reload(&credentials).unwrap();
     cluster.revoked.revoke(&credentials.identity().serial);
-    let peers = peers(1, &material, CLUSTER, Deadlines::default());
+    let peers = peers(1, &material, CLUSTER, Timeouts::default());
     let error = knock(&peers, &node).await.unwrap_err();
     assert!(matches!(error, PeerError::Rejected { alert, .. } if alert.is_revoked()), "{error}");
     // The next call gets the cached error instead of reconnecting.
@@ -203,7 +203,7 @@ async fn a_certificate_that_is_revoked_is_refused_on_an_open_connection() {
     *node.service.membership.lock().unwrap() = Membership::Revoked("ask for another".to_owned());
     check(&knock(&peers, &node).await.unwrap_err(), Refusal::Revoked, "ask for another");
     let told = peers.removals().borrow()[&2].clone();
-    assert_eq!((told.by, told.refusal), (2, Refusal::Revoked));
+    assert_eq!((told.claimant, told.refusal), (2, Refusal::Revoked));
     assert!(told.text.ends_with("as revoked: ask for another"), "{}", told.text);
 }
 
@@ -219,7 +219,7 @@ async fn a_removed_node_learns_that_it_has_to_stop() {
     assert!(matches!(error, PeerError::Removed { target: 2, .. }));
     assert_eq!(error.to_string(), format!("node `2` reports that this node must stop: {text}"));
     let told = removals.wait_for(|said| !said.is_empty()).await.unwrap()[&2].clone();
-    assert_eq!((told.by, told.refusal, told.text.as_str()), (2, Refusal::Removed, text));
+    assert_eq!((told.claimant, told.refusal, told.text.as_str()), (2, Refusal::Removed, text));
 
     // A member that answers again has withdrawn its claim.
     *node.service.membership.lock().unwrap() = Membership::Member;
@@ -238,7 +238,7 @@ async fn a_copy_learns_that_it_has_to_stop_and_the_original_goes_on() {
     let error = knock(&copy, &node).await.unwrap_err();
     assert_eq!(error.to_string(), "node `2` reports that this node must stop: epoch 4");
     let told = copy.removals().borrow()[&2].clone();
-    assert_eq!((told.by, told.refusal), (2, Refusal::Copy));
+    assert_eq!((told.claimant, told.refusal), (2, Refusal::Copy));
     knock(&original, &node).await.unwrap();
     assert!(original.removals().borrow().is_empty());
 }
@@ -303,7 +303,7 @@ async fn an_expired_certificate_is_good_for_a_new_one_only() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let material = cluster.member_since(1, Timestamp::now() - HOUR * 3);
-    let peers = peers(1, &material, CLUSTER, Deadlines::default());
+    let peers = peers(1, &material, CLUSTER, Timeouts::default());
     let error = knock(&peers, &node).await.unwrap_err();
     assert!(matches!(error, PeerError::Refused { refusal: Refusal::Expired, .. }), "{error}");
     assert!(peers.ping(2, &ping()).await.is_err());
