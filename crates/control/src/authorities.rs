@@ -125,14 +125,14 @@ impl Control {
         let found = self.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
         let (encrypted, seen) = found.ok_or(ClusterError::NoAuthorities)?;
         let set = encrypted
-            .open(&self.inner.data_key)
+            .decrypt(&self.inner.data_key)
             .map_err(|source| ClusterError::Authorities { source: Box::new(source) })?;
         Ok((set, seen))
     }
 
     fn encrypt_authorities(&self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
         let encrypted = set
-            .seal(&self.inner.data_key)
+            .encrypt(&self.inner.data_key)
             .map_err(|source| Error::Encryption { key: keyspace::AUTHORITIES.to_owned(), source })?;
         Ok(encode(&encrypted))
     }

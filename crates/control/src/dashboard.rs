@@ -12,7 +12,7 @@ use std::{
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use smr_model::NodeStatus;
-use smr_pki::{Identity, Pass, PassKey, Role, fresh_code};
+use smr_pki::{Identity, Pass, PassKey, Role, random_code};
 use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
 use smr_wire::{DashboardLink, DashboardLinkCreate, Secret};
 
@@ -70,7 +70,7 @@ impl Control {
         };
         let expires = now.checked_add(LINK_LIFETIME).unwrap_or(Timestamp::MAX);
         let record = LinkRecord { pass, expires, used_by: None };
-        let code = fresh_code();
+        let code = random_code();
         let path = self.link_path(&code);
         let txn = Txn::new()
             .when(Compare::absent(path.as_str()))

@@ -3,7 +3,7 @@
 mod cluster;
 
 use smr_model::{Kind, ObjectKey, Owner, RolloutState};
-use smr_pki::{JoinTokenError, PkiError, RotationError, SealError};
+use smr_pki::{JoinTokenError, PkiError, RotationError, EncryptionError};
 use smr_wire::{ApiError, Code, ErrorDetail, Parameter};
 
 pub use cluster::{ClusterError, LinkProblem, TokenProblem};
@@ -136,7 +136,7 @@ pub enum Error {
         /// Key in the keyspace.
         key: String,
         /// The underlying error.
-        source: SealError,
+        source: EncryptionError,
     },
     /// The store is temporarily not accepting writes.
     #[error("this node's store is temporarily unavailable")]

@@ -296,7 +296,7 @@ fn stored_authorities(store: &Store, data_key: &DataKey) -> anyhow::Result<Optio
     let Some(kv) = store.get(keyspace::AUTHORITIES)? else { return Ok(None) };
     let encrypted: SealedAuthorities = serde_json::from_slice(&kv.value)
         .context("the stored certificate authorities are corrupt")?;
-    let set = encrypted.open(data_key).context(
+    let set = encrypted.decrypt(data_key).context(
         "cannot decrypt the stored certificate authorities; check that `pki/data.key` belongs to this cluster",
     )?;
     Ok(Some(set))

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Authority, Credentials, DataKey, JoinToken, JoinTokenError, NodeKey, NodeOutcome, PkiError,
-    SealError, Subject, TrustBundle,
+    EncryptionError, Subject, TrustBundle,
     key::{certificate_to_pem, certificates_from_pem},
     trust::sha256_hex,
 };
@@ -55,11 +55,11 @@ pub enum RotationError {
 pub enum AuthoritiesError {
     /// The key of a CA cannot be decrypted.
     #[error("cannot decrypt the key of the CA with hash `{hash}`")]
-    Seal {
+    Decrypt {
         /// SHA-256 of its certificate.
         hash: String,
         /// The decryption error.
-        source: SealError,
+        source: EncryptionError,
     },
     /// A certificate or key is invalid.
     #[error("cannot load the stored CAs")]
@@ -239,10 +239,10 @@ impl AuthoritySet {
     }
 
     /// Returns the stored form of the set, with encrypted keys.
-    pub fn seal(&self, key: &DataKey) -> Result<SealedAuthorities, SealError> {
+    pub fn encrypt(&self, key: &DataKey) -> Result<SealedAuthorities, EncryptionError> {
         Ok(SealedAuthorities {
-            active: SealedAuthority::seal(&self.active, key)?,
-            next: self.next.as_ref().map(|next| SealedAuthority::seal(next, key)).transpose()?,
+            active: SealedAuthority::encrypt(&self.active, key)?,
+            next: self.next.as_ref().map(|next| SealedAuthority::encrypt(next, key)).transpose()?,
             retiring: self.retiring.iter().map(certificate_to_pem).collect(),
         })
     }
@@ -273,15 +273,15 @@ impl SealedAuthorities {
     }
 
     /// Decrypts the keys.
-    pub fn open(&self, key: &DataKey) -> Result<AuthoritySet, AuthoritiesError> {
+    pub fn decrypt(&self, key: &DataKey) -> Result<AuthoritySet, AuthoritiesError> {
         self.trust()?;
         let mut retiring = Vec::with_capacity(self.retiring.len());
         for pem in &self.retiring {
             retiring.push(certificates_from_pem(pem.as_bytes(), ORIGIN)?.remove(0));
         }
         Ok(AuthoritySet {
-            active: self.active.open(key)?,
-            next: self.next.as_ref().map(|next| next.open(key)).transpose()?,
+            active: self.active.decrypt(key)?,
+            next: self.next.as_ref().map(|next| next.decrypt(key)).transpose()?,
             retiring,
         })
     }
@@ -296,18 +296,18 @@ struct SealedAuthority {
 }
 
 impl SealedAuthority {
-    fn seal(authority: &Authority, key: &DataKey) -> Result<Self, SealError> {
+    fn encrypt(authority: &Authority, key: &DataKey) -> Result<Self, EncryptionError> {
         let pem = authority.key().to_pem();
         let encrypted = key.encrypt(&key_aad(&authority.hash()), pem.expose_secret().as_bytes())?;
         Ok(Self { certificate: authority.certificate_pem(), key: encrypted })
     }
 
-    fn open(&self, key: &DataKey) -> Result<Authority, AuthoritiesError> {
+    fn decrypt(&self, key: &DataKey) -> Result<Authority, AuthoritiesError> {
         let certificate = certificates_from_pem(self.certificate.as_bytes(), ORIGIN)?.remove(0);
         let hash = sha256_hex(&certificate);
         let pem = key
             .decrypt(&key_aad(&hash), &self.key)
-            .map_err(|source| AuthoritiesError::Seal { hash, source })?;
+            .map_err(|source| AuthoritiesError::Decrypt { hash, source })?;
         let damaged =
             |_| PkiError::Damaged { origin: ORIGIN.to_owned(), what: "private key (PEM)" };
         let pem = SecretString::from(std::str::from_utf8(pem.expose_secret()).map_err(damaged)?);

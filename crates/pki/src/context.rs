@@ -34,7 +34,7 @@ impl Context {
     /// [`ContextError::BadName`], [`ContextError::BadUrl`].
     pub fn new(name: &str, api: &str, bundle: SecretString) -> Result<Self, ContextError> {
         store::check_name(name)?;
-        Ok(Self { name: name.to_owned(), api_url: normal_url(api)?, bundle })
+        Ok(Self { name: name.to_owned(), api_url: normalize_url(api)?, bundle })
     }
 
     /// Returns the name it is stored under.
@@ -73,7 +73,7 @@ impl Context {
     /// # Errors
     /// [`ContextError::BadUrl`].
     pub fn with_api(self, api: &str) -> Result<Self, ContextError> {
-        Ok(Self { api_url: normal_url(api)?, ..self })
+        Ok(Self { api_url: normalize_url(api)?, ..self })
     }
 
     /// Parses the credentials in the bundle.
@@ -104,7 +104,7 @@ impl Context {
         let file: File = serde_json::from_slice(json)
             .map_err(|_| ContextError::NotAContext { origin: origin.to_owned() })?;
         let bundle = SecretString::from(file.credentials.bundle.as_str());
-        Ok(Self { name: file.name, api_url: normal_url(&file.api_url)?, bundle })
+        Ok(Self { name: file.name, api_url: normalize_url(&file.api_url)?, bundle })
     }
 }
 
@@ -163,7 +163,7 @@ mod secret_text {
 }
 
 /// Normalizes an address to `https://host:port`. The default port is 1443.
-pub(crate) fn normal_url(api: &str) -> Result<String, ContextError> {
+pub(crate) fn normalize_url(api: &str) -> Result<String, ContextError> {
     let invalid = || ContextError::BadUrl { url: api.to_owned() };
     let rest = api.strip_prefix("https://").or_else(|| api.strip_prefix("http://")).unwrap_or(api);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn addresses_become_https_with_a_port() {
-        let url = |api: &str| normal_url(api).unwrap();
+        let url = |api: &str| normalize_url(api).unwrap();
         assert_eq!(url("localhost"), "https://localhost:1443");
         assert_eq!(url("http://a.b:8443/"), "https://a.b:8443");
         assert_eq!(url("https://[::1]"), "https://[::1]:1443");
@@ -218,7 +218,7 @@ mod tests {
         for bad in ["", "https://", "a:b", "a:0", "a:70000", "a/b", "ftp://x", "[::1", "::1", "a b"]
         {
             assert_eq!(
-                normal_url(bad).unwrap_err().to_string(),
+                normalize_url(bad).unwrap_err().to_string(),
                 format!("invalid API address `{bad}`; expected `https://HOST:PORT`")
             );
         }

@@ -55,13 +55,13 @@ fn explain_certificate(problem: &CertificateError) -> Option<String> {
         CertificateError::NotValidYetContext { time, not_before } => format!(
             "the peer's certificate is not valid before {}, and this machine's clock says {}; compare the clocks of \
              both machines",
-            at(*not_before),
-            at(*time)
+            to_timestamp(*not_before),
+            to_timestamp(*time)
         ),
         CertificateError::ExpiredContext { time, not_after } => format!(
             "the peer's certificate expired at {}, and this machine's clock says {}",
-            at(*not_after),
-            at(*time)
+            to_timestamp(*not_after),
+            to_timestamp(*time)
         ),
         CertificateError::Revoked => "the peer's certificate was revoked".to_owned(),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
@@ -101,7 +101,7 @@ fn explain_alert(alert: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-fn at(time: UnixTime) -> Timestamp {
+fn to_timestamp(time: UnixTime) -> Timestamp {
     SignedDuration::try_from(Duration::from_secs(time.as_secs()))
         .ok()
         .and_then(|since| Timestamp::UNIX_EPOCH.checked_add(since).ok())

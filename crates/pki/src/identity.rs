@@ -5,7 +5,7 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 
 use crate::{
     PkiError, Role, Validity,
-    subject::{JOINER, NODE_URI},
+    subject::{JOINER_PREFIX, NODE_URI},
     trust::sha256_hex,
 };
 
@@ -68,16 +68,16 @@ impl Identity {
 
     /// Returns the token ID, if this is the certificate of a join token.
     pub fn token_id(&self) -> Option<&str> {
-        if self.role == Role::Join { self.name.strip_prefix(JOINER) } else { None }
+        if self.role == Role::Join { self.name.strip_prefix(JOINER_PREFIX) } else { None }
     }
 
     pub(crate) fn read(der: &[u8], origin: &str) -> Result<Self, PkiError> {
         let certificate = parse(der, origin)?;
         let subject = certificate.subject();
-        let name = only(subject.iter_common_name())
+        let name = single_value(subject.iter_common_name())
             .ok_or_else(|| PkiError::NoName { origin: origin.to_owned() })?
             .to_owned();
-        let role = only(subject.iter_organizational_unit())
+        let role = single_value(subject.iter_organizational_unit())
             .ok_or_else(|| PkiError::NoRole { name: name.clone() })?
             .parse()?;
         let node_id = if role == Role::Node { node_id(&certificate, &name)? } else { None };
@@ -133,7 +133,7 @@ pub(crate) fn parse<'a>(der: &'a [u8], origin: &str) -> Result<X509Certificate<'
 }
 
 /// Returns the value if there is exactly one and it is a string.
-fn only<'a, 'b: 'a>(
+fn single_value<'a, 'b: 'a>(
     mut values: impl Iterator<Item = &'a x509_parser::x509::AttributeTypeAndValue<'b>>,
 ) -> Option<&'a str> {
     let value = values.next()?.as_str().ok()?;

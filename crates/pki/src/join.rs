@@ -32,14 +32,14 @@ use zeroize::Zeroizing;
 pub use error::JoinTokenError;
 
 use crate::{
-    Authority, Credentials, PkiError, PrivateKey, Role, Subject, TrustBundle, context::normal_url,
+    Authority, Credentials, PkiError, PrivateKey, Role, Subject, TrustBundle, context::normalize_url,
     trust::sha256_hex,
 };
 
-const NAME: &str = "smrjoin";
+const TOKEN_PREFIX: &str = "smrjoin";
 const VERSION: u8 = 1;
-const CHECKSUM: usize = 8;
-const HEADER: usize = 2 + CHECKSUM;
+const CHECKSUM_LEN: usize = 8;
+const HEADER_LEN: usize = 2 + CHECKSUM_LEN;
 /// Limit on the inflated size, far above any real token. Guards against decompression bombs.
 const MAX_INFLATED_BYTES: u64 = 1 << 15;
 /// Initial buffer capacity, large enough that no reallocation leaves a copy of the key in memory.
@@ -85,13 +85,13 @@ impl Payload<'_> {
         let plain = postcard::to_extend(self, Vec::with_capacity(BUFFER_BYTES));
         let plain = Zeroizing::new(plain.expect("bytes and text encode"));
         let deflated = deflate(&plain);
-        let mut bytes = Zeroizing::new(Vec::with_capacity(HEADER + deflated.len()));
+        let mut bytes = Zeroizing::new(Vec::with_capacity(HEADER_LEN + deflated.len()));
         let length = u16::try_from(deflated.len()).expect("contents are limited");
         bytes.extend_from_slice(&length.to_be_bytes());
         bytes.extend_from_slice(&checksum(&deflated));
         bytes.extend_from_slice(&deflated);
         let mut text = String::with_capacity(16 + bytes.len().div_ceil(3) * 4);
-        text.push_str(&format!("{NAME}{VERSION}-"));
+        text.push_str(&format!("{TOKEN_PREFIX}{VERSION}-"));
         BASE64.encode_string(&*bytes, &mut text);
         text.into()
     }
@@ -110,7 +110,7 @@ impl JoinToken {
         lifetime: Duration,
         now: Timestamp,
     ) -> Result<Self, JoinTokenError> {
-        let apis = normal_apis(apis.iter().map(String::as_str))?;
+        let apis = normalize_apis(apis.iter().map(String::as_str))?;
         let mut random = [0; 5];
         SystemRandom::new().fill(&mut random).map_err(|err| PkiError::Crypto {
             action: "get random bytes",
@@ -134,9 +134,9 @@ impl JoinToken {
     pub fn parse(text: &str, now: Timestamp) -> Result<Self, JoinTokenError> {
         let (bytes, rest) = decode(text)?;
         let (header, deflated) = bytes
-            .split_at_checked(HEADER)
-            .ok_or(JoinTokenError::CutOff { found: bytes.len(), expected: HEADER })?;
-        let expected = HEADER + usize::from(u16::from_be_bytes([header[0], header[1]]));
+            .split_at_checked(HEADER_LEN)
+            .ok_or(JoinTokenError::CutOff { found: bytes.len(), expected: HEADER_LEN })?;
+        let expected = HEADER_LEN + usize::from(u16::from_be_bytes([header[0], header[1]]));
         if bytes.len() < expected {
             return Err(JoinTokenError::CutOff { found: bytes.len(), expected });
         }
@@ -161,7 +161,7 @@ impl JoinToken {
         if found != expected {
             return Err(JoinTokenError::OtherAuthority { found, expected });
         }
-        let apis = normal_apis(payload.apis.iter().copied())
+        let apis = normalize_apis(payload.apis.iter().copied())
             .map_err(|_| JoinTokenError::Contents { what: "valid cluster addresses" })?;
         let der = |der: &[u8]| CertificateDer::from(der.to_vec());
         let mut authorities = vec![der(payload.authority)];
@@ -250,11 +250,11 @@ impl fmt::Debug for JoinToken {
 fn decode(text: &str) -> Result<(Zeroizing<Vec<u8>>, bool), JoinTokenError> {
     let mut line = Zeroizing::new(String::with_capacity(text.len()));
     line.extend(text.chars().filter(|c| !is_wrapping(*c)));
-    let rest = line.strip_prefix(NAME).ok_or(JoinTokenError::NotAToken)?;
+    let rest = line.strip_prefix(TOKEN_PREFIX).ok_or(JoinTokenError::NotAToken)?;
     let (version, mut body) = match rest.split_once('-') {
         Some(parts) => parts,
         None if rest.is_empty() || rest == VERSION.to_string() => {
-            return Err(JoinTokenError::CutOff { found: 0, expected: HEADER });
+            return Err(JoinTokenError::CutOff { found: 0, expected: HEADER_LEN });
         }
         None => return Err(JoinTokenError::NotAToken),
     };
@@ -276,9 +276,9 @@ fn decode(text: &str) -> Result<(Zeroizing<Vec<u8>>, bool), JoinTokenError> {
     Ok((bytes, rest))
 }
 
-fn checksum(bytes: &[u8]) -> [u8; CHECKSUM] {
-    let mut sum = [0; CHECKSUM];
-    sum.copy_from_slice(&digest(&SHA256, bytes).as_ref()[..CHECKSUM]);
+fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
+    let mut sum = [0; CHECKSUM_LEN];
+    sum.copy_from_slice(&digest(&SHA256, bytes).as_ref()[..CHECKSUM_LEN]);
     sum
 }
 
@@ -290,14 +290,14 @@ fn deflate(plain: &[u8]) -> Zeroizing<Vec<u8>> {
     sink
 }
 
-fn normal_apis<'a>(
+fn normalize_apis<'a>(
     apis: impl ExactSizeIterator<Item = &'a str>,
 ) -> Result<Vec<String>, JoinTokenError> {
     if !(1..=MAX_APIS).contains(&apis.len()) {
         return Err(JoinTokenError::Addresses { most: MAX_APIS });
     }
     apis.map(|api| {
-        normal_url(api)
+        normalize_url(api)
             .ok()
             .filter(|url| url.len() <= 300)
             .ok_or_else(|| JoinTokenError::BadUrl { url: api.to_owned() })

@@ -46,12 +46,12 @@ pub use join::{JoinToken, JoinTokenError};
 pub use key::PrivateKey;
 pub use member_keys::MemberKeys;
 pub use node_key::NodeKey;
-pub use pass::{Pass, PassKey, fresh_code};
+pub use pass::{Pass, PassKey, random_code};
 pub use passphrase::{KdfCosts, KeyLock, LockError, LockedKey};
 pub use request::{SigningRequest, request_key_id};
 pub use revocation::RevocationList;
 pub use role::Role;
-pub use seal::{DataKey, SealError, SecretBytes};
+pub use seal::{DataKey, EncryptionError, SecretBytes};
 pub use secrecy::{ExposeSecret, SecretString};
 pub use subject::Subject;
 pub use tls::{

@@ -19,9 +19,9 @@ use zeroize::Zeroizing;
 use crate::{AuthoritySet, Identity, Role};
 
 /// The HKDF context of the key.
-const PURPOSE: &[u8] = b"smr browser pass v1";
+const HKDF_CONTEXT: &[u8] = b"smr browser pass v1";
 /// Maximum length of a pass.
-const LONGEST: usize = 2048;
+const MAX_PASS_LEN: usize = 2048;
 
 /// The key that signs and verifies passes.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ impl PassKey {
         let mut key = Zeroizing::new([0; 32]);
         hkdf::Salt::new(hkdf::HKDF_SHA256, &[])
             .extract(secret)
-            .expand(&[PURPOSE], hkdf::HKDF_SHA256)
+            .expand(&[HKDF_CONTEXT], hkdf::HKDF_SHA256)
             .and_then(|okm| okm.fill(&mut *key))
             .expect("HKDF-SHA256 gives 32 bytes");
         Self(hmac::Key::new(hmac::HMAC_SHA256, &*key))
@@ -77,7 +77,7 @@ impl Pass {
 
     /// Verifies and decodes the output of [`Pass::sign`]. Does not check expiry or revocation.
     pub fn read(text: &str, key: &PassKey) -> Option<Self> {
-        let (payload, signature) = text.split_once('.').filter(|_| text.len() <= LONGEST)?;
+        let (payload, signature) = text.split_once('.').filter(|_| text.len() <= MAX_PASS_LEN)?;
         let payload = URL_SAFE_NO_PAD.decode(payload).ok()?;
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
         hmac::verify(&key.0, &payload, &signature).ok()?;
@@ -98,7 +98,7 @@ impl Pass {
 }
 
 /// Returns an unguessable code: 128 random bits in hex.
-pub fn fresh_code() -> String {
+pub fn random_code() -> String {
     let mut bytes = [0; 16];
     SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
     hex::encode(bytes)
@@ -130,7 +130,7 @@ mod tests {
         let key = set.pass_key();
         let text = pass().sign(&key);
         // Another node loads the CA from the keyspace.
-        let same = set.seal(&data_key).unwrap().open(&data_key).unwrap();
+        let same = set.encrypt(&data_key).unwrap().decrypt(&data_key).unwrap();
         assert_eq!(Pass::read(&text, &same.pass_key()).unwrap(), pass());
 
         // A higher role with the signature of a lower one.
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn codes_are_never_the_same() {
-        let (one, other) = (fresh_code(), fresh_code());
+        let (one, other) = (random_code(), random_code());
         assert_eq!(one.len(), 32);
         assert_ne!(one, other);
     }

@@ -24,7 +24,7 @@ const SALT_LEN: usize = 16;
 const ALGORITHM: &str = "argon2id";
 /// Default Argon2 costs: 64 MiB and a fraction of a second. The limits below cap the costs that a
 /// file can demand.
-const COSTS: KdfCosts = KdfCosts { memory_kib: 64 << 10, passes: 3 };
+const DEFAULT_COSTS: KdfCosts = KdfCosts { memory_kib: 64 << 10, passes: 3 };
 const MAX_MEMORY_KIB: u32 = 1 << 20;
 const MAX_PASSES: u32 = 32;
 const MAX_LANES: u32 = 16;
@@ -103,13 +103,13 @@ pub struct KdfCosts {
 
 impl Default for KdfCosts {
     fn default() -> Self {
-        COSTS
+        DEFAULT_COSTS
     }
 }
 
 /// An encryption key derived from a passphrase and a fresh random salt.
 pub struct KeyLock {
-    recipe: KdfParams,
+    params: KdfParams,
     key: Zeroizing<[u8; KEY_LEN]>,
 }
 
@@ -133,18 +133,18 @@ impl KeyLock {
             salt: STANDARD.encode(salt),
         };
         let key = params.key(passphrase)?;
-        Ok(Self { recipe: params, key })
+        Ok(Self { params, key })
     }
 
     /// Serializes the lock as one word. Send it only over a mutually authenticated connection: its
     /// holder can decrypt anything it encrypts.
-    pub fn expose_for_sealing(&self) -> Zeroizing<String> {
-        let params = serde_json::to_vec(&self.recipe).expect("a recipe is plain data");
+    pub fn expose_encoded(&self) -> Zeroizing<String> {
+        let params = serde_json::to_vec(&self.params).expect("a recipe is plain data");
         let key = Zeroizing::new(STANDARD.encode(*self.key));
         Zeroizing::new(format!("{}.{}", STANDARD.encode(params), *key))
     }
 
-    /// Parses the output of [`KeyLock::expose_for_sealing`].
+    /// Parses the output of [`KeyLock::expose_encoded`].
     ///
     /// # Errors
     /// [`LockError::Malformed`].
@@ -155,14 +155,14 @@ impl KeyLock {
         let params = serde_json::from_slice(&params).map_err(|_| malformed())?;
         let bytes = STANDARD.decode(key).map(Zeroizing::new).map_err(|_| malformed())?;
         let key = <[u8; KEY_LEN]>::try_from(bytes.as_slice()).map_err(|_| malformed())?;
-        Ok(Self { recipe: params, key: Zeroizing::new(key) })
+        Ok(Self { params, key: Zeroizing::new(key) })
     }
 
     /// Encrypts the data key, bound to the associated data `aad`.
     ///
     /// # Errors
     /// [`LockError::System`].
-    pub fn seal(&self, key: &DataKey, aad: &str) -> Result<LockedKey, LockError> {
+    pub fn encrypt(&self, key: &DataKey, aad: &str) -> Result<LockedKey, LockError> {
         let mut nonce = [0; NONCE_LEN];
         random(&mut nonce)?;
         let mut text = Zeroizing::new(key.expose_for_join().as_bytes().to_vec());
@@ -177,7 +177,7 @@ impl KeyLock {
         let mut ciphertext = text.to_vec();
         ciphertext.extend_from_slice(tag.as_ref());
         Ok(LockedKey {
-            recipe: self.recipe.clone(),
+            recipe: self.params.clone(),
             nonce: STANDARD.encode(nonce),
             sealed: STANDARD.encode(ciphertext),
         })
@@ -205,19 +205,19 @@ impl LockedKey {
     ///
     /// # Errors
     /// [`LockError::Refused`], [`LockError::Malformed`].
-    pub fn open(&self, passphrase: &SecretString, aad: &str) -> Result<DataKey, LockError> {
-        match self.open_with(passphrase, aad) {
+    pub fn decrypt(&self, passphrase: &SecretString, aad: &str) -> Result<DataKey, LockError> {
+        match self.decrypt_with(passphrase, aad) {
             // A passphrase file may start with an invisible byte order mark, which became part of
             // the passphrase if the file was read verbatim. Retry with it.
             Err(LockError::Refused) => {
                 let marked = format!("\u{feff}{}", passphrase.expose_secret());
-                self.open_with(&SecretString::from(marked), aad)
+                self.decrypt_with(&SecretString::from(marked), aad)
             }
             opened => opened,
         }
     }
 
-    fn open_with(&self, passphrase: &SecretString, aad: &str) -> Result<DataKey, LockError> {
+    fn decrypt_with(&self, passphrase: &SecretString, aad: &str) -> Result<DataKey, LockError> {
         let malformed = |what| LockError::Malformed { what };
         let nonce = STANDARD.decode(&self.nonce).map_err(|_| malformed("invalid nonce"))?;
         let nonce =
@@ -256,10 +256,10 @@ mod tests {
     fn a_mark_that_nobody_sees_is_no_part_of_a_passphrase() {
         let key = DataKey::from_bytes(&[7; 32]);
         let lock = KeyLock::new(&phrase("\u{feff}correct horse battery"), CHEAP).unwrap();
-        let locked = lock.seal(&key, "here").unwrap();
-        assert!(locked.open(&phrase("correct horse battery"), "here").is_ok());
-        assert!(locked.open(&phrase("\u{feff}correct horse battery"), "here").is_ok());
-        assert_eq!(locked.open(&phrase("correct horse"), "here").unwrap_err(), LockError::Refused);
+        let locked = lock.encrypt(&key, "here").unwrap();
+        assert!(locked.decrypt(&phrase("correct horse battery"), "here").is_ok());
+        assert!(locked.decrypt(&phrase("\u{feff}correct horse battery"), "here").is_ok());
+        assert_eq!(locked.decrypt(&phrase("correct horse"), "here").unwrap_err(), LockError::Refused);
     }
 
     #[test]
@@ -267,13 +267,13 @@ mod tests {
         let key = DataKey::from_bytes(&[7; 32]);
         let good = phrase("correct horse battery");
         let lock = KeyLock::new(&good, CHEAP).unwrap();
-        let sent = KeyLock::parse(&lock.expose_for_sealing()).unwrap();
-        let locked = sent.seal(&key, "backup of c").unwrap();
+        let sent = KeyLock::parse(&lock.expose_encoded()).unwrap();
+        let locked = sent.encrypt(&key, "backup of c").unwrap();
         let text = serde_json::to_string(&locked).unwrap();
         let locked: LockedKey = serde_json::from_str(&text).unwrap();
-        let opened = locked.open(&good, "backup of c").unwrap();
+        let opened = locked.decrypt(&good, "backup of c").unwrap();
         assert_eq!(opened.fingerprint("a", b"b"), key.fingerprint("a", b"b"));
-        let refused = |phrase: &SecretString, aad| locked.open(phrase, aad).unwrap_err();
+        let refused = |phrase: &SecretString, aad| locked.decrypt(phrase, aad).unwrap_err();
         assert_eq!(refused(&good, "backup of d"), LockError::Refused);
         assert_eq!(refused(&phrase("correct horse batterx"), "backup of c"), LockError::Refused);
         assert!(!format!("{sent:?} {locked:?}").contains("correct"));
@@ -288,11 +288,11 @@ mod tests {
         assert!(KeyLock::parse("?").is_err());
         assert!(KeyLock::parse("e30=.AA==").is_err());
         let lock = KeyLock::new(&phrase("correct horse battery"), CHEAP).unwrap();
-        let locked = lock.seal(&DataKey::from_bytes(&[7; 32]), "p").unwrap();
+        let locked = lock.encrypt(&DataKey::from_bytes(&[7; 32]), "p").unwrap();
         let changed = |change: fn(&mut LockedKey)| {
             let mut locked = locked.clone();
             change(&mut locked);
-            locked.open(&phrase("correct horse battery"), "p").unwrap_err().to_string()
+            locked.decrypt(&phrase("correct horse battery"), "p").unwrap_err().to_string()
         };
         assert!(
             changed(|it| it.recipe.memory_kib = u32::MAX).contains("parameters exceed the limits")

@@ -25,14 +25,14 @@ pub type SecretBytes = SecretSlice<u8>;
 /// derived from it: one for encryption and one for fingerprints.
 pub struct DataKey {
     bytes: Zeroizing<[u8; KEY_LEN]>,
-    sealing: LessSafeKey,
+    cipher: LessSafeKey,
     fingerprint: hmac::Key,
 }
 
 /// An encryption or decryption error.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum SealError {
+pub enum EncryptionError {
     /// The value is not in the format of [`DataKey::encrypt`].
     #[error("encrypted value is not base64 or is too short")]
     Malformed,
@@ -98,7 +98,7 @@ impl DataKey {
         let encryption = UnboundKey::new(&AES_256_GCM, &*encryption).expect("the key has 32 bytes");
         Self {
             bytes: Zeroizing::new(*bytes),
-            sealing: LessSafeKey::new(encryption),
+            cipher: LessSafeKey::new(encryption),
             fingerprint: hmac::Key::new(hmac::HMAC_SHA256, &*fingerprint),
         }
     }
@@ -142,18 +142,18 @@ impl DataKey {
     }
 
     /// Encrypts `plain`, bound to the associated data `aad`, such as an object's key.
-    pub fn encrypt(&self, aad: &str, plain: &[u8]) -> Result<String, SealError> {
+    pub fn encrypt(&self, aad: &str, plain: &[u8]) -> Result<String, EncryptionError> {
         let mut nonce = [0; NONCE_LEN];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| SealError::Random)?;
+        SystemRandom::new().fill(&mut nonce).map_err(|_| EncryptionError::Random)?;
         let mut text = Zeroizing::new(plain.to_vec());
         let tag = self
-            .sealing
+            .cipher
             .seal_in_place_separate_tag(
                 Nonce::assume_unique_for_key(nonce),
                 Aad::from(versioned_aad(VERSION, aad)),
                 &mut text,
             )
-            .map_err(|_| SealError::Malformed)?;
+            .map_err(|_| EncryptionError::Malformed)?;
         let mut encrypted = Vec::with_capacity(1 + NONCE_LEN + text.len() + tag.as_ref().len());
         encrypted.push(VERSION);
         encrypted.extend_from_slice(&nonce);
@@ -163,19 +163,19 @@ impl DataKey {
     }
 
     /// Decrypts the output of [`DataKey::encrypt`], given the same `aad`.
-    pub fn decrypt(&self, aad: &str, encrypted: &str) -> Result<SecretBytes, SealError> {
-        let bytes = STANDARD.decode(encrypted).map_err(|_| SealError::Malformed)?;
-        let (&version, rest) = bytes.split_first().ok_or(SealError::Malformed)?;
+    pub fn decrypt(&self, aad: &str, encrypted: &str) -> Result<SecretBytes, EncryptionError> {
+        let bytes = STANDARD.decode(encrypted).map_err(|_| EncryptionError::Malformed)?;
+        let (&version, rest) = bytes.split_first().ok_or(EncryptionError::Malformed)?;
         if version != VERSION {
-            return Err(SealError::Version { found: version });
+            return Err(EncryptionError::Version { found: version });
         }
-        let (nonce, text) = rest.split_at_checked(NONCE_LEN).ok_or(SealError::Malformed)?;
-        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| SealError::Malformed)?;
+        let (nonce, text) = rest.split_at_checked(NONCE_LEN).ok_or(EncryptionError::Malformed)?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| EncryptionError::Malformed)?;
         let mut text = Zeroizing::new(text.to_vec());
         let plain = self
-            .sealing
+            .cipher
             .open_in_place(nonce, Aad::from(versioned_aad(version, aad)), &mut text)
-            .map_err(|_| SealError::Refused)?;
+            .map_err(|_| EncryptionError::Refused)?;
         Ok(SecretBytes::from(plain.to_vec()))
     }
 
@@ -226,13 +226,13 @@ mod tests {
         let opened = key.decrypt("secret/shop/db#password", &sealed).unwrap();
         assert_eq!(opened.expose_secret(), b"hunter2");
         let refused = |key: &DataKey, aad: &str, text: &str| key.decrypt(aad, text).unwrap_err();
-        assert_eq!(refused(&key, "secret/shop/other#password", &sealed), SealError::Refused);
+        assert_eq!(refused(&key, "secret/shop/other#password", &sealed), EncryptionError::Refused);
         let other = DataKey::from_bytes(&[8; 32]);
-        assert_eq!(refused(&other, "secret/shop/db#password", &sealed), SealError::Refused);
+        assert_eq!(refused(&other, "secret/shop/db#password", &sealed), EncryptionError::Refused);
         let mut bytes = STANDARD.decode(&sealed).unwrap();
         bytes[20] ^= 1;
         let damaged = STANDARD.encode(&bytes);
-        assert_eq!(refused(&key, "secret/shop/db#password", &damaged), SealError::Refused);
+        assert_eq!(refused(&key, "secret/shop/db#password", &damaged), EncryptionError::Refused);
         bytes[0] = 9;
         let newer = STANDARD.encode(&bytes);
         assert_eq!(
@@ -240,7 +240,7 @@ mod tests {
             "encrypted value has format 9, this version reads 1"
         );
         for short in ["", "AQ==", "!", "AQAAAAAAAAAAAAAA"] {
-            assert_eq!(refused(&key, "x", short), SealError::Malformed, "{short}");
+            assert_eq!(refused(&key, "x", short), EncryptionError::Malformed, "{short}");
         }
         assert_ne!(sealed, key.encrypt("secret/shop/db#password", b"hunter2").unwrap());
     }

@@ -11,7 +11,7 @@ pub(crate) const ORGANISATION: &str = "simplecontainer";
 /// Prefix of a member's URI, followed by its node ID.
 pub(crate) const NODE_URI: &str = "smr://node/";
 /// Prefix of a joining host's name, followed by its token ID.
-pub(crate) const JOINER: &str = "join-";
+pub(crate) const JOINER_PREFIX: &str = "join-";
 
 /// The subject of a certificate: name, role and, for nodes, their addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl Subject {
     /// # Errors
     /// [`PkiError::BadName`].
     pub fn joiner(id: &str) -> Result<Self, PkiError> {
-        Self::user(&format!("{JOINER}{id}"), Role::Join)
+        Self::user(&format!("{JOINER_PREFIX}{id}"), Role::Join)
     }
 
     /// Returns the common name.

@@ -46,7 +46,7 @@ impl WebCertificate {
             rustls::Error::InconsistentKeys(_) => PkiError::KeyMismatch { origin },
             source => PkiError::Tls { origin, source },
         })?;
-        Ok(Self { config: tls::web_config(Arc::new(Fixed(Arc::new(key))))?, names, not_after })
+        Ok(Self { config: tls::web_config(Arc::new(SingleCertResolver(Arc::new(key))))?, names, not_after })
     }
 
     /// Returns the DNS names and IP addresses in the certificate.
@@ -67,9 +67,9 @@ impl WebCertificate {
 
 /// A resolver that presents one certificate regardless of SNI.
 #[derive(Debug)]
-struct Fixed(Arc<CertifiedKey>);
+struct SingleCertResolver(Arc<CertifiedKey>);
 
-impl ResolvesServerCert for Fixed {
+impl ResolvesServerCert for SingleCertResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.clone())
     }

@@ -53,14 +53,14 @@ impl BackupOrigin {
 
     /// Encrypts the data key into the note.
     pub(crate) fn encrypt_key(&mut self, lock: &KeyLock, key: &DataKey) -> anyhow::Result<()> {
-        self.key = Some(lock.seal(key, &self.aad())?);
+        self.key = Some(lock.encrypt(key, &self.aad())?);
         Ok(())
     }
 
     /// Decrypts the data key. Returns `None` if the backup was made without a passphrase.
     pub(crate) fn decrypt_key(&self, passphrase: &SecretString) -> anyhow::Result<Option<DataKey>> {
         let Some(locked) = &self.key else { return Ok(None) };
-        Ok(Some(locked.open(passphrase, &self.aad())?))
+        Ok(Some(locked.decrypt(passphrase, &self.aad())?))
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use jiff::Timestamp;
 
-use super::normal_url;
+use super::normalize_url;
 use crate::{Authority, Context, ContextError, ContextStore, Role, Subject};
 
 /// Settings of the local admin context.
@@ -97,7 +97,7 @@ fn is_from_previous_cluster(
     let local =
         |url: &str| url.replace("//127.0.0.1:", "//localhost:").replace("//[::1]:", "//localhost:");
     let Some(context) = context else { return false };
-    let is_here = normal_url(admin.api).is_ok_and(|url| local(context.api_url()) == local(&url));
+    let is_here = normalize_url(admin.api).is_ok_and(|url| local(context.api_url()) == local(&url));
     is_here
         && !context.credentials().is_ok_and(|credentials| credentials.is_issued_by(authority, now))
 }
@@ -110,7 +110,7 @@ fn is_usable(
 ) -> bool {
     let Ok(credentials) = context.credentials() else { return false };
     let identity = credentials.identity();
-    normal_url(admin.api).is_ok_and(|url| context.api_url() == url)
+    normalize_url(admin.api).is_ok_and(|url| context.api_url() == url)
         && identity.name == admin.user
         && identity.role == Role::Admin
         && credentials.is_issued_by(authority, now)

@@ -184,13 +184,13 @@ impl ContextStore {
     /// is not saved, so the caller can test it and ask before replacing another.
     ///
     /// # Errors
-    /// See [`ExportedContext::open`].
+    /// See [`ExportedContext::decrypt`].
     pub fn import(
         &self,
         exported: &ExportedContext,
         name: Option<&str>,
     ) -> Result<Context, ContextError> {
-        let context = exported.open()?;
+        let context = exported.decrypt()?;
         // The colons of an IPv6 address are not allowed in a name.
         let name = name.map_or_else(
             || context.host().trim_start_matches(':').replace(':', "-"),

@@ -21,7 +21,7 @@ const KEY_LEN: usize = 32;
 /// Length of the key in hex digits.
 const KEY_DIGITS: usize = 2 * KEY_LEN;
 /// Limit on the inflated size, far above any real context. Guards against decompression bombs.
-const MAX_JSON: u64 = 1 << 20;
+const MAX_JSON_BYTES: u64 = 1 << 20;
 
 /// A context encrypted for transport. Text and key together reveal the credentials, so use
 /// `Display` only for the output of `context export`. `Debug` is redacted.
@@ -71,7 +71,7 @@ impl ExportedContext {
     /// # Errors
     /// Any decoding or decryption error, and those of [`Context::new`] and
     /// [`Context::credentials`].
-    pub fn open(&self) -> Result<Context, ContextError> {
+    pub fn decrypt(&self) -> Result<Context, ContextError> {
         let mut text = Zeroizing::new(decode_text(&self.text)?);
         let key = decode_key(self.key.expose_secret())?;
         let (nonce, ciphertext) = text.split_at_mut(NONCE_LEN);
@@ -81,7 +81,7 @@ impl ExportedContext {
             .map_err(|_| ContextError::DecryptionFailed)?;
         let mut json = Zeroizing::new(Vec::new());
         DeflateDecoder::new(&*deflated)
-            .take(MAX_JSON)
+            .take(MAX_JSON_BYTES)
             .read_to_end(&mut json)
             .map_err(|_| ContextError::Contents)?;
         let context =

@@ -245,7 +245,7 @@ proptest! {
         static TEXT: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| {
             let bytes = BASE64.decode(&token().to_string()[9..]).unwrap();
             let mut plain = Vec::new();
-            DeflateDecoder::new(&bytes[HEADER..]).read_to_end(&mut plain).unwrap();
+            DeflateDecoder::new(&bytes[HEADER_LEN..]).read_to_end(&mut plain).unwrap();
             plain
         });
         let mut plain = TEXT.clone();

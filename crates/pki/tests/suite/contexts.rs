@@ -105,7 +105,7 @@ fn an_export_may_come_through_mails_and_chats() {
         format!("```\n{line}\n```"),
         format!("“{line}”"),
     ] {
-        let imported = ExportedContext::from_parts([pasted.as_str()]).unwrap().open().unwrap();
+        let imported = ExportedContext::from_parts([pasted.as_str()]).unwrap().decrypt().unwrap();
         assert_eq!(imported.name(), "prod");
     }
 }
@@ -115,7 +115,7 @@ fn every_way_an_import_fails_has_its_message() {
     let exported = context("prod").export().unwrap();
     let (text, key) = (exported.text().to_owned(), exported.key().expose_secret().to_owned());
     let refused = |text: &str, key: &str| {
-        ExportedContext::from_parts([text, key]).and_then(|e| e.open()).unwrap_err().to_string()
+        ExportedContext::from_parts([text, key]).and_then(|e| e.decrypt()).unwrap_err().to_string()
     };
     assert_eq!(
         refused(&text, ""),
@@ -144,7 +144,7 @@ fn every_way_an_import_fails_has_its_message() {
     assert_eq!(refused(&format!("{}{changed}", &text[..text.len() - 1]), &key), closed);
     let empty = Context::new("prod", "a:1", "no PEM".into()).unwrap().export().unwrap();
     assert_eq!(
-        empty.open().unwrap_err().to_string(),
+        empty.decrypt().unwrap_err().to_string(),
         "context `prod` does not contain a valid private key (PKCS#8, PEM label `PRIVATE KEY`)"
     );
 }
@@ -209,7 +209,7 @@ proptest! {
     fn what_is_exported_comes_back(name in "[a-z0-9][a-z0-9._-]{0,20}x", port in 1_u16..) {
         let made = context("a").renamed(&name).unwrap().with_api(&format!("h:{port}")).unwrap();
         let line = made.export().unwrap().to_string();
-        let back = ExportedContext::from_parts([line.as_str()]).unwrap().open().unwrap();
+        let back = ExportedContext::from_parts([line.as_str()]).unwrap().decrypt().unwrap();
         prop_assert_eq!(back.name(), made.name());
         prop_assert_eq!(back.api_url(), made.api_url());
         prop_assert_eq!(back.bundle().expose_secret(), made.bundle().expose_secret());
@@ -218,14 +218,14 @@ proptest! {
     #[test]
     fn no_text_makes_an_import_panic(text in any::<String>(), key in any::<String>()) {
         let opened = ExportedContext::from_parts([text.as_str(), key.as_str()])
-            .and_then(|exported| exported.open());
+            .and_then(|exported| exported.decrypt());
         prop_assert!(opened.is_err());
     }
 
     #[test]
     fn no_hex_makes_an_import_panic(text in "[0-9a-f]{0,200}", key in "[0-9a-f]{64}") {
         let opened = ExportedContext::from_parts([text.as_str(), key.as_str()])
-            .and_then(|exported| exported.open());
+            .and_then(|exported| exported.decrypt());
         prop_assert!(opened.is_err());
     }
 }

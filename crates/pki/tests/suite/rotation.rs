@@ -183,7 +183,7 @@ fn stored_authorities_open_with_the_data_key_and_show_no_key() {
     let set = AuthoritySet::new(authority());
     let begun = set.begin(authority()).unwrap();
     for set in [set, begun.clone(), begun.switch().unwrap()] {
-        let json = serde_json::to_string_pretty(&set.seal(&data_key).unwrap()).unwrap();
+        let json = serde_json::to_string_pretty(&set.encrypt(&data_key).unwrap()).unwrap();
         for authority in [Some(set.active()), set.next()].into_iter().flatten() {
             let pem = authority.key().to_pem();
             for line in pem.expose_secret().lines().skip(1) {
@@ -193,13 +193,13 @@ fn stored_authorities_open_with_the_data_key_and_show_no_key() {
         assert!(!json.contains("PRIVATE KEY"));
         let sealed: SealedAuthorities = serde_json::from_str(&json).unwrap();
         assert_eq!(sealed.trust().unwrap(), set.trust());
-        let opened = sealed.open(&data_key).unwrap();
+        let opened = sealed.decrypt(&data_key).unwrap();
         assert_eq!((opened.phase(), opened.trust()), (set.phase(), set.trust()));
         let kim = opened.issue(&Subject::user("kim", Role::Viewer).unwrap(), DAY, now()).unwrap();
         kim.check("the test", now()).unwrap();
 
-        let AuthoritiesError::Seal { hash, .. } =
-            sealed.open(&DataKey::from_bytes(&[8; 32])).unwrap_err()
+        let AuthoritiesError::Decrypt { hash, .. } =
+            sealed.decrypt(&DataKey::from_bytes(&[8; 32])).unwrap_err()
         else {
             panic!("another data key opened it");
         };
@@ -211,12 +211,12 @@ fn stored_authorities_open_with_the_data_key_and_show_no_key() {
 fn a_stored_key_belongs_to_its_certificate() {
     let data_key = DataKey::from_bytes(&[7; 32]);
     let sealed = |authority| {
-        serde_json::to_value(AuthoritySet::new(authority).seal(&data_key).unwrap()).unwrap()
+        serde_json::to_value(AuthoritySet::new(authority).encrypt(&data_key).unwrap()).unwrap()
     };
     let (mut mixed, other) = (sealed(authority()), sealed(authority()));
     mixed["active"]["key"] = other["active"]["key"].clone();
     let mixed: SealedAuthorities = serde_json::from_value(mixed).unwrap();
-    assert!(matches!(mixed.open(&data_key), Err(AuthoritiesError::Seal { .. })));
+    assert!(matches!(mixed.decrypt(&data_key), Err(AuthoritiesError::Decrypt { .. })));
 }
 
 #[test]
