@@ -20,16 +20,16 @@ use crate::{
 };
 
 /// The only prefix that clients may write to.
-pub(crate) const NETWORK: &str = "/coreos.com/network/";
+pub(crate) const NETWORK_PREFIX: &str = "/coreos.com/network/";
 /// First key after that prefix.
 pub(crate) const NETWORK_END: &str = "/coreos.com/network0";
 /// First key after all objects.
 const OBJECTS_END: &str = "/smr/object0";
 /// Object prefixes that would collide with other areas, as inclusive start and exclusive end.
-const HIDDEN: [(&str, &str); 2] =
+const HIDDEN_PREFIXES: [(&str, &str); 2] =
     [("coreos.com/network/", "coreos.com/network0"), ("smr/", "smr0")];
 /// The part of an object's visible key between version and group.
-const CUSTOM: &[u8] = b"kind/custom/";
+const CUSTOM_SEGMENT: &[u8] = b"kind/custom/";
 
 /// The stored keys behind a visible range.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Target {
     /// Resolves the part of `span` that a client may see.
     pub(crate) fn new(access: Access, span: &Span) -> Self {
         let network = match access {
-            Access::Full | Access::ReadOnly => span.clip(NETWORK, NETWORK_END),
+            Access::Full | Access::ReadOnly => span.clip(NETWORK_PREFIX, NETWORK_END),
             Access::ReadOnlyViews => None,
         };
         Self { network, views: views(span) }
@@ -61,7 +61,7 @@ impl Target {
         match (&self.network, &self.views) {
             (Some(range), None) | (None, Some(range)) => range.clone(),
             (Some(_), Some(_)) => {
-                KeyRange::Range { start: NETWORK.to_owned(), end: OBJECTS_END.to_owned() }
+                KeyRange::Range { start: NETWORK_PREFIX.to_owned(), end: OBJECTS_END.to_owned() }
             }
             (None, None) => impossible_key(),
         }
@@ -85,7 +85,7 @@ pub(crate) fn impossible_key() -> KeyRange {
 
 /// Returns whether clients may write every key of `span`.
 pub(crate) fn writable(access: Access, span: &Span) -> bool {
-    access == Access::Full && span.within(NETWORK, NETWORK_END)
+    access == Access::Full && span.within(NETWORK_PREFIX, NETWORK_END)
 }
 
 /// Returns the stored range of the objects in a visible range.
@@ -97,7 +97,7 @@ fn views(span: &Span) -> Option<KeyRange> {
     let start = stored_bound(&span.start);
     let end = span.end.as_deref().map_or_else(|| OBJECTS_END.as_bytes().to_vec(), stored_bound);
     // Skip a range that contains only hidden objects.
-    let is_hidden = HIDDEN.iter().any(|(from, to)| {
+    let is_hidden = HIDDEN_PREFIXES.iter().any(|(from, to)| {
         let (from, to) = (format!("{OBJECTS}{from}"), format!("{OBJECTS}{to}"));
         start.as_slice() >= from.as_bytes() && end.as_slice() <= to.as_bytes()
     });
@@ -126,7 +126,7 @@ fn view_key(object: &ObjectKey) -> Option<String> {
 
 fn is_shown(object: &ObjectKey) -> bool {
     object.kind == Kind::Custom
-        && HIDDEN.iter().all(|(from, _)| !format!("{}/", object.prefix).starts_with(from))
+        && HIDDEN_PREFIXES.iter().all(|(from, _)| !format!("{}/", object.prefix).starts_with(from))
 }
 
 /// Maps a visible bound to a stored one, such that an object sorts after it if its visible key
@@ -139,9 +139,9 @@ fn stored_bound(bound: &[u8]) -> Vec<u8> {
     let mut slashes = rest.iter().enumerate().filter(|(_, byte)| **byte == b'/');
     let Some((second, _)) = slashes.nth(1) else { return [OBJECTS.as_bytes(), rest].concat() };
     let (head, tail) = rest.split_at(second + 1);
-    match tail.strip_prefix(CUSTOM) {
+    match tail.strip_prefix(CUSTOM_SEGMENT) {
         Some(tail) => [OBJECTS.as_bytes(), head, b"custom/", tail].concat(),
-        None if tail < CUSTOM => [OBJECTS.as_bytes(), head, b"custom/"].concat(),
+        None if tail < CUSTOM_SEGMENT => [OBJECTS.as_bytes(), head, b"custom/"].concat(),
         None => [OBJECTS.as_bytes(), head, b"custom0"].concat(),
     }
 }
@@ -165,7 +165,7 @@ fn only_visible(range: &KeyRange) -> bool {
 
 /// Converts a stored key-value pair to its visible form, or returns `None` if it is hidden.
 pub(crate) fn to_visible(kv: KeyValue) -> Option<KeyValue> {
-    if kv.key.starts_with(NETWORK) {
+    if kv.key.starts_with(NETWORK_PREFIX) {
         return Some(kv);
     }
     let key = view_key(&keyspace::parse_object(&kv.key)?)?;
@@ -175,12 +175,12 @@ pub(crate) fn to_visible(kv: KeyValue) -> Option<KeyValue> {
 
 /// Returns whether a stored key is visible to clients.
 pub(crate) fn is_visible(stored: &str) -> bool {
-    stored.starts_with(NETWORK)
+    stored.starts_with(NETWORK_PREFIX)
         || keyspace::parse_object(stored).is_some_and(|object| is_shown(&object))
 }
 
 /// Converts an event to its visible form.
-pub(crate) fn show_event(event: Event) -> Option<Event> {
+pub(crate) fn to_visible_event(event: Event) -> Option<Event> {
     Some(Event {
         kind: event.kind,
         kv: to_visible(event.kv)?,
@@ -227,14 +227,14 @@ mod tests {
             assert_eq!(target(key, ""), Target { network: None, views: None }, "{key}");
         }
         // The whole network prefix maps to the network area only, as transactions require.
-        let network = KeyRange::prefix(NETWORK);
-        assert_eq!(target(NETWORK, NETWORK_END).exact(), Some(network));
+        let network = KeyRange::prefix(NETWORK_PREFIX);
+        assert_eq!(target(NETWORK_PREFIX, NETWORK_END).exact(), Some(network));
         // An object whose key would fall into another area is hidden.
         assert_eq!(target("/coreos.com/network/kind/custom/g/n", "").views, None);
         assert_eq!(target("/smr/x/kind/custom/g/n", "").views, None);
 
         let all = target("\0", "\0");
-        assert_eq!(all.network, Some(KeyRange::prefix(NETWORK)));
+        assert_eq!(all.network, Some(KeyRange::prefix(NETWORK_PREFIX)));
         assert_eq!(all.views, Some(KeyRange::prefix(OBJECTS)));
         assert_eq!(all.exact(), None);
         let views = Target::new(Access::ReadOnlyViews, &Span::new(b"\0", b"\0"));

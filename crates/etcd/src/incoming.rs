@@ -27,8 +27,8 @@ use tonic::transport::server::Connected;
 /// users.
 pub(crate) struct Connection {
     stream: TcpStream,
-    _place: OwnedSemaphorePermit,
-    _other: Option<OwnedSemaphorePermit>,
+    _permit: OwnedSemaphorePermit,
+    _untrusted_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Returns a stream of accepted connections. At the limit, new ones wait in the listen backlog.
@@ -40,7 +40,7 @@ pub(crate) fn connections(
     futures_util::stream::unfold((listener, permits), |(listener, permits)| async move {
         let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
         let (stream, _) = smr_listener::accept(&listener).await;
-        Some((Ok(Connection { stream, _place: permit, _other: None }), (listener, permits)))
+        Some((Ok(Connection { stream, _permit: permit, _untrusted_permit: None }), (listener, permits)))
     })
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn connections(
 /// cannot lock root out.
 ///
 /// The returned future drives both streams and ends when the first is dropped.
-pub(crate) fn by_user(
+pub(crate) fn split_by_user(
     connections: impl Stream<Item = io::Result<Connection>>,
     max_untrusted: usize,
 ) -> (impl Future<Output = ()>, [BoxStream<'static, io::Result<Connection>>; 2]) {
@@ -77,7 +77,7 @@ pub(crate) fn by_user(
                 &trusted
             } else {
                 let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
-                connection = Connection { _other: Some(permit), ..connection };
+                connection = Connection { _untrusted_permit: Some(permit), ..connection };
                 &other
             };
             if to.send(Ok(connection)).await.is_err() {

@@ -17,7 +17,7 @@ use crate::{
 pub(crate) struct KvService(pub(crate) Shared);
 
 impl KvService {
-    fn fits(&self, message: &impl prost::Message) -> Result<(), Status> {
+    fn check_size(&self, message: &impl prost::Message) -> Result<(), Status> {
         let fits = message.encoded_len() <= self.0.options.limits.request_bytes;
         if fits { Ok(()) } else { Err(status::too_large()) }
     }
@@ -43,7 +43,7 @@ impl Kv for KvService {
         let request = request.into_inner();
         check::put(&request)?;
         let op = txn::put(&self.0, &request)?;
-        self.fits(&request)?;
+        self.check_size(&request)?;
         let outcome = match self.0.commit(Txn::new().then(op)).await {
             Ok(outcome) => outcome,
             // etcd reports a missing lease before a missing key.
@@ -92,7 +92,7 @@ impl Kv for KvService {
             }
             self.0.read(&translated)?
         } else {
-            self.fits(&request)?;
+            self.check_size(&request)?;
             self.0.commit(translated).await?
         };
         Ok(Response::new(txn::response(&self.0, &request, outcome)))

@@ -26,7 +26,7 @@ use crate::{
 /// during an election.
 const MIN_TTL_SECONDS: u64 = 2;
 /// Number of tracked leases at which expired ones are pruned.
-const TIDY_AT: usize = 1024;
+const PRUNE_THRESHOLD: usize = 1024;
 
 /// The times at which this node saw leases granted or renewed.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl LeaseClock {
     /// Records that a lease's TTL was reset just now.
     fn renewed(&self, shared: &Shared, lease: &Stored) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.len() >= TIDY_AT
+        if seen.len() >= PRUNE_THRESHOLD
             && let Ok(active) = shared.store().leases()
         {
             seen.retain(|id, _| active.binary_search_by_key(id, |lease| lease.id).is_ok());
@@ -64,7 +64,7 @@ impl LeaseService {
     /// Returns the keys of a lease. A lease with hidden keys is reported as not found.
     fn keys(&self, id: i64) -> Result<Vec<String>, Status> {
         let keys = self.0.store().lease_keys(id as u64).map_err(status::from_store_error)?;
-        if keys.iter().all(|key| key.starts_with(area::NETWORK)) {
+        if keys.iter().all(|key| key.starts_with(area::NETWORK_PREFIX)) {
             Ok(keys)
         } else {
             Err(status::lease_not_found())

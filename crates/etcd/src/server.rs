@@ -28,15 +28,15 @@ use crate::{
 /// Allowance for request overhead beyond keys and values, in bytes, as in etcd.
 const OVERHEAD_BYTES: usize = 512 * 1024;
 /// Maximum message size for services that carry no values, in bytes.
-const SMALL_BYTES: usize = 64 * 1024;
+const SMALL_MESSAGE_BYTES: usize = 64 * 1024;
 /// Maximum size of request headers, in bytes.
 const HEADER_BYTES: u32 = 16 * 1024;
 /// HTTP/2 ping interval.
-const KEEPALIVE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for a ping response.
-const KEEPALIVE_ANSWER: Duration = Duration::from_secs(20);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Grace period for clients to read their last responses at shutdown.
-const GRACE: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// An error starting the server.
 #[derive(Debug, thiserror::Error)]
@@ -88,7 +88,7 @@ impl Etcd {
         let connections = incoming::connections(listener, limits.connections);
         let task = if access == Access::Full {
             let (parting, [trusted, others]) =
-                incoming::by_user(connections, limits.connections / 2);
+                incoming::split_by_user(connections, limits.connections / 2);
             // Use separate limits, so that read-only clients cannot starve writers.
             let others = serve(shared.read_only(), others);
             let trusted = serve(shared, trusted);
@@ -110,7 +110,7 @@ impl Etcd {
     /// Stops the server. Streams end, and requests in progress get two seconds to finish.
     pub async fn stop(mut self) {
         self.stop.cancel();
-        if timeout(GRACE, &mut self.task).await.is_err() {
+        if timeout(SHUTDOWN_GRACE, &mut self.task).await.is_err() {
             self.task.abort();
         }
     }
@@ -133,24 +133,24 @@ async fn serve(shared: Shared, connections: impl Stream<Item = io::Result<Connec
         .timeout(limits.request_time)
         .max_concurrent_streams(limits.streams_per_connection)
         .http2_max_header_list_size(HEADER_BYTES)
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE_ANSWER))
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .add_service(KvServer::new(KvService(shared.clone())).max_decoding_message_size(large))
         .add_service(
-            WatchServer::new(WatchService(shared.clone())).max_decoding_message_size(SMALL_BYTES),
+            WatchServer::new(WatchService(shared.clone())).max_decoding_message_size(SMALL_MESSAGE_BYTES),
         )
         .add_service(
-            LeaseServer::new(LeaseService(shared.clone())).max_decoding_message_size(SMALL_BYTES),
+            LeaseServer::new(LeaseService(shared.clone())).max_decoding_message_size(SMALL_MESSAGE_BYTES),
         )
         .add_service(
             ClusterServer::new(ClusterService(shared.clone()))
-                .max_decoding_message_size(SMALL_BYTES),
+                .max_decoding_message_size(SMALL_MESSAGE_BYTES),
         )
         .add_service(
             MaintenanceServer::new(MaintenanceService(shared.clone()))
-                .max_decoding_message_size(SMALL_BYTES),
+                .max_decoding_message_size(SMALL_MESSAGE_BYTES),
         )
-        .add_service(AuthServer::new(AuthService(shared)).max_decoding_message_size(SMALL_BYTES));
+        .add_service(AuthServer::new(AuthService(shared)).max_decoding_message_size(SMALL_MESSAGE_BYTES));
     if let Err(error) = router.serve_with_incoming_shutdown(connections, stopped).await {
         tracing::error!(%error, "the etcd API server failed");
     }

@@ -111,11 +111,11 @@ impl Shared {
         let span = Span::new(key, range_end);
         // An empty range writes nothing, but must not be usable for probing other keys.
         let allowed = if span.is_empty() {
-            self.access == Access::Full && key.starts_with(area::NETWORK.as_bytes())
+            self.access == Access::Full && key.starts_with(area::NETWORK_PREFIX.as_bytes())
         } else {
             area::writable(self.access, &span)
         };
-        if allowed { Ok(()) } else { Err(status::outside(key)) }
+        if allowed { Ok(()) } else { Err(status::outside_prefix(key)) }
     }
 
     /// Rejects mutating operations, such as lease grants, from clients without write access.

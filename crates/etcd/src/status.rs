@@ -60,8 +60,8 @@ pub(crate) fn too_many_requests() -> Status {
 }
 
 /// Returns the error for a write outside the network prefix.
-pub(crate) fn outside(key: &[u8]) -> Status {
-    let network = crate::area::NETWORK;
+pub(crate) fn outside_prefix(key: &[u8]) -> Status {
+    let network = crate::area::NETWORK_PREFIX;
     denied(&format!("`{}` is not under `{network}`, the only writable prefix", key.escape_ascii()))
 }
 

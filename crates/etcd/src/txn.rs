@@ -135,15 +135,15 @@ fn translate_compare(shared: &Shared, compare: &etcdserverpb::Compare) -> Result
         }
         (CompareTarget::Version, union) => {
             let wanted = if let Some(TargetUnion::Version(n)) = union { *n } else { 0 };
-            number(op, wanted, Target::Version)
+            compare_number(op, wanted, Target::Version)
         }
         (CompareTarget::Create, union) => {
             let wanted = if let Some(TargetUnion::CreateRevision(n)) = union { *n } else { 0 };
-            number(op, wanted, Target::CreateRevision)
+            compare_number(op, wanted, Target::CreateRevision)
         }
         (CompareTarget::Mod, union) => {
             let wanted = if let Some(TargetUnion::ModRevision(n)) = union { *n } else { 0 };
-            number(op, wanted, Target::ModRevision)
+            compare_number(op, wanted, Target::ModRevision)
         }
         (CompareTarget::Lease, union) => {
             let wanted = if let Some(TargetUnion::Lease(n)) = union { *n } else { 0 };
@@ -154,7 +154,7 @@ fn translate_compare(shared: &Shared, compare: &etcdserverpb::Compare) -> Result
 }
 
 /// Translates a compare of an unsigned stored number with an operand that may be negative.
-fn number(op: CmpOp, wanted: i64, target: fn(u64) -> Target) -> (CmpOp, Target) {
+fn compare_number(op: CmpOp, wanted: i64, target: fn(u64) -> Target) -> (CmpOp, Target) {
     match (u64::try_from(wanted), op) {
         (Ok(wanted), op) => (op, target(wanted)),
         (Err(_), CmpOp::Greater | CmpOp::NotEqual) => (CmpOp::NotEqual, target(u64::MAX)),
@@ -166,22 +166,22 @@ fn number(op: CmpOp, wanted: i64, target: fn(u64) -> Target) -> (CmpOp, Target) 
 pub(crate) fn response(shared: &Shared, request: &TxnRequest, outcome: TxnOutcome) -> TxnResponse {
     let end = outcome.revision;
     // The keyspace reports only the final revision; etcd reports the revision as of each operation.
-    let base_revision = if changes(&outcome) { end - 1 } else { end };
+    let base_revision = if has_changes(&outcome) { end - 1 } else { end };
     let mut changed = false;
-    let responses = parts(request, outcome.succeeded, outcome.responses, base_revision, &mut changed);
+    let responses = op_responses(request, outcome.succeeded, outcome.responses, base_revision, &mut changed);
     TxnResponse { header: shared.header(end), succeeded: outcome.succeeded, responses }
 }
 
-fn changes(outcome: &TxnOutcome) -> bool {
+fn has_changes(outcome: &TxnOutcome) -> bool {
     outcome.responses.iter().any(|response| match response {
         OpResponse::Put { .. } => true,
         OpResponse::DeleteRange { deleted, .. } => *deleted > 0,
         OpResponse::Range(_) => false,
-        OpResponse::Txn(nested) => changes(nested),
+        OpResponse::Txn(nested) => has_changes(nested),
     })
 }
 
-fn parts(
+fn op_responses(
     request: &TxnRequest,
     succeeded: bool,
     responses: Vec<OpResponse>,
@@ -220,7 +220,7 @@ fn parts(
             }
             (Some(Request::RequestTxn(request)), OpResponse::Txn(nested)) => {
                 let succeeded = nested.succeeded;
-                let responses = parts(request, succeeded, nested.responses, base, changed);
+                let responses = op_responses(request, succeeded, nested.responses, base, changed);
                 let header = plain_header(0);
                 Response::ResponseTxn(TxnResponse { header, succeeded, responses })
             }

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Maximum queued responses per stream.
-const WAITING: usize = 8;
+const RESPONSE_QUEUE_SIZE: usize = 8;
 
 pub(crate) struct WatchService(pub(crate) Shared);
 
@@ -34,7 +34,7 @@ impl Watch for WatchService {
         self.0.require_leader(&request)?;
         let permit = self.0.stream_permit()?;
         let needs_leader = wants_leader(&request);
-        let (responses, receiver) = mpsc::channel(WAITING);
+        let (responses, receiver) = mpsc::channel(RESPONSE_QUEUE_SIZE);
         let stream = WatchStream::new(self.0.clone(), request.into_inner(), responses, needs_leader);
         tokio::spawn(async move {
             stream.run().await;

@@ -22,19 +22,19 @@ use crate::{
     shared::Shared,
     span::Span,
     status,
-    watch::watcher::{Watcher, open, published},
+    watch::watcher::{Watcher, open, published_revision},
 };
 
 /// The watch ID in responses that concern no watch, or a watch that was not created.
 const NO_WATCH: i64 = -1;
 /// Time without a leader before the stream of a client that requires one fails.
-const LEADERLESS: Duration = Duration::from_secs(3);
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum batches to send before abandoning a progress notification, when writes outpace the
 /// client.
-const MOST_BEFORE_PROGRESS: usize = 10_000;
+const MAX_CATCH_UP_BATCHES: usize = 10_000;
 
-type Next = Option<Result<WatchBatch, Error>>;
-type Waiting = Pin<Box<dyn Future<Output = (i64, u64, Watch, Next)> + Send>>;
+type NextBatch = Option<Result<WatchBatch, Error>>;
+type PendingBatch = Pin<Box<dyn Future<Output = (i64, u64, Watch, NextBatch)> + Send>>;
 
 /// Marks the end of the stream: the client disconnected or was sent the reason.
 struct Ended;
@@ -44,7 +44,7 @@ pub(super) struct WatchStream {
     requests: Streaming<WatchRequest>,
     answers: mpsc::Sender<Result<WatchResponse, Status>>,
     watchers: HashMap<i64, (Watcher, AbortHandle)>,
-    waiting: FuturesUnordered<Abortable<Waiting>>,
+    pending: FuturesUnordered<Abortable<PendingBatch>>,
     next_id: i64,
     next_serial: u64,
     needs_leader: bool,
@@ -62,7 +62,7 @@ impl WatchStream {
             requests,
             answers: responses,
             watchers: HashMap::new(),
-            waiting: FuturesUnordered::new(),
+            pending: FuturesUnordered::new(),
             next_id: 0,
             next_serial: 0,
             needs_leader,
@@ -94,10 +94,10 @@ impl WatchStream {
                     Ok(Some(request)) => self.request(request).await,
                     Ok(None) | Err(_) => Err(Ended),
                 },
-                Some(next) = self.waiting.next() => self.handle_batch(next).await,
+                Some(next) = self.pending.next() => self.handle_batch(next).await,
                 _ = ticks.tick() => self.notify_progress().await,
                 _ = leadership.changed(), if self.needs_leader => Ok(()),
-                () = tokio::time::sleep(LEADERLESS), if leaderless => {
+                () = tokio::time::sleep(NO_LEADER_TIMEOUT), if leaderless => {
                     self.end(status::no_leader()).await
                 }
             };
@@ -143,7 +143,7 @@ impl WatchStream {
         let seen = match &opened {
             // Everything after this revision will be sent.
             Ok(watch) if request.start_revision == 0 => watch.next_revision().saturating_sub(1),
-            Ok(_) | Err(_) => published(&self.shared),
+            Ok(_) | Err(_) => published_revision(&self.shared),
         };
         let header = self.shared.header(seen);
         let created = WatchResponse { header, watch_id: id, created: true, ..Default::default() };
@@ -173,16 +173,16 @@ impl WatchStream {
         let (id, serial) = (watcher.id, watcher.serial);
         let (handle, registration) = AbortHandle::new_pair();
         self.watchers.insert(id, (watcher, handle));
-        let next: Waiting = Box::pin(async move {
+        let next: PendingBatch = Box::pin(async move {
             let next = watch.next().await;
             (id, serial, watch, next)
         });
-        self.waiting.push(Abortable::new(next, registration));
+        self.pending.push(Abortable::new(next, registration));
     }
 
     async fn handle_batch(
         &mut self,
-        next: Result<(i64, u64, Watch, Next), Aborted>,
+        next: Result<(i64, u64, Watch, NextBatch), Aborted>,
     ) -> Result<(), Ended> {
         let Ok((id, serial, watch, next)) = next else { return Ok(()) };
         // The ID may have been reused by a newer watch.
@@ -248,11 +248,11 @@ impl WatchStream {
     /// Sends all pending events and returns the revision up to which the stream is complete, or
     /// `None` if it cannot catch up.
     async fn catch_up(&mut self) -> Result<Option<Revision>, Ended> {
-        let revision = published(&self.shared);
+        let revision = published_revision(&self.shared);
         let mut pending = 0;
-        for _ in 0..MOST_BEFORE_PROGRESS {
+        for _ in 0..MAX_CATCH_UP_BATCHES {
             // One poll may return pending although more is ready; two in a row do not.
-            match self.waiting.next().now_or_never() {
+            match self.pending.next().now_or_never() {
                 Some(Some(next)) => {
                     pending = 0;
                     self.handle_batch(next).await?;

@@ -28,7 +28,7 @@ pub(super) struct Watcher {
     pub(super) progress_notify: bool,
     /// Whether anything was sent since the last round of progress notifications.
     pub(super) active: bool,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Watcher {
@@ -50,7 +50,7 @@ impl Watcher {
             no_deletes: filters(FilterType::Nodelete),
             progress_notify: request.progress_notify,
             active: false,
-            _place: permit,
+            _permit: permit,
         }
     }
 
@@ -76,7 +76,7 @@ impl Watcher {
             if !self.prev_kv {
                 event.prev = None;
             }
-            let Some(event) = area::show_event(event) else { continue };
+            let Some(event) = area::to_visible_event(event) else { continue };
             let event = convert::event(event, self.prev_kv);
             let size = prost::Message::encoded_len(&event) + 8;
             match chunks.last_mut() {
@@ -123,7 +123,7 @@ pub(super) fn open(
 }
 
 /// Returns the revision up to which the store has dispatched all events to its watches.
-pub(super) fn published(shared: &Shared) -> Revision {
+pub(super) fn published_revision(shared: &Shared) -> Revision {
     match shared.store().watch(area::impossible_key(), None) {
         Ok(watch) => watch.next_revision().saturating_sub(1),
         Err(_) => 0,
