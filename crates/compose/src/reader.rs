@@ -192,7 +192,7 @@ impl<'a> Reader<'a> {
                 "quote strings that start with `!`; Compose supports only `!reset` and `!override`";
             self.error(node, &message, hint);
         }
-        if let Some((severity, message, hint)) = node.oddity_issue() {
+        if let Some((severity, message, hint)) = node.anomaly_issue() {
             let location = self.place(node.position);
             self.report.add(severity, &location, &self.path, &message, &hint);
         }

@@ -8,7 +8,7 @@ use smr_cli_runtime::{
     output::{Table, age},
     settings::Settings,
 };
-use smr_model::{Kind, ObjectKey, REGISTRIES, registry_login, registry_of_login};
+use smr_model::{Kind, ObjectKey, REGISTRIES_GROUP, registry_login, registry_of_login};
 use smr_pki::ExposeSecret as _;
 use smr_registry::{Client, Credential, CredentialFiles, registry_name};
 use smr_wire::{ApplyQuery, ObjectQuery};
@@ -111,7 +111,7 @@ async fn list(settings: &Settings, output: Output) -> Outcome {
     let client = settings.client()?;
     let query = ObjectQuery {
         kind: Some(Kind::Httpauth.as_str().to_owned()),
-        group: Some(REGISTRIES.to_owned()),
+        group: Some(REGISTRIES_GROUP.to_owned()),
         names: true,
         ..ObjectQuery::default()
     };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Kind, ObjectKey};
 
 /// Group of the `httpauth` objects that hold the credentials of registries.
-pub const REGISTRIES: &str = "registries";
+pub const REGISTRIES_GROUP: &str = "registries";
 
 /// Default registry for references without a host.
 const DOCKER_HUB: &str = "docker.io";
@@ -48,7 +48,7 @@ pub fn registry_login(host: &str) -> Option<ObjectKey> {
         && name.chars().all(inner)
         && name.starts_with(edge)
         && name.ends_with(edge);
-    is_name.then(|| ObjectKey::new(Kind::Httpauth, REGISTRIES, name))
+    is_name.then(|| ObjectKey::new(Kind::Httpauth, REGISTRIES_GROUP, name))
 }
 
 /// Returns the registry, as written in references, for the name of a credentials object.

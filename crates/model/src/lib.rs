@@ -52,7 +52,7 @@ pub use diff::{Change, ChangeOp, diff, is_scale_only};
 pub use digest::canonical_json;
 pub use explain::{Explanation, FieldSummary, UnknownPath, explain, explainable_paths};
 pub use image::{
-    ImageOffer, ImageQuery, ImageRequest, REGISTRIES, copied_digest, copy_name, full_image_name,
+    ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name, full_image_name,
     registry_login, registry_of, registry_of_login,
 };
 pub use inventory::{Inventory, Made, MadeState};
@@ -75,7 +75,7 @@ pub use run::{
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use status::{
-    DEFINITIONS, EngineState, Event, ImageState, NEW_FIELDS, NodeStatus, PortMapping,
+    DEFINITIONS_VERSION, EngineState, Event, ImageState, NEW_FIELDS, NodeStatus, PortMapping,
     RELEASED_APPLICATIONS, Reason, ReplicaState, ReplicaStatus, SERVICE_ADDRESSES,
     STOPPED_REPLICAS,
 };

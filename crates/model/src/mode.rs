@@ -8,7 +8,7 @@
 use schemars::JsonSchema;
 
 /// The largest mode: all permissions, set-user-id, set-group-id and sticky.
-pub(crate) const LARGEST: u32 = 0o7777;
+pub(crate) const MAX_MODE: u32 = 0o7777;
 
 /// Schema type for file modes; the value itself is a number.
 pub(crate) struct FileMode;
@@ -19,7 +19,7 @@ impl JsonSchema for FileMode {
     }
 
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        schemars::json_schema!({"type": "integer", "title": "Mode", "maximum": LARGEST})
+        schemars::json_schema!({"type": "integer", "title": "Mode", "maximum": MAX_MODE})
     }
 }
 
@@ -28,7 +28,7 @@ impl JsonSchema for FileMode {
 pub(crate) enum ModeError {
     /// The input is not a mode in any notation.
     #[error("`{text}` is not a file mode; write it in octal, for example `0644`")]
-    None {
+    Invalid {
         /// The text as given.
         text: String,
     },
@@ -37,7 +37,7 @@ pub(crate) enum ModeError {
         "`{text}` is ambiguous: 0{octal:o} if read as octal, 0{decimal:o} if read as decimal; write the mode with a \
          leading zero"
     )]
-    Unclear {
+    Ambiguous {
         /// The text as given.
         text: String,
         /// The mode if the digits are octal.
@@ -49,26 +49,26 @@ pub(crate) enum ModeError {
 
 /// Parses a mode, choosing the more plausible reading if the notation is ambiguous.
 pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
-    let invalid = || ModeError::None { text: text.to_owned() };
-    let in_octal = |digits: &str| u32::from_str_radix(digits, 8).ok().filter(|m| *m <= LARGEST);
+    let invalid = || ModeError::Invalid { text: text.to_owned() };
+    let in_octal = |digits: &str| u32::from_str_radix(digits, 8).ok().filter(|m| *m <= MAX_MODE);
     if text.is_empty() || !text.starts_with(|c: char| c.is_ascii_digit()) {
         return Err(invalid());
     }
     if let Some(digits) = text.strip_prefix("0x") {
-        let mode = u32::from_str_radix(digits, 16).ok().filter(|m| *m <= LARGEST);
+        let mode = u32::from_str_radix(digits, 16).ok().filter(|m| *m <= MAX_MODE);
         return mode.ok_or_else(invalid);
     }
     if let Some(digits) = text.strip_prefix('0').filter(|digits| !digits.is_empty()) {
         return in_octal(digits.strip_prefix('o').unwrap_or(digits)).ok_or_else(invalid);
     }
-    let decimal = text.parse().ok().filter(|m| *m <= LARGEST);
+    let decimal = text.parse().ok().filter(|m| *m <= MAX_MODE);
     match (in_octal(text), decimal) {
         (Some(octal), Some(decimal)) if octal != decimal => {
             match plausibility(octal).cmp(&plausibility(decimal)) {
                 std::cmp::Ordering::Greater => Ok(octal),
                 std::cmp::Ordering::Less => Ok(decimal),
                 std::cmp::Ordering::Equal => {
-                    Err(ModeError::Unclear { text: text.to_owned(), octal, decimal })
+                    Err(ModeError::Ambiguous { text: text.to_owned(), octal, decimal })
                 }
             }
         }
@@ -80,7 +80,7 @@ pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
 /// Detects octal digits written where a decimal number is expected (644 instead of 420), and
 /// returns the intended mode.
 pub(crate) fn intended_octal(decimal: u32) -> Option<u32> {
-    let octal = u32::from_str_radix(&decimal.to_string(), 8).ok().filter(|m| *m <= LARGEST)?;
+    let octal = u32::from_str_radix(&decimal.to_string(), 8).ok().filter(|m| *m <= MAX_MODE)?;
     (plausibility(octal) == 2 && plausibility(decimal) == 0).then_some(octal)
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn intended_octal(decimal: u32) -> Option<u32> {
 /// than the owner and others no more than the group, 0 otherwise.
 fn plausibility(mode: u32) -> u8 {
     let (user, group, others) = (mode >> 6 & 7, mode >> 3 & 7, mode & 7);
-    if mode > LARGEST || group & !user != 0 || others & !group != 0 {
+    if mode > MAX_MODE || group & !user != 0 || others & !group != 0 {
         return 0;
     }
     let plain = |class| class == 0 || class == 4 || class == user || class == user & 5;
@@ -130,7 +130,7 @@ mod tests {
         );
         assert!(message("200").starts_with("`200` is ambiguous: 0200 "));
         for text in ["", "rw", "u=rw", "0689", "10000", "-1", "+644", "0x", "0o", "99999999999"] {
-            assert!(matches!(parse(text), Err(ModeError::None { .. })), "{text}");
+            assert!(matches!(parse(text), Err(ModeError::Invalid { .. })), "{text}");
         }
     }
 

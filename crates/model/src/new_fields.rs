@@ -25,9 +25,9 @@ impl Definition {
         let mut found = Vec::new();
         match &self.spec {
             Spec::Containers(spec, init) => {
-                of_containers(spec, "spec", &mut found);
+                collect_new_fields(spec, "spec", &mut found);
                 if let Some(init) = init {
-                    of_containers(init, "initContainer", &mut found);
+                    collect_new_fields(init, "initContainer", &mut found);
                 }
             }
             Spec::Volume(spec) if !spec.engine_name.is_empty() => {
@@ -42,7 +42,7 @@ impl Definition {
     }
 }
 
-fn of_containers(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
+fn collect_new_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
     let options = serde_json::to_value(&spec.engine).unwrap_or_default();
     let options = options.as_object().into_iter().flat_map(|map| map.keys());
     found.extend(options.map(|name| format!("{root}.{name}")));

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Network file systems of the `local` driver, on which every node sees the same files.
-const REMOTE: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
+const NETWORK_FILESYSTEMS: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
 
 /// The named volumes of one engine. Excludes anonymous volumes, image-declared volumes, network
 /// volumes and host directories.
@@ -49,7 +49,7 @@ pub struct VolumeSearch {
 
 /// Returns whether a volume's data is local to one node, as opposed to shared storage.
 pub fn is_on_one_node(driver: &str, options: &BTreeMap<String, String>) -> bool {
-    let is_remote = options.get("type").is_some_and(|it| REMOTE.contains(&it.as_str()));
+    let is_remote = options.get("type").is_some_and(|it| NETWORK_FILESYSTEMS.contains(&it.as_str()));
     matches!(driver, "" | "local") && !is_remote
 }
 

@@ -11,15 +11,15 @@ use crate::{
 pub const MASK: &str = "******";
 
 /// Registry credentials: confidential values in an otherwise non-confidential kind.
-const CREDENTIALS: [&str; 2] = ["/spec/registryAuth", "/initContainer/registryAuth"];
+const REGISTRY_AUTH_PATHS: [&str; 2] = ["/spec/registryAuth", "/initContainer/registryAuth"];
 
 /// The repository URL, which may contain credentials.
-const REPOSITORY: &str = "/spec/repoURL";
+const REPO_URL_PATH: &str = "/spec/repoURL";
 
 /// Returns JSON pointers to the confidential values of a kind.
 pub fn confidential(kind: Kind) -> &'static [&'static str] {
     match kind {
-        Kind::Containers => &CREDENTIALS,
+        Kind::Containers => &REGISTRY_AUTH_PATHS,
         kind if kind.is_confidential() => &["/spec"],
         _ => &[],
     }
@@ -43,7 +43,7 @@ pub fn hide_login(address: &str) -> Option<String> {
 /// templates, which only refer to a secret.
 pub fn redact(definition: &mut Value, kind: Kind) {
     if kind == Kind::Gitops
-        && let Some(Value::String(address)) = definition.pointer_mut(REPOSITORY)
+        && let Some(Value::String(address)) = definition.pointer_mut(REPO_URL_PATH)
         && let Some(hidden) = hide_login(address)
     {
         *address = hidden;

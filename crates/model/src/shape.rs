@@ -163,7 +163,7 @@ fn compile<T: JsonSchema>() -> ObjectShape {
     let root = Value::from(root);
     match shape(&root, &root) {
         Shape::Object(mut object) => {
-            demand(&mut object);
+            mark_required(&mut object);
             object
         }
         _ => ObjectShape::default(),
@@ -205,7 +205,7 @@ fn shape(schema: &Value, root: &Value) -> Shape {
         "string" => Shape::Text,
         "boolean" => Shape::Boolean,
         "number" => Shape::Number,
-        "integer" => Shape::Integer { min: 0, max: largest(schema) },
+        "integer" => Shape::Integer { min: 0, max: max_integer(schema) },
         "array" => {
             Shape::List(Box::new(schema.get("items").map_or(Shape::Any, |i| shape(i, root))))
         }
@@ -243,7 +243,7 @@ fn named(shape: Shape, name: &str) -> Shape {
     match shape {
         Shape::Object(mut object) => {
             name.clone_into(&mut object.title);
-            demand(&mut object);
+            mark_required(&mut object);
             Shape::Object(object)
         }
         other => other,
@@ -252,7 +252,7 @@ fn named(shape: Shape, name: &str) -> Shape {
 
 /// Fields that users must set, although the Rust types default them so that stored objects always
 /// deserialize.
-const DEMANDED: &[(&str, &[&str])] = &[
+const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("ContainersSpec", &["image"]),
     ("Dependency", &["group", "name"]),
     ("NetworkRef", &["name"]),
@@ -265,8 +265,8 @@ const DEMANDED: &[(&str, &[&str])] = &[
     ("HttpauthSpec", &["username"]),
 ];
 
-fn demand(object: &mut ObjectShape) {
-    let demanded = DEMANDED.iter().find(|(title, _)| *title == object.title);
+fn mark_required(object: &mut ObjectShape) {
+    let demanded = REQUIRED_FIELDS.iter().find(|(title, _)| *title == object.title);
     for name in demanded.map(|(_, names)| *names).unwrap_or_default() {
         object.fields.iter_mut().filter(|f| f.name == *name).for_each(|f| f.required = true);
     }
@@ -283,7 +283,7 @@ fn type_name(schema: &Value) -> &str {
     }
 }
 
-fn largest(schema: &Value) -> u64 {
+fn max_integer(schema: &Value) -> u64 {
     if let Some(maximum) = schema.get("maximum").and_then(Value::as_u64) {
         return maximum;
     }

@@ -19,13 +19,13 @@ pub(crate) enum Foreign {
 
 use Foreign::{Like, Refused, Same};
 
-const LIMITS: &str = "set `memory` and `cpus` in `spec`";
-const SECURITY: &str =
+const LIMITS_HINT: &str = "set `memory` and `cpus` in `spec`";
+const SECURITY_HINT: &str =
     "set `user`, `readOnly`, `privileged`, `capabilities`, `capDrop` and `securityOpt` in `spec`";
-const VARIABLES: &str = "put the variables in `envs` or in a `configuration` object";
+const VARIABLES_HINT: &str = "put the variables in `envs` or in a `configuration` object";
 
 /// Entries are (type, field as written, treatment).
-const FOREIGN: &[(&str, &str, Foreign)] = &[
+const FOREIGN_FIELDS: &[(&str, &str, Foreign)] = &[
     (
         "ContainersSpec",
         "command",
@@ -46,17 +46,17 @@ const FOREIGN: &[(&str, &str, Foreign)] = &[
     ("ContainersSpec", "readOnlyRootfs", Same("readOnly")),
     ("ContainersSpec", "readOnlyRootFilesystem", Same("readOnly")),
     ("ContainersSpec", "stop_grace_period", Same("stopTimeout")),
-    ("ContainersSpec", "securityContext", Refused(SECURITY)),
+    ("ContainersSpec", "securityContext", Refused(SECURITY_HINT)),
     ("ContainersSpec", "pid", Same("pidMode")),
     ("ContainersSpec", "ipc", Same("ipcMode")),
     ("ContainersSpec", "uts", Same("utsMode")),
     ("ContainersSpec", "cgroup", Same("cgroupnsMode")),
     ("ContainersSpec", "dns_opt", Same("dnsOptions")),
     ("ContainersSpec", "memswap_limit", Same("memorySwap")),
-    ("ContainersSpec", "limits", Refused(LIMITS)),
+    ("ContainersSpec", "limits", Refused(LIMITS_HINT)),
     ("ContainersSpec", "deploy", Refused("set `replicas`, `memory` and `cpus` in `spec`")),
-    ("ContainersSpec", "env_file", Refused(VARIABLES)),
-    ("ContainersSpec", "envFrom", Refused(VARIABLES)),
+    ("ContainersSpec", "env_file", Refused(VARIABLES_HINT)),
+    ("ContainersSpec", "envFrom", Refused(VARIABLES_HINT)),
     ("ContainersSpec", "mounts", Refused("use `volumes`")),
     ("ContainersSpec", "volumeMounts", Refused("use `volumes`")),
     ("ContainersSpec", "secrets", Refused("use `(( lookup \"secret/GROUP/NAME:KEY\" ))`")),
@@ -136,7 +136,7 @@ const SERVER_OWNED: &[(&str, &str)] =
 
 /// Looks up another tool's field name in an object of type `title`.
 pub(crate) fn foreign(title: &str, written: &str) -> Option<Foreign> {
-    let found = FOREIGN.iter().find(|(t, w, _)| *t == title && same_word(w, written));
+    let found = FOREIGN_FIELDS.iter().find(|(t, w, _)| *t == title && same_word(w, written));
     found.map(|(_, _, treatment)| *treatment)
 }
 

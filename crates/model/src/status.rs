@@ -401,7 +401,7 @@ pub struct Event {
 /// The definition format version that this binary fully supports. Older nodes ignore unknown
 /// fields, so [`Definition::new_fields`](crate::Definition::new_fields) are rejected while such a
 /// node is a member.
-pub const DEFINITIONS: u32 = 4;
+pub const DEFINITIONS_VERSION: u32 = 4;
 
 /// The version that introduced [`Definition::new_fields`](crate::Definition::new_fields).
 pub const NEW_FIELDS: u32 = 1;
@@ -481,7 +481,7 @@ pub struct NodeStatus {
     /// Networks of its engine that another program created. Replicas that use one prefer the nodes that have it.
     #[serde(default, skip_serializing_if = "std::collections::BTreeSet::is_empty")]
     pub external_networks: std::collections::BTreeSet<String>,
-    /// The definition format version that the node fully supports; see [`DEFINITIONS`].
+    /// The definition format version that the node fully supports; see [`DEFINITIONS_VERSION`].
     #[serde(default)]
     pub definitions: u32,
     /// Public keys from this node's `[packs]` settings, one of which must have signed a pack from a

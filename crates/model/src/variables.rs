@@ -14,7 +14,7 @@ use crate::{
 /// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
 /// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
-const FIELDS: [&str; 7] =
+const MASKED_FIELDS: [&str; 7] =
     ["envs", "configuration", "entrypoint", "args", "healthcheck", "readiness", "liveness"];
 
 /// Replaces the container inputs in a definition with [`MASK`]. Variable names are kept.
@@ -28,7 +28,7 @@ pub fn mask_variables(definition: &mut Value) {
 
 /// Returns JSON pointers to the fields that [`mask_variables`] may change.
 pub fn variable_fields() -> impl Iterator<Item = String> {
-    SPECS.iter().flat_map(|spec| FIELDS.iter().map(move |field| format!("/{spec}/{field}")))
+    SPECS.iter().flat_map(|spec| MASKED_FIELDS.iter().map(move |field| format!("/{spec}/{field}")))
 }
 
 /// Like [`mask_variables`], for a single value of a diff at `path`, such as `spec.envs[2]`.
@@ -67,7 +67,7 @@ fn mask_spec(spec: &mut Value) {
             ("readiness" | "liveness", Value::Array(checks)) => {
                 checks.iter_mut().for_each(mask_check);
             }
-            (name, value) if FIELDS.contains(&name) => mask(value),
+            (name, value) if MASKED_FIELDS.contains(&name) => mask(value),
             _ => {}
         }
     }
@@ -102,7 +102,7 @@ fn mask_check(check: &mut Value) {
 pub fn restore_variables(new: &mut Value, old: Option<&Value>) -> Option<String> {
     SPECS.iter().find_map(|root| {
         let old = old.and_then(|old| old.get(root));
-        FIELDS.iter().find_map(|field| {
+        MASKED_FIELDS.iter().find_map(|field| {
             let new = new.get_mut(root)?.get_mut(field)?;
             let old = old.and_then(|old| old.get(field));
             restore_field(field, new, old, &format!("{root}.{field}"))

@@ -141,7 +141,7 @@ pub(crate) async fn run(
             encrypts_variables: true,
             lists_volumes: true,
             external_networks: external_networks.clone(),
-            definitions: smr_model::DEFINITIONS,
+            definitions: smr_model::DEFINITIONS_VERSION,
             pack_keys: pack_keys.clone(),
             dashboard: dashboard.clone(),
         };

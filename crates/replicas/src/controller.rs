@@ -7,7 +7,7 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Event, Kind, ObjectKey, REGISTRIES, ReplicaKey, ReplicaState, ReplicaStatus,
+    Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, ReplicaKey, ReplicaState, ReplicaStatus,
     keyspace,
 };
 use smr_reconcile::{
@@ -236,7 +236,7 @@ impl<R: Records> Controller<R> {
                 self.state.unreadable.remove(key);
             }
         }
-        if key.kind == Kind::Httpauth && key.group == REGISTRIES {
+        if key.kind == Kind::Httpauth && key.group == REGISTRIES_GROUP {
             self.dirty.extend(self.state.retry_failed_pulls());
         }
         self.state.evict_generations(key);

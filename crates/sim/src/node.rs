@@ -205,7 +205,7 @@ impl Node {
             encrypts_variables: true,
             lists_volumes: true,
             external_networks: std::collections::BTreeSet::new(),
-            definitions: smr_model::DEFINITIONS,
+            definitions: smr_model::DEFINITIONS_VERSION,
             pack_keys: Vec::new(),
             dashboard: String::new(),
             ..serde_json::from_value(serde_json::json!({

@@ -204,7 +204,7 @@ pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) 
         encrypts_variables: true,
         lists_volumes: false,
         external_networks: std::collections::BTreeSet::new(),
-        definitions: smr_model::DEFINITIONS,
+        definitions: smr_model::DEFINITIONS_VERSION,
         pack_keys: Vec::new(),
         dashboard: String::new(),
     };

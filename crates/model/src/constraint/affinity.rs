@@ -34,7 +34,7 @@ pub enum AffinityTarget {
     },
 }
 
-const ALLOWED: &str = "allowed: `containers/GROUP/NAME`, `label.NAME==VALUE`";
+const ALLOWED_HINT: &str = "allowed: `containers/GROUP/NAME`, `label.NAME==VALUE`";
 
 impl FromStr for Affinity {
     type Err = ConstraintError;
@@ -51,7 +51,7 @@ impl FromStr for Affinity {
             hint: hint.to_owned(),
         };
         if rest.is_empty() || marks.matches('!').count() > 1 || marks.matches('~').count() > 1 {
-            return Err(target(ALLOWED));
+            return Err(target(ALLOWED_HINT));
         }
         let soft = marks.contains('~');
         let anti = marks.contains('!');
@@ -89,7 +89,7 @@ impl FromStr for Affinity {
             [group, name] if *group != "containers" && is_segment(group) && is_segment(name) => {
                 Err(target(&format!("did you mean `containers/{group}/{name}`?")))
             }
-            _ => Err(target(ALLOWED)),
+            _ => Err(target(ALLOWED_HINT)),
         }
     }
 }

@@ -64,8 +64,8 @@ const NAMES: &[(&str, Attribute)] = &[
 ];
 
 /// Number of leading [`NAMES`] that appear in hints.
-const CANONICAL: usize = 13;
-const LABELS: &[&str] = &["node.labels", "engine.labels"];
+const CANONICAL_COUNT: usize = 13;
+const LABEL_PREFIXES: &[&str] = &["node.labels", "engine.labels"];
 
 impl Attribute {
     /// Parses a standalone attribute, as used in `spreadOver`.
@@ -125,7 +125,7 @@ impl Attribute {
 
 /// Returns a "did you mean" suggestion, or else the list of valid attributes.
 fn hint(name: &str) -> String {
-    let canonical = || NAMES[..CANONICAL].iter().map(|(name, _)| *name);
+    let canonical = || NAMES[..CANONICAL_COUNT].iter().map(|(name, _)| *name);
     let nearest_to = |name: &str| {
         // Leave out the first segment: many names share it, so it would make them all look similar.
         let (first, rest) = name.split_once('.')?;
@@ -137,7 +137,7 @@ fn hint(name: &str) -> String {
     }
     let mut parts = name.splitn(3, '.');
     if let (Some(first), Some(second), Some(label)) = (parts.next(), parts.next(), parts.next())
-        && let Some(suggestion) = nearest(&format!("{first}.{second}"), LABELS.iter().copied())
+        && let Some(suggestion) = nearest(&format!("{first}.{second}"), LABEL_PREFIXES.iter().copied())
     {
         return format!("did you mean `{suggestion}.{label}`?");
     }

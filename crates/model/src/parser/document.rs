@@ -32,7 +32,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     // A document without a kind might be a secret, so its values are never shown.
     walk.confidential = kind.is_none_or(Kind::is_confidential);
     for (name, entry) in &envelope.entries {
-        walk.check_oddity(&entry.value, name);
+        walk.check_anomaly(&entry.value, name);
     }
     let owner = envelope.owner();
     let mut canonical = Map::new();

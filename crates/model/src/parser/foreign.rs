@@ -17,15 +17,15 @@ pub(super) enum Rewritten {
 pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
     match (title, field, &node.content) {
         ("ContainersSpec", "envs", Content::Map(entries)) => {
-            Rewritten::To(with(node, Content::List(entries.iter().map(assignment).collect())))
+            Rewritten::To(with_content(node, Content::List(entries.iter().map(assignment).collect())))
         }
         ("ContainersSpec", "envs", Content::List(items)) if items.iter().any(has_value_from) => {
             let message = "a variable cannot reference another object with this syntax".to_owned();
             Rewritten::Refused(message, "write `KEY=(( lookup \"secret/GROUP/NAME:KEY\" ))`")
         }
-        ("ContainersSpec", "envs", Content::List(items)) => each(node, items, named_variable),
-        ("ContainersSpec", "ports", Content::List(items)) => each(node, items, port),
-        ("ContainersSpec", "volumes", Content::List(items)) => each(node, items, volume),
+        ("ContainersSpec", "envs", Content::List(items)) => rewrite_items(node, items, named_variable),
+        ("ContainersSpec", "ports", Content::List(items)) => rewrite_items(node, items, port),
+        ("ContainersSpec", "volumes", Content::List(items)) => rewrite_items(node, items, volume),
         ("ContainersSpec", "capabilities", Content::Map(entries)) => capabilities(entries),
         ("ContainersSpec", "resources", Content::Map(_)) => Rewritten::Refused(
             "expected a list of files, found a mapping".to_owned(),
@@ -33,30 +33,30 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
         ),
         ("ResourceMount", "permissions", Content::Scalar { .. }) => {
             let entry = Entry { value: node.clone(), ..entry(node, "permissions", "") };
-            Rewritten::To(with(node, Content::Map(vec![entry])))
+            Rewritten::To(with_content(node, Content::Map(vec![entry])))
         }
         // As in Compose, a single string is a shell command.
         ("Healthcheck", "command", Content::Scalar { text, .. }) => {
             let items = ["CMD-SHELL", text].map(|text| Node::text(node.position, text));
-            Rewritten::To(with(node, Content::List(items.to_vec())))
+            Rewritten::To(with_content(node, Content::List(items.to_vec())))
         }
         _ => Rewritten::No,
     }
 }
 
-fn with(node: &Node, content: Content) -> Node {
+fn with_content(node: &Node, content: Content) -> Node {
     Node { content, ..Node::new(node.position, Content::List(Vec::new())) }
 }
 
 /// Rewrites the list items for which `change` returns a replacement.
-fn each(node: &Node, items: &[Node], change: fn(&Node) -> Option<Node>) -> Rewritten {
+fn rewrite_items(node: &Node, items: &[Node], change: fn(&Node) -> Option<Node>) -> Rewritten {
     let changed: Vec<Option<Node>> = items.iter().map(change).collect();
     if changed.iter().all(Option::is_none) {
         return Rewritten::No;
     }
     let items = changed.into_iter().zip(items);
     let items = items.map(|(new, old)| new.unwrap_or_else(|| old.clone())).collect();
-    Rewritten::To(with(node, Content::List(items)))
+    Rewritten::To(with_content(node, Content::List(items)))
 }
 
 fn entry(node: &Node, key: &str, text: &str) -> Entry {
@@ -81,7 +81,7 @@ fn get<'a>(entries: &'a [Entry], names: &[&str]) -> Option<&'a Node> {
 fn assignment(entry: &Entry) -> Node {
     let Some(text) = scalar(&entry.value) else { return entry.value.clone() };
     let text = format!("{}={text}", entry.key);
-    Node { oddity: entry.value.oddity.clone(), ..Node::text(entry.position, text) }
+    Node { anomaly: entry.value.anomaly.clone(), ..Node::text(entry.position, text) }
 }
 
 /// Returns whether the item has the form `{name: LEVEL, valueFrom: ...}`.
@@ -97,7 +97,7 @@ fn named_variable(item: &Node) -> Option<Node> {
         return None;
     }
     let text = format!("{}={}", scalar(get(entries, &["name"])?)?, scalar(value)?);
-    Some(Node { oddity: value.oddity.clone(), ..Node::text(item.position, text) })
+    Some(Node { anomaly: value.anomaly.clone(), ..Node::text(item.position, text) })
 }
 
 /// Rewrites `8080:80`, `127.0.0.1:8080:80/udp`, and mappings with a separate address or protocol.
@@ -106,18 +106,18 @@ fn port(item: &Node) -> Option<Node> {
         Content::Scalar { text, .. } => {
             let (host, container) = text.rsplit_once(':')?;
             let entries = vec![entry(item, "container", container), entry(item, "host", host)];
-            Some(with(item, Content::Map(entries)))
+            Some(with_content(item, Content::Map(entries)))
         }
         Content::Map(entries) => {
             let mut entries = entries.clone();
-            let folded = fold(&mut entries, &["protocol"], &CONTAINER, |port, protocol| {
+            let folded = merge_entries(&mut entries, &["protocol"], &CONTAINER_PORT_KEYS, |port, protocol| {
                 let protocol = protocol.to_ascii_lowercase();
                 match port.split_once('/') {
                     None if protocol == "tcp" => Some(port.to_owned()),
                     None => Some(format!("{port}/{protocol}")),
                     Some((_, existing)) => (existing == protocol).then(|| port.to_owned()),
                 }
-            }) | fold(&mut entries, &["hostIP", "ip"], &HOST, |port, address| {
+            }) | merge_entries(&mut entries, &["hostIP", "ip"], &HOST_PORT_KEYS, |port, address| {
                 let address = address.trim_start_matches('[').trim_end_matches(']');
                 match address.contains(':') {
                     _ if port.contains(':') => None,
@@ -125,19 +125,19 @@ fn port(item: &Node) -> Option<Node> {
                     false => Some(format!("{address}:{port}")),
                 }
             });
-            folded.then(|| with(item, Content::Map(entries)))
+            folded.then(|| with_content(item, Content::Map(entries)))
         }
         Content::List(_) => None,
     }
 }
 
 /// Accepted field names for the container port and, below, the host port.
-const CONTAINER: [&str; 3] = ["container", "containerPort", "target"];
-const HOST: [&str; 3] = ["host", "hostPort", "published"];
+const CONTAINER_PORT_KEYS: [&str; 3] = ["container", "containerPort", "target"];
+const HOST_PORT_KEYS: [&str; 3] = ["host", "hostPort", "published"];
 
 /// Merges the entry `from` into the entry `into` if `join` accepts the pair. An entry that is not
 /// merged is rejected later as an unknown field.
-fn fold(
+fn merge_entries(
     entries: &mut Vec<Entry>,
     from: &[&str],
     into: &[&str],
@@ -175,14 +175,14 @@ fn volume(item: &Node) -> Option<Node> {
                 read_only.value.content = Content::Scalar { text: "true".to_owned(), plain: true };
                 entries.push(read_only);
             }
-            Some(with(item, Content::Map(entries)))
+            Some(with_content(item, Content::Map(entries)))
         }
         Content::Map(entries) => {
             let at = entries.iter().position(|e| matches!(e.key.as_str(), "source" | "src"))?;
             let is_volume = get(entries, &["type"]).and_then(scalar) == Some("volume");
             let mut entries = entries.clone();
             (if is_volume { "name" } else { "hostPath" }).clone_into(&mut entries[at].key);
-            Some(with(item, Content::Map(entries)))
+            Some(with_content(item, Content::Map(entries)))
         }
         Content::List(_) => None,
     }

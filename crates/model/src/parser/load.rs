@@ -6,7 +6,7 @@ use serde_saphyr::granit_parser::{Event, Marker, Parser, ScalarStyle, Span, Stru
 
 use super::{
     node::{Content, Entry, Node, Position},
-    oddity::Oddity,
+    oddity::Anomaly,
     report::Reporter,
     syntax::{self, LastToken, SyntaxError},
 };
@@ -73,7 +73,7 @@ pub(super) fn load(text: &str, report: &mut Reporter) -> Vec<Loaded> {
 struct Frame {
     start: Position,
     anchor: usize,
-    oddity: Option<Oddity>,
+    anomaly: Option<Anomaly>,
     inner: Inner,
 }
 
@@ -129,12 +129,12 @@ impl Loader<'_> {
                 self.open(start, anchor, tag.as_deref(), Inner::Map(map))?;
             }
             Event::SequenceEnd | Event::MappingEnd => {
-                if let Some(Frame { start, anchor, oddity: anomaly, inner }) = self.stack.pop() {
+                if let Some(Frame { start, anchor, anomaly, inner }) = self.stack.pop() {
                     let content = match inner {
                         Inner::List(items) => Content::List(items),
                         Inner::Map(map) => Content::Map(self.merge(map)),
                     };
-                    return self.complete(Node { position: start, content, oddity: anomaly }, anchor);
+                    return self.complete(Node { position: start, content, anomaly }, anchor);
                 }
             }
             Event::Alias(id) => {
@@ -157,16 +157,16 @@ impl Loader<'_> {
         let raw = span.slice(self.text).unwrap_or_default();
         let is_plain = style == ScalarStyle::Plain;
         let plain = is_plain && !tag.is_some_and(|tag| tag.is_yaml_core_schema_tag("str"));
-        let anomaly = match tag.and_then(|tag| Oddity::of_tag(tag, is_plain)) {
-            None if anchor != 0 && is_plain && raw.is_empty() => Some(Oddity::Anchor),
-            None => Oddity::of_text(&text, style, raw),
+        let anomaly = match tag.and_then(|tag| Anomaly::from_tag(tag, is_plain)) {
+            None if anchor != 0 && is_plain && raw.is_empty() => Some(Anomaly::Anchor),
+            None => Anomaly::from_scalar(&text, style, raw),
             tag => tag,
         };
         let position = match anomaly {
-            Some(Oddity::Tag { .. }) => position(span.tag_start.unwrap_or(span.start)),
+            Some(Anomaly::Tag { .. }) => position(span.tag_start.unwrap_or(span.start)),
             _ => position(span.start),
         };
-        Node { position, content: Content::Scalar { text, plain }, oddity: anomaly }
+        Node { position, content: Content::Scalar { text, plain }, anomaly }
     }
 
     fn open(
@@ -186,29 +186,29 @@ impl Loader<'_> {
             let is_template = map.flow
                 && matches!(inner, Inner::Map(Mapping { flow: true, .. }))
                 && (outer.line, outer.column + 1) == (start.line, start.column);
-            let hint = if is_template { syntax::TEMPLATE } else { "" };
+            let hint = if is_template { syntax::TEMPLATE_HINT } else { "" };
             let position = if is_template { *outer } else { start };
-            return Err(SyntaxError { hint: hint.to_owned(), ..mistake(position, NO_KEY) });
+            return Err(SyntaxError { hint: hint.to_owned(), ..syntax_error(position, KEY_NOT_STRING) });
         }
-        let anomaly = tag.and_then(|tag| Oddity::of_tag(tag, false));
-        self.stack.push(Frame { start, anchor, oddity: anomaly, inner });
+        let anomaly = tag.and_then(|tag| Anomaly::from_tag(tag, false));
+        self.stack.push(Frame { start, anchor, anomaly, inner });
         Ok(())
     }
 
     fn alias(&mut self, id: usize, start: Position) -> Result<Node, SyntaxError> {
-        let itself = || mistake(start, "an alias refers to itself");
+        let itself = || syntax_error(start, "an alias refers to itself");
         let node = self.anchors.get(&id).ok_or_else(itself)?;
         if self.stack.len() + node.height() > MAX_DEPTH {
             return Err(too_deep(start));
         }
         let node = Node { position: start, ..node.clone() };
-        self.spend(&node)?;
+        self.charge_budget(&node)?;
         Ok(node)
     }
 
-    fn spend(&mut self, node: &Node) -> Result<(), SyntaxError> {
+    fn charge_budget(&mut self, node: &Node) -> Result<(), SyntaxError> {
         let too_much =
-            || mistake(node.position, "anchors and aliases expand beyond the size limit");
+            || syntax_error(node.position, "anchors and aliases expand beyond the size limit");
         self.budget = self.budget.checked_sub(node.weight()).ok_or_else(too_much)?;
         Ok(())
     }
@@ -216,7 +216,7 @@ impl Loader<'_> {
     /// Attaches a completed node to its parent.
     fn complete(&mut self, node: Node, anchor: usize) -> Result<(), SyntaxError> {
         if anchor != 0 {
-            self.spend(&node)?;
+            self.charge_budget(&node)?;
             self.anchors.insert(anchor, node.clone());
         }
         match self.stack.last_mut().map(|frame| &mut frame.inner) {
@@ -229,7 +229,7 @@ impl Loader<'_> {
                     _ => map.merged.push(node),
                 },
                 Some(key) => {
-                    if let Some((message, hint)) = key.fault(map.flow, &node) {
+                    if let Some((message, hint)) = key.problem(map.flow, &node) {
                         self.report.error(key.position, "", message, hint.to_owned());
                         return Ok(());
                     }
@@ -272,15 +272,15 @@ impl Loader<'_> {
 impl Key {
     fn new(node: Node) -> Result<Self, SyntaxError> {
         match node.content {
-            Content::Scalar { .. } if matches!(node.oddity, Some(Oddity::Tag { .. })) => {
+            Content::Scalar { .. } if matches!(node.anomaly, Some(Anomaly::Tag { .. })) => {
                 let hint = "quote strings that begin with `!`".to_owned();
                 Err(SyntaxError {
                     hint,
-                    ..mistake(node.position, "a mapping key cannot have a tag")
+                    ..syntax_error(node.position, "a mapping key cannot have a tag")
                 })
             }
             Content::Scalar { text, plain } => Ok(Self { text, position: node.position, plain }),
-            _ => Err(mistake(node.position, NO_KEY)),
+            _ => Err(syntax_error(node.position, KEY_NOT_STRING)),
         }
     }
 
@@ -290,7 +290,7 @@ impl Key {
 
     /// Returns a message and hint if the key is malformed. The key itself is not shown because it
     /// may contain the value.
-    fn fault(&self, flow: bool, value: &Node) -> Option<(String, &'static str)> {
+    fn problem(&self, flow: bool, value: &Node) -> Option<(String, &'static str)> {
         if !self.plain {
             return None;
         }
@@ -303,7 +303,7 @@ impl Key {
             return Some((format!("a {char_name} is between this key and its `:`"), "remove it"));
         }
         // `{a:1}` has one key and no value.
-        let is_omitted = value.is_null() && value.oddity.is_none();
+        let is_omitted = value.is_null() && value.anomaly.is_none();
         if flow && is_omitted && syntax::missing_colon(&self.text).is_some() {
             return Some(("a space is missing after `:`".to_owned(), "write `{KEY: VALUE}`"));
         }
@@ -311,14 +311,14 @@ impl Key {
     }
 }
 
-const NO_KEY: &str = "a mapping key must be a string";
+const KEY_NOT_STRING: &str = "a mapping key must be a string";
 
-fn mistake(position: Position, message: &str) -> SyntaxError {
+fn syntax_error(position: Position, message: &str) -> SyntaxError {
     SyntaxError { position, message: message.to_owned(), hint: String::new() }
 }
 
 fn too_deep(position: Position) -> SyntaxError {
-    mistake(position, &format!("nested deeper than {MAX_DEPTH} levels"))
+    syntax_error(position, &format!("nested deeper than {MAX_DEPTH} levels"))
 }
 
 fn position(marker: Marker) -> Position {

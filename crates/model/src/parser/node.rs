@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Number, Value};
 
-use super::oddity::Oddity;
+use super::oddity::Anomaly;
 use crate::issue::Severity;
 
 /// Line and column, both counted from 1; 0 when unknown.
@@ -22,7 +22,7 @@ pub struct Node {
     /// The value.
     pub content: Content,
     /// A likely unintended YAML feature or character in the value.
-    pub(crate) oddity: Option<Oddity>,
+    pub(crate) anomaly: Option<Anomaly>,
 }
 
 /// A value.
@@ -55,7 +55,7 @@ pub struct Entry {
 impl Node {
     /// Creates a node without oddities.
     pub fn new(position: Position, content: Content) -> Self {
-        Self { position, content, oddity: None }
+        Self { position, content, anomaly: None }
     }
 
     /// Creates a quoted string node.
@@ -65,17 +65,17 @@ impl Node {
 
     /// Returns the node's non-standard YAML tag as written, such as `!reset`.
     pub fn tag(&self) -> Option<&str> {
-        match &self.oddity {
-            Some(Oddity::Tag { name, .. }) => Some(name),
+        match &self.anomaly {
+            Some(Anomaly::Tag { name, .. }) => Some(name),
             _ => None,
         }
     }
 
     /// Returns the severity, message and hint for the node's oddity. Tags and null keywords are not
     /// reported.
-    pub fn oddity_issue(&self) -> Option<(Severity, String, String)> {
-        match &self.oddity {
-            Some(Oddity::Tag { .. } | Oddity::Nothing) | None => None,
+    pub fn anomaly_issue(&self) -> Option<(Severity, String, String)> {
+        match &self.anomaly {
+            Some(Anomaly::Tag { .. } | Anomaly::Null) | None => None,
             Some(anomaly) => Some(anomaly.describe(false)),
         }
     }
@@ -160,10 +160,10 @@ fn plain(text: &str) -> Value {
     if zero_in_front {
         return as_written();
     }
-    if let Some(number) = whole(text) {
+    if let Some(number) = parse_unsigned(text) {
         return Value::Number(number.into());
     }
-    let negative = text.strip_prefix('-').and_then(whole);
+    let negative = text.strip_prefix('-').and_then(parse_unsigned);
     if let Some(Ok(number)) = negative.map(|number| i64::try_from(-i128::from(number))) {
         return Value::Number(number.into());
     }
@@ -200,7 +200,7 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Parses an unsigned integer: decimal (even with leading zeros), `0x1f` or `0o17`.
-pub(crate) fn whole(text: &str) -> Option<u64> {
+pub(crate) fn parse_unsigned(text: &str) -> Option<u64> {
     let (digits, radix) = if let Some(rest) = text.strip_prefix("0x") {
         (rest, 16)
     } else if let Some(rest) = text.strip_prefix("0o") {

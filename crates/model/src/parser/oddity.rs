@@ -7,7 +7,7 @@ use crate::{issue::Severity, visible::invisible_char_name};
 
 /// A likely unintended feature of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Oddity {
+pub(crate) enum Anomaly {
     /// An unknown tag: `!name`.
     Tag {
         /// As written.
@@ -18,9 +18,9 @@ pub(crate) enum Oddity {
     /// An anchor without a value: `&name`.
     Anchor,
     /// A null keyword: `~`, `null`.
-    Nothing,
+    Null,
     /// An invisible character at the start or end.
-    Edge {
+    InvisibleEdge {
         /// Its name.
         unseen: &'static str,
         /// Whether it is at the end rather than the start.
@@ -36,7 +36,7 @@ pub(crate) enum Oddity {
 }
 
 /// Standard YAML tags. Tool-specific tags, as in Ansible or CloudFormation, are not supported.
-const TAGS: [&str; 12] = [
+const STANDARD_TAGS: [&str; 12] = [
     "bool",
     "float",
     "int",
@@ -51,19 +51,19 @@ const TAGS: [&str; 12] = [
     "timestamp",
 ];
 
-impl Oddity {
+impl Anomaly {
     /// Returns an oddity if the tag is not a standard one.
-    pub(super) fn of_tag(tag: &Tag, is_text: bool) -> Option<Self> {
+    pub(super) fn from_tag(tag: &Tag, is_text: bool) -> Option<Self> {
         let known = tag
             .suffix_in_namespace("tag:yaml.org,2002:")
-            .is_some_and(|name| TAGS.contains(&name.as_ref()));
+            .is_some_and(|name| STANDARD_TAGS.contains(&name.as_ref()));
         // A bare `!` only forces a string, which is redundant on a quoted scalar.
         let is_redundant = !is_text && tag.original() == "!";
         (!known && !is_redundant).then(|| Self::Tag { name: tag.original(), is_text })
     }
 
     /// Returns the oddity of a scalar, if any. `raw` is its source text, including quotes.
-    pub(super) fn of_text(text: &str, style: ScalarStyle, raw: &str) -> Option<Self> {
+    pub(super) fn from_scalar(text: &str, style: ScalarStyle, raw: &str) -> Option<Self> {
         let line = text.trim_end_matches(['\n', ' ']);
         // Multi-line values are file contents and stay as they are; an escape sequence shows that
         // the character is intended.
@@ -72,16 +72,16 @@ impl Oddity {
         }
         let (first, last) = (line.chars().next()?, line.chars().next_back()?);
         if let Some(unseen) = invisible_char_name(first) {
-            return Some(Self::Edge { unseen, is_last: false });
+            return Some(Self::InvisibleEdge { unseen, is_last: false });
         }
         if let Some(unseen) = invisible_char_name(last) {
-            return Some(Self::Edge { unseen, is_last: true });
+            return Some(Self::InvisibleEdge { unseen, is_last: true });
         }
         if style != ScalarStyle::Plain {
             return None;
         }
         if matches!(line, "~" | "null" | "Null" | "NULL") && !raw.is_empty() {
-            return Some(Self::Nothing);
+            return Some(Self::Null);
         }
         if let Some(at) = line.find("# ")
             && let Some(unseen) = line[..at].chars().next_back().and_then(invisible_char_name)
@@ -110,12 +110,12 @@ impl Oddity {
                 "is empty because `&` starts a YAML anchor".to_owned(),
                 "quote strings that begin with `&`",
             ),
-            Self::Nothing => (
+            Self::Null => (
                 Severity::Warning,
                 "is empty because YAML reads this value as null".to_owned(),
                 "quote it to use it as a string, or write `''`",
             ),
-            Self::Edge { unseen, is_last } => (
+            Self::InvisibleEdge { unseen, is_last } => (
                 Severity::Warning,
                 format!("{} with a {unseen}", if *is_last { "ends" } else { "begins" }),
                 "the character is invisible but part of the value; remove it",
@@ -137,7 +137,7 @@ impl Oddity {
 
 /// Detects a value enclosed in typographic quotes. Such quotes inside a value are fine, as is a
 /// value that merely starts with a quotation.
-fn quotes(line: &str) -> Option<Oddity> {
+fn quotes(line: &str) -> Option<Anomaly> {
     let double = |c: char| matches!(c, '“' | '”' | '„' | '‟' | '«' | '»' | '″');
     let single = |c: char| matches!(c, '‘' | '’' | '‚' | '‛' | '‹' | '›');
     let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -153,7 +153,7 @@ fn quotes(line: &str) -> Option<Oddity> {
     };
     // In a flow list, `“a, b”` is split into two items.
     let unclosed = double(first) && !value.chars().skip(1).any(double);
-    (enclosed_by(&double) || enclosed_by(&single) || unclosed).then_some(Oddity::Quotes(first))
+    (enclosed_by(&double) || enclosed_by(&single) || unclosed).then_some(Anomaly::Quotes(first))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use serde_json::{Number, Value};
 
 use super::{
-    node::{Content, Node, whole},
+    node::{Content, Node, parse_unsigned},
     walk::Walk,
 };
 use crate::{mode, shape::Choice, shape::same_word, spelling};
@@ -47,7 +47,7 @@ impl Walk<'_> {
             max => format!("a whole number from {min} to {max}"),
         };
         if let Content::Scalar { text, .. } = &node.content
-            && let Some(number) = whole(text.trim())
+            && let Some(number) = parse_unsigned(text.trim())
             && (min..=max).contains(&number)
         {
             return Some(Value::Number(number.into()));
@@ -65,7 +65,7 @@ impl Walk<'_> {
         if self.is_data()
             && *plain
             && let Ok(decimal) = text.parse()
-            && decimal <= mode::LARGEST
+            && decimal <= mode::MAX_MODE
         {
             if let Some(octal) = mode::intended_octal(decimal) {
                 let message = format!("{decimal} is the mode 0{decimal:o}");

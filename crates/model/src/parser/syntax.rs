@@ -26,7 +26,7 @@ pub(super) struct SyntaxError {
 }
 
 /// Hint for `{{ }}`, which is sometimes valid YAML but never what the user meant.
-pub(super) const TEMPLATE: &str = "`{{ }}` templates work only in packs; apply the directory that contains \
+pub(super) const TEMPLATE_HINT: &str = "`{{ }}` templates work only in packs; apply the directory that contains \
     `Pack.yaml`, or quote the value if it is literal text";
 
 /// Locates and describes a syntax error.
@@ -35,11 +35,11 @@ pub(super) fn explain(error: &ScanError, text: &str, before: &LastToken) -> Synt
     let position = Position { line: marker.line(), column: marker.col() + 1 };
     let at = marker.byte_offset().unwrap_or(text.len()).min(text.len());
     let found = ErrorContext { text, at, before };
-    let (moved, message, hint) = found.mistake(error.kind());
+    let (moved, message, hint) = found.diagnose(error.kind());
     SyntaxError {
         position: moved.map_or(position, |offset| position_of(text, offset)),
         message: format!("not valid YAML: {}", message.unwrap_or_else(|| error.info())),
-        hint: if found.line(at).contains("{{") { TEMPLATE.to_owned() } else { hint },
+        hint: if found.line(at).contains("{{") { TEMPLATE_HINT.to_owned() } else { hint },
     }
 }
 
@@ -55,7 +55,7 @@ struct ErrorContext<'a> {
 type Diagnosis = (Option<usize>, Option<String>, String);
 
 impl ErrorContext<'_> {
-    fn mistake(&self, kind: &ErrorKind) -> Diagnosis {
+    fn diagnose(&self, kind: &ErrorKind) -> Diagnosis {
         let hint = |text: &str| (None, None, text.to_owned());
         let in_quotes = |c: char| hint(&format!("quote strings that begin with `{c}`"));
         match kind {

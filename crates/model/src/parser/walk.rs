@@ -8,7 +8,7 @@ use super::{
     document::nearest_position,
     foreign::{self, Rewritten},
     node::{Content, Entry, Node, Position},
-    oddity::Oddity,
+    oddity::Anomaly,
     report::Reporter,
     syntax::missing_colon,
 };
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Maximum length of a value quoted in a message, in characters.
-const SHOWN: usize = 40;
+const MAX_QUOTED_CHARS: usize = 40;
 
 /// Checks nodes against shapes, reports mismatches and records the position of each field.
 pub(super) struct Walk<'a> {
@@ -71,7 +71,7 @@ impl<'a> Walk<'a> {
             Shape::Map(inner) => self.map(node, path, inner),
             Shape::Object(object) => self.object(node, path, object).map(Value::Object),
             Shape::Any => {
-                self.check_nested_oddities(node, path);
+                self.check_nested_anomalies(node, path);
                 Some(node.to_json())
             }
         }
@@ -106,7 +106,7 @@ impl<'a> Walk<'a> {
                 continue;
             }
             used.push((&field.name, &entry.key));
-            if !self.check_oddity(&entry.value, &inner) || entry.value.is_null() {
+            if !self.check_anomaly(&entry.value, &inner) || entry.value.is_null() {
                 continue;
             }
             let value = match foreign::rewrite(&object.title, &field.name, &entry.value) {
@@ -202,36 +202,36 @@ impl<'a> Walk<'a> {
     }
 
     /// Reports the value's oddity, if any. Returns `false` if the value is unusable.
-    pub(super) fn check_oddity(&mut self, node: &Node, path: &str) -> bool {
-        match &node.oddity {
+    pub(super) fn check_anomaly(&mut self, node: &Node, path: &str) -> bool {
+        match &node.anomaly {
             // For a field, a null keyword just means "not set".
-            None | Some(Oddity::Nothing) => true,
-            Some(anomaly) => self.report_oddity(anomaly, node, path),
+            None | Some(Anomaly::Null) => true,
+            Some(anomaly) => self.report_anomaly(anomaly, node, path),
         }
     }
 
-    fn report_oddity(&mut self, anomaly: &Oddity, node: &Node, path: &str) -> bool {
+    fn report_anomaly(&mut self, anomaly: &Anomaly, node: &Node, path: &str) -> bool {
         let (severity, message, hint) = anomaly.describe(self.confidential);
         self.report.add(severity, node.position, path, message, hint);
         severity != Severity::Error
     }
 
     /// Reports oddities recursively in untyped data.
-    fn check_nested_oddities(&mut self, node: &Node, path: &str) {
+    fn check_nested_anomalies(&mut self, node: &Node, path: &str) {
         match &node.content {
             Content::Scalar { .. } => {}
             Content::List(items) => {
                 for (index, item) in items.iter().enumerate() {
                     let path = format!("{path}[{index}]");
-                    self.check_oddity(item, &path);
-                    self.check_nested_oddities(item, &path);
+                    self.check_anomaly(item, &path);
+                    self.check_nested_anomalies(item, &path);
                 }
             }
             Content::Map(entries) => {
                 for entry in entries {
                     let path = field_path(path, &entry.key);
-                    self.check_oddity(&entry.value, &path);
-                    self.check_nested_oddities(&entry.value, &path);
+                    self.check_anomaly(&entry.value, &path);
+                    self.check_nested_anomalies(&entry.value, &path);
                 }
             }
         }
@@ -267,7 +267,7 @@ impl<'a> Walk<'a> {
         let mut complete = true;
         for (index, item) in items.iter().enumerate() {
             let path = format!("{path}[{index}]");
-            if !self.check_oddity(item, &path) {
+            if !self.check_anomaly(item, &path) {
                 complete = false;
                 continue;
             }
@@ -300,12 +300,12 @@ impl<'a> Walk<'a> {
         let mut out = Map::new();
         for entry in entries {
             let path = field_path(path, &entry.key);
-            if !self.check_oddity(&entry.value, &path) {
+            if !self.check_anomaly(&entry.value, &path) {
                 continue;
             }
             let value = if entry.value.is_null() && matches!(inner, Shape::Text) {
-                if entry.value.oddity == Some(Oddity::Nothing) {
-                    self.report_oddity(&Oddity::Nothing, &entry.value, &path);
+                if entry.value.anomaly == Some(Anomaly::Null) {
+                    self.report_anomaly(&Anomaly::Null, &entry.value, &path);
                 }
                 self.positions.insert(path, entry.value.position);
                 Some(Value::String(String::new()))
@@ -323,7 +323,7 @@ impl<'a> Walk<'a> {
     pub(super) fn type_mismatch(&mut self, node: &Node, path: &str, expected: &str, hint: &str) {
         let found = self.describe_value(node);
         let message = format!("expected {expected}, found {found}");
-        let hint = cause(node).unwrap_or_else(|| hint.to_owned());
+        let hint = string_hint(node).unwrap_or_else(|| hint.to_owned());
         self.report.error(node.position, path, message, hint);
     }
 
@@ -342,7 +342,7 @@ impl<'a> Walk<'a> {
 }
 
 /// Returns a hint on why an intended list or mapping was parsed as a string.
-fn cause(node: &Node) -> Option<String> {
+fn string_hint(node: &Node) -> Option<String> {
     let Content::Scalar { text, plain: true } = &node.content else { return None };
     match text.strip_prefix(['–', '—', '−', '•', '·']) {
         Some(item) if item.starts_with(' ') => {
@@ -380,8 +380,8 @@ fn expected(shape: &Shape) -> &'static str {
 
 /// Formats a value for a message: one line, truncated.
 pub(super) fn truncate_for_message(text: &str) -> String {
-    let line: String = text.chars().take(SHOWN).collect();
-    let more = if text.chars().nth(SHOWN).is_some() { "..." } else { "" };
+    let line: String = text.chars().take(MAX_QUOTED_CHARS).collect();
+    let more = if text.chars().nth(MAX_QUOTED_CHARS).is_some() { "..." } else { "" };
     format!("{}{more}", escape_invisible(&line))
 }
 

@@ -16,11 +16,11 @@ use crate::{
 };
 
 /// Maximum number of replicas per object.
-const MOST_REPLICAS: u32 = 1000;
+const MAX_REPLICAS: u32 = 1000;
 
 pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     image_and_tag(spec, root, problems);
-    if spec.replica_count() > MOST_REPLICAS {
+    if spec.replica_count() > MAX_REPLICAS {
         let message = format!("{} is too many", spec.replica_count());
         problems.error(format!("{root}.replicas"), message, "allowed: 0 to 1000");
     }
@@ -255,7 +255,7 @@ fn references(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             );
         }
         let mode = resource.permissions.as_ref().and_then(|p| p.permissions);
-        if let Some(mode) = mode.filter(|mode| *mode > mode::LARGEST) {
+        if let Some(mode) = mode.filter(|mode| *mode > mode::MAX_MODE) {
             let message = format!("mode {mode} (octal {mode:o}) is too large");
             let hint = "use octal with a leading zero, for example `0644`";
             problems.error(format!("{path}.permissions.permissions"), message, hint);

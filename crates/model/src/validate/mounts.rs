@@ -11,7 +11,7 @@ use crate::{
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let mut points = BTreeSet::new();
     let mut unique = |point: &str, path: &str, problems: &mut Problems| {
-        if !points.insert(clean(point)) {
+        if !points.insert(normalize_path(point)) {
             problems.error(path, format!("mountpoints need to be unique: {point}"), "");
         }
     };
@@ -19,7 +19,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         let path = format!("{root}.volumes[{index}]");
         source(volume, &path, problems);
         files(volume, &path, problems);
-        shared(spec, volume, &path, problems);
+        warn_if_shared(spec, volume, &path, problems);
         selinux_label(&volume.selinux, &path, problems);
         let path = format!("{path}.mountPoint");
         if mount_point(&volume.mount_point, &path, problems) {
@@ -123,7 +123,7 @@ fn files(volume: &Volume, path: &str, problems: &mut Problems) {
 }
 
 /// Warns if replicas on the same node would write to the same volume, which few programs tolerate.
-fn shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: &mut Problems) {
+fn warn_if_shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: &mut Problems) {
     let placement = spec.placement.as_ref();
     let one_per_node = placement
         .is_some_and(|it| it.strategy == Some(Strategy::Global) || it.max_per_node == Some(1));
@@ -152,7 +152,7 @@ fn mount_point(point: &str, path: &str, problems: &mut Problems) -> bool {
         problems.error(path, "is missing", "specify an absolute path in the container");
         return false;
     }
-    if clean(point) == "/" {
+    if normalize_path(point) == "/" {
         problems.error(path, "cannot mount over the container's root directory", "");
         return false;
     }
@@ -174,7 +174,7 @@ pub(super) fn absolute(text: &str, path: String, problems: &mut Problems) -> boo
 }
 
 /// Normalizes a path for comparison by removing `.` and repeated or trailing slashes.
-fn clean(path: &str) -> String {
+fn normalize_path(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|p| !p.is_empty() && *p != ".").collect();
     format!("/{}", parts.join("/"))
 }

@@ -9,11 +9,11 @@ use crate::{
 };
 
 /// Maximum length of a group or name.
-const LONGEST: usize = 63;
+const MAX_NAME_LEN: usize = 63;
 /// Maximum length of a host name label (RFC 1035).
-const LONGEST_HOST: usize = 63;
+const MAX_HOST_LABEL_LEN: usize = 63;
 /// Network names that engines reserve.
-const PREDEFINED: [&str; 4] = ["bridge", "default", "host", "none"];
+const RESERVED_NETWORKS: [&str; 4] = ["bridge", "default", "host", "none"];
 
 pub(super) fn identity(definition: &Definition, problems: &mut Problems) {
     prefix(&definition.prefix, "prefix", problems);
@@ -25,7 +25,7 @@ pub(super) fn identity(definition: &Definition, problems: &mut Problems) {
     if let (Spec::Containers(spec, _), true) = (&definition.spec, problems.0.len() == before) {
         let host = ReplicaKey::new(&meta.group, &meta.name, spec.replica_count().max(1));
         let length = host.generated_name().len();
-        if length > LONGEST_HOST {
+        if length > MAX_HOST_LABEL_LEN {
             problems.error(
                 "meta.name",
                 format!("host name `{}` has {length} characters", host.generated_name()),
@@ -33,7 +33,7 @@ pub(super) fn identity(definition: &Definition, problems: &mut Problems) {
             );
         }
     }
-    if definition.kind() == Kind::Network && PREDEFINED.contains(&meta.name.as_str()) {
+    if definition.kind() == Kind::Network && RESERVED_NETWORKS.contains(&meta.name.as_str()) {
         let message = format!("`{}` is a predefined Docker network", meta.name);
         problems.error("meta.name", message, "choose another name");
     }
@@ -71,7 +71,7 @@ pub(super) fn name(text: &str, path: &str, strict: bool, problems: &mut Problems
         problems.error(path, "is empty", "");
         return;
     }
-    if text.len() > LONGEST {
+    if text.len() > MAX_NAME_LEN {
         let message = format!("has {} characters", text.len());
         problems.error(path, message, "at most 63 are allowed");
         return;

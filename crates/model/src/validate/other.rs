@@ -13,10 +13,10 @@ use crate::{
 };
 
 /// The packet size that every IPv4 host must accept.
-const SMALLEST_MTU: u16 = 576;
+const MIN_MTU: u16 = 576;
 
 /// Maximum size of a data value, chosen so that Docker and the store handle it comfortably.
-const LARGEST_VALUE: usize = 1 << 20;
+const MAX_VALUE_BYTES: usize = 1 << 20;
 
 pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     binary_data(kind, spec, problems);
@@ -29,18 +29,18 @@ pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
             let hint = "`:` separates the object from the key in `lookup`";
             problems.error(&path, format!("key `{key}` contains `:`"), hint);
         }
-        if value.len() > LARGEST_VALUE {
+        if value.len() > MAX_VALUE_BYTES {
             let message = format!("has {} bytes", value.len());
             problems.error(&path, message, "at most 1048576 (1 MiB) are allowed");
         }
         if is_folded_pem(value) && !value.contains("\\n") {
-            problems.warning(path, FOLDED.0, FOLDED.1);
+            problems.warning(path, FOLDED_PEM.0, FOLDED_PEM.1);
         }
     }
 }
 
 /// Length of a maximum-size value in base64.
-const LARGEST_BASE64: usize = LARGEST_VALUE.div_ceil(3) * 4;
+const LARGEST_BASE64: usize = MAX_VALUE_BYTES.div_ceil(3) * 4;
 
 fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     use base64::{Engine, engine::general_purpose::STANDARD};
@@ -99,7 +99,7 @@ fn overlay_options(spec: &NetworkSpec, problems: &mut Problems) {
         let path = field_path("spec.options", option);
         match option.as_str() {
             MTU_OPTION => {
-                if !value.parse::<u16>().is_ok_and(|mtu| mtu >= SMALLEST_MTU) {
+                if !value.parse::<u16>().is_ok_and(|mtu| mtu >= MIN_MTU) {
                     let message = format!("`{value}` is not a valid MTU");
                     problems.error(&path, message, "use a number of bytes from 576 to 65535");
                 }
@@ -283,13 +283,13 @@ pub(super) fn certkey(spec: &CertkeySpec, problems: &mut Problems) {
         ("certStore", &spec.cert_store),
     ] {
         if is_folded_pem(value) {
-            problems.error(format!("spec.{name}"), FOLDED.0, FOLDED.1);
+            problems.error(format!("spec.{name}"), FOLDED_PEM.0, FOLDED_PEM.1);
         }
     }
 }
 
 /// Message and hint for a PEM value that was folded into one line.
-const FOLDED: (&str, &str) = (
+const FOLDED_PEM: (&str, &str) = (
     "is PEM data folded into one line, which is invalid",
     "use `|` instead of `>` after the field name",
 );

@@ -9,10 +9,10 @@ use crate::{
 };
 
 /// Maximum number of `spreadOver` levels.
-const MOST_LEVELS: usize = 4;
+const MAX_SPREAD_LEVELS: usize = 4;
 /// Maximum length of the other rule lists. Validation compares entries pairwise, and every
 /// scheduling pass recompiles them.
-const MOST_RULES: usize = 64;
+const MAX_RULES: usize = 64;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     spread(spec, root, problems);
@@ -24,7 +24,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             ("platforms", &placement.platforms),
         ];
         for (name, list) in lists {
-            if list.len() > MOST_RULES {
+            if list.len() > MAX_RULES {
                 let message = format!("has {} entries", list.len());
                 problems.error(format!("{path}.{name}"), message, "at most 64");
             }
@@ -77,7 +77,7 @@ fn spread(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
 
 fn constraints(placement: &Placement, root: &str, problems: &mut Problems) {
     let mut read: Vec<(usize, Constraint)> = Vec::new();
-    for (index, text) in placement.constraints.iter().enumerate().take(MOST_RULES) {
+    for (index, text) in placement.constraints.iter().enumerate().take(MAX_RULES) {
         let path = format!("{root}.constraints[{index}]");
         match text.parse::<Constraint>() {
             Err(error) => problems.error(path, error.to_string(), ""),
@@ -133,7 +133,7 @@ fn excludes(first: &Constraint, second: &Constraint) -> bool {
 
 fn affinity(placement: &Placement, root: &str, problems: &mut Problems) {
     let mut read: BTreeMap<String, (usize, bool)> = BTreeMap::new();
-    for (index, text) in placement.affinity.iter().enumerate().take(MOST_RULES) {
+    for (index, text) in placement.affinity.iter().enumerate().take(MAX_RULES) {
         let path = format!("{root}.affinity[{index}]");
         match text.parse::<Affinity>() {
             Err(error) => problems.error(path, error.to_string(), ""),
@@ -160,7 +160,7 @@ fn spread_over(placement: &Placement, root: &str, problems: &mut Problems) {
         let path = format!("{root}.spreadOver[{index}]");
         match Attribute::parse(text) {
             Err(error) => problems.error(path, error.to_string(), ""),
-            Ok(_) if index == MOST_LEVELS => {
+            Ok(_) if index == MAX_SPREAD_LEVELS => {
                 problems.error(path, "exceeds the limit", "at most 4 attributes");
             }
             Ok(attribute) if !seen.insert(attribute.clone()) => {
@@ -175,7 +175,7 @@ fn platforms(placement: &Placement, root: &str, problems: &mut Problems) {
     let is_segment = |it: &str| {
         !it.is_empty() && it.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
     };
-    for (index, text) in placement.platforms.iter().enumerate().take(MOST_RULES) {
+    for (index, text) in placement.platforms.iter().enumerate().take(MAX_RULES) {
         let parts: Vec<&str> = text.split('/').collect();
         if parts.len() > 3 || !parts.iter().all(|it| is_segment(it)) {
             let message = format!("`{text}` is not a platform");

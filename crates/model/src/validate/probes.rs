@@ -6,7 +6,7 @@ use crate::spec::{ContainersSpec, Healthcheck, Probe};
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, probe) in spec.readiness.iter().enumerate() {
         let path = format!("{root}.readiness[{index}]");
-        one(probe, &path, problems);
+        check_probe(probe, &path, problems);
         for (name, is_set) in
             [("interval", probe.interval.is_some()), ("failures", probe.failures.is_some())]
         {
@@ -22,7 +22,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
     for (index, probe) in spec.liveness.iter().enumerate() {
         let path = format!("{root}.liveness[{index}]");
-        one(probe, &path, problems);
+        check_probe(probe, &path, problems);
         if probe.healthcheck {
             let message = "applies only to `readiness`";
             let hint = "specify the health check's command here to restart replicas that fail it";
@@ -49,7 +49,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
 }
 
-fn one(probe: &Probe, path: &str, problems: &mut Problems) {
+fn check_probe(probe: &Probe, path: &str, problems: &mut Problems) {
     let checks = [
         ("command", !probe.command.is_empty()),
         ("url", !probe.url.is_empty()),

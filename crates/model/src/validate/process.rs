@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Minimum memory limit that the engine accepts.
-const LEAST_MEMORY: u64 = 6 << 20;
+const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, env) in spec.envs.iter().enumerate() {
@@ -117,7 +117,7 @@ pub(super) fn limits(spec: &ContainersSpec, root: &str, problems: &mut Problems)
     if spec.cpus.is_some_and(|c| c.0 < 10) {
         problems.error(format!("{root}.cpus"), "is too low", "at least `10m` is needed");
     }
-    if let Some(memory) = spec.memory.filter(|m| m.0 < LEAST_MEMORY) {
+    if let Some(memory) = spec.memory.filter(|m| m.0 < MIN_MEMORY_BYTES) {
         let message = format!("`{memory}` is too low");
         problems.error(format!("{root}.memory"), message, "the engine needs at least `6MiB`");
     }

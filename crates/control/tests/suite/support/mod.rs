@@ -90,7 +90,7 @@ pub(crate) fn node_status(id: u64) -> NodeStatus {
         encrypts_variables: true,
         lists_volumes: false,
         external_networks: std::collections::BTreeSet::new(),
-        definitions: smr_model::DEFINITIONS,
+        definitions: smr_model::DEFINITIONS_VERSION,
         pack_keys: Vec::new(),
         dashboard: String::new(),
     }
