@@ -24,11 +24,11 @@ use crate::{
 };
 
 /// How long a restarted node waits to catch up.
-const CATCH_UP: Ms = 3000;
+const CATCH_UP_TIMEOUT: Ms = 3000;
 /// The interval between full resyncs.
-const RESYNC: Ms = 30_000;
+const RESYNC_INTERVAL: Ms = 30_000;
 /// The retry interval for an unreachable engine.
-const RETRY: Ms = 500;
+const RETRY_INTERVAL: Ms = 500;
 
 /// A claim on the volumes of a replica that this node is about to use.
 #[derive(Debug, Clone)]
@@ -44,9 +44,9 @@ pub(crate) struct Agent {
     controller: Controller<Mirror>,
     /// The deadline for catching up. Until the local copy is known to be current, or until this
     /// time, no action starts.
-    pub(crate) behind: Option<Ms>,
+    pub(crate) catch_up_until: Option<Ms>,
     /// The last job number (`jobs`) and the job in progress for each replica (`busy`).
-    jobs: u64,
+    last_job: u64,
     busy: BTreeMap<ReplicaKey, (u64, ActionKind)>,
     /// A container list in flight from the engine, with the change counter from when it was
     /// requested.
@@ -89,12 +89,12 @@ impl Agent {
             controller,
             endpoints,
             local_endpoints,
-            behind: Some(now + CATCH_UP),
-            jobs: 0,
+            catch_up_until: Some(now + CATCH_UP_TIMEOUT),
+            last_job: 0,
             busy: BTreeMap::new(),
             list: None,
             list_at: 0,
-            resync_at: now + RESYNC,
+            resync_at: now + RESYNC_INTERVAL,
             claims: Vec::new(),
             search: None,
             reporter: Reporter::new(me),
@@ -109,7 +109,7 @@ impl Agent {
     }
 
     /// Applies keyspace changes.
-    pub(crate) fn changed(&mut self, revision: u64, events: &[Event], mirror: &Mirror) {
+    pub(crate) fn apply_events(&mut self, revision: u64, events: &[Event], mirror: &Mirror) {
         self.controller.apply_events(revision, events, mirror);
         self.endpoints.apply(revision, events);
     }
@@ -133,10 +133,10 @@ impl Agent {
             && engine.up
             && self.controller.apply_container_list(clock, change_counter, &containers)
         {
-            self.reporter.engine_is(true);
+            self.reporter.set_engine_ready(true);
         }
-        if engine.has_returned || cx.now >= self.list_at {
-            engine.has_returned = false;
+        if engine.needs_listing || cx.now >= self.list_at {
+            engine.needs_listing = false;
             self.list(engine, cx);
         }
         if engine.up
@@ -144,12 +144,12 @@ impl Agent {
         {
             self.list_volumes(&searched, revision, engine, cx);
         }
-        if self.behind.is_some_and(|until| cx.now >= until) {
-            self.behind = None;
+        if self.catch_up_until.is_some_and(|until| cx.now >= until) {
+            self.catch_up_until = None;
             self.controller.begin();
         }
         if cx.now >= self.resync_at {
-            self.resync_at = cx.now + RESYNC;
+            self.resync_at = cx.now + RESYNC_INTERVAL;
             self.controller.resync(&read_all(view).1);
         }
         loop {
@@ -159,7 +159,7 @@ impl Agent {
                 return;
             }
             for command in commands {
-                self.carry_out(command, clock, cx);
+                self.execute(command, clock, cx);
             }
         }
     }
@@ -190,39 +190,39 @@ impl Agent {
     /// Requests the container list from the engine; it arrives on the next tick.
     fn list(&mut self, engine: &Engine, cx: &Context<'_>) {
         if !engine.up {
-            self.list_at = cx.now + RETRY;
+            self.list_at = cx.now + RETRY_INTERVAL;
             self.controller.engine_down("the engine does not answer");
-            return self.reporter.engine_is(false);
+            return self.reporter.set_engine_ready(false);
         }
-        self.list_at = cx.now + RESYNC;
+        self.list_at = cx.now + RESYNC_INTERVAL;
         let managed = engine.containers.values().filter_map(|container| {
             let replica = match &container.labels {
                 Some(labels) if labels.node == self.me => labels.replica.clone(),
-                None if cx.bug == Some(Bug::ForgetOwnership) => by_name(&container.name)?,
+                None if cx.bug == Some(Bug::ForgetOwnership) => replica_from_name(&container.name)?,
                 _ => return None,
             };
             let address = (CLUSTER.to_owned(), container.address.to_string());
             Some(ListedContainer {
                 replica,
                 part: ContainerSlot::classify(Role::Main, &container.name),
-                observed: container.seen.clone(),
-                addresses: container.seen.is_running().then_some(address).into_iter().collect(),
+                observed: container.observed.clone(),
+                addresses: container.observed.is_running().then_some(address).into_iter().collect(),
                 images: None,
             })
         });
         self.list = Some((self.controller.change_counter(), managed.collect()));
     }
 
-    fn carry_out(&mut self, command: Command, clock: Timestamp, cx: &mut Context<'_>) {
+    fn execute(&mut self, command: Command, clock: Timestamp, cx: &mut Context<'_>) {
         match command {
             Command::Run { key, action } => {
                 cx.log(self.me, || format!("{key}: {action}"));
-                self.jobs += 1;
-                self.busy.insert(key.clone(), (self.jobs, action.kind()));
+                self.last_job += 1;
+                self.busy.insert(key.clone(), (self.last_job, action.kind()));
                 if let Action::Claim { claims } = action {
-                    return self.claims.push(Claim { key, job: self.jobs, claims });
+                    return self.claims.push(Claim { key, job: self.last_job, claims });
                 }
-                let job = Job { number: self.jobs, what: EngineOp::from_action(action) };
+                let job = Job { number: self.last_job, what: EngineOp::from_action(action) };
                 cx.out.push(WorldEffect::Engine { node: self.me, key, job });
             }
             Command::Cancel(key) => {
@@ -265,7 +265,7 @@ impl Agent {
     }
 
     /// Handles the result of an engine job, after processing the engine's pending events.
-    pub(crate) fn done(
+    pub(crate) fn on_engine_result(
         &mut self,
         key: &ReplicaKey,
         job: &Job,
@@ -274,10 +274,10 @@ impl Agent {
         engine: &mut Engine,
     ) {
         self.observe(engine);
-        self.ended(key, job.number, outcome, clock);
+        self.finish_job(key, job.number, outcome, clock);
     }
 
-    fn ended(&mut self, key: &ReplicaKey, job: u64, outcome: Outcome, clock: Timestamp) {
+    fn finish_job(&mut self, key: &ReplicaKey, job: u64, outcome: Outcome, clock: Timestamp) {
         let Some((_, kind)) = self.busy.get(key).copied().filter(|(busy, _)| *busy == job) else {
             return;
         };
@@ -291,7 +291,7 @@ impl Agent {
     }
 
     /// Handles the result of a claim: the replica's volume record, or an error code.
-    pub(crate) fn claimed(
+    pub(crate) fn on_claim_result(
         &mut self,
         claim: &Claim,
         known: Result<ReplicaVolumes, &str>,
@@ -305,7 +305,7 @@ impl Agent {
             },
             Outcome::Claimed,
         );
-        self.ended(&claim.key, claim.job, outcome, clock);
+        self.finish_job(&claim.key, claim.job, outcome, clock);
     }
 }
 
@@ -314,7 +314,7 @@ pub(crate) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Derives a replica from a container name, for the injected bug that ignores labels.
-fn by_name(name: &str) -> Option<ReplicaKey> {
+fn replica_from_name(name: &str) -> Option<ReplicaKey> {
     let [group, object, index] = name.split('-').collect::<Vec<_>>().try_into().ok()?;
     Some(ReplicaKey::new(group, object, index.parse().ok()?))
 }

@@ -8,7 +8,7 @@ pub enum Check {
     /// A term has one leader.
     OneLeader,
     /// A leader has every committed entry.
-    LeaderHasAll,
+    LeaderCompleteness,
     /// A deposed leader commits nothing.
     DeposedCommitsNothing,
     /// A committed entry never changes.
@@ -20,35 +20,35 @@ pub enum Check {
     LeaderReachesAll,
     /// Leadership does not move unless another node reaches more nodes; otherwise it would
     /// circulate.
-    LeadStays,
+    StableLeadership,
     /// All copies are identical at the same index.
     CopiesAgree,
     /// Only the leader of the term writes assignments.
     LeaderAssigns,
     /// Nothing new is assigned to a node that is not schedulable.
-    FitNodesOnly,
+    SchedulableNodesOnly,
     /// A replica with data starts only on the node that has the data.
     DataStays,
     /// A counter in a volume continues, whatever the object that uses the volume is called.
-    CountersGoOn,
+    CountersContinue,
     /// With stop-first, no container is created while another node is known to run the replica.
     StopFirst,
     /// A connection to a service reaches a replica that is ready and not being stopped.
-    ConnectionsMeetReady,
+    RoutesOnlyToReady,
     /// Containers carry the label of the node they are on.
     OwnLabels,
     /// Containers that smr does not own are never touched.
-    OthersAreLeftAlone,
+    ForeignUntouched,
     /// Eventually every member is running and has applied all entries.
-    ClusterIsWhole,
+    ClusterConverges,
     /// Eventually every rollout has finished or is halted with a reason.
     RolloutsEnd,
     /// Eventually every desired replica is assigned and runs exactly once, as its status reports.
-    WantedRuns,
+    DesiredReplicasRun,
     /// Eventually nothing else is assigned, running or reported.
     NothingElseRuns,
     /// The users' reads and writes are linearizable.
-    UsersSeeOneOrder,
+    Linearizable,
 }
 
 /// A violated invariant.
@@ -57,11 +57,11 @@ pub struct Failure {
     /// The invariant.
     pub check: Check,
     /// A description of the violation.
-    pub what: String,
+    pub message: String,
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: {}", self.check, self.what)
+        write!(f, "{:?}: {}", self.check, self.message)
     }
 }

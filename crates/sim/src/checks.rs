@@ -17,29 +17,29 @@ use crate::{
 };
 
 /// Simulated time after which everything must have settled.
-const PATIENCE: Ms = 1_200_000;
+const SETTLE_TIMEOUT: Ms = 1_200_000;
 /// The number of steps between full comparisons of the copies.
-const COMPARE: u64 = 100;
+const COMPARE_EVERY_STEPS: u64 = 100;
 
 impl World {
     /// Checks when a node starts creating a container that, under stop-first, no other node is
     /// known to run the replica.
-    pub(crate) fn check_begin(&mut self, id: u64, key: &ReplicaKey, generation: u64) {
+    pub(crate) fn check_stop_first(&mut self, id: u64, key: &ReplicaKey, generation: u64) {
         let Some(node) = self.nodes.get(&id) else { return };
         let mirror = &node.mirror;
         let object = mirror.objects.get(&key.object());
         let uid = object.map(|it| it.uid.as_str()).unwrap_or_default();
-        let spec = mirror.at(&key.object(), uid, generation).and_then(Object::spec);
+        let spec = mirror.object_at(&key.object(), uid, generation).and_then(Object::spec);
         if spec.map(handover_order) != Some(UpdateOrder::StopFirst) {
             return;
         }
         let runs_here = node.engine.running(key).next().is_some();
-        for other in mirror.others(id, key) {
+        for other in mirror.remote_statuses(id, key) {
             let runs =
                 |id| self.nodes.get(&id).is_some_and(|it| it.engine.running(key).next().is_some());
             if !runs_here && !other.down && other.status.has_container && runs(other.node) {
                 let other = other.node;
-                self.judge.fail(
+                self.checker.fail(
                     Check::StopFirst,
                     format!("n{id} makes {key} while it runs on n{other}, which is to stop first"),
                 );
@@ -51,16 +51,16 @@ impl World {
     /// Runs the checks that apply after every step.
     pub(crate) fn check_step(&mut self) {
         for node in self.nodes.values() {
-            if !node.engine.others_are_there() {
-                self.judge.fail(
-                    Check::OthersAreLeftAlone,
+            if !node.engine.foreign_intact() {
+                self.checker.fail(
+                    Check::ForeignUntouched,
                     format!("a container of somebody else is gone from n{}", node.id),
                 );
             }
             for container in node.engine.containers.values() {
                 let is_mislabeled = container.labels.as_ref().is_some_and(|it| it.node != node.id);
                 if is_mislabeled {
-                    self.judge.fail(
+                    self.checker.fail(
                         Check::OwnLabels,
                         format!("a container on n{} has another's label", node.id),
                     );
@@ -68,7 +68,7 @@ impl World {
             }
         }
         self.check_connections();
-        if self.taken.is_multiple_of(COMPARE) {
+        if self.steps_taken.is_multiple_of(COMPARE_EVERY_STEPS) {
             self.compare_copies();
         }
     }
@@ -79,7 +79,7 @@ impl World {
         for node in self.nodes.values().filter(|it| it.up) {
             let first = *known.entry(node.state.applied).or_insert(node.id);
             if let Some(other) = self.nodes.get(&first).filter(|_| first != node.id) {
-                self.judge.compare((first, &other.state.view), (node.id, &node.state.view));
+                self.checker.compare((first, &other.state.view), (node.id, &node.state.view));
             }
         }
     }
@@ -87,7 +87,7 @@ impl World {
     /// Repairs all faults and waits for the cluster to converge.
     pub(crate) fn settle(&mut self) {
         self.repair_all();
-        let end = self.now + PATIENCE;
+        let end = self.now + SETTLE_TIMEOUT;
         let mut next_check = self.now + 1000;
         loop {
             while self.now < next_check {
@@ -99,27 +99,27 @@ impl World {
             match self.unsettled() {
                 None => break,
                 Some(reason) if self.now >= end => {
-                    let seconds = PATIENCE / 1000;
-                    let message = format!("{seconds} s after all faults: {}", reason.what);
-                    return self.judge.fail(reason.check, message);
+                    let seconds = SETTLE_TIMEOUT / 1000;
+                    let message = format!("{seconds} s after all faults: {}", reason.message);
+                    return self.checker.fail(reason.check, message);
                 }
                 Some(_) => {}
             }
         }
-        let length = self.judge.length();
+        let length = self.checker.committed_count();
         self.log(|| format!("all is settled, with {length} entries"));
         self.compare_copies();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
-            self.users_lose(id);
+            self.abandon_user_requests(id);
         }
         if let Some(reason) = self.users.history.violation() {
-            self.judge.fail(Check::UsersSeeOneOrder, reason);
+            self.checker.fail(Check::Linearizable, reason);
         }
     }
 
     /// Returns the first way in which the cluster has not converged yet.
     fn unsettled(&self) -> Option<Failure> {
-        let fail = |message: String| Some(Failure { check: Check::ClusterIsWhole, what: message });
+        let fail = |message: String| Some(Failure { check: Check::ClusterConverges, message });
         let leader = self.nodes.values().filter(|it| it.up && it.raft.is_leader());
         let Some(leader) = leader.max_by_key(|it| it.raft.term) else {
             let describe_node = |(id, node): (&u64, &Node)| format!("n{id}: {}", node.raft.describe(node.up));
@@ -133,7 +133,7 @@ impl World {
             if !node.up {
                 return fail(format!("member n{id} does not run"));
             }
-            if node.state.applied != self.judge.length() {
+            if node.state.applied != self.checker.committed_count() {
                 return fail(format!("n{id} has not applied everything"));
             }
             if mirror.is_down(*id) {
@@ -169,7 +169,7 @@ impl World {
         mirror: &Mirror,
         members: &BTreeSet<u64>,
     ) -> Option<Failure> {
-        let fail = |message: String| Some(Failure { check: Check::WantedRuns, what: message });
+        let fail = |message: String| Some(Failure { check: Check::DesiredReplicasRun, message });
         let spec = object.spec()?;
         let meta = &object.definition.meta;
         let name = (meta.group.clone(), meta.name.clone());
@@ -179,7 +179,7 @@ impl World {
                     && !rollout.message.is_empty());
             if !is_settled {
                 let message = format!("the rollout of {name:?} is {}", rollout.state.as_str());
-                return Some(Failure { check: Check::RolloutsEnd, what: message });
+                return Some(Failure { check: Check::RolloutsEnd, message });
             }
         }
         let indexes: Vec<u32> =
@@ -204,7 +204,7 @@ impl World {
             if !members.contains(&id) {
                 return fail(format!("{key} is assigned to n{id}, which is no member"));
             }
-            let Some(wanted) = mirror.at(&key.object(), &it.uid, it.generation) else {
+            let Some(wanted) = mirror.object_at(&key.object(), &it.uid, it.generation) else {
                 return fail(format!("the definition of {key} is not known: {it:?}"));
             };
             let Some(wanted) = wanted.spec().filter(|it| it.image == "app") else { continue };
@@ -226,7 +226,7 @@ impl World {
 
     /// Returns the first assignment, status or container that should not exist.
     fn find_surplus(&self, mirror: &Mirror, members: &BTreeSet<u64>) -> Option<Failure> {
-        let fail = |message: String| Some(Failure { check: Check::NothingElseRuns, what: message });
+        let fail = |message: String| Some(Failure { check: Check::NothingElseRuns, message });
         for (key, (it, _)) in &mirror.assignments {
             let object = mirror.objects.get(&key.object());
             let is_desired = object
@@ -265,7 +265,7 @@ impl World {
 /// Returns whether a replica's data is on another node that cannot take the replica now.
 fn waits_for_data(key: &ReplicaKey, id: u64, spec: &ContainersSpec, mirror: &Mirror) -> bool {
     let unused = mirror.assignments.get(key).map(|(it, _)| &it.unused_volumes);
-    let mut claimed = mirror.located.values().flat_map(|(it, _)| &it.volumes);
+    let mut claimed = mirror.locations.values().flat_map(|(it, _)| &it.volumes);
     pinning_volume(&mirror.volumes(key), spec, None).is_some_and(|volume| volume.node != id)
         || claimed.any(|it| it.node != id && unused.is_some_and(|all| all.contains(&it.source)))
 }
@@ -276,6 +276,6 @@ fn may_stay(key: &ReplicaKey, mirror: &Mirror) -> bool {
     let Some((it, _)) = mirror.assignments.get(key).filter(|(it, _)| it.node.is_some()) else {
         return false;
     };
-    let wanted = mirror.at(&key.object(), &it.uid, it.generation).and_then(Object::spec);
+    let wanted = mirror.object_at(&key.object(), &it.uid, it.generation).and_then(Object::spec);
     wanted.is_some_and(|it| it.image != "app")
 }

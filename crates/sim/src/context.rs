@@ -41,8 +41,8 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Ms,
     pub(crate) random: &'a mut Random,
     pub(crate) out: &'a mut Vec<WorldEffect>,
-    pub(crate) judge: &'a mut InvariantChecker,
-    pub(crate) story: &'a mut Trace,
+    pub(crate) checker: &'a mut InvariantChecker,
+    pub(crate) trace: &'a mut Trace,
     pub(crate) bug: Option<Bug>,
 }
 
@@ -52,10 +52,10 @@ impl Context<'_> {
     }
 
     pub(crate) fn log(&mut self, node: u64, line: impl FnOnce() -> String) {
-        self.story.log(self.now, node, line);
+        self.trace.log(self.now, node, line);
     }
 
     pub(crate) fn fail(&mut self, check: Check, message: String) {
-        self.judge.fail(check, message);
+        self.checker.fail(check, message);
     }
 }

@@ -11,7 +11,7 @@ use smr_replicas::{ContainerChange, ContainerEvent};
 use crate::{Ms, random::Random};
 
 /// The label of definitions with a readiness check, whose containers serve only after it succeeds.
-pub(crate) const CHECKED: &str = "checked";
+pub(crate) const READINESS_LABEL: &str = "checked";
 
 /// Our labels on a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(crate) struct Container {
     pub(crate) name: String,
     pub(crate) image: String,
     pub(crate) labels: Option<Labels>,
-    pub(crate) seen: ObservedContainer,
+    pub(crate) observed: ObservedContainer,
     /// An address that is never reused.
     pub(crate) address: IpAddr,
     /// Whether the container has a readiness check that has not succeeded yet.
@@ -63,7 +63,7 @@ pub(crate) enum EngineOp {
     Remove(Vec<String>),
     Check(String),
     /// No engine work: the action affects only the keyspace.
-    Note,
+    Noop,
 }
 
 impl EngineOp {
@@ -72,7 +72,7 @@ impl EngineOp {
             Action::Pull { image, .. } => Self::Pull(image),
             Action::Create { spec, hash, generation, role } => {
                 debug_assert_eq!(role, Role::Main, "definitions here have no init containers");
-                let has_check = spec.labels.contains_key(CHECKED);
+                let has_check = spec.labels.contains_key(READINESS_LABEL);
                 let (name, image, mounts) = (spec.name, spec.image, spec.mounts);
                 Self::Create { name, image, hash, generation, mounts, has_check }
             }
@@ -83,14 +83,14 @@ impl EngineOp {
             Action::RemoveOld { id, .. } => Self::Remove(vec![id]),
             Action::Remove { ids, .. } => Self::Remove(ids),
             Action::Readiness { id, .. } | Action::Liveness { id, .. } => Self::Check(id),
-            Action::Claim { .. } | Action::RemoveVolumes { .. } => Self::Note,
+            Action::Claim { .. } | Action::RemoveVolumes { .. } => Self::Noop,
         }
     }
 
     /// Returns the containers that the operation affects.
     pub(crate) fn containers(&self) -> &[String] {
         match self {
-            Self::Pull(_) | Self::Create { .. } | Self::Note => &[],
+            Self::Pull(_) | Self::Create { .. } | Self::Noop => &[],
             Self::Remove(ids) => ids,
             Self::Start(id) | Self::Stop(id) | Self::Rename { id, .. } | Self::Check(id) => {
                 std::slice::from_ref(id)
@@ -106,16 +106,16 @@ pub(crate) struct Engine {
     pub(crate) up: bool,
     pub(crate) slow: bool,
     /// The failure rate of operations, per thousand.
-    pub(crate) failing: u64,
+    pub(crate) failure_rate: u64,
     pub(crate) containers: BTreeMap<String, Container>,
     images: std::collections::BTreeSet<String>,
     /// The named volumes, each with a count of the containers started with it.
     pub(crate) volumes: BTreeMap<String, u64>,
-    made: u64,
+    last_id: u64,
     /// Pending events for the agent, emitted only while the engine is up.
     pub(crate) events: Vec<ContainerEvent>,
     /// Whether the engine has gone down or come back since containers were last listed.
-    pub(crate) has_returned: bool,
+    pub(crate) needs_listing: bool,
 }
 
 impl Engine {
@@ -125,21 +125,21 @@ impl Engine {
             node,
             up: true,
             slow: false,
-            failing: 0,
+            failure_rate: 0,
             containers: BTreeMap::new(),
             images: std::collections::BTreeSet::new(),
             volumes: BTreeMap::new(),
-            made: 0,
+            last_id: 0,
             events: Vec::new(),
-            has_returned: true,
+            needs_listing: true,
         };
         for name in ["db", "app-zz-1"] {
-            let id = engine.id();
+            let id = engine.next_id();
             let seen = ObservedContainer { state: EngineState::Running, ..fresh(&id, "") };
             let image = "postgres:17".to_owned();
             let (name, address) = (name.to_owned(), engine.address());
             let container =
-                Container { name, image, labels: None, seen, address, awaits_check: false };
+                Container { name, image, labels: None, observed: seen, address, awaits_check: false };
             engine.containers.insert(id, container);
         }
         engine
@@ -155,14 +155,14 @@ impl Engine {
         }
     }
 
-    fn id(&mut self) -> String {
-        self.made += 1;
-        format!("c{}x{}", self.node, self.made)
+    fn next_id(&mut self) -> String {
+        self.last_id += 1;
+        format!("c{}x{}", self.node, self.last_id)
     }
 
     /// Returns the address for the most recently allocated container ID.
     fn address(&self) -> IpAddr {
-        let [.., high, low] = self.made.to_be_bytes();
+        let [.., high, low] = self.last_id.to_be_bytes();
         IpAddr::from([10, self.node as u8, high, low])
     }
 
@@ -175,13 +175,13 @@ impl Engine {
             EngineOp::Stop(_) | EngineOp::Remove(_) => random.between(50, 1500),
             EngineOp::Rename { .. } => random.between(5, 30),
             EngineOp::Check(_) => random.between(20, 500),
-            EngineOp::Note => 1,
+            EngineOp::Noop => 1,
         };
         if self.slow { base * 10 } else { base }
     }
 
     /// Executes an operation at `now`. It may fail, or succeed and still report failure.
-    pub(crate) fn carry_out(
+    pub(crate) fn execute(
         &mut self,
         now: Timestamp,
         key: &ReplicaKey,
@@ -191,15 +191,15 @@ impl Engine {
         if !self.up {
             return failed(ActionErrorKind::Unavailable, "EngineUnavailable");
         }
-        let fails = random.chance(self.failing);
+        let fails = random.chance(self.failure_rate);
         if fails && random.chance(500) {
             return failed(ActionErrorKind::Refused, "EngineFailed");
         }
-        let outcome = self.work(now, key, op);
+        let outcome = self.apply(now, key, op);
         if fails { failed(ActionErrorKind::Refused, "EngineFailed") } else { outcome }
     }
 
-    fn work(&mut self, now: Timestamp, key: &ReplicaKey, op: &EngineOp) -> Outcome {
+    fn apply(&mut self, now: Timestamp, key: &ReplicaKey, op: &EngineOp) -> Outcome {
         match op {
             EngineOp::Pull(image) if image.starts_with("missing") => {
                 failed(ActionErrorKind::PullFailed, "ImagePullFailed")
@@ -208,7 +208,7 @@ impl Engine {
                 self.images.insert(image.clone());
                 Outcome::Done
             }
-            EngineOp::Note => Outcome::Done,
+            EngineOp::Noop => Outcome::Done,
             EngineOp::Create { name, image, hash, generation, mounts, has_check } => {
                 if self.containers.values().any(|it| it.name == *name) {
                     return failed(ActionErrorKind::Refused, "Conflict");
@@ -216,7 +216,7 @@ impl Engine {
                 if !self.images.contains(image) {
                     return failed(ActionErrorKind::ImageMissing, "ImageMissing");
                 }
-                let id = self.id();
+                let id = self.next_id();
                 for volume in mounts.iter().filter(|it| it.kind == MountKind::Volume) {
                     self.volumes.entry(volume.source.clone()).or_default();
                 }
@@ -229,7 +229,7 @@ impl Engine {
                     name,
                     image,
                     labels: Some(labels),
-                    seen: seen.clone(),
+                    observed: seen.clone(),
                     address: self.address(),
                     awaits_check: *has_check,
                 };
@@ -239,11 +239,11 @@ impl Engine {
             EngineOp::Start(id) => match self.containers.get_mut(id) {
                 None => not_found(),
                 Some(container) => {
-                    container.seen.state = EngineState::Running;
-                    container.seen.started_at = Some(now);
-                    container.seen.finished_at = None;
-                    container.seen.exit_code = None;
-                    let mounts = container.seen.mounts.iter();
+                    container.observed.state = EngineState::Running;
+                    container.observed.started_at = Some(now);
+                    container.observed.finished_at = None;
+                    container.observed.exit_code = None;
+                    let mounts = container.observed.mounts.iter();
                     for volume in mounts.filter(|it| it.kind == MountKind::Volume) {
                         *self.volumes.entry(volume.source.clone()).or_default() += 1;
                     }
@@ -252,8 +252,8 @@ impl Engine {
                 }
             },
             EngineOp::Stop(id) => {
-                self.end(now, id, 0);
-                Outcome::Stopped(self.containers.get(id).map(|it| it.seen.clone()))
+                self.exit(now, id, 0);
+                Outcome::Stopped(self.containers.get(id).map(|it| it.observed.clone()))
             }
             EngineOp::Rename { id, name, image } => {
                 if image.as_ref().is_some_and(|image| !self.images.contains(image)) {
@@ -270,7 +270,7 @@ impl Engine {
             }
             EngineOp::Remove(ids) => {
                 for id in ids {
-                    self.end(now, id, 0);
+                    self.exit(now, id, 0);
                     self.publish(now, id, ContainerChange::Removed);
                     self.containers.remove(id);
                 }
@@ -281,7 +281,7 @@ impl Engine {
                 Some(it) if it.image.starts_with("unready") => {
                     failed(ActionErrorKind::CheckFailed, "ReadinessFailed")
                 }
-                Some(it) if it.seen.state == EngineState::Running => {
+                Some(it) if it.observed.state == EngineState::Running => {
                     it.awaits_check = false;
                     Outcome::Done
                 }
@@ -291,40 +291,40 @@ impl Engine {
     }
 
     /// Makes a container's main process exit.
-    pub(crate) fn end(&mut self, now: Timestamp, id: &str, code: i64) {
+    pub(crate) fn exit(&mut self, now: Timestamp, id: &str, code: i64) {
         if let Some(container) = self.containers.get_mut(id)
-            && container.seen.is_running()
+            && container.observed.is_running()
         {
-            container.seen.state = EngineState::Exited;
-            container.seen.exit_code = Some(code);
-            container.seen.finished_at = Some(now);
+            container.observed.state = EngineState::Exited;
+            container.observed.exit_code = Some(code);
+            container.observed.finished_at = Some(now);
             self.publish(now, id, ContainerChange::Died(code));
         }
     }
 
     /// Kills all containers, as when the machine or the engine goes down.
-    pub(crate) fn end_all(&mut self, now: Timestamp) {
+    pub(crate) fn kill_all(&mut self, now: Timestamp) {
         for id in self.containers.keys().cloned().collect::<Vec<_>>() {
-            self.end(now, &id, 137);
+            self.exit(now, &id, 137);
         }
     }
 
     /// Restarts the foreign containers, as their restart policy would.
-    pub(crate) fn start_others(&mut self) {
+    pub(crate) fn start_foreign(&mut self) {
         for container in self.containers.values_mut().filter(|it| it.labels.is_none()) {
-            container.seen.state = EngineState::Running;
+            container.observed.state = EngineState::Running;
         }
     }
 
     /// Returns the running containers of a replica.
     pub(crate) fn running(&self, key: &ReplicaKey) -> impl Iterator<Item = &Container> {
         self.containers.values().filter(move |it| {
-            it.seen.is_running() && it.labels.as_ref().is_some_and(|labels| labels.replica == *key)
+            it.observed.is_running() && it.labels.as_ref().is_some_and(|labels| labels.replica == *key)
         })
     }
 
     /// Returns whether the foreign containers still exist.
-    pub(crate) fn others_are_there(&self) -> bool {
+    pub(crate) fn foreign_intact(&self) -> bool {
         self.containers.values().filter(|it| it.labels.is_none()).count() == 2
     }
 }

@@ -9,12 +9,12 @@ use crate::{
 impl World {
     /// Performs one step: a user action or a fault.
     pub(crate) fn step(&mut self) {
-        self.taken += 1;
+        self.steps_taken += 1;
         self.steps = self.steps.saturating_sub(1);
         match self.random.below(100) {
-            0..55 => self.user_acts(),
+            0..55 => self.random_user_request(),
             55..70 if !self.options.calm => self.fault(),
-            70..74 => self.a_container_dies(),
+            70..74 => self.kill_container(),
             _ => {}
         }
         self.check_step();
@@ -39,7 +39,7 @@ impl World {
             42..45 => self.lose_link(id, &ids),
             45..60 => {
                 self.network.loss = [20, 100, 300][self.random.below(3) as usize];
-                self.network.twice = 50;
+                self.network.duplication = 50;
                 self.network.delay = [20, 100, 400][self.random.below(3) as usize];
                 let (loss, delay) = (self.network.loss, self.network.delay);
                 self.log(|| format!("the network loses {loss}/1000 and takes up to {delay} ms"));
@@ -54,7 +54,7 @@ impl World {
                 });
                 self.schedule(duration, Event::Repair(Repair::Disk(id)));
             }
-            68..88 => self.trouble_engine(id, duration),
+            68..88 => self.degrade_engine(id, duration),
             _ => {
                 let jump = self.random.between(0, 120_000) as i64 - 60_000;
                 self.log(|| format!("the clock of n{id} jumps by {jump} ms"));
@@ -68,7 +68,7 @@ impl World {
             return;
         }
         self.with_node(id, |node, cx| node.crash(power_loss, cx));
-        self.users_lose(id);
+        self.abandon_user_requests(id);
         self.schedule(duration, Event::Repair(Repair::Start(id)));
     }
 
@@ -100,17 +100,17 @@ impl World {
         self.schedule(duration, Event::Repair(Repair::Link(node, other)));
     }
 
-    fn trouble_engine(&mut self, id: u64, duration: Ms) {
+    fn degrade_engine(&mut self, id: u64, duration: Ms) {
         let (kind, kill_containers) = (self.random.below(3), self.random.chance(500));
         self.with_node(id, |node, cx| match kind {
             0 => node.engine.slow = true,
-            1 => node.engine.failing = 300,
+            1 => node.engine.failure_rate = 300,
             _ => {
                 node.engine.up = false;
-                node.engine.has_returned = true;
+                node.engine.needs_listing = true;
                 if kill_containers {
                     let clock = node.clock(cx.now);
-                    node.engine.end_all(clock);
+                    node.engine.kill_all(clock);
                 }
             }
         });
@@ -119,21 +119,21 @@ impl World {
         self.schedule(duration, Event::Repair(Repair::Engine(id)));
     }
 
-    fn a_container_dies(&mut self) {
+    fn kill_container(&mut self) {
         let running: Vec<(u64, String)> = self
             .nodes
             .values()
             .flat_map(|node| {
                 let managed = node.engine.containers.values();
-                let managed = managed.filter(|it| it.labels.is_some() && it.seen.is_running());
-                managed.map(|it| (node.id, it.seen.id.clone()))
+                let managed = managed.filter(|it| it.labels.is_some() && it.observed.is_running());
+                managed.map(|it| (node.id, it.observed.id.clone()))
             })
             .collect();
         let Some((id, container)) = self.random.pick(&running).cloned() else { return };
         self.log(|| format!("container {container} on n{id} dies"));
         self.with_node(id, |node, cx| {
             let clock = node.clock(cx.now);
-            node.engine.end(clock, &container, 1);
+            node.engine.exit(clock, &container, 1);
         });
     }
 
@@ -146,19 +146,19 @@ impl World {
                 }
                 self.with_node(id, |node, cx| {
                     node.engine.up = true;
-                    node.engine.start_others();
+                    node.engine.start_foreign();
                     node.start(cx);
                 });
                 let boot = self.nodes.get(&id).map_or(0, |node| node.boot);
                 self.schedule(10, Event::Tick(id, boot));
             }
             Repair::Network => {
-                self.network.join();
-                (self.network.loss, self.network.twice, self.network.delay) = (0, 0, 5);
+                self.network.heal();
+                (self.network.loss, self.network.duplication, self.network.delay) = (0, 0, 5);
                 self.log(|| "the network is whole".to_owned());
             }
             Repair::Link(first, other) => {
-                self.network.mend(first, other);
+                self.network.restore(first, other);
                 self.log(|| format!("the link between n{first} and n{other} is whole"));
             }
             Repair::Disk(id) => {
@@ -169,9 +169,9 @@ impl World {
             Repair::Engine(id) => {
                 self.with_node(id, |node, _| {
                     let engine = &mut node.engine;
-                    (engine.up, engine.slow, engine.failing) = (true, false, 0);
-                    engine.has_returned = true;
-                    engine.start_others();
+                    (engine.up, engine.slow, engine.failure_rate) = (true, false, 0);
+                    engine.needs_listing = true;
+                    engine.start_foreign();
                 });
             }
         }

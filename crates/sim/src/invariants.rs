@@ -38,7 +38,7 @@ pub(crate) struct InvariantChecker {
 
 impl InvariantChecker {
     pub(crate) fn fail(&mut self, check: Check, message: String) {
-        self.failure.get_or_insert(Failure { check, what: message });
+        self.failure.get_or_insert(Failure { check, message });
     }
 
     pub(crate) fn failure(&self) -> Option<&Failure> {
@@ -46,12 +46,12 @@ impl InvariantChecker {
     }
 
     /// Returns the number of committed entries.
-    pub(crate) fn length(&self) -> u64 {
+    pub(crate) fn committed_count(&self) -> u64 {
         self.committed.len() as u64
     }
 
     /// Checks a newly elected leader: it is the only one in its term and has every committed entry.
-    pub(crate) fn leads(
+    pub(crate) fn check_elected(
         &mut self,
         node: u64,
         term: u64,
@@ -71,13 +71,13 @@ impl InvariantChecker {
                 let why = format!(
                     "n{node} leads in term {term} with another entry {index} than was committed"
                 );
-                return self.fail(Check::LeaderHasAll, why);
+                return self.fail(Check::LeaderCompleteness, why);
             }
         }
-        if last < self.length() {
-            let all = self.length();
+        if last < self.committed_count() {
+            let all = self.committed_count();
             self.fail(
-                Check::LeaderHasAll,
+                Check::LeaderCompleteness,
                 format!("n{node} leads in term {term} with {last} entries, {all} are committed"),
             );
         }
@@ -85,7 +85,7 @@ impl InvariantChecker {
 
     /// Checks a leader's commit. A deposed leader that has not noticed yet may still commit an
     /// entry of its own that its successor kept.
-    pub(crate) fn commits_as_leader(&mut self, node: u64, term: u64, index: u64) {
+    pub(crate) fn check_leader_commit(&mut self, node: u64, term: u64, index: u64) {
         let taken_over = self.committed.get(index as usize - 1).is_some_and(|(it, _)| *it == term);
         if let Some((last, _)) = self.committed.last()
             && *last > term
@@ -99,12 +99,12 @@ impl InvariantChecker {
     }
 
     /// Checks an entry that a node considers committed.
-    pub(crate) fn committed(&mut self, node: u64, entry: &Entry) {
+    pub(crate) fn check_committed(&mut self, node: u64, entry: &Entry) {
         let request = entry.origin.map(|it| (it.node, it.request));
         let position = entry.index as usize - 1;
         if position == self.committed.len() {
             self.committed.push((entry.term, request));
-            return self.written_by_the_leader(entry);
+            return self.check_assigned_by_leader(entry);
         }
         match self.committed.get(position) {
             Some(known) if *known == (entry.term, request) => {}
@@ -125,7 +125,7 @@ impl InvariantChecker {
     }
 
     /// Checks that only the leader of the term writes assignments.
-    fn written_by_the_leader(&mut self, entry: &Entry) {
+    fn check_assigned_by_leader(&mut self, entry: &Entry) {
         let Payload::Command(command) = &entry.payload else { return };
         if !assigned(command).any(|_| true) {
             return;
@@ -143,7 +143,7 @@ impl InvariantChecker {
 
     /// Checks a container that writes to volumes. The simulation never moves or removes data, so it
     /// must be on the node where the replica first wrote.
-    pub(crate) fn writes<'a>(
+    pub(crate) fn check_data_location<'a>(
         &mut self,
         node: u64,
         replica: &ReplicaKey,
@@ -161,13 +161,13 @@ impl InvariantChecker {
     }
 
     /// Registers a volume that predates the cluster, with its counter.
-    pub(crate) fn knows_counter(&mut self, volume: &str, node: u64, count: u64) {
+    pub(crate) fn seed_counter(&mut self, volume: &str, node: u64, count: u64) {
         self.counters.insert(volume.to_owned(), (node, count));
     }
 
     /// Checks that a started container continued its volume's counter. Data on a removed node is
     /// allowed to be lost.
-    pub(crate) fn counts(&mut self, node: u64, replica: &ReplicaKey, volume: &str, count: u64) {
+    pub(crate) fn check_counter(&mut self, node: u64, replica: &ReplicaKey, volume: &str, count: u64) {
         // A removed node that has not been notified yet keeps writing to its own copy.
         if self.removed.contains(&node) {
             return;
@@ -179,13 +179,13 @@ impl InvariantChecker {
             let message = format!(
                 "{replica} counts {count} in {volume} on n{node}; on n{host} there is {before}"
             );
-            self.fail(Check::CountersGoOn, message);
+            self.fail(Check::CountersContinue, message);
         }
         self.counters.insert(volume.to_owned(), (node, count));
     }
 
     /// Checks that a node's state after an entry matches that of the other nodes.
-    pub(crate) fn applied(&mut self, node: u64, state: &State) {
+    pub(crate) fn check_applied(&mut self, node: u64, state: &State) {
         self.revision = self.revision.max(state.revision());
         let known = *self.digests.entry(state.applied).or_insert(state.digest);
         if known != state.digest {
@@ -210,7 +210,7 @@ impl InvariantChecker {
     }
 
     /// Checks that a leader assigns nothing new to a node that its own copy shows as unschedulable.
-    pub(crate) fn assigns(&mut self, node: u64, own: &Mirror, command: &Command) {
+    pub(crate) fn check_assignments(&mut self, node: u64, own: &Mirror, command: &Command) {
         for (key, assignment) in assigned(command) {
             let Some(target) = assignment.and_then(|it| it.node) else { continue };
             let before = own.assignments.get(&key).and_then(|(it, _)| it.node);
@@ -218,7 +218,7 @@ impl InvariantChecker {
             let is_new = before != Some(target)
                 || own.assignments.get(&key).map(|(it, _)| it.uid.clone()) != uid;
             if is_new && !own.node(target).is_some_and(|it| it.is_active()) {
-                self.fail(Check::FitNodesOnly, format!(
+                self.fail(Check::SchedulableNodesOnly, format!(
                     "n{node} assigns {key} to n{target}, which is down, paused, drained or no member"
                 ));
             }

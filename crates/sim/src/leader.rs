@@ -15,13 +15,13 @@ use smr_model::{DownCause, Health};
 use smr_placement::Controller;
 use smr_state::MemoryView;
 
-use self::health::{PendingQuestion, Transfer};
-use crate::{Ms, mirror::ReplicaName};
+use self::health::{PendingCheck, Transfer};
+use crate::{Ms, mirror::ObjectName};
 
 /// The purpose of a controller's write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WriteKind {
-    Assign(ReplicaName),
+    Assign(ObjectName),
     Verdict(u64, Health, Option<DownCause>),
     /// A write that is retried periodically anyway.
     Other,
@@ -33,24 +33,24 @@ pub(crate) struct Leader {
     pub(crate) term: u64,
     placement: Controller,
     /// The number of outstanding writes.
-    pub(crate) waiting: usize,
+    pub(crate) pending_writes: usize,
     /// Whether the injected bug freezes the node state at the start of the term.
     is_stale: bool,
     detector: FailureDetector,
     /// The failure detector's outstanding requests, by ID.
-    open: BTreeMap<u64, PendingQuestion>,
+    pending_checks: BTreeMap<u64, PendingCheck>,
     ping_at: Ms,
     /// Nodes that answered their last ping.
-    heard: BTreeSet<u64>,
-    judging: BTreeSet<u64>,
+    responsive: BTreeSet<u64>,
+    pending_verdicts: BTreeSet<u64>,
     /// The nodes whose last reply reported a full disk.
-    full: BTreeSet<u64>,
+    disk_full: BTreeSet<u64>,
     /// The leadership transfer in progress.
     transfer: Option<Transfer>,
     /// Whether the membership change in progress was started or taken over in this term.
-    exchanging: bool,
+    changing_voters: bool,
     pub(crate) voters_at: Ms,
-    pub(crate) clean_at: Ms,
+    pub(crate) gc_at: Ms,
     pub(crate) compact_at: Ms,
 }
 
@@ -68,32 +68,32 @@ impl Leader {
             me,
             term,
             placement: placement::controller(me, view, clock),
-            waiting: 0,
+            pending_writes: 0,
             is_stale,
             detector: FailureDetector::new(me, Duration::from_millis(now)),
-            open: BTreeMap::new(),
+            pending_checks: BTreeMap::new(),
             ping_at: 0,
-            heard: BTreeSet::new(),
-            judging: BTreeSet::new(),
-            full: BTreeSet::new(),
+            responsive: BTreeSet::new(),
+            pending_verdicts: BTreeSet::new(),
+            disk_full: BTreeSet::new(),
             transfer: None,
-            exchanging: false,
+            changing_voters: false,
             voters_at: now,
-            clean_at: now + 5000,
+            gc_at: now + 5000,
             compact_at: now + 30_000,
         }
     }
 
     /// Reloads the full state.
     pub(crate) fn load(&mut self, view: &MemoryView, clock: Timestamp) {
-        self.waiting = 0;
+        self.pending_writes = 0;
         self.placement = placement::controller(self.me, view, clock);
     }
 
     /// Handles the result or timeout of a controller's write. Returns whether a full reload is
     /// needed.
-    pub(crate) fn answered(&mut self, kind: &WriteKind, outcome: Option<bool>) -> bool {
-        self.waiting = self.waiting.saturating_sub(1);
+    pub(crate) fn on_write_result(&mut self, kind: &WriteKind, outcome: Option<bool>) -> bool {
+        self.pending_writes = self.pending_writes.saturating_sub(1);
         match kind {
             WriteKind::Assign(name) => {
                 if outcome == Some(false) {
@@ -102,7 +102,7 @@ impl Leader {
                 outcome.is_none()
             }
             WriteKind::Verdict(node, state, cause) => {
-                self.judging.remove(node);
+                self.pending_verdicts.remove(node);
                 if outcome == Some(true) {
                     self.detector.health_written(*node, *state, *cause);
                 }

@@ -94,19 +94,19 @@ pub fn run(options: Options) -> Report {
 
 /// Lets the cluster settle and builds the report.
 fn report(mut world: World) -> Report {
-    if world.judge.failure().is_none() {
+    if world.checker.failure().is_none() {
         world.settle();
     }
-    let trace = world.story.text();
+    let trace = world.trace.text();
     Report {
         seed: world.options.seed,
-        steps: world.taken,
+        steps: world.steps_taken,
         events: world.events,
         millis: world.now,
-        acknowledged: world.judge.acknowledged,
+        acknowledged: world.checker.acknowledged,
         operations: world.users.history.len(),
-        digest: random::fnv(world.events ^ world.judge.length(), trace.as_bytes()),
-        failure: world.judge.failure().cloned(),
+        digest: random::fnv(world.events ^ world.checker.committed_count(), trace.as_bytes()),
+        failure: world.checker.failure().cloned(),
         story: trace,
     }
 }

@@ -10,14 +10,14 @@ pub enum OperationKind {
     /// Replaced the first value (`None` for an absent key) with the second.
     Swapped(Option<u64>, u64),
     /// Read this value.
-    Saw(Option<u64>),
+    Read(Option<u64>),
 }
 
 /// One operation, with monotonic logical timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation {
     /// The operation and its result.
-    pub did: OperationKind,
+    pub kind: OperationKind,
     /// When the operation was invoked.
     pub called: u64,
     /// When the operation returned; `None` if its outcome is unknown.
@@ -55,7 +55,7 @@ impl History {
             .iter()
             .map(|it| {
                 let returned = it.returned.map_or("?".to_owned(), |at| at.to_string());
-                format!("  {}-{returned} {:?}", it.called, it.did)
+                format!("  {}-{returned} {:?}", it.called, it.kind)
             })
             .collect();
         Some(format!("operations on {key} have no order:\n{}", lines.join("\n")))
@@ -67,8 +67,8 @@ impl History {
 pub fn is_linearizable(operations: &[Operation]) -> bool {
     let seen: BTreeSet<u64> = operations
         .iter()
-        .filter_map(|it| match it.did {
-            OperationKind::Saw(value) => value,
+        .filter_map(|it| match it.kind {
+            OperationKind::Read(value) => value,
             OperationKind::Swapped(value, _) => value,
             OperationKind::Wrote(_) => None,
         })
@@ -77,29 +77,29 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
     // happened.
     let counts = |it: &&Operation| {
         it.returned.is_some()
-            || match it.did {
+            || match it.kind {
                 OperationKind::Wrote(value) | OperationKind::Swapped(_, value) => {
                     seen.contains(&value)
                 }
-                OperationKind::Saw(_) => false,
+                OperationKind::Read(_) => false,
             }
     };
     let mut all: Vec<Operation> = operations.iter().filter(counts).copied().collect();
     all.sort_by_key(|it| it.called);
-    let mut search = Search { done: vec![false; all.len()], been: HashSet::new(), all: &all };
-    search.from(0, None)
+    let mut search = Search { done: vec![false; all.len()], visited: HashSet::new(), all: &all };
+    search.linearize_from(0, None)
 }
 
 struct Search<'a> {
     all: &'a [Operation],
     done: Vec<bool>,
-    been: HashSet<(Vec<bool>, usize, Option<u64>)>,
+    visited: HashSet<(Vec<bool>, usize, Option<u64>)>,
 }
 
 impl Search<'_> {
     /// Returns whether the remaining operations can be ordered starting from this value. All
     /// operations before `first` are done.
-    fn from(&mut self, first: usize, value: Option<u64>) -> bool {
+    fn linearize_from(&mut self, first: usize, value: Option<u64>) -> bool {
         let mut first = first;
         while self.done.get(first).is_some_and(|done| *done) {
             first += 1;
@@ -109,18 +109,18 @@ impl Search<'_> {
         let Some(limit) = open().filter_map(|at| self.all[at].returned).min() else { return true };
         let window: Vec<usize> = open().filter(|at| self.all[*at].called < limit).collect();
         let last = window.last().map_or(first, |at| at + 1);
-        if !self.been.insert((self.done[first..last].to_vec(), first, value)) {
+        if !self.visited.insert((self.done[first..last].to_vec(), first, value)) {
             return false;
         }
         for at in window {
-            let next = match self.all[at].did {
+            let next = match self.all[at].kind {
                 OperationKind::Wrote(new) => Some(new),
                 OperationKind::Swapped(old, new) if old == value => Some(new),
-                OperationKind::Saw(seen) if seen == value => value,
-                OperationKind::Swapped(..) | OperationKind::Saw(_) => continue,
+                OperationKind::Read(seen) if seen == value => value,
+                OperationKind::Swapped(..) | OperationKind::Read(_) => continue,
             };
             self.done[at] = true;
-            if self.from(first, next) {
+            if self.linearize_from(first, next) {
                 return true;
             }
             self.done[at] = false;
@@ -134,21 +134,21 @@ mod tests {
     use super::*;
 
     fn check(operations: &[(OperationKind, u64, Option<u64>)], expected: bool) {
-        let operation = |&(did, called, returned)| Operation { did, called, returned };
+        let operation = |&(did, called, returned)| Operation { kind: did, called, returned };
         let all: Vec<Operation> = operations.iter().map(operation).collect();
         assert_eq!(is_linearizable(&all), expected, "{all:?}");
     }
 
     #[test]
     fn orders_are_found_where_there_are_some() {
-        use OperationKind::{Saw, Swapped, Wrote};
+        use OperationKind::{Read, Swapped, Wrote};
         check(&[], true);
-        check(&[(Wrote(1), 1, Some(2)), (Saw(Some(1)), 3, Some(4))], true);
-        check(&[(Wrote(1), 1, Some(4)), (Saw(None), 2, Some(3))], true);
-        check(&[(Wrote(1), 1, Some(2)), (Saw(None), 3, Some(4))], false);
-        check(&[(Wrote(1), 1, None), (Saw(Some(1)), 9, Some(10))], true);
-        check(&[(Wrote(1), 1, None), (Saw(None), 9, Some(10))], true);
-        let both = [(Wrote(1), 1, None), (Saw(Some(1)), 3, Some(4)), (Saw(None), 5, Some(6))];
+        check(&[(Wrote(1), 1, Some(2)), (Read(Some(1)), 3, Some(4))], true);
+        check(&[(Wrote(1), 1, Some(4)), (Read(None), 2, Some(3))], true);
+        check(&[(Wrote(1), 1, Some(2)), (Read(None), 3, Some(4))], false);
+        check(&[(Wrote(1), 1, None), (Read(Some(1)), 9, Some(10))], true);
+        check(&[(Wrote(1), 1, None), (Read(None), 9, Some(10))], true);
+        let both = [(Wrote(1), 1, None), (Read(Some(1)), 3, Some(4)), (Read(None), 5, Some(6))];
         check(&both, false);
         check(&[(Swapped(None, 1), 1, Some(9)), (Swapped(None, 2), 2, Some(8))], false);
         check(&[(Swapped(Some(2), 1), 1, Some(9)), (Swapped(None, 2), 2, Some(8))], true);

@@ -99,11 +99,11 @@ pub(crate) enum Message {
     Transfer {
         term: u64,
     },
-    Ask {
+    Request {
         request: u64,
         ask: LeaderRequest,
     },
-    Answer {
+    Response {
         request: u64,
         answer: LeaderResponse,
     },
@@ -125,12 +125,12 @@ pub(crate) enum Message {
         reached: bool,
     },
     /// Tells the recipient that it was removed from the cluster.
-    Gone,
+    Removed,
 }
 
 impl Message {
     /// Returns whether the message is sent over a stream, which never duplicates it.
-    pub(crate) fn is_once(&self) -> bool {
-        matches!(self, Self::Ask { .. } | Self::Answer { .. })
+    pub(crate) fn is_never_duplicated(&self) -> bool {
+        matches!(self, Self::Request { .. } | Self::Response { .. })
     }
 }

@@ -47,11 +47,11 @@ impl Object {
 pub(crate) struct Mirror {
     pub(crate) revision: u64,
     pub(crate) objects: BTreeMap<ObjectKey, Object>,
-    pub(crate) former: BTreeMap<(ObjectKey, u64), Object>,
+    pub(crate) history: BTreeMap<(ObjectKey, u64), Object>,
     pub(crate) assignments: BTreeMap<ReplicaKey, (Assignment, u64)>,
     pub(crate) statuses: BTreeMap<ReplicaKey, BTreeMap<u64, (ReplicaStatus, u64)>>,
-    pub(crate) rollouts: BTreeMap<ReplicaName, (Rollout, u64)>,
-    pub(crate) located: BTreeMap<ReplicaKey, (ReplicaVolumes, u64)>,
+    pub(crate) rollouts: BTreeMap<ObjectName, (Rollout, u64)>,
+    pub(crate) locations: BTreeMap<ReplicaKey, (ReplicaVolumes, u64)>,
     pub(crate) health: BTreeMap<u64, (NodeHealth, u64)>,
     pub(crate) settings: BTreeMap<u64, (NodeSettings, u64)>,
     pub(crate) members: BTreeMap<u64, (Member, u64)>,
@@ -60,7 +60,7 @@ pub(crate) struct Mirror {
 }
 
 /// Group and name of a `containers` object.
-pub(crate) type ReplicaName = (String, String);
+pub(crate) type ObjectName = (String, String);
 
 /// The agent's access to objects.
 impl Records for Mirror {
@@ -85,7 +85,7 @@ impl Records for Mirror {
     }
 
     fn at_generation(&self, key: &ObjectKey, generation: u64) -> Option<Object> {
-        self.former.get(&(key.clone(), generation)).cloned()
+        self.history.get(&(key.clone(), generation)).cloned()
     }
 
     fn lookups_at(&self, _: &Object) -> Result<BTreeMap<ObjectKey, Option<Definition>>, Reason> {
@@ -120,7 +120,7 @@ impl Mirror {
     }
 
     /// Returns the statuses that other nodes report for a replica.
-    pub(crate) fn others(&self, me: u64, key: &ReplicaKey) -> Vec<OtherNode> {
+    pub(crate) fn remote_statuses(&self, me: u64, key: &ReplicaKey) -> Vec<OtherNode> {
         let by_node = self.statuses.get(key).into_iter().flatten().filter(|(node, _)| **node != me);
         let other = |(node, (status, _)): (&u64, &(ReplicaStatus, u64))| OtherNode {
             node: *node,
@@ -141,11 +141,11 @@ impl Mirror {
         } else if let Some(replica) = keyspace::parse_assignment(key) {
             put(&mut self.assignments, replica, kv);
         } else if let Some(replica) = keyspace::parse_location(key) {
-            put(&mut self.located, replica, kv);
+            put(&mut self.locations, replica, kv);
         } else if let Some(object) = keyspace::parse_object(key) {
             put_object(&mut self.objects, object, kv);
         } else if let Some(previous) = keyspace::parse_history(key) {
-            put_object(&mut self.former, previous, kv);
+            put_object(&mut self.history, previous, kv);
         } else if let Some(name) = keyspace::parse_rollout(key) {
             put(&mut self.rollouts, name, kv);
         } else if let Some(id) = id(keyspace::HEALTH) {
@@ -181,13 +181,13 @@ impl Mirror {
 
     /// Returns the recorded volumes of a replica.
     pub(crate) fn volumes(&self, replica: &ReplicaKey) -> ReplicaVolumes {
-        self.located.get(replica).map(|(volumes, _)| volumes.clone()).unwrap_or_default()
+        self.locations.get(replica).map(|(volumes, _)| volumes.clone()).unwrap_or_default()
     }
 
     /// Returns an object's definition at a current or previous generation.
-    pub(crate) fn at(&self, key: &ObjectKey, uid: &str, generation: u64) -> Option<&Object> {
+    pub(crate) fn object_at(&self, key: &ObjectKey, uid: &str, generation: u64) -> Option<&Object> {
         let current = self.objects.get(key).filter(|it| it.generation == generation);
-        let found = current.or_else(|| self.former.get(&(key.clone(), generation)))?;
+        let found = current.or_else(|| self.history.get(&(key.clone(), generation)))?;
         (found.uid == uid).then_some(found)
     }
 }

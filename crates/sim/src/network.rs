@@ -11,7 +11,7 @@ pub(crate) struct Network {
     /// The loss rate, per thousand messages.
     pub(crate) loss: u64,
     /// The duplication rate, per thousand messages.
-    pub(crate) twice: u64,
+    pub(crate) duplication: u64,
     /// The maximum delay in milliseconds.
     pub(crate) delay: Ms,
     /// Cut links, from and to.
@@ -22,7 +22,7 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new() -> Self {
-        Self { loss: 0, twice: 0, delay: 5, cut: BTreeSet::new(), severed: BTreeSet::new() }
+        Self { loss: 0, duplication: 0, delay: 5, cut: BTreeSet::new(), severed: BTreeSet::new() }
     }
 
     /// Returns the arrival times of a message: none, one or two.
@@ -38,7 +38,7 @@ impl Network {
             return Vec::new();
         }
         let mut times = vec![now + random.between(1, self.delay.max(1))];
-        if !message.is_once() && random.chance(self.twice) {
+        if !message.is_never_duplicated() && random.chance(self.duplication) {
             times.push(now + random.between(1, self.delay.max(1) * 4));
         }
         times
@@ -54,12 +54,12 @@ impl Network {
     }
 
     /// Heals all partitions, but not severed links.
-    pub(crate) fn join(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.cut.clear();
     }
 
     /// Restores a severed link.
-    pub(crate) fn mend(&mut self, a: u64, b: u64) {
+    pub(crate) fn restore(&mut self, a: u64, b: u64) {
         self.severed.remove(&(a, b));
         self.severed.remove(&(b, a));
     }

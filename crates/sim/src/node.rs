@@ -27,11 +27,11 @@ use crate::{
 pub(crate) use requests::{Purpose, Requests};
 
 /// The wall-clock time at the start of the simulation, without skew.
-const EPOCH: i64 = 1_767_225_600_000;
+const EPOCH_MILLIS: i64 = 1_767_225_600_000;
 /// The log length above which a snapshot is taken.
-const SNAPSHOT: usize = 300;
+const SNAPSHOT_THRESHOLD: usize = 300;
 /// The timeout of a ping sent on behalf of another node.
-pub(crate) const PROBE: Ms = 1000;
+pub(crate) const RELAYED_PING_TIMEOUT: Ms = 1000;
 
 /// One node.
 pub(crate) struct Node {
@@ -80,7 +80,7 @@ impl Node {
 
     /// Returns the time on this node's clock.
     pub(crate) fn clock(&self, now: Ms) -> Timestamp {
-        Timestamp::from_millisecond(EPOCH + now as i64 + self.skew).unwrap_or(Timestamp::MAX)
+        Timestamp::from_millisecond(EPOCH_MILLIS + now as i64 + self.skew).unwrap_or(Timestamp::MAX)
     }
 
     /// Kills the process, and with `power_loss` the whole machine.
@@ -94,7 +94,7 @@ impl Node {
         self.leader = None;
         if power_loss {
             self.engine.up = false;
-            self.engine.end_all(self.clock(cx.now));
+            self.engine.kill_all(self.clock(cx.now));
         }
     }
 
@@ -118,21 +118,21 @@ impl Node {
         self.apply(cx);
         self.agent = Agent::new(self.id, cx.now, &self.state.view, &self.mirror);
         self.engine.events.clear();
-        self.engine.has_returned = true;
-        self.ask(Purpose::Barrier, LeaderRequest::ReadIndex, cx);
+        self.engine.needs_listing = true;
+        self.send_request(Purpose::Barrier, LeaderRequest::ReadIndex, cx);
     }
 
     /// Handles a message.
     pub(crate) fn receive(&mut self, from: u64, message: Message, cx: &mut Context<'_>) {
         if self.mirror.removed.contains(&from) {
-            if !matches!(message, Message::Gone) {
-                cx.send(self.id, from, Message::Gone);
+            if !matches!(message, Message::Removed) {
+                cx.send(self.id, from, Message::Removed);
             }
             return;
         }
         match message {
-            Message::Ask { request, ask } => self.serve(from, request, ask, cx),
-            Message::Answer { request, answer } => self.answered(request, answer, cx),
+            Message::Request { request, ask } => self.serve(from, request, ask, cx),
+            Message::Response { request, answer } => self.on_response(request, answer, cx),
             Message::Ping { number } => {
                 let disk_full = self.raft.disk.full;
                 cx.send(self.id, from, Message::Pong { number, disk_full });
@@ -143,19 +143,19 @@ impl Node {
                     cx.send(self.id, requester, Message::ProbeResult { number, reached: true });
                 }
                 if let Some(leader) = &mut self.leader {
-                    leader.ping_answered(from, number, disk_full, cx);
+                    leader.on_pong(from, number, disk_full, cx);
                 }
             }
             Message::Probe { target, number } => {
-                self.probing.push((from, target, number, cx.now + PROBE));
+                self.probing.push((from, target, number, cx.now + RELAYED_PING_TIMEOUT));
                 cx.send(self.id, target, Message::Ping { number: 0 });
             }
             Message::ProbeResult { number, reached } => {
                 if let Some(leader) = &mut self.leader {
-                    leader.probe_answered(number, reached, cx);
+                    leader.on_probe_result(number, reached, cx);
                 }
             }
-            Message::Gone => {
+            Message::Removed => {
                 if self.mirror.members.len() > 1 || !self.raft.is_leader() {
                     cx.log(self.id, || "is told that it was removed, and stops".to_owned());
                     self.up = false;
@@ -165,7 +165,7 @@ impl Node {
             }
             other => self.raft.receive(from, other, cx),
         }
-        self.after(cx);
+        self.process_commits(cx);
     }
 
     /// Advances the node's timers.
@@ -176,21 +176,21 @@ impl Node {
             cx.send(self.id, requester, Message::ProbeResult { number, reached: false });
         }
         self.time_out(cx);
-        self.lead(cx);
-        self.after(cx);
+        self.run_controllers(cx);
+        self.process_commits(cx);
         let clock = self.clock(cx.now);
         self.agent.tick(clock, &self.state.view, &self.mirror, &mut self.engine, cx);
         for claim in self.agent.take_claims() {
             self.claim(claim, cx);
         }
-        if let Some(command) = self.agent.reporter.next(cx.now, &self.facts(clock)) {
-            self.ask(Purpose::Report, LeaderRequest::Propose(command, None), cx);
+        if let Some(command) = self.agent.reporter.next(cx.now, &self.status(clock)) {
+            self.send_request(Purpose::Report, LeaderRequest::Propose(command, None), cx);
         }
-        self.after(cx);
+        self.process_commits(cx);
     }
 
     /// Returns this node's status.
-    fn facts(&self, clock: Timestamp) -> NodeStatus {
+    fn status(&self, clock: Timestamp) -> NodeStatus {
         let zone = if self.id.is_multiple_of(2) { "east" } else { "west" };
         NodeStatus {
             id: self.id,
@@ -218,7 +218,7 @@ impl Node {
 
     /// Runs the controllers while this node is the leader and has applied the entries of previous
     /// leaders.
-    fn lead(&mut self, cx: &mut Context<'_>) {
+    fn run_controllers(&mut self, cx: &mut Context<'_>) {
         let is_leading = self.raft.is_leader() && self.state.applied >= self.raft.first_index;
         let clock = self.clock(cx.now);
         let same_term = self.leader.as_ref().is_some_and(|it| it.term == self.raft.term);
@@ -234,15 +234,15 @@ impl Node {
         let Some(mut leader) = self.leader.take() else { return };
         let mut writes = leader.detect_failures(clock, &self.raft, cx);
         for (name, command) in leader.decide(&self.mirror, clock) {
-            cx.judge.assigns(self.id, &self.mirror, &command);
+            cx.checker.check_assignments(self.id, &self.mirror, &command);
             for (key, assignment) in assigned(&command) {
                 cx.log(self.id, || describe_assignment(&key, assignment.as_ref()));
             }
             writes.push((WriteKind::Assign(name), command));
         }
-        if cx.now >= leader.clean_at {
-            leader.clean_at = cx.now + 5000;
-            let garbage = leader.clean(&self.state.view, &self.mirror, clock);
+        if cx.now >= leader.gc_at {
+            leader.gc_at = cx.now + 5000;
+            let garbage = leader.collect_garbage(&self.state.view, &self.mirror, clock);
             writes.extend(garbage.into_iter().map(|it| (WriteKind::Other, it)));
         }
         if cx.now >= leader.compact_at {
@@ -253,7 +253,7 @@ impl Node {
             }
         }
         let term = leader.term;
-        leader.waiting += writes.len();
+        leader.pending_writes += writes.len();
         let config = if is_leading && (cx.now >= leader.voters_at || self.raft.config.is_joint()) {
             leader.voters_at = cx.now + 2000;
             leader.next_members(clock, &self.raft, cx)
@@ -265,21 +265,21 @@ impl Node {
             self.raft.propose(Payload::Config(config), None, cx);
         }
         for (kind, command) in writes {
-            self.ask(Purpose::Leader(term, kind), LeaderRequest::Propose(command, Some(term)), cx);
+            self.send_request(Purpose::Leader(term, kind), LeaderRequest::Propose(command, Some(term)), cx);
         }
     }
 
     /// Handles a completed disk sync.
     pub(crate) fn synced(&mut self, cx: &mut Context<'_>) {
         self.raft.synced(cx);
-        self.after(cx);
+        self.process_commits(cx);
     }
 
     /// Applies committed entries, serves pending reads and takes a snapshot if one is due.
-    pub(crate) fn after(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn process_commits(&mut self, cx: &mut Context<'_>) {
         self.apply(cx);
         self.serve_reads(cx);
-        if self.raft.log.len() > SNAPSHOT && self.state.applied > self.raft.base.0 {
+        if self.raft.log.len() > SNAPSHOT_THRESHOLD && self.state.applied > self.raft.base.0 {
             self.snapshot();
         }
     }
@@ -308,25 +308,25 @@ impl Node {
         {
             self.state = State::restored(&snapshot);
             self.mirror = Mirror::load(&self.state.view);
-            cx.judge.applied(self.id, &self.state);
+            cx.checker.check_applied(self.id, &self.state);
             self.agent.reload(&self.state.view, &self.mirror);
             cx.log(self.id, || format!("takes over a copy as of entry {}", snapshot.index));
         }
         while self.state.applied < self.raft.commit {
             let Some(entry) = self.raft.entry(self.state.applied + 1).cloned() else { return };
             let effect = self.state.apply(&entry);
-            cx.judge.applied(self.id, &self.state);
+            cx.checker.check_applied(self.id, &self.state);
             for commit in &effect.commits {
                 self.mirror.apply(commit);
-                cx.judge.removed.extend(&self.mirror.removed);
+                cx.checker.removed.extend(&self.mirror.removed);
                 let events = mistake::events(self.id, &commit.events, cx);
-                self.agent.changed(commit.revision, &events, &self.mirror);
+                self.agent.apply_events(commit.revision, &events, &self.mirror);
                 let clock = self.clock(cx.now);
                 if let Some(leader) = &mut self.leader {
                     leader.apply(commit, clock);
                 }
             }
-            self.applied(&entry, effect.result, cx);
+            self.on_applied(&entry, effect.result, cx);
         }
     }
 }

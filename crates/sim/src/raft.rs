@@ -23,13 +23,13 @@ use crate::{
     replica::Snapshot,
 };
 
-pub(crate) const HEARTBEAT: Ms = 250;
-const TIMEOUT: (Ms, Ms) = (1000, 2000);
+pub(crate) const HEARTBEAT_INTERVAL: Ms = 250;
+const ELECTION_TIMEOUT: (Ms, Ms) = (1000, 2000);
 /// How long a leader may go without hearing from a quorum before it steps down.
-const LEASE: Ms = 5000;
+const LEADER_LEASE: Ms = 5000;
 
 /// How long the next leader may take to catch up and be elected.
-pub(crate) const HAND_OVER: Ms = 2 * TIMEOUT.0;
+pub(crate) const TRANSFER_TIMEOUT: Ms = 2 * ELECTION_TIMEOUT.0;
 
 /// A node's Raft role.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(crate) enum Role {
 pub(crate) struct Peer {
     pub(crate) next: u64,
     pub(crate) matched: u64,
-    pub(crate) heard: Ms,
+    pub(crate) last_contact: Ms,
     pub(crate) round: u64,
     /// When a snapshot was last sent.
     installing: Ms,
@@ -69,7 +69,7 @@ pub(crate) struct Raft {
     pub(crate) leader: Option<u64>,
     pub(crate) log: Vec<Rc<Entry>>,
     /// The disk position of each log entry.
-    places: Vec<usize>,
+    positions: Vec<usize>,
     pub(crate) base: (u64, u64),
     pub(crate) snapshot: Option<Rc<Snapshot>>,
     pub(crate) commit: u64,
@@ -79,9 +79,9 @@ pub(crate) struct Raft {
     deferred: Vec<(usize, Deferred)>,
     election_at: Ms,
     heartbeat_at: Ms,
-    heard_leader: Ms,
+    leader_contact: Ms,
     pub(crate) round: u64,
-    pub(crate) led_since: Ms,
+    pub(crate) leader_since: Ms,
     /// The index of the first entry of this leader's term.
     pub(crate) first_index: u64,
 }
@@ -98,7 +98,7 @@ impl Raft {
             role: Role::Follower,
             leader: None,
             log: entries,
-            places: positions,
+            positions,
             base,
             snapshot,
             commit,
@@ -108,9 +108,9 @@ impl Raft {
             deferred: Vec::new(),
             election_at: 0,
             heartbeat_at: 0,
-            heard_leader: 0,
+            leader_contact: 0,
             round: 0,
-            led_since: 0,
+            leader_since: 0,
             first_index: 0,
         };
         raft.find_config();
@@ -140,7 +140,7 @@ impl Raft {
     }
 
     /// Returns whether a member has every entry of this leader.
-    pub(crate) fn has_all(&self, id: u64) -> bool {
+    pub(crate) fn is_caught_up(&self, id: u64) -> bool {
         self.peers.get(&id).is_some_and(|it| it.matched >= self.last().0)
     }
 
@@ -187,7 +187,7 @@ impl Raft {
         let is_config = matches!(payload, Payload::Config(_));
         self.append(Rc::new(Entry { term: self.term, index, payload, origin }));
         if is_config {
-            self.follow_config(cx);
+            self.sync_peers(cx);
         }
         self.replicate(cx);
         self.advance(cx);
@@ -198,7 +198,7 @@ impl Raft {
         let is_config = matches!(entry.payload, Payload::Config(_));
         let position = self.disk.write(Record::Append(Rc::clone(&entry)));
         self.log.push(entry);
-        self.places.push(position);
+        self.positions.push(position);
         if is_config {
             self.find_config();
         }
@@ -215,7 +215,7 @@ impl Raft {
         self.disk.write(Record::Truncate(from));
         let keep = (from - self.base.0 - 1) as usize;
         self.log.truncate(keep);
-        self.places.truncate(keep);
+        self.positions.truncate(keep);
         self.find_config();
     }
 
@@ -225,7 +225,7 @@ impl Raft {
             return self.last().0;
         }
         let durable = self.disk.synced();
-        let count = self.places.partition_point(|position| *position <= durable);
+        let count = self.positions.partition_point(|position| *position <= durable);
         self.base.0 + count as u64
     }
 
@@ -271,29 +271,29 @@ impl Raft {
         self.disk.write(Record::Snapshot(Rc::clone(&snapshot)));
         let covered = (snapshot.index - self.base.0) as usize;
         self.log.drain(..covered.min(self.log.len()));
-        self.places.drain(..covered.min(self.places.len()));
+        self.positions.drain(..covered.min(self.positions.len()));
         self.base = (snapshot.index, snapshot.term);
         self.snapshot = Some(snapshot);
     }
 
     fn defer_election(&mut self, cx: &mut Context<'_>) {
-        self.election_at = cx.now + cx.random.between(TIMEOUT.0, TIMEOUT.1);
+        self.election_at = cx.now + cx.random.between(ELECTION_TIMEOUT.0, ELECTION_TIMEOUT.1);
     }
 
     fn defer_heartbeat(&mut self, now: Ms) {
-        self.heartbeat_at = now + HEARTBEAT;
+        self.heartbeat_at = now + HEARTBEAT_INTERVAL;
     }
 
     /// Advances the election and heartbeat timers.
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         if self.is_leader() {
             let is_responsive = |id| {
-                id == self.id || self.peers.get(&id).is_some_and(|it| it.heard + LEASE > cx.now)
+                id == self.id || self.peers.get(&id).is_some_and(|it| it.last_contact + LEADER_LEASE > cx.now)
             };
-            if cx.now > self.led_since + LEASE && !self.config.majority(is_responsive) {
+            if cx.now > self.leader_since + LEADER_LEASE && !self.config.majority(is_responsive) {
                 let id = self.id;
                 cx.log(id, || "heard from no majority, leads no more".to_owned());
-                self.follow(self.term, None, cx);
+                self.become_follower(self.term, None, cx);
                 return;
             }
             if cx.now >= self.heartbeat_at {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::Ms;
 
 /// The number of lines kept unless the whole trace is requested.
-const KEPT: usize = 120;
+const MAX_LINES: usize = 120;
 
 /// The trace: its last lines, or all of them.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl Trace {
     pub(crate) fn log(&mut self, now: Ms, node: u64, line: impl FnOnce() -> String) {
         let node = if node == 0 { "world".to_owned() } else { format!("n{node}") };
         let line = format!("{:>9.3} {node:<5} {}", now as f64 / 1000.0, line());
-        if !self.all && self.lines.len() >= KEPT {
+        if !self.all && self.lines.len() >= MAX_LINES {
             self.lines.pop_front();
         }
         self.lines.push_back(line);

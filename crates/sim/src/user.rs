@@ -27,7 +27,7 @@ pub(crate) enum UserOperation {
 
 /// A pending user request.
 #[derive(Debug, Clone)]
-struct Waiting {
+struct PendingRequest {
     operation: UserOperation,
     key: String,
     called: u64,
@@ -38,7 +38,7 @@ struct Waiting {
 /// All users.
 #[derive(Debug, Default)]
 pub(crate) struct Users {
-    waiting: BTreeMap<(u64, u64), Waiting>,
+    pending: BTreeMap<(u64, u64), PendingRequest>,
     pub(crate) history: History,
     values: u64,
     pub(crate) removals: u64,
@@ -46,7 +46,7 @@ pub(crate) struct Users {
 
 impl World {
     /// Sends a random request to a running node.
-    pub(crate) fn user_acts(&mut self) {
+    pub(crate) fn random_user_request(&mut self) {
         let up: Vec<u64> = self.nodes.values().filter(|it| it.up).map(|it| it.id).collect();
         let Some(id) = self.random.pick(&up).copied() else { return };
         let key = format!("/kv/{}", ["a", "b", "c"][self.random.below(3) as usize]);
@@ -56,16 +56,16 @@ impl World {
             35..50 => UserOperation::Swap(self.fresh_value()),
             _ => UserOperation::Change(self.change()),
         };
-        self.user_wants(id, &key, operation);
+        self.start_user_request(id, &key, operation);
     }
 
     /// Sends a user's request to a node.
-    pub(crate) fn user_wants(&mut self, id: u64, key: &str, operation: UserOperation) {
+    pub(crate) fn start_user_request(&mut self, id: u64, key: &str, operation: UserOperation) {
         let key = key.to_owned();
-        let called = self.moment();
+        let called = self.next_timestamp();
         self.log(|| format!("a user asks n{id}: {operation:?} {key}"));
-        let waiting = Waiting { operation, key, called, writing: None };
-        self.user_asks(id, LeaderRequest::ReadIndex, waiting);
+        let waiting = PendingRequest { operation, key, called, writing: None };
+        self.send_user_request(id, LeaderRequest::ReadIndex, waiting);
     }
 
     fn fresh_value(&mut self) -> u64 {
@@ -75,31 +75,31 @@ impl World {
 
     /// Sends a request, registering the waiter first because the response may arrive before this
     /// returns.
-    fn user_asks(&mut self, id: u64, request: LeaderRequest, waiting: Waiting) {
+    fn send_user_request(&mut self, id: u64, request: LeaderRequest, waiting: PendingRequest) {
         let Some(number) = self.nodes.get(&id).map(|it| it.requests.next_number()) else { return };
-        self.users.waiting.insert((id, number), waiting);
-        self.with_node(id, |node, cx| node.ask(Purpose::User, request, cx));
+        self.users.pending.insert((id, number), waiting);
+        self.with_node(id, |node, cx| node.send_request(Purpose::User, request, cx));
     }
 
     /// Marks all pending requests to this node as having an unknown outcome.
-    pub(crate) fn users_lose(&mut self, id: u64) {
+    pub(crate) fn abandon_user_requests(&mut self, id: u64) {
         let lost: Vec<_> =
-            self.users.waiting.keys().filter(|(node, _)| *node == id).copied().collect();
+            self.users.pending.keys().filter(|(node, _)| *node == id).copied().collect();
         for (node, request) in lost {
-            self.user_answered(node, request, LeaderResponse::Unknown);
+            self.on_user_response(node, request, LeaderResponse::Unknown);
         }
     }
 
     /// Handles a response to a user.
-    pub(crate) fn user_answered(&mut self, id: u64, request: u64, answer: LeaderResponse) {
-        let Some(waiting) = self.users.waiting.remove(&(id, request)) else { return };
+    pub(crate) fn on_user_response(&mut self, id: u64, request: u64, answer: LeaderResponse) {
+        let Some(waiting) = self.users.pending.remove(&(id, request)) else { return };
         let Some(compared) = waiting.writing else {
             if let LeaderResponse::ReadAt(_) = answer {
-                self.user_goes_on(id, waiting);
+                self.continue_user_request(id, waiting);
             }
             return;
         };
-        let returned = Some(self.moment());
+        let returned = Some(self.next_timestamp());
         let outcome = match &answer {
             LeaderResponse::Refused(why) => {
                 return self.log(|| format!("n{id} refuses {:?}: {why}", waiting.operation));
@@ -125,24 +125,24 @@ impl World {
                 (OperationKind::Swapped(compared, *value), returned)
             }
             (UserOperation::Swap(_), Some(outcome)) => {
-                (OperationKind::Saw(value_read(outcome)), returned)
+                (OperationKind::Read(value_read(outcome)), returned)
             }
         };
-        let operation = Operation { did: kind, called: waiting.called, returned };
+        let operation = Operation { kind, called: waiting.called, returned };
         self.users.history.add(&waiting.key, operation);
     }
 
     /// Continues a request after its read barrier: reads the key, and writes based on that.
-    fn user_goes_on(&mut self, id: u64, mut waiting: Waiting) {
+    fn continue_user_request(&mut self, id: u64, mut waiting: PendingRequest) {
         let Some(node) = self.nodes.get(&id) else { return };
         let kv = smr_state::get(&node.state.view, &waiting.key).ok().flatten();
         let seen = kv.and_then(|kv| String::from_utf8(kv.value).ok()?.parse().ok());
         let path = waiting.key.clone();
         let command = match &waiting.operation {
             UserOperation::Get => {
-                let returned = Some(self.moment());
+                let returned = Some(self.next_timestamp());
                 let operation =
-                    Operation { did: OperationKind::Saw(seen), called: waiting.called, returned };
+                    Operation { kind: OperationKind::Read(seen), called: waiting.called, returned };
                 return self.users.history.add(&waiting.key, operation);
             }
             UserOperation::Put(value) => Some(Txn::new().then(Op::put(path, value.to_string()))),
@@ -161,7 +161,7 @@ impl World {
         let Some(txn) = command else { return };
         waiting.writing = Some(seen);
         // From here on, the write may take effect.
-        self.user_asks(id, LeaderRequest::Propose(Command::Txn(txn), None), waiting);
+        self.send_user_request(id, LeaderRequest::Propose(Command::Txn(txn), None), waiting);
     }
 }
 

@@ -55,15 +55,15 @@ pub(crate) struct World {
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) network: Network,
     pub(crate) users: Users,
-    pub(crate) judge: InvariantChecker,
-    pub(crate) story: Trace,
+    pub(crate) checker: InvariantChecker,
+    pub(crate) trace: Trace,
     /// The number of steps remaining (`steps`) and taken (`taken`).
     pub(crate) steps: u64,
-    pub(crate) taken: u64,
+    pub(crate) steps_taken: u64,
     /// Events so far.
     pub(crate) events: u64,
     queue: BTreeMap<(Ms, u64), Event>,
-    numbers: u64,
+    sequence: u64,
 }
 
 impl World {
@@ -77,13 +77,13 @@ impl World {
             nodes: BTreeMap::new(),
             network: Network::new(),
             users: Users::default(),
-            judge: InvariantChecker::default(),
-            story: Trace::new(options.trace),
+            checker: InvariantChecker::default(),
+            trace: Trace::new(options.trace),
             steps: options.steps,
-            taken: 0,
+            steps_taken: 0,
             events: 0,
             queue: BTreeMap::new(),
-            numbers: 0,
+            sequence: 0,
             options,
         };
         for id in 1..=count {
@@ -94,7 +94,7 @@ impl World {
         if let Some(node) = world.nodes.get_mut(&host) {
             node.engine.volumes.insert(VOLUMES[0].to_owned(), 3);
         }
-        world.judge.knows_counter(VOLUMES[0], host, 3);
+        world.checker.seed_counter(VOLUMES[0], host, 3);
         if world.steps > 0 {
             world.schedule(1000, Event::Step);
         }
@@ -118,7 +118,7 @@ impl World {
         let mut out = Vec::new();
         let node = Node::new(id, disk, &mut self.context(&mut out));
         self.nodes.insert(id, node);
-        self.carry_out(out);
+        self.apply_effects(out);
         self.schedule(id * 7, Event::Tick(id, 1));
     }
 
@@ -127,25 +127,25 @@ impl World {
             now: self.now,
             random: &mut self.random,
             out,
-            judge: &mut self.judge,
-            story: &mut self.story,
+            checker: &mut self.checker,
+            trace: &mut self.trace,
             bug: self.options.bug,
         }
     }
 
     pub(crate) fn schedule(&mut self, wait: Ms, event: Event) {
-        self.numbers += 1;
-        self.queue.insert((self.now + wait, self.numbers), event);
+        self.sequence += 1;
+        self.queue.insert((self.now + wait, self.sequence), event);
     }
 
     pub(crate) fn log(&mut self, line: impl FnOnce() -> String) {
-        self.story.log(self.now, 0, line);
+        self.trace.log(self.now, 0, line);
     }
 
     /// Returns the next logical timestamp.
-    pub(crate) fn moment(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+    pub(crate) fn next_timestamp(&mut self) -> u64 {
+        self.sequence += 1;
+        self.sequence
     }
 
     /// Runs `action` on a node and schedules the resulting effects.
@@ -165,11 +165,11 @@ impl World {
             self.schedule(wait, Event::Synced(id, boot));
         }
         self.nodes.insert(id, node);
-        self.carry_out(out);
+        self.apply_effects(out);
         Some(result)
     }
 
-    fn carry_out(&mut self, out: Vec<WorldEffect>) {
+    fn apply_effects(&mut self, out: Vec<WorldEffect>) {
         for it in out {
             match it {
                 WorldEffect::Send { from, to, message } => {
@@ -182,19 +182,19 @@ impl World {
                 }
                 WorldEffect::Engine { node, key, job } => match job.what {
                     EngineOp::Stop(_) | EngineOp::Remove(_) => self.begin_stop(node, key, job),
-                    _ => self.begin(node, key, job),
+                    _ => self.start_job(node, key, job),
                 },
                 WorldEffect::User { node, request, answer } => {
-                    self.user_answered(node, request, answer)
+                    self.on_user_response(node, request, answer)
                 }
             }
         }
     }
 
     /// Starts an engine job.
-    pub(crate) fn begin(&mut self, id: u64, key: ReplicaKey, job: Job) {
+    pub(crate) fn start_job(&mut self, id: u64, key: ReplicaKey, job: Job) {
         if let EngineOp::Create { generation, .. } = &job.what {
-            self.check_begin(id, &key, *generation);
+            self.check_stop_first(id, &key, *generation);
         }
         let Some(node) = self.nodes.get(&id) else { return };
         let boot = node.boot;
@@ -225,39 +225,39 @@ impl World {
                     self.with_node(id, |node, cx| node.synced(cx));
                 }
             }
-            Event::Engine { node, boot, key, job } => self.engine_works(node, boot, &key, &job),
+            Event::Engine { node, boot, key, job } => self.finish_job(node, boot, &key, &job),
             Event::Stop(stop) => self.continue_stop(*stop),
             Event::Step => self.step(),
             Event::Repair(repair) => self.repair(&repair),
         }
-        self.judge.failure().is_none()
+        self.checker.failure().is_none()
     }
 
-    fn engine_works(&mut self, id: u64, boot: u64, key: &ReplicaKey, job: &Job) {
+    fn finish_job(&mut self, id: u64, boot: u64, key: &ReplicaKey, job: &Job) {
         self.with_node(id, |node, cx| {
             let clock = node.clock(cx.now);
             for id in job.what.containers() {
                 if node.engine.containers.get(id).is_some_and(|it| it.labels.is_none()) {
                     let why = format!("n{} touches container {id} of somebody else", node.id);
-                    cx.fail(Check::OthersAreLeftAlone, why);
+                    cx.fail(Check::ForeignUntouched, why);
                 }
             }
-            let outcome = node.engine.carry_out(clock, key, &job.what, cx.random);
+            let outcome = node.engine.execute(clock, key, &job.what, cx.random);
             if let EngineOp::Start(id) = &job.what
                 && let Some(container) = node.engine.containers.get(id)
-                && container.seen.is_running()
+                && container.observed.is_running()
             {
-                let sources = container.seen.mounts.iter().map(|mount| mount.source.as_str());
-                cx.judge.writes(node.id, key, sources);
-                let mounts = container.seen.mounts.iter();
+                let sources = container.observed.mounts.iter().map(|mount| mount.source.as_str());
+                cx.checker.check_data_location(node.id, key, sources);
+                let mounts = container.observed.mounts.iter();
                 for volume in mounts.filter(|mount| mount.kind == MountKind::Volume) {
                     let count =
                         node.engine.volumes.get(&volume.source).copied().unwrap_or_default();
-                    cx.judge.counts(node.id, key, &volume.source, count);
+                    cx.checker.check_counter(node.id, key, &volume.source, count);
                 }
             }
             if node.up && node.boot == boot {
-                node.agent.done(key, job, outcome, clock, &mut node.engine);
+                node.agent.on_engine_result(key, job, outcome, clock, &mut node.engine);
             }
         });
     }

@@ -66,7 +66,7 @@ fn acknowledging_before_the_sync_is_found() {
     (0..4).for_each(|seed| holds(of(seed, None)));
     let found = (0..20).any(|seed| {
         let failure = of(seed, Some(Bug::SkipSync)).failure;
-        failure.is_some_and(|failure| failure.check == Check::LeaderHasAll)
+        failure.is_some_and(|failure| failure.check == Check::LeaderCompleteness)
     });
     assert!(found, "no committed entry is missed");
 }
@@ -81,7 +81,7 @@ fn taking_entries_that_do_not_fit_is_found() {
 fn reading_without_a_majority_is_found() {
     holds(stale_read(Options::default()));
     let wrong = stale_read(Options { bug: Some(Bug::ReadWithoutQuorum), ..Options::default() });
-    assert_eq!(wrong.failure.map(|it| it.check), Some(Check::UsersSeeOneOrder), "{}", wrong.story);
+    assert_eq!(wrong.failure.map(|it| it.check), Some(Check::Linearizable), "{}", wrong.story);
 }
 
 /// The same scenario passes without the bug.
@@ -100,7 +100,7 @@ fn leaving_data_behind_is_found() {
 
 #[test]
 fn beginning_anew_beside_a_volume_is_found() {
-    finds(Bug::HideVolumes, Check::CountersGoOn, &calm(3, 200), 40);
+    finds(Bug::HideVolumes, Check::CountersContinue, &calm(3, 200), 40);
 }
 
 /// The same scenario passes without the bug.
@@ -109,7 +109,7 @@ fn making_way_for_who_reaches_others_but_not_more_is_found() {
     let of = |seed, bug| lost_links(Options { seed, bug, ..Options::default() });
     (0..10).for_each(|seed| holds(of(seed, None)));
     let wrong = of(0, Some(Bug::AnyRival));
-    assert_eq!(wrong.failure.map(|it| it.check), Some(Check::LeadStays), "{}", wrong.story);
+    assert_eq!(wrong.failure.map(|it| it.check), Some(Check::StableLeadership), "{}", wrong.story);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn writing_after_the_term_is_found() {
 
 #[test]
 fn deciding_on_a_stale_view_is_found() {
-    finds(Bug::StaleView, Check::FitNodesOnly, &trouble(3, 300), 20);
+    finds(Bug::StaleView, Check::SchedulableNodesOnly, &trouble(3, 300), 20);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn running_what_is_assigned_elsewhere_is_found() {
 
 #[test]
 fn missing_a_change_is_found() {
-    finds(Bug::LostWatch, Check::WantedRuns, &calm(3, 150), 20);
+    finds(Bug::LostWatch, Check::DesiredReplicasRun, &calm(3, 150), 20);
 }
 
 #[test]
@@ -139,15 +139,15 @@ fn starting_before_the_other_stopped_is_found() {
 
 #[test]
 fn touching_what_others_made_is_found() {
-    finds(Bug::ForgetOwnership, Check::OthersAreLeftAlone, &calm(2, 50), 5);
+    finds(Bug::ForgetOwnership, Check::ForeignUntouched, &calm(2, 50), 5);
 }
 
 #[test]
 fn stopping_a_container_that_nodes_still_lead_to_is_found() {
-    finds(Bug::StopAtOnce, Check::ConnectionsMeetReady, &calm(3, 150), 5);
+    finds(Bug::StopAtOnce, Check::RoutesOnlyToReady, &calm(3, 150), 5);
 }
 
 #[test]
 fn leading_to_a_container_before_it_is_ready_is_found() {
-    finds(Bug::ServeUnready, Check::ConnectionsMeetReady, &calm(3, 150), 10);
+    finds(Bug::ServeUnready, Check::RoutesOnlyToReady, &calm(3, 150), 10);
 }

@@ -10,7 +10,7 @@ use super::json;
 use crate::{Ms, keyspace};
 
 /// The retry delay for a failed write.
-const RETRY: Ms = 200;
+const RETRY_DELAY: Ms = 200;
 
 type Statuses = BTreeMap<ReplicaKey, Option<Box<ReplicaStatus>>>;
 
@@ -22,9 +22,9 @@ pub(crate) struct Reporter {
     /// The engine's volumes.
     volumes: Option<NodeVolumes>,
     /// Whether the node's own status needs to be written.
-    is_node_news: bool,
+    node_dirty: bool,
     /// The statuses of the write in progress.
-    under_way: Option<Statuses>,
+    in_flight: Option<Statuses>,
     next_at: Ms,
 }
 
@@ -35,20 +35,20 @@ impl Reporter {
             engine_ready: false,
             statuses: Statuses::new(),
             volumes: None,
-            is_node_news: true,
-            under_way: None,
+            node_dirty: true,
+            in_flight: None,
             next_at: 0,
         }
     }
 
-    pub(crate) fn engine_is(&mut self, ready: bool) {
-        self.is_node_news |= self.engine_ready != ready;
+    pub(crate) fn set_engine_ready(&mut self, ready: bool) {
+        self.node_dirty |= self.engine_ready != ready;
         self.engine_ready = ready;
     }
 
     pub(crate) fn list_volumes(&mut self, volumes: NodeVolumes) {
         self.volumes = Some(volumes);
-        self.is_node_news = true;
+        self.node_dirty = true;
     }
 
     pub(crate) fn add(&mut self, report: Report) {
@@ -57,11 +57,11 @@ impl Reporter {
 
     /// Returns the next write, if there is something to store and no write is in progress.
     pub(crate) fn next(&mut self, now: Ms, node: &NodeStatus) -> Option<Command> {
-        if self.under_way.is_some() || now < self.next_at || self.is_idle() && !self.is_node_news {
+        if self.in_flight.is_some() || now < self.next_at || self.is_idle() && !self.node_dirty {
             return None;
         }
         let mut txn = Txn::new();
-        if std::mem::take(&mut self.is_node_news) {
+        if std::mem::take(&mut self.node_dirty) {
             let node = NodeStatus { engine_ready: self.engine_ready, ..node.clone() };
             txn = txn.then(Op::put(keyspace::node(self.me), json(&node)));
             if let Some(volumes) = &self.volumes {
@@ -76,29 +76,29 @@ impl Reporter {
                 None => Op::delete(path),
             });
         }
-        self.under_way = Some(statuses);
+        self.in_flight = Some(statuses);
         Some(Command::Txn(txn))
     }
 
     /// Handles the result of the write in progress, requeueing it unless it is known to be stored.
-    pub(crate) fn stored(&mut self, now: Ms, is_stored: bool) {
-        let Some(statuses) = self.under_way.take() else { return };
+    pub(crate) fn on_write_result(&mut self, now: Ms, is_stored: bool) {
+        let Some(statuses) = self.in_flight.take() else { return };
         if !is_stored {
             for (key, status) in statuses {
                 self.statuses.entry(key).or_insert(status);
             }
-            self.is_node_news = true;
-            self.next_at = now + RETRY;
+            self.node_dirty = true;
+            self.next_at = now + RETRY_DELAY;
         }
     }
 
     /// Returns whether the latest status of a replica is stored.
     pub(crate) fn is_stored(&self, key: &ReplicaKey) -> bool {
-        self.under_way.iter().chain([&self.statuses]).all(|it| !it.contains_key(key))
+        self.in_flight.iter().chain([&self.statuses]).all(|it| !it.contains_key(key))
     }
 
     /// Returns whether all statuses are stored.
     pub(crate) fn is_idle(&self) -> bool {
-        self.statuses.is_empty() && self.under_way.is_none()
+        self.statuses.is_empty() && self.in_flight.is_none()
     }
 }

@@ -16,19 +16,19 @@ use crate::{
     disk::Config,
     log::Message,
     mirror::Mirror,
-    node::PROBE,
-    raft::{HAND_OVER, Raft},
+    node::RELAYED_PING_TIMEOUT,
+    raft::{TRANSFER_TIMEOUT, Raft},
 };
 
-const PING_EVERY: Ms = 1000;
+const PING_INTERVAL: Ms = 1000;
 /// The timeout of an indirect ping through a second node.
 const PROBE_TIMEOUT: Ms = 2000;
 /// The maximum number of log entries that a member may lag and still become a voter.
-const CLOSE: u64 = 200;
+const MAX_VOTER_LAG: u64 = 200;
 
 /// An outstanding request of the failure detector.
-pub(super) struct PendingQuestion {
-    question: Check,
+pub(super) struct PendingCheck {
+    check: Check,
     /// The deadline for the reply.
     until: Ms,
 }
@@ -38,7 +38,7 @@ pub(super) struct Transfer {
     to: u64,
     until: Ms,
     /// Whether the target has been told to take over, which happens once it has every entry.
-    is_told: bool,
+    is_notified: bool,
 }
 
 impl Leader {
@@ -51,26 +51,26 @@ impl Leader {
     ) -> Vec<(WriteKind, Command)> {
         let now = Duration::from_millis(cx.now);
         self.detector.set_members(now, &self.placement.nodes().member_states());
-        let expired = self.open.iter().filter(|(_, it)| it.until <= cx.now);
+        let expired = self.pending_checks.iter().filter(|(_, it)| it.until <= cx.now);
         let expired: Vec<u64> = expired.map(|(id, _)| *id).collect();
         for id in expired {
-            self.answered_question(id, CheckResult::None, cx);
+            self.on_check_result(id, CheckResult::None, cx);
         }
         if cx.now >= self.ping_at {
-            self.ping_at = cx.now + PING_EVERY;
+            self.ping_at = cx.now + PING_INTERVAL;
             for request in self.detector.ping() {
-                self.ask(request, cx);
+                self.send_check(request, cx);
             }
         }
         self.advance_transfer(raft, cx);
         let electors = raft.config.electors();
-        let could_lead = |id: u64| electors.contains(&id) && !self.full.contains(&id);
+        let could_lead = |id: u64| electors.contains(&id) && !self.disk_full.contains(&id);
         let steps = self.detector.evaluate(now, &Settings::default(), could_lead);
-        steps.into_iter().filter_map(|step| self.carry_out(step, clock, cx)).collect()
+        steps.into_iter().filter_map(|step| self.execute(step, clock, cx)).collect()
     }
 
     /// Executes a step of the detector, or returns the write that it requires.
-    fn carry_out(
+    fn execute(
         &mut self,
         step: Step,
         clock: Timestamp,
@@ -78,7 +78,7 @@ impl Leader {
     ) -> Option<(WriteKind, Command)> {
         let (node, state, cause, message) = match step {
             Step::Send(request) => {
-                self.ask(request, cx);
+                self.send_check(request, cx);
                 return None;
             }
             Step::TransferLeadership { to } => {
@@ -88,7 +88,7 @@ impl Leader {
             Step::Down { node, cause, message } => (node, Health::Down, Some(cause), message),
             Step::Ready { node } => (node, Health::Ready, None, String::new()),
         };
-        if !self.judging.insert(node) {
+        if !self.pending_verdicts.insert(node) {
             return None;
         }
         let health = NodeHealth { state, since: clock, cause, message };
@@ -96,32 +96,32 @@ impl Leader {
         Some((WriteKind::Verdict(node, state, cause), Command::Txn(txn)))
     }
 
-    fn ask(&mut self, Request { id, check: question }: Request, cx: &mut Context<'_>) {
+    fn send_check(&mut self, Request { id, check: question }: Request, cx: &mut Context<'_>) {
         let (to, message, limit) = match question {
-            Check::Ping(node) => (node, Message::Ping { number: id }, PING_EVERY),
-            Check::Reach(node) => (node, Message::Ping { number: id }, PROBE),
+            Check::Ping(node) => (node, Message::Ping { number: id }, PING_INTERVAL),
+            Check::Reach(node) => (node, Message::Ping { number: id }, RELAYED_PING_TIMEOUT),
             Check::IndirectPing { via, target } => {
                 (via, Message::Probe { target, number: id }, PROBE_TIMEOUT)
             }
         };
-        self.open.insert(id, PendingQuestion { question, until: cx.now + limit });
+        self.pending_checks.insert(id, PendingCheck { check: question, until: cx.now + limit });
         cx.send(self.me, to, message);
     }
 
     /// Handles the reply to a request, or its timeout.
-    fn answered_question(&mut self, id: u64, result: CheckResult, cx: &mut Context<'_>) {
-        let Some(PendingQuestion { question, .. }) = self.open.remove(&id) else { return };
+    fn on_check_result(&mut self, id: u64, result: CheckResult, cx: &mut Context<'_>) {
+        let Some(PendingCheck { check: question, .. }) = self.pending_checks.remove(&id) else { return };
         let mut result = result;
         match question {
             Check::Ping(node) if result == CheckResult::None => {
-                self.heard.remove(&node);
-                self.full.remove(&node);
+                self.responsive.remove(&node);
+                self.disk_full.remove(&node);
             }
-            Check::Ping(node) => drop(self.heard.insert(node)),
+            Check::Ping(node) => drop(self.responsive.insert(node)),
             // Injected bug: assume that the candidate reaches every node that the leader reaches.
             Check::IndirectPing { target, .. }
                 if cx.bug == Some(Bug::AnyRival)
-                    && (target == self.me || self.heard.contains(&target)) =>
+                    && (target == self.me || self.responsive.contains(&target)) =>
             {
                 result = CheckResult::Probed(ProbeResult::Reached);
             }
@@ -129,7 +129,7 @@ impl Leader {
         }
         for step in self.detector.record_response(Duration::from_millis(cx.now), id, result) {
             match step {
-                Step::Send(request) => self.ask(request, cx),
+                Step::Send(request) => self.send_check(request, cx),
                 Step::TransferLeadership { to } => self.begin_transfer(to, cx),
                 Step::Down { .. } | Step::Ready { .. } => unreachable!("verdicts come with a look"),
             }
@@ -137,27 +137,27 @@ impl Leader {
     }
 
     /// Handles a ping reply.
-    pub(crate) fn ping_answered(
+    pub(crate) fn on_pong(
         &mut self,
         from: u64,
         id: u64,
         disk_full: bool,
         cx: &mut Context<'_>,
     ) {
-        if self.open.contains_key(&id) {
+        if self.pending_checks.contains_key(&id) {
             if disk_full {
-                self.full.insert(from);
+                self.disk_full.insert(from);
             } else {
-                self.full.remove(&from);
+                self.disk_full.remove(&from);
             }
-            self.answered_question(id, CheckResult::Pong { disk_stalled: Duration::ZERO }, cx);
+            self.on_check_result(id, CheckResult::Pong { disk_stalled: Duration::ZERO }, cx);
         }
     }
 
     /// Handles the result of an indirect ping.
-    pub(crate) fn probe_answered(&mut self, id: u64, reached: bool, cx: &mut Context<'_>) {
+    pub(crate) fn on_probe_result(&mut self, id: u64, reached: bool, cx: &mut Context<'_>) {
         let result = if reached { ProbeResult::Reached } else { ProbeResult::Unreachable };
-        self.answered_question(id, CheckResult::Probed(result), cx);
+        self.on_check_result(id, CheckResult::Probed(result), cx);
     }
 
     fn begin_transfer(&mut self, to: u64, cx: &mut Context<'_>) {
@@ -166,7 +166,7 @@ impl Leader {
             return;
         }
         cx.log(self.me, || format!("n{to} reaches more nodes and is to lead"));
-        self.transfer = Some(Transfer { to, until: cx.now + HAND_OVER, is_told: false });
+        self.transfer = Some(Transfer { to, until: cx.now + TRANSFER_TIMEOUT, is_notified: false });
     }
 
     /// Tells the next leader to take over once it has every entry, or gives up at the deadline.
@@ -175,8 +175,8 @@ impl Leader {
         if cx.now >= transfer.until {
             self.transfer = None;
             self.detector.transfer_finished(Duration::from_millis(cx.now), false);
-        } else if !transfer.is_told && raft.has_all(transfer.to) {
-            transfer.is_told = true;
+        } else if !transfer.is_notified && raft.is_caught_up(transfer.to) {
+            transfer.is_notified = true;
             cx.send(self.me, transfer.to, Message::Transfer { term: raft.term });
         }
     }
@@ -195,14 +195,14 @@ impl Leader {
         }
         if raft.config.is_joint() {
             let all_voters = raft.config.electors();
-            if std::mem::replace(&mut self.exchanging, true) || all_voters == raft.config.voters {
+            if std::mem::replace(&mut self.changing_voters, true) || all_voters == raft.config.voters {
                 return Some(raft.config.completed());
             }
             cx.log(self.me, || format!("takes over a change of voters, all of {all_voters:?}"));
             return Some(raft.config.towards(all_voters));
         }
         let last = raft.last().0;
-        let is_caught_up = |id: &u64| raft.peers.get(id).is_some_and(|it| it.matched + CLOSE >= last);
+        let is_caught_up = |id: &u64| raft.peers.get(id).is_some_and(|it| it.matched + MAX_VOTER_LAG >= last);
         let members = RaftMembers {
             voters: raft.config.voters.clone(),
             learners: raft.config.learners.clone(),
@@ -219,7 +219,7 @@ impl Leader {
             }
             Change::SetVoters(wanted) => {
                 config = config.towards(wanted);
-                self.exchanging = true;
+                self.changing_voters = true;
             }
             Change::Transfer(id) => {
                 let term = self.term;
@@ -233,7 +233,7 @@ impl Leader {
     }
 
     /// Returns the transactions that delete unneeded records.
-    pub(crate) fn clean(
+    pub(crate) fn collect_garbage(
         &self,
         view: &MemoryView,
         mirror: &Mirror,

@@ -7,10 +7,10 @@ use smr_placement::{AppliedObject, Controller, NODE_PREFIXES};
 use smr_state::{Command, Commit, EventKind, KeyValue, MemoryView, RangeQuery};
 
 use super::Leader;
-use crate::mirror::{Mirror, Object, ReplicaName};
+use crate::mirror::{Mirror, Object, ObjectName};
 
 /// How long a changed replica may take to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates a controller loaded with everything in `view`.
 pub(super) fn controller(me: u64, view: &MemoryView, clock: Timestamp) -> Controller {
@@ -18,7 +18,7 @@ pub(super) fn controller(me: u64, view: &MemoryView, clock: Timestamp) -> Contro
         let object: Object = serde_json::from_slice(&kv.value).ok()?;
         Some(applied(&Object { revision: kv.mod_revision, ..object }))
     });
-    let mut controller = Controller::new(format!("n{me}"), READY_WITHIN, decode);
+    let mut controller = Controller::new(format!("n{me}"), READY_TIMEOUT, decode);
     let mut revision = 0;
     let mut kvs = Vec::new();
     for prefix in Controller::prefixes() {
@@ -62,15 +62,15 @@ impl Leader {
         &mut self,
         mirror: &Mirror,
         clock: Timestamp,
-    ) -> Vec<(ReplicaName, Command)> {
+    ) -> Vec<(ObjectName, Command)> {
         let is_due =
             self.placement.is_dirty() || self.placement.wake_at().is_some_and(|at| at <= clock);
-        if self.waiting > 0 || !is_due {
+        if self.pending_writes > 0 || !is_due {
             return Vec::new();
         }
         for (key, generation) in self.placement.missing_generations() {
             let uid = mirror.objects.get(&key).map(|it| it.uid.as_str()).unwrap_or_default();
-            let previous = mirror.at(&key, uid, generation).map(applied);
+            let previous = mirror.object_at(&key, uid, generation).map(applied);
             self.placement.set_previous_generation(&key, generation, previous);
         }
         let packs = self.placement.decide(clock).into_txn_groups().into_iter().flatten();

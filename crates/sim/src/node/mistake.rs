@@ -12,7 +12,7 @@ pub(super) fn events<'a>(me: u64, events: &'a [Event], cx: &mut Context<'_>) -> 
     let Some(bug) = cx.bug else { return Cow::Borrowed(events) };
     let key = |event: &Event, prefix: &str| event.kv.key.starts_with(prefix);
     match bug {
-        Bug::IgnoreMove => events.iter().filter(|it| !takes_away(me, it)).cloned().collect(),
+        Bug::IgnoreMove => events.iter().filter(|it| !is_moved_away(me, it)).cloned().collect(),
         Bug::LeaveData => {
             events.iter().filter(|it| !key(it, keyspace::LOCATIONS)).cloned().collect()
         }
@@ -28,7 +28,7 @@ pub(super) fn events<'a>(me: u64, events: &'a [Event], cx: &mut Context<'_>) -> 
 }
 
 /// Returns whether the event reassigns a replica away from this node.
-fn takes_away(me: u64, event: &Event) -> bool {
+fn is_moved_away(me: u64, event: &Event) -> bool {
     let node = |kv: &KeyValue| serde_json::from_slice::<Assignment>(&kv.value).ok()?.node;
     keyspace::parse_assignment(&event.kv.key).is_some()
         && event.kind == EventKind::Put

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The request timeout.
-const PATIENCE: Ms = 3000;
+const REQUEST_TIMEOUT: Ms = 3000;
 
 /// The purpose of a request.
 #[derive(Debug, Clone)]
@@ -41,23 +41,23 @@ pub(crate) enum Purpose {
 pub(crate) struct Requests {
     next: u64,
     /// Unanswered local requests, with their deadlines.
-    open: BTreeMap<u64, (Purpose, Ms)>,
+    pending: BTreeMap<u64, (Purpose, Ms)>,
     /// The entries proposed here, by index: term, requesting node and its request number.
     proposed: BTreeMap<u64, (u64, u64, u64)>,
     /// The reads waiting for a quorum: index, round, requesting node and its request number.
     reads: Vec<(u64, u64, u64, u64)>,
     /// Local reads waiting for the local copy to reach an index: index, request number and purpose.
-    arriving: Vec<(u64, u64, Purpose)>,
+    awaiting_apply: Vec<(u64, u64, Purpose)>,
 }
 
 impl Requests {
     pub(crate) fn new(boot: u64) -> Self {
         Self {
             next: boot * 1_000_000,
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
             proposed: BTreeMap::new(),
             reads: Vec::new(),
-            arriving: Vec::new(),
+            awaiting_apply: Vec::new(),
         }
     }
 
@@ -69,7 +69,7 @@ impl Requests {
 
 impl Node {
     /// Sends a request to the leader. Returns the request number.
-    pub(crate) fn ask(
+    pub(crate) fn send_request(
         &mut self,
         purpose: Purpose,
         ask: LeaderRequest,
@@ -77,15 +77,15 @@ impl Node {
     ) -> u64 {
         let request = self.requests.next;
         self.requests.next += 1;
-        self.requests.open.insert(request, (purpose, cx.now + PATIENCE));
+        self.requests.pending.insert(request, (purpose, cx.now + REQUEST_TIMEOUT));
         let fenced =
             matches!(ask, LeaderRequest::Propose(_, Some(_))) && cx.bug != Some(Bug::NoFence);
         if self.raft.is_leader() || fenced {
             self.serve(self.id, request, ask, cx);
         } else if let Some(leader) = self.raft.leader {
-            cx.send(self.id, leader, Message::Ask { request, ask });
+            cx.send(self.id, leader, Message::Request { request, ask });
         } else {
-            self.answered(request, LeaderResponse::Refused("nobody leads"), cx);
+            self.on_response(request, LeaderResponse::Refused("nobody leads"), cx);
         }
         request
     }
@@ -99,7 +99,7 @@ impl Node {
         cx: &mut Context<'_>,
     ) {
         if !self.raft.is_leader() {
-            return self.answer(
+            return self.respond(
                 from,
                 request,
                 LeaderResponse::Refused("this node does not lead"),
@@ -110,7 +110,7 @@ impl Node {
             LeaderRequest::Propose(command, term) => {
                 let fenced = cx.bug != Some(Bug::NoFence);
                 if fenced && term.is_some_and(|term| term != self.raft.term || from != self.id) {
-                    return self.answer(
+                    return self.respond(
                         from,
                         request,
                         LeaderResponse::Refused("the term is over"),
@@ -123,14 +123,14 @@ impl Node {
                 self.requests.proposed.insert(index, (self.raft.term, from, request));
                 if self.raft.propose(Payload::Command(command), origin, cx).is_none() {
                     self.requests.proposed.remove(&index);
-                    self.answer(from, request, LeaderResponse::Refused("the disk is full"), cx);
+                    self.respond(from, request, LeaderResponse::Refused("the disk is full"), cx);
                 }
             }
             LeaderRequest::ReadIndex if cx.bug == Some(Bug::ReadWithoutQuorum) => {
-                self.answer(from, request, LeaderResponse::ReadAt(self.raft.commit), cx);
+                self.respond(from, request, LeaderResponse::ReadAt(self.raft.commit), cx);
             }
             LeaderRequest::ReadIndex if self.raft.commit < self.raft.first_index => {
-                self.answer(from, request, LeaderResponse::Refused("the leader is new"), cx);
+                self.respond(from, request, LeaderResponse::Refused("the leader is new"), cx);
             }
             LeaderRequest::ReadIndex => {
                 let commit = self.raft.commit;
@@ -141,11 +141,11 @@ impl Node {
         self.apply(cx);
     }
 
-    fn answer(&mut self, to: u64, request: u64, answer: LeaderResponse, cx: &mut Context<'_>) {
+    fn respond(&mut self, to: u64, request: u64, answer: LeaderResponse, cx: &mut Context<'_>) {
         if to == self.id {
-            self.answered(request, answer, cx);
+            self.on_response(request, answer, cx);
         } else {
-            cx.send(self.id, to, Message::Answer { request, answer });
+            cx.send(self.id, to, Message::Response { request, answer });
         }
     }
 
@@ -157,20 +157,20 @@ impl Node {
             let ready = |it: &mut (u64, u64, u64, u64)| raft.is_confirmed(it.1);
             let ready: Vec<_> = self.requests.reads.extract_if(.., ready).collect();
             for (index, _, from, request) in ready {
-                self.answer(from, request, LeaderResponse::ReadAt(index), cx);
+                self.respond(from, request, LeaderResponse::ReadAt(index), cx);
             }
         } else {
             for (_, _, from, request) in std::mem::take(&mut self.requests.reads) {
-                self.answer(from, request, LeaderResponse::Refused("this node leads no more"), cx);
+                self.respond(from, request, LeaderResponse::Refused("this node leads no more"), cx);
             }
             for (_, (_, from, request)) in std::mem::take(&mut self.requests.proposed) {
-                self.answer(from, request, LeaderResponse::Unknown, cx);
+                self.respond(from, request, LeaderResponse::Unknown, cx);
             }
         }
     }
 
     /// Answers the requests that were waiting for this entry to be applied.
-    pub(super) fn applied(
+    pub(super) fn on_applied(
         &mut self,
         entry: &Rc<Entry>,
         result: Option<CommandResult>,
@@ -184,22 +184,22 @@ impl Node {
                 // A different entry was committed at this index.
                 _ => LeaderResponse::Unknown,
             };
-            self.answer(from, request, answer, cx);
+            self.respond(from, request, answer, cx);
         }
         let applied = self.state.applied;
         let ready: Vec<_> =
-            self.requests.arriving.extract_if(.., |(index, ..)| *index <= applied).collect();
+            self.requests.awaiting_apply.extract_if(.., |(index, ..)| *index <= applied).collect();
         for (index, request, purpose) in ready {
             self.read_at(index, request, purpose, cx);
         }
     }
 
     /// Handles the response to a local request. Only the first response counts.
-    pub(super) fn answered(&mut self, request: u64, answer: LeaderResponse, cx: &mut Context<'_>) {
-        let Some((purpose, _)) = self.requests.open.remove(&request) else { return };
+    pub(super) fn on_response(&mut self, request: u64, answer: LeaderResponse, cx: &mut Context<'_>) {
+        let Some((purpose, _)) = self.requests.pending.remove(&request) else { return };
         if let LeaderResponse::ReadAt(index) = answer {
             if index > self.state.applied {
-                self.requests.arriving.push((index, request, purpose));
+                self.requests.awaiting_apply.push((index, request, purpose));
             } else {
                 self.read_at(index, request, purpose, cx);
             }
@@ -207,30 +207,30 @@ impl Node {
         }
         let succeeded = match &answer {
             LeaderResponse::Done { index, result } => {
-                cx.judge.acknowledge(*index, (self.id, request));
+                cx.checker.acknowledge(*index, (self.id, request));
                 Some(matches!(result, Ok(Response::Txn(it)) if it.succeeded))
             }
             LeaderResponse::Refused(_) => Some(false),
             LeaderResponse::ReadAt(_) | LeaderResponse::Unknown => None,
         };
         match purpose {
-            Purpose::Report => self.agent.reporter.stored(cx.now, succeeded == Some(true)),
+            Purpose::Report => self.agent.reporter.on_write_result(cx.now, succeeded == Some(true)),
             Purpose::Claim(it) => {
                 let (claim, known) = *it;
                 let known = if succeeded == Some(true) { Ok(known) } else { Err(NOT_CLAIMED) };
-                self.agent.claimed(&claim, known, self.clock(cx.now));
+                self.agent.on_claim_result(&claim, known, self.clock(cx.now));
             }
             Purpose::Barrier => {
                 // Retry until the deadline.
-                if self.agent.behind.is_some_and(|until| cx.now < until) {
-                    self.requests.open.insert(request, (Purpose::Barrier, cx.now + 200));
+                if self.agent.catch_up_until.is_some_and(|until| cx.now < until) {
+                    self.requests.pending.insert(request, (Purpose::Barrier, cx.now + 200));
                 }
             }
             Purpose::User => cx.out.push(WorldEffect::User { node: self.id, request, answer }),
             Purpose::Leader(term, kind) => {
                 let clock = self.clock(cx.now);
                 if let Some(leader) = self.leader.as_mut().filter(|it| it.term == term)
-                    && leader.answered(&kind, succeeded)
+                    && leader.on_write_result(&kind, succeeded)
                 {
                     leader.load(&self.state.view, clock);
                 }
@@ -241,7 +241,7 @@ impl Node {
     /// Completes a read once the local copy has reached its index.
     fn read_at(&mut self, index: u64, request: u64, purpose: Purpose, cx: &mut Context<'_>) {
         match purpose {
-            Purpose::Barrier => self.agent.behind = self.agent.behind.map(|_| cx.now),
+            Purpose::Barrier => self.agent.catch_up_until = self.agent.catch_up_until.map(|_| cx.now),
             Purpose::User => {
                 let answer = LeaderResponse::ReadAt(index);
                 cx.out.push(WorldEffect::User { node: self.id, request, answer });
@@ -253,7 +253,7 @@ impl Node {
     /// Records that the volumes are on this node, before anything is written to them.
     pub(super) fn claim(&mut self, claim: Claim, cx: &mut Context<'_>) {
         let path = keyspace::location(&claim.key);
-        let stored = self.mirror.located.get(&claim.key);
+        let stored = self.mirror.locations.get(&claim.key);
         let (mut known, seen) = stored.cloned().unwrap_or_default();
         let mut claims = claim.claims.clone();
         if cx.bug == Some(Bug::LeaveData) {
@@ -264,36 +264,36 @@ impl Node {
         let clock = self.clock(cx.now);
         let read = |query: &RangeQuery| smr_state::range(&self.state.view, query);
         let check = match known.claim(&claims) {
-            Ok(false) => return self.agent.claimed(&claim, Ok(known), clock),
+            Ok(false) => return self.agent.on_claim_result(&claim, Ok(known), clock),
             Ok(true) => check_claims(&claim.key, self.id, &claims, read)
                 .expect("a map in memory is readable"),
             Err(volume) => ClaimCheck::Elsewhere(volume),
         };
         match check {
-            ClaimCheck::Elsewhere(_) => self.agent.claimed(&claim, Err(DATA_ELSEWHERE), clock),
-            ClaimCheck::Reassigned => self.agent.claimed(&claim, Err(NOT_CLAIMED), clock),
+            ClaimCheck::Elsewhere(_) => self.agent.on_claim_result(&claim, Err(DATA_ELSEWHERE), clock),
+            ClaimCheck::Reassigned => self.agent.on_claim_result(&claim, Err(NOT_CLAIMED), clock),
             ClaimCheck::Allowed(txn) => {
                 let txn = txn
                     .when(Compare::mod_revision(path.clone(), CmpOp::Equal, seen))
                     .then(Op::put(path, json(&known)));
                 let purpose = Purpose::Claim(Box::new((claim, known)));
-                self.ask(purpose, LeaderRequest::Propose(Command::Txn(txn), None), cx);
+                self.send_request(purpose, LeaderRequest::Propose(Command::Txn(txn), None), cx);
             }
         }
     }
 
     /// Times out expired requests.
     pub(super) fn time_out(&mut self, cx: &mut Context<'_>) {
-        let open = self.requests.open.iter().filter(|(_, (_, at))| *at <= cx.now);
+        let open = self.requests.pending.iter().filter(|(_, (_, at))| *at <= cx.now);
         for request in open.map(|(request, _)| *request).collect::<Vec<_>>() {
-            let is_barrier = matches!(self.requests.open.get(&request), Some((Purpose::Barrier, _)));
+            let is_barrier = matches!(self.requests.pending.get(&request), Some((Purpose::Barrier, _)));
             if is_barrier {
-                self.requests.open.remove(&request);
-                if self.agent.behind.is_some_and(|until| cx.now < until) {
-                    self.ask(Purpose::Barrier, LeaderRequest::ReadIndex, cx);
+                self.requests.pending.remove(&request);
+                if self.agent.catch_up_until.is_some_and(|until| cx.now < until) {
+                    self.send_request(Purpose::Barrier, LeaderRequest::ReadIndex, cx);
                 }
             } else {
-                self.answered(request, LeaderResponse::Unknown, cx);
+                self.on_response(request, LeaderResponse::Unknown, cx);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Deferred, Peer, Raft, Role, TIMEOUT};
+use super::{Deferred, Peer, Raft, Role, ELECTION_TIMEOUT};
 use crate::{
     context::Context,
     log::{Message, Payload},
@@ -55,39 +55,39 @@ impl Raft {
         votes.insert(from);
         let votes = votes.clone();
         if self.config.majority(|id| votes.contains(&id)) {
-            self.lead(cx);
+            self.become_leader(cx);
         }
     }
 
-    fn lead(&mut self, cx: &mut Context<'_>) {
+    fn become_leader(&mut self, cx: &mut Context<'_>) {
         self.role = Role::Leader;
         self.leader = Some(self.id);
-        self.led_since = cx.now;
+        self.leader_since = cx.now;
         self.peers.clear();
         let (id, term) = (self.id, self.term);
         cx.log(id, || format!("leads in term {term}"));
-        cx.judge.leads(id, term, self.base.0, self.log.iter().map(|it| (it.index, it.term)));
-        self.follow_config(cx);
+        cx.checker.check_elected(id, term, self.base.0, self.log.iter().map(|it| (it.index, it.term)));
+        self.sync_peers(cx);
         self.first_index = self.last().0 + 1;
         // A leader that cannot write its first entry steps down.
         if self.propose(Payload::Noop, None, cx).is_none() {
-            self.follow(self.term, None, cx);
+            self.become_follower(self.term, None, cx);
         }
     }
 
     /// Updates the replication state to match the current members.
-    pub(super) fn follow_config(&mut self, cx: &Context<'_>) {
+    pub(super) fn sync_peers(&mut self, cx: &Context<'_>) {
         let all: BTreeSet<u64> = self.config.all().filter(|id| *id != self.id).collect();
         self.peers.retain(|id, _| all.contains(id));
         let next = self.last().0.max(self.base.0) + 1;
         for id in all {
-            let fresh = || Peer { next, heard: cx.now, ..Peer::default() };
+            let fresh = || Peer { next, last_contact: cx.now, ..Peer::default() };
             self.peers.entry(id).or_insert_with(fresh);
         }
     }
 
     /// Becomes a follower in this term.
-    pub(super) fn follow(&mut self, term: u64, leader: Option<u64>, cx: &mut Context<'_>) {
+    pub(super) fn become_follower(&mut self, term: u64, leader: Option<u64>, cx: &mut Context<'_>) {
         if term > self.term {
             self.term = term;
             self.vote = None;
@@ -101,13 +101,13 @@ impl Raft {
     }
 
     /// Returns whether a candidate's log is at least as up to date as ours.
-    fn is_as_new(&self, last: (u64, u64)) -> bool {
+    fn is_up_to_date(&self, last: (u64, u64)) -> bool {
         let own = self.last();
         (last.1, last.0) >= (own.1, own.0)
     }
 
     fn has_heard_leader(&self, cx: &Context<'_>) -> bool {
-        self.is_leader() || (self.leader.is_some() && self.heard_leader + TIMEOUT.0 > cx.now)
+        self.is_leader() || (self.leader.is_some() && self.leader_contact + ELECTION_TIMEOUT.0 > cx.now)
     }
 
     pub(super) fn pre_vote(
@@ -117,7 +117,7 @@ impl Raft {
         last: (u64, u64),
         cx: &mut Context<'_>,
     ) {
-        let granted = term > self.term && self.is_as_new(last) && !self.has_heard_leader(cx);
+        let granted = term > self.term && self.is_up_to_date(last) && !self.has_heard_leader(cx);
         let term = if granted { term } else { self.term };
         cx.send(self.id, from, Message::PreVoted { term, granted });
     }
@@ -127,7 +127,7 @@ impl Raft {
             self.count_pre_vote(from, cx);
         } else if !granted && term > self.term {
             // Adopt the newer term, or every later pre-vote would be rejected too.
-            self.follow(term, None, cx);
+            self.become_follower(term, None, cx);
         }
     }
 
@@ -143,10 +143,10 @@ impl Raft {
             if self.has_heard_leader(cx) && !by_transfer {
                 return;
             }
-            self.follow(term, None, cx);
+            self.become_follower(term, None, cx);
         }
         let free = self.vote.is_none_or(|vote| vote == from);
-        let granted = term == self.term && free && self.is_as_new(last);
+        let granted = term == self.term && free && self.is_up_to_date(last);
         if granted && self.vote.is_none() {
             self.vote = Some(from);
             self.save_vote();
@@ -159,7 +159,7 @@ impl Raft {
 
     pub(super) fn voted(&mut self, from: u64, term: u64, granted: bool, cx: &mut Context<'_>) {
         if term > self.term {
-            self.follow(term, None, cx);
+            self.become_follower(term, None, cx);
         } else if term == self.term && granted {
             self.count_vote(from, cx);
         }

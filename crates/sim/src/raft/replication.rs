@@ -12,9 +12,9 @@ use crate::{
 };
 
 /// The maximum number of entries per message.
-const BATCH: usize = 64;
+const MAX_BATCH_ENTRIES: usize = 64;
 /// Time until a snapshot is sent again.
-const INSTALL_AGAIN: u64 = 1000;
+const SNAPSHOT_RETRY_DELAY: u64 = 1000;
 
 impl Raft {
     /// Handles a Raft message and ignores all others.
@@ -28,7 +28,7 @@ impl Raft {
             Message::Voted { term, granted } => self.voted(from, term, granted, cx),
             Message::Append { term, before, entries, commit, round } => {
                 if self.accepts(from, term, round, cx) {
-                    self.take(from, before, entries, commit, round, cx);
+                    self.handle_append(from, before, entries, commit, round, cx);
                 }
             }
             Message::Appended { term, matched, hint, round } => {
@@ -40,13 +40,13 @@ impl Raft {
                 }
             }
             Message::Transfer { term } => self.take_over(from, term, cx),
-            Message::Ask { .. }
-            | Message::Answer { .. }
+            Message::Request { .. }
+            | Message::Response { .. }
             | Message::Ping { .. }
             | Message::Pong { .. }
             | Message::Probe { .. }
             | Message::ProbeResult { .. }
-            | Message::Gone => {}
+            | Message::Removed => {}
         }
     }
 
@@ -59,15 +59,15 @@ impl Raft {
             return false;
         }
         if term > self.term || self.role != Role::Follower {
-            self.follow(term, Some(from), cx);
+            self.become_follower(term, Some(from), cx);
         }
         self.leader = Some(from);
-        self.heard_leader = cx.now;
+        self.leader_contact = cx.now;
         self.defer_election(cx);
         true
     }
 
-    fn take(
+    fn handle_append(
         &mut self,
         from: u64,
         before: (u64, u64),
@@ -116,10 +116,10 @@ impl Raft {
             if self.term_at(index) == Some(snapshot.term) {
                 let covered = (index - self.base.0) as usize;
                 self.log.drain(..covered);
-                self.places.drain(..covered);
+                self.positions.drain(..covered);
             } else {
                 self.log.clear();
-                self.places.clear();
+                self.positions.clear();
             }
             self.base = (index, snapshot.term);
             self.snapshot = Some(snapshot);
@@ -157,7 +157,7 @@ impl Raft {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.next <= base {
             let Some(snapshot) = self.snapshot.clone() else { return };
-            let is_installing = cx.now < peer.installing + INSTALL_AGAIN && peer.installing > 0;
+            let is_installing = cx.now < peer.installing + SNAPSHOT_RETRY_DELAY && peer.installing > 0;
             if is_installing {
                 // Keep sending heartbeats, so that the member knows the leader.
                 let before = (snapshot.index, snapshot.term);
@@ -172,7 +172,7 @@ impl Raft {
         let first = (before - base) as usize;
         let safe =
             |it: &&Rc<Entry>| it.index <= synced || !matches!(it.payload, Payload::Config(_));
-        let entries = self.log.iter().skip(first).take_while(safe).take(BATCH);
+        let entries = self.log.iter().skip(first).take_while(safe).take(MAX_BATCH_ENTRIES);
         let entries: Vec<Rc<Entry>> = entries.cloned().collect();
         // Entries in flight are resent only once they are known to be lost.
         peer.next += entries.len() as u64;
@@ -192,7 +192,7 @@ impl Raft {
         cx: &mut Context<'_>,
     ) {
         if term > self.term {
-            return self.follow(term, None, cx);
+            return self.become_follower(term, None, cx);
         }
         let now = cx.now;
         if term < self.term || !self.is_leader() {
@@ -200,7 +200,7 @@ impl Raft {
         }
         let last = self.last().0;
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        peer.heard = now;
+        peer.last_contact = now;
         peer.round = peer.round.max(round);
         match matched {
             Some(matched) => {
@@ -243,7 +243,7 @@ impl Raft {
             }
         }
         if index > self.commit {
-            cx.judge.commits_as_leader(self.id, self.term, index);
+            cx.checker.check_leader_commit(self.id, self.term, index);
             self.commit_upto(index, cx);
         }
     }
@@ -256,7 +256,7 @@ impl Raft {
         for at in self.commit + 1..=index {
             if let Some(entry) = self.entry(at) {
                 let (id, entry) = (self.id, Rc::clone(entry));
-                cx.judge.committed(id, &entry);
+                cx.checker.check_committed(id, &entry);
             }
         }
         self.commit = index;

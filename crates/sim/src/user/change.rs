@@ -15,7 +15,7 @@ use smr_state::{CmpOp, Compare, KeyRange, Op, Txn};
 use crate::{
     Ms,
     agent::json,
-    engine::CHECKED,
+    engine::READINESS_LABEL,
     keyspace,
     mirror::Object,
     node::Node,
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The number of generations kept per object.
-const GENERATIONS: u64 = 10;
+const KEPT_GENERATIONS: u64 = 10;
 const GROUP: &str = "app";
 
 /// A change to the cluster.
@@ -180,7 +180,7 @@ impl Change {
             }
             Self::Undo(name) => {
                 let before = stored(name)?.generation.checked_sub(1)?;
-                let former = mirror.former.get(&(object(name), before))?;
+                let former = mirror.history.get(&(object(name), before))?;
                 apply(node, now, name, former.spec()?, StoreReason::Undo)
             }
             Self::Delete(name) => Some(delete(name, stored(name)?.revision)),
@@ -287,7 +287,7 @@ fn delete(name: &str, seen: u64) -> Txn {
 fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReason) -> Option<Txn> {
     let key = ObjectKey::new(Kind::Containers, GROUP, name);
     let stored = node.mirror.objects.get(&key);
-    let labels = spec.readiness.iter().map(|_| (CHECKED.to_owned(), "true".to_owned())).collect();
+    let labels = spec.readiness.iter().map(|_| (READINESS_LABEL.to_owned(), "true".to_owned())).collect();
     let definition = Definition {
         prefix: DEFAULT_PREFIX.to_owned(),
         meta: Meta { group: GROUP.to_owned(), name: name.to_owned(), labels, ..Meta::default() },
@@ -315,14 +315,14 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReas
         .when(unchanged(path.clone(), seen))
         .then(Op::put(path, json(&object)))
         .then(Op::put(keyspace::history(&key, generation), json(&object)));
-    if generation > GENERATIONS {
+    if generation > KEPT_GENERATIONS {
         // Keep every generation that is still assigned, however old.
         let assigned = node.mirror.assignments.iter().filter(|(it, _)| it.object() == key);
         let rollout = node.mirror.rollouts.get(&(key.group.clone(), key.name.clone()));
         let unfinished = rollout.filter(|(it, _)| it.state != RolloutState::Completed);
         let in_use = assigned.map(|(_, (it, _))| it.generation);
         let in_use = in_use.chain(unfinished.map(|(it, _)| it.from));
-        let oldest = in_use.fold(generation - GENERATIONS + 1, u64::min);
+        let oldest = in_use.fold(generation - KEPT_GENERATIONS + 1, u64::min);
         txn = txn.then(Op::delete_range(KeyRange::Range {
             start: keyspace::history_of(&key),
             end: keyspace::history(&key, oldest),
