@@ -9,10 +9,10 @@ fn main() -> ExitCode {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let hooks = Hooks {
         start: |config| Err(Failure::from(format!("no node for `{}`", config.node.name))),
-        sealed: |_| Err(none()),
+        has_encrypted_key: |_| Err(none()),
         verify: |_, _| Err(none()),
         restore: |_, _, _| Err(none()),
-        survey: |_| Err(none()),
+        read_stored_state: |_| Err(none()),
         last_known_cluster: |_| Err(none()),
         recover: |_| Err(none()),
         purge: |_| Err(none()),

@@ -19,13 +19,13 @@ use super::{
 use crate::running;
 
 /// The message that the original simplecontainer printed after accepting a command.
-const TAKEN: &str = "controls batch applied";
+const ACCEPTED_MESSAGE: &str = "controls batch applied";
 
 /// Poll interval for the node's health.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timeout for a restarted node to become healthy.
-const READY: Duration = Duration::from_mins(2);
+const READY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Runs an `agent` subcommand.
 pub(crate) fn run(settings: &Settings, command: AgentCommand) -> Outcome {
@@ -73,7 +73,7 @@ async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
     let mut settings = settings.with_contexts(&local_node.config.contexts.dir);
     if events::is_start(events.wait.as_deref()) && events.resource.is_none() {
         let timeout = events.timeout.map_or(Duration::MAX, |timeout| timeout.0);
-        let started = started(&settings, &local);
+        let started = wait_until_started(&settings, &local);
         return tokio::time::timeout(timeout, started).await.unwrap_or_else(|_| {
             let what = "`cluster_started`".to_owned();
             Err(Error::WaitTimeout { what, seconds: timeout.as_secs(), missing: Vec::new() })
@@ -88,7 +88,7 @@ async fn follow(settings: &Settings, args: AgentEventsArgs) -> Outcome {
 
 /// Waits until the local node is healthy. Its name and context are looked up on every attempt,
 /// because both may change when it joins.
-async fn started(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
+async fn wait_until_started(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
     loop {
         let local = LocalNode::find(settings, args)?;
         if let Some(client) = local.own_client()
@@ -96,7 +96,7 @@ async fn started(settings: &Settings, args: &LocalNodeArgs) -> Outcome {
         {
             return Ok(DONE);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -105,7 +105,7 @@ async fn drain(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
     let client = local.client(settings)?;
     let wait = args.wait.then_some(args.timeout.0);
     let (_, moved) = nodes::drain(settings, &client, &local.name, false, wait).await?;
-    settings.printer.line(TAKEN)?;
+    settings.printer.line(ACCEPTED_MESSAGE)?;
     if let Some(moved) = moved {
         settings.printer.note(format_args!("node {} is drained{moved}", local.name));
     }
@@ -115,18 +115,18 @@ async fn drain(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
 fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
     let local = LocalNode::find(settings, &args.local)?;
     let dir = local.config.data.dir.clone();
-    let Some(process) = running::running(&dir)? else { return Err(Error::NotRunning { dir }) };
+    let Some(process) = running::find_process(&dir)? else { return Err(Error::NotRunning { dir }) };
     let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
     let failing_before = block_on(async { Ok(local.failing_checks(settings).await) })?;
     let drained = block_on(local.drain(settings, false, args.timeout.0))?;
-    let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY);
-    let healthy = restarted.and_then(|()| block_on(local.wait(settings, &failing_before, READY)));
+    let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY_TIMEOUT);
+    let healthy = restarted.and_then(|()| block_on(local.wait_until_healthy(settings, &failing_before, READY_TIMEOUT)));
     // Reactivate even an unhealthy node, so that it does not stay drained forever.
     if drained {
-        block_on(local.activate(settings, READY))?;
+        block_on(local.activate(settings, READY_TIMEOUT))?;
     }
     healthy?;
-    settings.printer.line(TAKEN)?;
+    settings.printer.line(ACCEPTED_MESSAGE)?;
     Ok(DONE)
 }
 
@@ -146,6 +146,6 @@ fn upgrade_to(settings: &Settings, args: &AgentUpgradeArgs) -> Outcome {
     } else {
         upgrade::upgrade(settings, &local, &args.file, args.timeout.0)?;
     }
-    settings.printer.line(TAKEN)?;
+    settings.printer.line(ACCEPTED_MESSAGE)?;
     Ok(DONE)
 }

@@ -42,7 +42,7 @@ fn create(settings: &Settings, args: BackupCreateArgs, hooks: Hooks) -> Outcome 
     if !to_stdout && !args.force && path.exists() {
         return Err(Error::Exists { path });
     }
-    let passphrase = match passphrase::given(&args.passphrase)? {
+    let passphrase = match passphrase::from_arg(&args.passphrase)? {
         None if !args.no_passphrase && passphrase::can_ask() => ask_twice()?,
         given => given,
     };
@@ -96,7 +96,7 @@ async fn write(
     name.push(".part");
     let temp_path = path.with_file_name(name);
     let failed = |source| Error::Write { path: temp_path.clone(), source };
-    let mut file = new_private(&temp_path).map_err(failed)?;
+    let mut file = create_private_file(&temp_path).map_err(failed)?;
     let written = async {
         while let Some(chunk) = stream.next().await {
             file.write_all(&chunk?).map_err(failed)?;
@@ -119,7 +119,7 @@ async fn write(
 
 /// Creates a new owner-only file, since a backup holds encrypted secrets. An existing path is
 /// removed first: it may be a leftover or a symlink planted by another user.
-fn new_private(path: &Path) -> io::Result<File> {
+fn create_private_file(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(err) if err.kind() != io::ErrorKind::NotFound => Err(err),
         _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(path),
@@ -134,7 +134,7 @@ fn verify(settings: &Settings, args: &BackupVerifyArgs, hooks: Hooks) -> Outcome
     let info = (hooks.verify)(&args.file, keys)
         .map_err(|source| Error::Backup { path: args.file.clone(), source })?;
     settings.printer.line(summary(&args.file, &info))?;
-    settings.printer.lines(facts(&info))?;
+    settings.printer.lines(detail_lines(&info))?;
     Ok(DONE)
 }
 
@@ -148,12 +148,12 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
         true => Some(DataDirLock::acquire(data)?),
         false => None,
     };
-    refuse_beside_a_working_cluster(settings, &config, hooks)?;
+    ensure_cluster_is_down(settings, &config, hooks)?;
     let options = RestoreOptions {
         passphrase: passphrase.as_ref(),
         name: args.name.as_deref(),
         replace: args.force,
-        unproved: args.unproved,
+        allow_unverified: args.unproved,
     };
     let info = (hooks.restore)(&args.file, &config, options).map_err(failed)?;
     settings.printer.line(summary(&args.file, &info))?;
@@ -170,7 +170,7 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
 ///
 /// `--force` does not override this, because it only concerns the data directory. The user must
 /// stop the other nodes first.
-fn refuse_beside_a_working_cluster(
+fn ensure_cluster_is_down(
     settings: &Settings,
     config: &Config,
     hooks: Hooks,
@@ -183,7 +183,7 @@ fn refuse_beside_a_working_cluster(
         return Ok(());
     }
     let responses = block_on(recover::query_members(settings, config, &stored, &[]))?;
-    if let Some(why) = recover::works_without(&stored, &responses) {
+    if let Some(why) = recover::quorum_evidence(&stored, &responses) {
         let text = format!(
             "{why}; the cluster is more up to date than a backup. To repair this node, run `smrctl node rm {}` on \
              another node, empty `{}`, and rejoin with a new token. To restore the whole cluster from the backup, \
@@ -208,12 +208,12 @@ fn resolve_passphrase(
     data: &Path,
     hooks: Hooks,
 ) -> Result<Option<SecretString>, Error> {
-    let provided = passphrase::given(arg)?;
+    let provided = passphrase::from_arg(arg)?;
     if provided.is_some() || data.join("pki/data.key").exists() || !passphrase::can_ask() {
         return Ok(provided);
     }
     let has_encrypted_key =
-        (hooks.sealed)(file).map_err(|source| Error::Backup { path: file.to_owned(), source })?;
+        (hooks.has_encrypted_key)(file).map_err(|source| Error::Backup { path: file.to_owned(), source })?;
     if !has_encrypted_key {
         return Ok(None);
     }
@@ -232,7 +232,7 @@ fn summary(path: &Path, info: &BackupInfo) -> String {
 }
 
 /// Returns the detail lines about a backup.
-fn facts(info: &BackupInfo) -> Vec<String> {
+fn detail_lines(info: &BackupInfo) -> Vec<String> {
     let seconds = i64::try_from(info.created).unwrap_or_default();
     let created_at = Timestamp::from_second(seconds).unwrap_or_default();
     if info.cluster.is_empty() {
@@ -272,7 +272,7 @@ mod tests {
         fs::write(&target, "theirs").unwrap();
         symlink(&target, &part).unwrap();
         for _ in 0..2 {
-            new_private(&part).unwrap().write_all(b"ours").unwrap();
+            create_private_file(&part).unwrap().write_all(b"ours").unwrap();
             assert_eq!(fs::read(&target).unwrap(), b"theirs");
             let written = fs::symlink_metadata(&part).unwrap();
             assert_eq!((written.is_file(), written.mode() & 0o777), (true, 0o600));

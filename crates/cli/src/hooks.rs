@@ -19,13 +19,13 @@ pub struct Hooks {
     /// Runs a node until it is stopped.
     pub start: fn(Config) -> Result<(), Failure>,
     /// Returns whether a backup contains the data key, encrypted with a passphrase.
-    pub sealed: fn(&Path) -> Result<bool, Failure>,
+    pub has_encrypted_key: fn(&Path) -> Result<bool, Failure>,
     /// Reads a backup in full and verifies it.
     pub verify: fn(&Path, BackupKeys<'_>) -> Result<BackupInfo, Failure>,
     /// Restores the stopped node from a backup.
     pub restore: fn(&Path, &Config, RestoreOptions<'_>) -> Result<BackupInfo, Failure>,
     /// Reads the stopped node's state from disk.
-    pub survey: fn(&Config) -> Result<StoredNodeState, Failure>,
+    pub read_stored_state: fn(&Config) -> Result<StoredNodeState, Failure>,
     /// Works like `survey`, but reads what it can from damaged data. Returns `None` if there was no
     /// node.
     pub last_known_cluster: fn(&Config) -> Result<Option<StoredNodeState>, Failure>,
@@ -51,7 +51,7 @@ pub struct UninstallOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UninstalledVolumes {
     /// Volumes that were kept, with their data.
-    pub left: Vec<String>,
+    pub kept: Vec<String>,
     /// Volumes that were deleted.
     pub removed: Vec<String>,
 }
@@ -75,7 +75,7 @@ pub struct RestoreOptions<'a> {
     /// Whether to move existing state aside.
     pub replace: bool,
     /// Whether to accept a backup that cannot be checked for tampering.
-    pub unproved: bool,
+    pub allow_unverified: bool,
 }
 
 /// The on-disk state of a stopped node.
@@ -100,12 +100,12 @@ pub struct StoredNodeState {
     /// Ids of the voters.
     pub voters: Vec<u64>,
     /// All members.
-    pub members: Vec<SurveyedMember>,
+    pub members: Vec<StoredMember>,
 }
 
 /// A member and its peer address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SurveyedMember {
+pub struct StoredMember {
     /// The node id.
     pub id: u64,
     /// `host:port`; may be empty.

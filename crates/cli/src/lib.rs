@@ -40,7 +40,7 @@ use smr_cli_runtime::{
 pub use self::{
     generate::pages,
     hooks::{
-        BackupKeys, Failure, Hooks, RestoreOptions, StoredNodeState, SurveyedMember,
+        BackupKeys, Failure, Hooks, RestoreOptions, StoredNodeState, StoredMember,
         UninstallOptions, UninstalledVolumes,
     },
 };

@@ -15,13 +15,13 @@ use tokio::time::Instant;
 use super::node;
 
 /// Retry interval while the cluster cannot accept writes.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Poll interval for the readiness of a node that was just started.
-const READY_PAUSE: Duration = Duration::from_millis(100);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The node's identity file in its data directory.
-const RECORD: &str = "node.json";
+const IDENTITY_FILE: &str = "node.json";
 
 /// The local node.
 pub(crate) struct LocalNode {
@@ -94,8 +94,8 @@ impl LocalNode {
         let deadline = Instant::now() + timeout;
         loop {
             match client.patch_node(&self.name, &patch).await {
-                Err(err) if err.is_transient() && Instant::now() + PAUSE < deadline => {
-                    tokio::time::sleep(PAUSE).await;
+                Err(err) if err.is_transient() && Instant::now() + RETRY_DELAY < deadline => {
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 result => {
                     result?;
@@ -123,13 +123,13 @@ impl LocalNode {
             match health {
                 Some(health) if health.state == Health::Ready => return,
                 Some(health) if health.is_down_by_engine() => break health.message,
-                health if Instant::now() + READY_PAUSE >= deadline => {
+                health if Instant::now() + READY_POLL_INTERVAL >= deadline => {
                     break health.map_or_else(
                         || "the leader has not heard from it".to_owned(),
                         |it| it.message,
                     );
                 }
-                _ => tokio::time::sleep(READY_PAUSE).await,
+                _ => tokio::time::sleep(READY_POLL_INTERVAL).await,
             }
         };
         settings
@@ -140,13 +140,13 @@ impl LocalNode {
     /// Returns the node's failing health checks, or none if it does not respond.
     pub(crate) async fn failing_checks(&self, settings: &Settings) -> BTreeSet<String> {
         match async { Ok::<_, Error>(self.client(settings)?.health().await?) }.await {
-            Ok(health) => broken(&health),
+            Ok(health) => failing_check_names(&health),
             Err(_) => BTreeSet::new(),
         }
     }
 
     /// Waits until the node responds and no health check fails other than those in `failing_before`.
-    pub(crate) async fn wait(
+    pub(crate) async fn wait_until_healthy(
         &self,
         settings: &Settings,
         failing_before: &BTreeSet<String>,
@@ -156,18 +156,18 @@ impl LocalNode {
         loop {
             let response = async { Ok::<_, Error>(self.client(settings)?.health().await?) }.await;
             match response {
-                Ok(health) if broken(&health).is_subset(failing_before) => return Ok(()),
-                response if Instant::now() + PAUSE >= deadline => {
+                Ok(health) if failing_check_names(&health).is_subset(failing_before) => return Ok(()),
+                response if Instant::now() + RETRY_DELAY >= deadline => {
                     return Err(response.err().unwrap_or(Error::Unhealthy));
                 }
-                _ => tokio::time::sleep(PAUSE).await,
+                _ => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
 }
 
 /// Returns the names of the failing health checks.
-fn broken(health: &smr_wire::Health) -> BTreeSet<String> {
+fn failing_check_names(health: &smr_wire::Health) -> BTreeSet<String> {
     let failing = health.checks.iter().filter(|check| !check.ok);
     failing.map(|check| check.name.clone()).collect()
 }
@@ -189,7 +189,7 @@ pub(crate) fn recorded_name(config: &Config) -> String {
     struct Record {
         name: String,
     }
-    let record = fs::read(config.data.dir.join(RECORD)).ok();
+    let record = fs::read(config.data.dir.join(IDENTITY_FILE)).ok();
     let record = record.and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
     record.map_or_else(|| config.node.name.clone(), |record| record.name)
 }
@@ -237,9 +237,9 @@ mod tests {
         let mut config = Config::defaults(&host);
         config.data.dir = dir.path().to_owned();
         assert_eq!(recorded_name(&config), "host");
-        fs::write(dir.path().join(RECORD), r#"{"id":3,"name":"node-3","epoch":1}"#).unwrap();
+        fs::write(dir.path().join(IDENTITY_FILE), r#"{"id":3,"name":"node-3","epoch":1}"#).unwrap();
         assert_eq!(recorded_name(&config), "node-3");
-        fs::write(dir.path().join(RECORD), "{").unwrap();
+        fs::write(dir.path().join(IDENTITY_FILE), "{").unwrap();
         assert_eq!(recorded_name(&config), "host");
     }
 }

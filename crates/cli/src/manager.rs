@@ -33,13 +33,13 @@ use super::{
 };
 use crate::{hooks::Hooks, running};
 
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Marker file for a node that was drained before stopping. The next start reactivates it.
-const DRAINED: &str = "drained";
+const DRAIN_MARKER: &str = "drained";
 
 /// Timeout for reactivating a node after it starts.
-const ACTIVATE: Duration = Duration::from_secs(30);
+const ACTIVATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a command of `smrmgr`.
 pub(crate) fn run(settings: &Settings, command: ManagerCommand, hooks: Hooks) -> Outcome {
@@ -97,7 +97,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     let log = match image {
         Some(image) => {
             let token = node::token_for_container(&loaded)?;
-            unsaved.extend(token.as_deref().map(token_file));
+            unsaved.extend(token.as_deref().map(token_file_override));
             let config = loaded.clone().override_with(&unsaved)?;
             let timeout = args.timeout.0;
             let run = container::start(settings, &config, file.as_deref(), &unsaved, image, timeout);
@@ -118,7 +118,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     let dir = loaded.data.dir.clone();
     let local = LocalNode::from_config(loaded);
     block_on(async {
-        local.wait_until_ready(settings, ACTIVATE.min(args.timeout.0)).await;
+        local.wait_until_ready(settings, ACTIVATE_TIMEOUT.min(args.timeout.0)).await;
         Ok(())
     })?;
     settings.printer.line("Node started successfully!")?;
@@ -127,11 +127,11 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
         settings.printer.line(format_args!("control API: https://{address}"))?;
     }
     settings.printer.line(format_args!("log: {log}"))?;
-    reactivate(settings, &local, &mark(settings, &dir))?;
+    reactivate(settings, &local, &drain_marker_path(settings, &dir))?;
     Ok(DONE)
 }
 
-fn token_file(path: &Path) -> Override {
+fn token_file_override(path: &Path) -> Override {
     Override {
         key: "cluster.token_file".to_owned(),
         value: path.display().to_string(),
@@ -141,7 +141,7 @@ fn token_file(path: &Path) -> Override {
 
 /// Returns whether the configured node is running, as a process or in a container.
 fn is_running(config: &Config) -> Result<bool, Error> {
-    match running::running(&config.data.dir) {
+    match running::find_process(&config.data.dir) {
         Ok(running) => Ok(running.is_some()),
         // The data may belong to a node in a container, which this user can still check through
         // Docker.
@@ -154,12 +154,12 @@ fn is_running(config: &Config) -> Result<bool, Error> {
 
 /// Returns the path of the drain marker: in the data directory, or in the user's home if that
 /// directory is not accessible.
-fn mark(settings: &Settings, dir: &Path) -> PathBuf {
+fn drain_marker_path(settings: &Settings, dir: &Path) -> PathBuf {
     match fs::read_dir(dir) {
         Err(err) if err.kind() == io::ErrorKind::PermissionDenied => {
-            settings.home.join(".smrctl").join(DRAINED)
+            settings.home.join(".smrctl").join(DRAIN_MARKER)
         }
-        _ => dir.join(DRAINED),
+        _ => dir.join(DRAIN_MARKER),
     }
 }
 
@@ -186,14 +186,14 @@ fn reactivate(settings: &Settings, local: &LocalNode, marker: &Path) -> Result<(
     if !marker.exists() {
         return Ok(());
     }
-    block_on(local.activate(settings, ACTIVATE))?;
+    block_on(local.activate(settings, ACTIVATE_TIMEOUT))?;
     fs::remove_file(marker).map_err(|source| Error::Write { path: marker.to_owned(), source })
 }
 
 fn stop(settings: &Settings, args: &ManagerStopArgs) -> Outcome {
     let config = &args.stop.config;
     let config = node::load_with_data(settings, config, args.stop.data_dir.as_deref())?;
-    let mark = mark(settings, &config.data.dir);
+    let mark = drain_marker_path(settings, &config.data.dir);
     if !args.now && is_running(&config)? {
         let drained =
             block_on(LocalNode::from_config(config).drain(settings, true, args.drain_timeout.0));
@@ -259,12 +259,12 @@ async fn wait(settings: &Settings, timeout: Seconds) -> Outcome {
         if matches!(&response, Ok(health) if health.ok) {
             return Ok(DONE);
         }
-        if Instant::now() + PAUSE >= deadline {
+        if Instant::now() + POLL_INTERVAL >= deadline {
             return Err(match response {
                 Ok(_) => Error::Unhealthy,
                 Err(err) => err,
             });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Timeout for a node to exit.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Runs a node until it is stopped.
 pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outcome {
@@ -34,9 +34,9 @@ pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outc
         let _ = rustix::process::setsid();
     }
     let mut overrides = overrides(&args.overrides)?;
-    join_token::announce(&mut overrides, args);
+    join_token::add_placeholder(&mut overrides, args);
     let config = load(settings, &args.config)?.override_with(&overrides)?;
-    let config = join_token::take(config, args)?;
+    let config = join_token::move_to_file(config, args)?;
     let _held = DataDirLock::acquire(&config.data.dir)?;
     (hooks.start)(config).map_err(|source| Error::Start { source })?;
     Ok(DONE)
@@ -46,7 +46,7 @@ pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outc
 pub(crate) fn load(settings: &Settings, arg: &ConfigArg) -> Result<Config, Error> {
     let host = settings.host();
     let Some(path) = &arg.config else {
-        return match Config::load(&usual_file(settings), &host) {
+        return match Config::load(&default_config_path(settings), &host) {
             Err(err) if err.is_missing_file() => Ok(Config::defaults(&host)),
             loaded => Ok(loaded?),
         };
@@ -56,13 +56,13 @@ pub(crate) fn load(settings: &Settings, arg: &ConfigArg) -> Result<Config, Error
 
 /// Returns the default configuration file: a non-root user's own if it exists, otherwise the
 /// system-wide one.
-pub(crate) fn usual_file(settings: &Settings) -> PathBuf {
-    let own = own_file(settings);
+pub(crate) fn default_config_path(settings: &Settings) -> PathBuf {
+    let own = user_config_path(settings);
     if own.exists() { own } else { smr_config::DEFAULT_PATH.into() }
 }
 
 /// Returns the configuration file that this user writes to.
-pub(crate) fn own_file(settings: &Settings) -> PathBuf {
+pub(crate) fn user_config_path(settings: &Settings) -> PathBuf {
     match container::is_root() {
         true => smr_config::DEFAULT_PATH.into(),
         false => settings.home.join(".smrctl/smr.toml"),
@@ -162,7 +162,7 @@ pub(crate) fn stop_node(settings: &Settings, args: &NodeStopArgs, hooks: Hooks) 
 pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
     let config = load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let dir = config.data.dir.clone();
-    let node = match running::running(&dir) {
+    let node = match running::find_process(&dir) {
         Err(err) if running::is_denied(&err) => {
             let container = block_on(async { Ok(container::running(&config).await) })?;
             return stop_container(settings, &container.ok_or(err)?, args);
@@ -223,7 +223,7 @@ struct Status {
 
 /// Handles a data directory that belongs to another user. A response from the node is then enough;
 /// without one, the status is unknown.
-fn seen<T>(running: Result<Option<T>, Error>, is_responding: bool) -> Result<Option<T>, Error> {
+fn tolerate_denied<T>(running: Result<Option<T>, Error>, is_responding: bool) -> Result<Option<T>, Error> {
     match running {
         Err(Error::Read { path, source })
             if source.kind() == std::io::ErrorKind::PermissionDenied =>
@@ -242,9 +242,9 @@ fn seen<T>(running: Result<Option<T>, Error>, is_responding: bool) -> Result<Opt
 pub(crate) fn status(settings: &Settings, args: &StatusArgs) -> Outcome {
     let config = load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let data = config.data.dir.clone();
-    let running = running::running(&data);
+    let running = running::find_process(&data);
     let health = block_on(async { Ok(local_client(settings, &config)?.health().await?) });
-    let node = seen(running, health.is_ok())?;
+    let node = tolerate_denied(running, health.is_ok())?;
     let printer = settings.printer;
     let output = args.output.output;
     if let Output::Json | Output::Yaml = output {
@@ -288,12 +288,12 @@ mod tests {
             let source = std::io::ErrorKind::PermissionDenied.into();
             Err::<Option<()>, _>(Error::Read { path: "data/smr.lock".into(), source })
         };
-        assert_eq!(seen(denied(), true).unwrap(), None);
+        assert_eq!(tolerate_denied(denied(), true).unwrap(), None);
         assert_eq!(
-            seen(denied(), false).unwrap_err().report(),
+            tolerate_denied(denied(), false).unwrap_err().report(),
             "error: cannot determine whether a node is running: permission denied reading \
              `data/smr.lock`\nhint: run the command as the node's user or as root\n"
         );
-        assert_eq!(seen(Ok(Some(())), false).unwrap(), Some(()));
+        assert_eq!(tolerate_denied(Ok(Some(())), false).unwrap(), Some(()));
     }
 }

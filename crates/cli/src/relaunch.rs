@@ -21,7 +21,7 @@ use super::{
 use crate::running::NodeProcess;
 
 /// Environment variables that are specific to one process or must not be passed on.
-const NOT_KEPT: [&str; 5] =
+const DROPPED_VARIABLES: [&str; 5] =
     ["NOTIFY_SOCKET", "INVOCATION_ID", "JOURNAL_STREAM", "SMR_JOIN_TOKEN", "LISTEN_FDS"];
 
 /// The launch parameters of a running process.
@@ -41,7 +41,7 @@ pub(crate) struct LaunchParameters {
 #[derive(Debug, PartialEq, Eq)]
 struct Unit {
     name: String,
-    of_user: bool,
+    is_user_unit: bool,
 }
 
 impl LaunchParameters {
@@ -61,7 +61,7 @@ impl LaunchParameters {
             arguments: arguments(&read("cmdline")?),
             environment: environment(&read("environ")?),
             directory: link("cwd")?,
-            unit: Unit::of(pid),
+            unit: Unit::from_main_pid(pid),
             container: block_on(async { Ok(container::container_of_node(config, pid).await) })?,
         })
     }
@@ -99,7 +99,7 @@ pub(crate) fn restart(
 /// Stops a process, through its unit if it has one, because systemd would otherwise restart it.
 /// Returns whether it exited in time.
 pub(crate) fn stop(process: &NodeProcess, timeout: Duration) -> Result<bool, Error> {
-    let Some(unit) = Unit::of(process.pid) else { return process.stop(timeout) };
+    let Some(unit) = Unit::from_main_pid(process.pid) else { return process.stop(timeout) };
     unit.systemctl("stop", &["--no-block"])?;
     process.wait(timeout)
 }
@@ -125,7 +125,7 @@ pub(crate) fn start(
 
 impl Unit {
     /// Returns the unit whose main process is `pid`.
-    fn of(pid: i32) -> Option<Self> {
+    fn from_main_pid(pid: i32) -> Option<Self> {
         let cgroup = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
         unit(&cgroup).filter(|unit| unit.main_process() == Some(pid))
     }
@@ -158,7 +158,7 @@ impl Unit {
 
     fn command(&self, verb: &str) -> Command {
         let mut command = Command::new("systemctl");
-        if self.of_user {
+        if self.is_user_unit {
             command.arg("--user");
         }
         command.arg(verb);
@@ -170,7 +170,7 @@ impl Unit {
 fn unit(cgroup: &str) -> Option<Unit> {
     let path = cgroup.lines().find_map(|line| line.strip_prefix("0::"))?;
     let name = path.rsplit('/').next().filter(|name| name.ends_with(".service"))?;
-    Some(Unit { name: name.to_owned(), of_user: path.contains("/user@") })
+    Some(Unit { name: name.to_owned(), is_user_unit: path.contains("/user@") })
 }
 
 /// Strips the ` (deleted)` suffix that the kernel adds when a running binary is replaced.
@@ -202,7 +202,7 @@ fn environment(environ: &[u8]) -> Vec<(OsString, OsString)> {
     let pair = |entry: &[u8]| {
         let at = entry.iter().position(|byte| *byte == b'=')?;
         let (name, value) = (&entry[..at], &entry[at + 1..]);
-        let kept = !NOT_KEPT.iter().any(|not| not.as_bytes() == name);
+        let kept = !DROPPED_VARIABLES.iter().any(|not| not.as_bytes() == name);
         kept.then(|| (OsString::from_vec(name.to_vec()), OsString::from_vec(value.to_vec())))
     };
     environ.split(|byte| *byte == 0).filter_map(pair).collect()
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_unit_is_a_service_and_not_a_session() {
-        let unit = |path: &str| unit(&format!("0::{path}\n")).map(|unit| (unit.name, unit.of_user));
+        let unit = |path: &str| unit(&format!("0::{path}\n")).map(|unit| (unit.name, unit.is_user_unit));
         assert_eq!(unit("/system.slice/smr.service"), Some(("smr.service".to_owned(), false)));
         assert_eq!(
             unit("/user.slice/user-1.slice/user@1.service/app.slice/smr.service"),

@@ -20,7 +20,7 @@ use rustix::{
 };
 use smr_cli_runtime::error::Error;
 
-const NAME: &str = "smr.lock";
+const LOCK_FILE: &str = "smr.lock";
 
 /// The lock that a running node holds.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct DataDirLock {
 impl DataDirLock {
     /// Locks the file and writes this process's id. Fails if another node holds the lock.
     pub(crate) fn acquire(data: &Path) -> Result<Self, Error> {
-        let path = data.join(NAME);
+        let path = data.join(LOCK_FILE);
         let failed = |source| Error::Write { path: path.clone(), source };
         fs::DirBuilder::new().recursive(true).mode(0o700).create(data).map_err(failed)?;
         let mut file = OpenOptions::new()
@@ -63,8 +63,8 @@ pub(crate) struct NodeProcess {
 }
 
 /// Returns the node process that uses this data directory, if any.
-pub(crate) fn running(data: &Path) -> Result<Option<NodeProcess>, Error> {
-    let path = data.join(NAME);
+pub(crate) fn find_process(data: &Path) -> Result<Option<NodeProcess>, Error> {
+    let path = data.join(LOCK_FILE);
     let mut file = match File::open(&path) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(Error::Read { path, source }),
@@ -137,15 +137,15 @@ mod tests {
     #[test]
     fn a_lock_and_not_a_number_says_that_a_node_runs() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(running(dir.path()).unwrap().is_none());
-        fs::write(dir.path().join(NAME), "1\n").unwrap();
-        assert!(running(dir.path()).unwrap().is_none(), "nobody holds it");
+        assert!(find_process(dir.path()).unwrap().is_none());
+        fs::write(dir.path().join(LOCK_FILE), "1\n").unwrap();
+        assert!(find_process(dir.path()).unwrap().is_none(), "nobody holds it");
         let held = DataDirLock::acquire(dir.path()).unwrap();
-        let found = running(dir.path()).unwrap().unwrap();
+        let found = find_process(dir.path()).unwrap().unwrap();
         assert_eq!(found.pid, std::process::id().cast_signed());
         let err = DataDirLock::acquire(dir.path()).unwrap_err();
         assert!(err.to_string().starts_with("a node is already running in `"), "{err}");
         drop(held);
-        assert!(running(dir.path()).unwrap().is_none());
+        assert!(find_process(dir.path()).unwrap().is_none());
     }
 }

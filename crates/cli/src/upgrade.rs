@@ -30,7 +30,7 @@ pub(crate) fn upgrade(
     timeout: Duration,
 ) -> Result<(), Error> {
     let dir = local.config.data.dir.clone();
-    let Some(process) = running::running(&dir)? else { return Err(Error::NotRunning { dir }) };
+    let Some(process) = running::find_process(&dir)? else { return Err(Error::NotRunning { dir }) };
     let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
     if launched.container.is_some() {
         return Err(Error::usage(
@@ -42,23 +42,23 @@ pub(crate) fn upgrade(
     let printer = settings.printer;
     let version = version(file)?;
     let before = block_on(async { Ok(local.failing_checks(settings).await) })?;
-    let swapped = ReplacedBinary::put(file, &launched.program)?;
+    let swapped = ReplacedBinary::install(file, &launched.program)?;
     printer.note(format_args!("{} is now {version}", launched.program.display()));
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, timeout);
-    let healthy = restarted.and_then(|()| block_on(local.wait(settings, &before, timeout)));
+    let healthy = restarted.and_then(|()| block_on(local.wait_until_healthy(settings, &before, timeout)));
     let Err(err) = healthy else {
         printer.line(format_args!("node {} runs {version}", local.name))?;
-        let before = swapped.before.display();
+        let before = swapped.backup.display();
         printer.note(format_args!("note: the previous binary is kept as {before}"));
         return Ok(());
     };
     printer.note("the node failed with the new binary; restoring the previous one");
     swapped.roll_back()?;
-    let rolled_back = match running::running(&dir)? {
+    let rolled_back = match running::find_process(&dir)? {
         Some(process) => relaunch::restart(settings, &launched, &process, &local.config, timeout),
         None => relaunch::start(settings, &launched, &dir, timeout),
     };
-    let works_again = rolled_back.and_then(|()| block_on(local.wait(settings, &before, timeout))).is_ok();
+    let works_again = rolled_back.and_then(|()| block_on(local.wait_until_healthy(settings, &before, timeout))).is_ok();
     Err(Error::NotUpgraded { version, works_again, source: Box::new(err) })
 }
 
@@ -88,15 +88,15 @@ fn version(file: &Path) -> Result<String, Error> {
 #[derive(Debug)]
 struct ReplacedBinary {
     place: PathBuf,
-    before: PathBuf,
+    backup: PathBuf,
 }
 
 impl ReplacedBinary {
     /// Atomically replaces the binary at `place` with `file`, keeping the previous one next to it.
-    fn put(file: &Path, place: &Path) -> Result<Self, Error> {
+    fn install(file: &Path, place: &Path) -> Result<Self, Error> {
         let failed = |source| Error::Write { path: place.to_owned(), source };
-        let before = beside(place, ".before");
-        let new = beside(place, ".new");
+        let before = with_suffix(place, ".before");
+        let new = with_suffix(place, ".new");
         let copied = || -> io::Result<()> {
             fs::copy(file, &new)?;
             fs::set_permissions(&new, fs::metadata(place)?.permissions())?;
@@ -110,16 +110,16 @@ impl ReplacedBinary {
             let _ = fs::remove_file(&new);
             failed(err)
         })?;
-        Ok(Self { place: place.to_owned(), before })
+        Ok(Self { place: place.to_owned(), backup: before })
     }
 
     fn roll_back(&self) -> Result<(), Error> {
-        fs::rename(&self.before, &self.place)
+        fs::rename(&self.backup, &self.place)
             .map_err(|source| Error::Write { path: self.place.clone(), source })
     }
 }
 
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name: OsString = path.file_name().unwrap_or_default().to_owned();
     name.push(suffix);
     path.with_file_name(name)
@@ -142,14 +142,14 @@ mod tests {
         let (old, new) = (dir.path().join("smr"), dir.path().join("download"));
         script(&old, "echo v0.1.0");
         fs::write(&new, "new").unwrap();
-        let swapped = ReplacedBinary::put(&new, &old).unwrap();
+        let swapped = ReplacedBinary::install(&new, &old).unwrap();
         assert_eq!(fs::read(&old).unwrap(), b"new");
         assert_eq!(fs::metadata(&old).unwrap().permissions().mode() & 0o777, 0o755);
-        assert_eq!(version(&swapped.before).unwrap(), "v0.1.0");
+        assert_eq!(version(&swapped.backup).unwrap(), "v0.1.0");
         swapped.roll_back().unwrap();
         assert_eq!(version(&old).unwrap(), "v0.1.0");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "nothing is left behind");
-        assert!(ReplacedBinary::put(&dir.path().join("missing"), &old).is_err());
+        assert!(ReplacedBinary::install(&dir.path().join("missing"), &old).is_err());
         assert_eq!(version(&old).unwrap(), "v0.1.0");
     }
 

@@ -15,7 +15,7 @@ use smr_wire::UserCreate;
 use super::{DONE, Outcome, block_on, node};
 
 /// The directory of the CA, relative to the data directory.
-const PKI: &str = "pki";
+const PKI_DIR: &str = "pki";
 
 /// Runs a `user` subcommand.
 pub(crate) fn run(settings: &Settings, command: UserCommand) -> Outcome {
@@ -42,7 +42,7 @@ fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
     };
     let day = Duration::from_hours(24);
     let lifetime = args.days.map_or(config.certificates.user, |days| day * days);
-    let pki = config.data.dir.join(PKI);
+    let pki = config.data.dir.join(PKI_DIR);
     // Before its first start a node has the CA key on disk. Afterwards the cluster stores it.
     let bundle = if pki.join("ca.key").exists() {
         let authority = Authority::load(&pki, Timestamp::now())?;

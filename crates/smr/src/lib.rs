@@ -4,7 +4,7 @@ mod malloc_trim;
 
 use std::{io::Write as _, process::ExitCode};
 
-use smr_cli::{Hooks, StoredNodeState, SurveyedMember, UninstalledVolumes};
+use smr_cli::{Hooks, StoredNodeState, StoredMember, UninstalledVolumes};
 
 /// Runs the program with the process's arguments, reporting itself as `version`.
 pub fn run(version: &'static str) -> ExitCode {
@@ -25,24 +25,24 @@ pub fn run(version: &'static str) -> ExitCode {
             malloc_trim::start();
             Ok(smr_node::run(config)?)
         },
-        sealed: |file| Ok(smr_node::backup_has_data_key(file)?),
+        has_encrypted_key: |file| Ok(smr_node::backup_has_data_key(file)?),
         verify: |file, keys| Ok(smr_node::verify_backup(file, keys.data, keys.passphrase)?),
         restore: |file, config, wish| {
             let how = smr_node::RestoreParams {
                 passphrase: wish.passphrase,
                 name: wish.name.map(str::to_owned),
                 replace: wish.replace,
-                unproved: wish.unproved,
+                unproved: wish.allow_unverified,
             };
             Ok(smr_node::restore_backup(file, config, &how)?)
         },
-        survey: |config| Ok(to_survey(smr_node::inspect_local_copy(config)?)),
+        read_stored_state: |config| Ok(to_survey(smr_node::inspect_local_copy(config)?)),
         last_known_cluster: |config| Ok(smr_node::last_known_cluster(config)?.map(to_survey)),
         recover: |config| Ok(smr_node::recover(config)?),
         purge: |config| Ok(smr_node::purge_network(config)?),
         uninstall: |config, wish| {
             let volumes = smr_node::uninstall(config, wish.volumes, wish.force)?;
-            Ok(UninstalledVolumes { left: volumes.kept, removed: volumes.removed })
+            Ok(UninstalledVolumes { kept: volumes.kept, removed: volumes.removed })
         },
     };
     let code = smr_cli::main(std::env::args_os(), hooks);
@@ -53,7 +53,7 @@ pub fn run(version: &'static str) -> ExitCode {
 }
 
 fn to_survey(copy: smr_node::LocalCopy) -> StoredNodeState {
-    let member = |it: smr_node::MemberAddress| SurveyedMember { id: it.id, address: it.address };
+    let member = |it: smr_node::MemberAddress| StoredMember { id: it.id, address: it.address };
     StoredNodeState {
         id: copy.id,
         name: copy.name,

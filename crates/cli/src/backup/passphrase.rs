@@ -14,7 +14,7 @@ use smr_pki::SecretString;
 const MAX_LENGTH: u64 = 4096;
 
 /// Reads the passphrase from `--passphrase-file`. Returns `None` if that is not set.
-pub(super) fn given(arg: &PassphraseArg) -> Result<Option<SecretString>, Error> {
+pub(super) fn from_arg(arg: &PassphraseArg) -> Result<Option<SecretString>, Error> {
     let Some(path) = &arg.passphrase_file else { return Ok(None) };
     let read_failed = |source| Error::Read { path: path.clone(), source };
     let text = if path == Path::new("-") {
@@ -23,7 +23,7 @@ pub(super) fn given(arg: &PassphraseArg) -> Result<Option<SecretString>, Error> 
         let mut bytes = Vec::new();
         let file = File::open(path).map_err(read_failed)?;
         file.take(MAX_LENGTH).read_to_end(&mut bytes).map_err(read_failed)?;
-        let text = decoded(bytes).map_err(read_failed)?;
+        let text = decode(bytes).map_err(read_failed)?;
         text.lines().next().unwrap_or_default().to_owned()
     };
     if text.is_empty() {
@@ -51,13 +51,13 @@ pub(super) fn ask(question: &str) -> Result<SecretString, Error> {
 fn first_line(from: impl Read) -> io::Result<String> {
     let mut line = Vec::new();
     BufReader::new(from.take(MAX_LENGTH)).read_until(b'\n', &mut line)?;
-    let mut line = decoded(line)?;
+    let mut line = decode(line)?;
     line.truncate(line.trim_end_matches('\n').len());
     Ok(line)
 }
 
 /// Decodes text, so that the file's encoding and byte-order mark do not affect the passphrase.
-fn decoded(mut bytes: Vec<u8>) -> io::Result<String> {
+fn decode(mut bytes: Vec<u8>) -> io::Result<String> {
     // Drop everything after the first line, which may be invalid or truncated. Skip this for
     // UTF-16, where a newline is not a single byte.
     if !bytes.contains(&0) {
@@ -79,18 +79,18 @@ mod tests {
         let path = dir.path().join("p");
         let arg = PassphraseArg { passphrase_file: Some(path.clone()) };
         std::fs::write(&path, "correct horse \r\nsecond").unwrap();
-        assert_eq!(given(&arg).unwrap().unwrap().expose_secret(), "correct horse ");
+        assert_eq!(from_arg(&arg).unwrap().unwrap().expose_secret(), "correct horse ");
         for text in ["\u{feff}correct horse\r\nsecond \u{e9}", "\u{feff}correct horse"] {
             std::fs::write(&path, text).unwrap();
-            assert_eq!(given(&arg).unwrap().unwrap().expose_secret(), "correct horse");
+            assert_eq!(from_arg(&arg).unwrap().unwrap().expose_secret(), "correct horse");
             let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
             std::fs::write(&path, wide).unwrap();
-            assert_eq!(given(&arg).unwrap().unwrap().expose_secret(), "correct horse");
+            assert_eq!(from_arg(&arg).unwrap().unwrap().expose_secret(), "correct horse");
         }
         std::fs::write(&path, "\n").unwrap();
-        assert_eq!(given(&arg).unwrap_err().exit_code(), 2);
+        assert_eq!(from_arg(&arg).unwrap_err().exit_code(), 2);
         std::fs::remove_file(&path).unwrap();
-        assert!(matches!(given(&arg), Err(Error::Read { .. })));
-        assert!(given(&PassphraseArg { passphrase_file: None }).unwrap().is_none());
+        assert!(matches!(from_arg(&arg), Err(Error::Read { .. })));
+        assert!(from_arg(&PassphraseArg { passphrase_file: None }).unwrap().is_none());
     }
 }

@@ -13,7 +13,7 @@ use smr_cli_runtime::{
 };
 use smr_config::Config;
 
-use self::ask::Answer;
+use self::ask::MemberResponse;
 pub(super) use self::ask::{MemberQuery, query_members};
 use super::super::{DONE, Outcome, block_on, node};
 use crate::{
@@ -31,7 +31,7 @@ pub(crate) fn run(settings: &Settings, args: &RecoverArgs, hooks: Hooks) -> Outc
         true => Some(DataDirLock::acquire(dir)?),
         false => None,
     };
-    let stored = (hooks.survey)(&config).map_err(failed)?;
+    let stored = (hooks.read_stored_state)(&config).map_err(failed)?;
     let responses = block_on(query_members(settings, &config, &stored, &args.ask))?;
     let printer = settings.printer;
     printer.table(&table(&stored, &responses))?;
@@ -88,18 +88,18 @@ fn table(stored: &StoredNodeState, responses: &[MemberQuery]) -> Table {
         let vote = member.id.map_or("?".to_owned(), vote);
         let dash = || "-".to_owned();
         table.plain_row(match &member.answer {
-            Answer::Has { name, term, applied, revision, .. } => [
+            MemberResponse::Status { name, term, applied, revision, .. } => [
                 id,
                 name.clone(),
                 vote,
                 member.address.clone(),
-                if member.is_of(&stored.cluster) { "runs" } else { "in another cluster" }
+                if member.is_in_cluster(&stored.cluster) { "runs" } else { "in another cluster" }
                     .to_owned(),
                 term.to_string(),
                 format!("{applied} or more"),
                 revision.to_string(),
             ],
-            Answer::Silent(why) => [
+            MemberResponse::Unreachable(why) => [
                 id,
                 dash(),
                 vote,
@@ -116,8 +116,8 @@ fn table(stored: &StoredNodeState, responses: &[MemberQuery]) -> Table {
 
 /// Returns evidence from the members' responses that the cluster still works without the stopped
 /// node.
-pub(super) fn works_without(stored: &StoredNodeState, responses: &[MemberQuery]) -> Option<String> {
-    let of_cluster = || responses.iter().filter(|it| it.is_of(&stored.cluster));
+pub(super) fn quorum_evidence(stored: &StoredNodeState, responses: &[MemberQuery]) -> Option<String> {
+    let of_cluster = || responses.iter().filter(|it| it.is_in_cluster(&stored.cluster));
     let voters =
         of_cluster().filter(|it| it.id.is_some_and(|id| stored.voters.contains(&id))).count();
     if voters > stored.voters.len() / 2 {
@@ -141,7 +141,7 @@ struct Verdict {
 fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
     let is_voter = |id: u64| stored.voters.contains(&id);
     let responding: Vec<&MemberQuery> =
-        responses.iter().filter(|it| it.is_of(&stored.cluster) && it.id.is_some_and(is_voter)).collect();
+        responses.iter().filter(|it| it.is_in_cluster(&stored.cluster) && it.id.is_some_and(is_voter)).collect();
     let unreachable: Vec<String> = stored
         .voters
         .iter()
@@ -196,7 +196,7 @@ fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
             stored.committed_index
         ));
     }
-    let refusal = if let Some(why) = works_without(stored, responses) {
+    let refusal = if let Some(why) = quorum_evidence(stored, responses) {
         Some(format!(
             "{why}; start this node with `smr start`, or remove it with `smrctl node rm {}`",
             stored.id

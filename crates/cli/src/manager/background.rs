@@ -14,7 +14,7 @@ use smr_config::Override;
 use tokio::{net::UnixDatagram, process::Command};
 
 /// Returns a path to the running binary, even if it has since been replaced or removed.
-pub(super) fn own_program() -> PathBuf {
+pub(super) fn current_binary() -> PathBuf {
     let exe = std::env::current_exe().ok().filter(|path| path.is_file());
     exe.unwrap_or_else(|| "/proc/self/exe".into())
 }
@@ -27,7 +27,7 @@ pub(super) async fn start(
     overrides: &[Override],
     log: &Path,
 ) -> Result<(), Error> {
-    let mut command = Command::new(own_program());
+    let mut command = Command::new(current_binary());
     command.arg0("smr").arg("start").arg("--detached");
     if let Some(config) = config {
         command.arg("--config").arg(config);

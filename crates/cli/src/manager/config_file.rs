@@ -23,11 +23,11 @@ pub(super) fn write(
     config: &Config,
     overrides: Vec<Override>,
 ) -> Result<(Option<PathBuf>, Vec<Override>), Error> {
-    let read_from = explicit_path.map_or_else(|| node::usual_file(settings), Path::to_owned);
+    let read_from = explicit_path.map_or_else(|| node::default_config_path(settings), Path::to_owned);
     if overrides.is_empty() {
         return Ok((read_from.exists().then_some(read_from), overrides));
     }
-    let target = explicit_path.map_or_else(|| node::own_file(settings), Path::to_owned);
+    let target = explicit_path.map_or_else(|| node::user_config_path(settings), Path::to_owned);
     let text = match fs::read_to_string(&read_from) {
         Ok(text) => Some(text),
         Err(err) if err.kind() == io::ErrorKind::NotFound => Some(HEADER.to_owned()),

@@ -18,17 +18,17 @@ use smr_engine::{
 use crate::node;
 
 /// Path of the binary inside the image.
-const PROGRAM: &str = "/smr";
+const BINARY_PATH: &str = "/smr";
 /// Image tags to look for, in addition to the current version.
-const TAGS: [&str; 2] = ["latest", "dev"];
+const FALLBACK_TAGS: [&str; 2] = ["latest", "dev"];
 /// Host directories mounted at the same path: the socket for `wg show`, and the name servers of
 /// systemd-resolved.
-const FOLDERS: [&str; 2] = ["/run/wireguard", "/run/systemd/resolve"];
+const HOST_MOUNTS: [&str; 2] = ["/run/wireguard", "/run/systemd/resolve"];
 
 /// Timeout for an image lookup in the engine.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IMAGE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The TUN device, which the overlay network needs.
-const TUN: &str = "/dev/net/tun";
+const TUN_DEVICE: &str = "/dev/net/tun";
 
 /// Returns whether the process runs as root.
 pub(crate) fn is_root() -> bool {
@@ -54,9 +54,9 @@ pub(super) async fn image(
         }
         _ => image.to_owned(),
     });
-    let fallbacks = TAGS.map(|tag| format!("smr:{tag}"));
+    let fallbacks = FALLBACK_TAGS.map(|tag| format!("smr:{tag}"));
     for image in requested.iter().chain([&default_image]).chain(&fallbacks) {
-        let response = tokio::time::timeout(PATIENCE, engine.has_image(image)).await;
+        let response = tokio::time::timeout(IMAGE_LOOKUP_TIMEOUT, engine.has_image(image)).await;
         // The engine is unresponsive. A host process can wait for it and needs no image.
         let Ok(response) = response else { break };
         match response {
@@ -81,7 +81,7 @@ async fn make_image(settings: &Settings, engine: &NodeContainer, name: &str) -> 
     if !cfg!(target_feature = "crt-static") {
         return Err(Error::NoImage { name: name.to_owned() });
     }
-    let path = super::background::own_program();
+    let path = super::background::current_binary();
     settings.printer.note(format_args!("building the image {name} from {}", path.display()));
     let file_system =
         file_system(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
@@ -129,7 +129,7 @@ pub(super) async fn start(
     let mut environment = vec![format!("HOME={}", settings.home.display())];
     environment.extend(file.map(|file| format!("SMR_CONFIG={}", file.display())));
     let binds = binds(config, file);
-    let has_tun = Path::new(TUN).exists();
+    let has_tun = Path::new(TUN_DEVICE).exists();
     let request = NodeContainerRequest { image, arguments, environment, binds, has_tun };
     run(config, &request, timeout).await
 }
@@ -149,7 +149,7 @@ pub(super) async fn run(
     // Wait inside the container: the node's name is in its data directory, which this user may not
     // be able to read.
     let seconds = timeout.as_secs().to_string();
-    let wait = [PROGRAM, "agent", "events", "--wait", "cluster_started", "--timeout", &seconds];
+    let wait = [BINARY_PATH, "agent", "events", "--wait", "cluster_started", "--timeout", &seconds];
     let owner = Owner { cluster: String::new(), node: String::new() };
     let wait = wait.map(str::to_owned);
     let wait_result = DockerEngine::new(&config.docker.host, owner)
@@ -207,7 +207,7 @@ fn binds(config: &Config, file: Option<&Path>) -> Vec<String> {
         })
         .chain(config.bootstrap.manifests.clone())
         .collect();
-    let host_dirs = FOLDERS.into_iter().map(PathBuf::from).filter(|host_dir| host_dir.exists());
+    let host_dirs = HOST_MOUNTS.into_iter().map(PathBuf::from).filter(|host_dir| host_dir.exists());
     for path in inputs.into_iter().chain(host_dirs) {
         let bind = bind_mount(&path);
         if !binds.contains(&bind) {
@@ -257,10 +257,10 @@ pub(crate) async fn upgrade(
         arguments: state.arguments.clone(),
         environment: state.environment.clone(),
         binds: state.binds.clone(),
-        has_tun: Path::new(TUN).exists(),
+        has_tun: Path::new(TUN_DEVICE).exists(),
     };
     settings.printer.note(format_args!("stopping the node; its containers keep running"));
-    engine.stop(node::PATIENCE).await?;
+    engine.stop(node::STOP_TIMEOUT).await?;
     let Err(error) = run(config, &request(image), timeout).await else {
         settings.printer.line(format_args!("the node runs from {image}"))?;
         return Ok(());

@@ -12,8 +12,8 @@ use smr_pki::{Context, ContextStore};
 use crate::node;
 
 /// Default listen addresses of a public node, for the control API and for peers.
-const CONTROL: &str = "0.0.0.0:1443";
-const OVERLAY: &str = "0.0.0.0:9212";
+const PUBLIC_API_LISTEN: &str = "0.0.0.0:1443";
+const PUBLIC_PEER_LISTEN: &str = "0.0.0.0:9212";
 
 /// Returns the overrides that the flags add to the base configuration.
 pub(super) fn overrides(
@@ -21,11 +21,11 @@ pub(super) fn overrides(
     base: &Config,
     host: &Host,
 ) -> Result<Vec<Override>, Error> {
-    overrides_with_source_address(args, base, host, own_address)
+    overrides_with_source_address(args, base, host, source_address)
 }
 
 /// Returns the local source address for reaching `target`. No packet is sent to it.
-fn own_address(target: &str) -> Option<IpAddr> {
+fn source_address(target: &str) -> Option<IpAddr> {
     let targets = target.trim_start_matches("https://").to_socket_addrs().ok()?;
     let source_for = |target: SocketAddr| {
         let unspecified: IpAddr =
@@ -46,7 +46,7 @@ fn overrides_with_source_address(
     let mut flags = OverrideArgs {
         name: args.name.clone(),
         domains: args.domain.iter().cloned().collect(),
-        listen: args.endpoint.iter().map(|endpoint| listen(endpoint)).collect(),
+        listen: args.endpoint.iter().map(|endpoint| listen_address(endpoint)).collect(),
         token_file: args.token_file.clone(),
         option: args.option.clone(),
         ..OverrideArgs::default()
@@ -77,52 +77,52 @@ fn overrides_with_source_address(
         flags.cluster_listen = vec![format!("0.0.0.0:{port}")];
         peer = None;
     }
-    if let Some(target) = join(args, peer, base)? {
+    if let Some(target) = join_target(args, peer, base)? {
         // Unless an address is configured, advertise the source address used to reach the target.
         let hosts = flags.domains.iter().chain(&flags.ips).map(String::as_str);
-        let has_address = hosts.chain([host_of(&base.cluster.address)]).any(|host| !is_here(host));
-        if !has_address && !is_here(host_of(&target)) {
+        let has_address = hosts.chain([host_of(&base.cluster.address)]).any(|host| !is_loopback_host(host));
+        if !has_address && !is_loopback_host(host_of(&target)) {
             let source = own_address(&target).filter(|address| !address.is_loopback());
             flags.ips.extend(source.map(|address| address.to_string()));
         }
         flags.join.push(target);
     }
-    public(args, base, host, &mut flags);
-    name(base, &mut flags);
+    listen_publicly(args, base, host, &mut flags);
+    name_from_domain(base, &mut flags);
     node::overrides(&flags)
 }
 
 /// Makes the node listen on all interfaces if it has an external name or address, or joins a remote
 /// cluster. Explicit listen addresses are kept.
-fn public(args: &ManagerStartArgs, base: &Config, host: &Host, flags: &mut OverrideArgs) {
-    let is_public = args.domain.as_deref().is_some_and(|domain| !is_here(domain))
-        || flags.ips.iter().any(|ip| !is_here(ip))
-        || flags.join.iter().any(|url| !is_here(host_of(url)));
+fn listen_publicly(args: &ManagerStartArgs, base: &Config, host: &Host, flags: &mut OverrideArgs) {
+    let is_public = args.domain.as_deref().is_some_and(|domain| !is_loopback_host(domain))
+        || flags.ips.iter().any(|ip| !is_loopback_host(ip))
+        || flags.join.iter().any(|url| !is_loopback_host(host_of(url)));
     if !is_public {
         return;
     }
     let defaults = Config::defaults(host);
     if flags.listen.is_empty() && base.api.listen == defaults.api.listen {
-        flags.listen.push(CONTROL.to_owned());
+        flags.listen.push(PUBLIC_API_LISTEN.to_owned());
     }
     if flags.cluster_listen.is_empty() && base.cluster.listen == defaults.cluster.listen {
-        flags.cluster_listen.push(OVERLAY.to_owned());
+        flags.cluster_listen.push(PUBLIC_PEER_LISTEN.to_owned());
     }
 }
 
 /// Names an unnamed node after the first label of its domain.
-fn name(base: &Config, flags: &mut OverrideArgs) {
+fn name_from_domain(base: &Config, flags: &mut OverrideArgs) {
     if flags.name.is_some() || base.node.is_named {
         return;
     }
-    let domain = flags.domains.iter().find(|domain| !is_here(domain));
+    let domain = flags.domains.iter().find(|domain| !is_loopback_host(domain));
     let label = domain.and_then(|domain| domain.split('.').next());
     flags.name = label.filter(|label| !matches!(*label, "" | "*")).map(str::to_lowercase);
 }
 
 /// Returns the address of the cluster to join, from `-j host:port`, `-j -p URL`, or `-j` with the
 /// active context. With a token, no address is needed.
-fn join(
+fn join_target(
     args: &ManagerStartArgs,
     peer: Option<&str>,
     base: &Config,
@@ -134,7 +134,7 @@ fn join(
         Some(target) => Some(target),
     };
     if let Some(target) = target {
-        return Ok(Some(url(target)));
+        return Ok(Some(normalize_url(target)));
     }
     let has_token = args.token_file.is_some()
         || base.cluster.token_file.is_some()
@@ -151,7 +151,7 @@ fn join(
 
 /// Normalises a target to `https://host:port`. Like the original simplecontainer, accepts a bare
 /// address or `http://`. Invalid targets are left for configuration validation to reject.
-fn url(target: &str) -> String {
+fn normalize_url(target: &str) -> String {
     match Context::new("peer", target.trim(), String::new().into()) {
         Ok(context) => context.api_url().to_owned(),
         Err(_) if target.contains("://") => target.to_owned(),
@@ -166,7 +166,7 @@ fn host_of(url: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-fn is_here(host: &str) -> bool {
+fn is_loopback_host(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
@@ -187,8 +187,8 @@ fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
         };
         let value = value.ok_or_else(|| invalid(format!("`{flag}` needs a value")))?;
         match flag.as_str() {
-            "--port.control" | "--listen" => flags.listen = vec![listen(&value)],
-            "--port.overlay" | "--overlayport" => flags.cluster_listen = vec![listen(&value)],
+            "--port.control" | "--listen" => flags.listen = vec![listen_address(&value)],
+            "--port.overlay" | "--overlayport" => flags.cluster_listen = vec![listen_address(&value)],
             // Ignored: the store has no external clients.
             "--port.etcd" => {}
             _ => return Err(invalid(format!("unknown flag `{flag}` in `{text}`"))),
@@ -198,7 +198,7 @@ fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
 }
 
 /// Converts the forms of old scripts (`localhost:1443`, `:1443`, `1443`) to a socket address.
-fn listen(address: &str) -> String {
+fn listen_address(address: &str) -> String {
     if let Some(port) = address.strip_prefix("localhost:") {
         return format!("127.0.0.1:{port}");
     }

@@ -25,26 +25,26 @@ use crate::{
 };
 
 /// The binary's file name and the names of its symlinks.
-const PROGRAM: &str = "smr";
-const LINKS: [&str; 2] = ["smrctl", "smrmgr"];
+const BINARY_NAME: &str = "smr";
+const SYMLINK_NAMES: [&str; 2] = ["smrctl", "smrmgr"];
 /// The directory of administrator-managed systemd units.
-const UNITS: &str = "/etc/systemd/system";
+const UNIT_DIR: &str = "/etc/systemd/system";
 /// The configuration directory, and the files in it that smr owns.
-const ETC: &str = "/etc/smr";
-const ETC_FILES: [&str; 2] = ["smr.toml", "join-token"];
+const CONFIG_DIR: &str = "/etc/smr";
+const CONFIG_FILES: [&str; 2] = ["smr.toml", "join-token"];
 
 /// Runs `install`.
 pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
-    let binary = background::own_program();
-    let target = args.dir.join(PROGRAM);
+    let binary = background::current_binary();
+    let target = args.dir.join(BINARY_NAME);
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::PermissionDenied if !container::is_root() => {
             Error::NeedsRoot { what: "installing for all users" }
         }
         _ => Error::Write { path: target.clone(), source },
     };
-    put(&binary, &target).map_err(failed)?;
-    for name in LINKS {
+    install_binary(&binary, &target).map_err(failed)?;
+    for name in SYMLINK_NAMES {
         link(&args.dir.join(name)).map_err(failed)?;
     }
     settings.printer.line(format_args!(
@@ -57,13 +57,13 @@ pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
 }
 
 /// Installs the binary atomically. A process running the old file is not affected.
-fn put(binary: &Path, target: &Path) -> io::Result<()> {
+fn install_binary(binary: &Path, target: &Path) -> io::Result<()> {
     let dir = target.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(dir)?;
     if fs::canonicalize(binary)? == fs::canonicalize(target).unwrap_or_default() {
         return Ok(());
     }
-    let temp_path = dir.join(format!(".{PROGRAM}.{}", std::process::id()));
+    let temp_path = dir.join(format!(".{BINARY_NAME}.{}", std::process::id()));
     let copied = || {
         fs::copy(binary, &temp_path)?;
         fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o755))?;
@@ -76,7 +76,7 @@ fn put(binary: &Path, target: &Path) -> io::Result<()> {
 /// Creates a symlink to the binary. It may replace the downloaded file, if that has the same name.
 fn link(name: &Path) -> io::Result<()> {
     let temp_path = name.with_extension(std::process::id().to_string());
-    symlink(PROGRAM, &temp_path)?;
+    symlink(BINARY_NAME, &temp_path)?;
     fs::rename(&temp_path, name).inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }
 
@@ -90,26 +90,26 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     let config = &local.config;
     if is_running(config)? {
         if !args.force {
-            block_on(refuse_member(&local))?;
+            block_on(ensure_not_member(&local))?;
         }
         node::stop(settings, &args.stop)?;
     }
     // Docker may be about to restart a container that just exited.
     block_on(stop_container(config))?;
-    service::stop(Path::new(UNITS))?;
+    service::stop(Path::new(UNIT_DIR))?;
     let options = UninstallOptions { volumes: args.volumes, force: args.force };
     let volumes =
         (hooks.uninstall)(config, options).map_err(|source| Error::NotUninstalled { source })?;
-    let has_unit = service::remove(Path::new(UNITS))?;
+    let has_unit = service::remove(Path::new(UNIT_DIR))?;
     block_on(remove_container(config))?;
-    forget_contexts(config, &local.name)?;
-    let etc = ETC_FILES.map(|name| Path::new(ETC).join(name));
-    let programs = programs(&args.dir);
+    remove_contexts(config, &local.name)?;
+    let etc = CONFIG_FILES.map(|name| Path::new(CONFIG_DIR).join(name));
+    let programs = installed_files(&args.dir);
     for path in etc.iter().chain(&programs) {
         remove(path)?;
     }
     // This only succeeds if the directory contains no other files.
-    let _ = fs::remove_dir(ETC);
+    let _ = fs::remove_dir(CONFIG_DIR);
     let printer = settings.printer;
     printer.line(format_args!("nothing of node {} is left on this machine", local.name))?;
     if has_unit {
@@ -118,16 +118,16 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     if !volumes.removed.is_empty() {
         printer.line(format_args!("volumes deleted: {}", volumes.removed.join(", ")))?;
     }
-    if !volumes.left.is_empty() {
-        printer.line(format_args!("volumes kept, with their data: {}", volumes.left.join(", ")))?;
-        printer.note(format_args!("`docker volume rm {}` deletes them", volumes.left.join(" ")));
+    if !volumes.kept.is_empty() {
+        printer.line(format_args!("volumes kept, with their data: {}", volumes.kept.join(", ")))?;
+        printer.note(format_args!("`docker volume rm {}` deletes them", volumes.kept.join(" ")));
     }
     Ok(DONE)
 }
 
 /// Fails if the node is a member of a multi-node cluster, whose other members would keep waiting
 /// for it.
-async fn refuse_member(local: &LocalNode) -> Result<(), Error> {
+async fn ensure_not_member(local: &LocalNode) -> Result<(), Error> {
     let Some(client) = local.own_client() else { return Ok(()) };
     let Ok(nodes) = client.nodes().await else { return Ok(()) };
     let is_other = |node: &&NodeView| node.member.is_some() && node.status.name != local.name;
@@ -140,7 +140,7 @@ async fn refuse_member(local: &LocalNode) -> Result<(), Error> {
 async fn stop_container(config: &Config) -> Result<(), Error> {
     let engine = NodeContainer::at(&config.docker.host);
     match engine.find().await? {
-        Some(_) => Ok(engine.stop(node::PATIENCE).await?),
+        Some(_) => Ok(engine.stop(node::STOP_TIMEOUT).await?),
         None => Ok(()),
     }
 }
@@ -156,7 +156,7 @@ async fn remove_container(config: &Config) -> Result<(), Error> {
 }
 
 /// Removes the context that the node created, and its directories if they are then empty.
-fn forget_contexts(config: &Config, name: &str) -> Result<(), Error> {
+fn remove_contexts(config: &Config, name: &str) -> Result<(), Error> {
     let dir = &config.contexts.dir;
     let contexts = ContextStore::open(dir);
     if contexts.contains(name) {
@@ -173,14 +173,14 @@ fn forget_contexts(config: &Config, name: &str) -> Result<(), Error> {
 }
 
 /// Returns the files that [`install`] put into a directory.
-fn programs(dir: &Path) -> Vec<PathBuf> {
-    let binary = dir.join(PROGRAM);
-    let links = LINKS.map(|name| dir.join(name));
-    let is_ours = |path: &PathBuf| fs::read_link(path).is_ok_and(|to| to == Path::new(PROGRAM));
+fn installed_files(dir: &Path) -> Vec<PathBuf> {
+    let binary = dir.join(BINARY_NAME);
+    let links = SYMLINK_NAMES.map(|name| dir.join(name));
+    let is_ours = |path: &PathBuf| fs::read_link(path).is_ok_and(|to| to == Path::new(BINARY_NAME));
     if !links.iter().all(is_ours) {
         return Vec::new();
     }
-    let previous = dir.join(format!("{PROGRAM}.before"));
+    let previous = dir.join(format!("{BINARY_NAME}.before"));
     links.into_iter().chain([previous, binary]).collect()
 }
 
@@ -205,15 +205,15 @@ mod tests {
         fs::write(&own, "program").unwrap();
         let bin = dir.path().join("bin");
         for _ in 0..2 {
-            put(&own, &bin.join(PROGRAM)).unwrap();
-            for name in LINKS {
+            install_binary(&own, &bin.join(BINARY_NAME)).unwrap();
+            for name in SYMLINK_NAMES {
                 link(&bin.join(name)).unwrap();
             }
         }
         assert_eq!(fs::read(bin.join("smrmgr")).unwrap(), b"program");
         assert_eq!(fs::read_dir(&bin).unwrap().count(), 3);
-        assert_eq!(programs(&bin).len(), 4, "with the one from before an upgrade");
-        assert!(programs(dir.path()).is_empty(), "of somebody else");
+        assert_eq!(installed_files(&bin).len(), 4, "with the one from before an upgrade");
+        assert!(installed_files(dir.path()).is_empty(), "of somebody else");
     }
 
     #[test]
@@ -221,11 +221,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let own = dir.path().join("smrmgr");
         fs::write(&own, "program").unwrap();
-        put(&own, &dir.path().join(PROGRAM)).unwrap();
-        for name in LINKS {
+        install_binary(&own, &dir.path().join(BINARY_NAME)).unwrap();
+        for name in SYMLINK_NAMES {
             link(&dir.path().join(name)).unwrap();
         }
-        assert_eq!(fs::read_link(&own).unwrap(), Path::new(PROGRAM));
+        assert_eq!(fs::read_link(&own).unwrap(), Path::new(BINARY_NAME));
         assert_eq!(fs::read(own).unwrap(), b"program");
     }
 }

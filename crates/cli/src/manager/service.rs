@@ -8,26 +8,26 @@ use super::container::is_root;
 use crate::{DONE, Outcome};
 
 /// The unit file, shared with the Debian package.
-const UNIT: &str = include_str!("../../../../packaging/smr.service");
+const UNIT_FILE: &str = include_str!("../../../../packaging/smr.service");
 /// The unit name.
-const NAME: &str = "smr.service";
+const UNIT_NAME: &str = "smr.service";
 /// The binary path that the unit uses.
-const PROGRAM: &str = "/usr/local/bin/smr";
+const BINARY_PATH: &str = "/usr/local/bin/smr";
 
 /// Writes the unit file and enables it at boot.
 pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
-    if !Path::new(PROGRAM).exists() {
+    if !Path::new(BINARY_PATH).exists() {
         return Err(Error::usage(
-            format!("the service's binary `{PROGRAM}` does not exist"),
+            format!("the service's binary `{BINARY_PATH}` does not exist"),
             "install it with `smrmgr install`",
         ));
     }
-    let path = dir.join(NAME);
+    let path = dir.join(UNIT_NAME);
     fs::create_dir_all(dir)
-        .and_then(|()| fs::write(&path, UNIT))
+        .and_then(|()| fs::write(&path, UNIT_FILE))
         .map_err(|source| Error::Write { path: path.clone(), source })?;
     systemctl(&["daemon-reload"])?;
-    systemctl(&["enable", "--quiet", NAME])?;
+    systemctl(&["enable", "--quiet", UNIT_NAME])?;
     settings.printer.line(format_args!("{} starts with the machine", path.display()))?;
     settings.printer.note("`smrmgr service-start` starts it now");
     Ok(DONE)
@@ -35,23 +35,23 @@ pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
 
 /// Runs `systemctl start` or `systemctl stop`.
 pub(super) fn control(settings: &Settings, verb: &str) -> Outcome {
-    systemctl(&[verb, NAME])?;
-    settings.printer.line(format_args!("{NAME}: {verb}"))?;
+    systemctl(&[verb, UNIT_NAME])?;
+    settings.printer.line(format_args!("{UNIT_NAME}: {verb}"))?;
     Ok(DONE)
 }
 
 /// Stops the service if its unit file is in `dir`.
 pub(super) fn stop(dir: &Path) -> Result<(), Error> {
-    if dir.join(NAME).exists() { systemctl(&["stop", NAME]) } else { Ok(()) }
+    if dir.join(UNIT_NAME).exists() { systemctl(&["stop", UNIT_NAME]) } else { Ok(()) }
 }
 
 /// Stops, disables and removes the unit in `dir`. Returns whether it existed.
 pub(super) fn remove(dir: &Path) -> Result<bool, Error> {
-    let path = dir.join(NAME);
+    let path = dir.join(UNIT_NAME);
     if !path.exists() {
         return Ok(false);
     }
-    systemctl(&["disable", "--now", "--quiet", NAME])?;
+    systemctl(&["disable", "--now", "--quiet", UNIT_NAME])?;
     fs::remove_file(&path).map_err(|source| Error::Write { path, source })?;
     systemctl(&["daemon-reload"])?;
     Ok(true)

@@ -26,19 +26,19 @@ pub(crate) const VARIABLE: &str = "SMR_JOIN_TOKEN";
 
 /// The token file in the data directory. It is named after the node's identity file, because a new
 /// node rejects a directory that contains unknown files.
-const FILE: &str = ".node.json.join-token";
+const TOKEN_FILE: &str = ".node.json.join-token";
 
 /// Adds a placeholder token file for a token from standard input or the environment, so that the
 /// configuration is validated in its final form.
-pub(crate) fn announce(overrides: &mut Vec<Override>, args: &StartArgs) {
+pub(crate) fn add_placeholder(overrides: &mut Vec<Override>, args: &StartArgs) {
     let origin = match &args.overrides.token_file {
         Some(path) if path == Path::new(STDIN) => "--token-file -",
-        None if variable().is_some() => VARIABLE,
+        None if token_from_env().is_some() => VARIABLE,
         _ => return,
     };
     overrides.push(Override {
         key: "cluster.token_file".to_owned(),
-        value: format!("/{FILE}"),
+        value: format!("/{TOKEN_FILE}"),
         origin: origin.to_owned(),
     });
 }
@@ -48,23 +48,23 @@ pub(crate) fn announce(overrides: &mut Vec<Override>, args: &StartArgs) {
 ///
 /// If the token is in the environment, re-executes the binary without it. Only that also hides it
 /// from other processes.
-pub(crate) fn take(config: Config, args: &StartArgs) -> Result<Config, Error> {
-    let path = config.data.dir.join(FILE);
+pub(crate) fn move_to_file(config: Config, args: &StartArgs) -> Result<Config, Error> {
+    let path = config.data.dir.join(TOKEN_FILE);
     let token_arg = args.overrides.token_file.as_deref();
-    if let Some(token) = variable() {
+    if let Some(token) = token_from_env() {
         let saved_path = match token_arg {
             Some(_) => None,
             None => {
-                keep(&path, token.as_bytes())?;
+                write_token(&path, token.as_bytes())?;
                 Some(path.as_path())
             }
         };
-        return Err(Error::Start { source: run_again(saved_path).into() });
+        return Err(Error::Start { source: reexec(saved_path).into() });
     }
     if token_arg != Some(Path::new(STDIN)) {
         return Ok(config);
     }
-    keep(&path, read_input()?.as_bytes())?;
+    write_token(&path, read_input()?.as_bytes())?;
     Ok(config.override_with(&[Override {
         key: "cluster.token_file".to_owned(),
         value: path.display().to_string(),
@@ -75,19 +75,19 @@ pub(crate) fn take(config: Config, args: &StartArgs) -> Result<Config, Error> {
 /// Saves a token from the environment next to the contexts, where a node in a container can read
 /// it. A container's environment would be visible to anyone with access to the engine.
 pub(crate) fn for_container(config: &Config) -> Result<Option<PathBuf>, Error> {
-    let Some(token) = variable() else { return Ok(None) };
-    let path = config.contexts.dir.join(FILE);
-    keep(&path, token.as_bytes())?;
+    let Some(token) = token_from_env() else { return Ok(None) };
+    let path = config.contexts.dir.join(TOKEN_FILE);
+    write_token(&path, token.as_bytes())?;
     Ok(Some(path))
 }
 
 /// Returns the token from the environment.
-fn variable() -> Option<OsString> {
+fn token_from_env() -> Option<OsString> {
     std::env::var_os(VARIABLE).filter(|token| !token.is_empty())
 }
 
 /// Writes a token to an owner-only file.
-fn keep(path: &Path, token: &[u8]) -> Result<(), Error> {
+fn write_token(path: &Path, token: &[u8]) -> Result<(), Error> {
     let failed = |source| Error::Write { path: path.to_owned(), source };
     let token = token.trim_ascii();
     if token.is_empty() {
@@ -110,7 +110,7 @@ fn keep(path: &Path, token: &[u8]) -> Result<(), Error> {
 
 /// Re-executes the binary with the same arguments but without the variable. Returns only on
 /// failure.
-fn run_again(token_file: Option<&Path>) -> std::io::Error {
+fn reexec(token_file: Option<&Path>) -> std::io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "smr".into());
     let mut command = Command::new("/proc/self/exe");
@@ -132,10 +132,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data/join-token");
         for token in ["one", "  two \n"] {
-            keep(&path, token.as_bytes()).unwrap();
+            write_token(&path, token.as_bytes()).unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), format!("{}\n", token.trim()));
             assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
         }
-        assert_eq!(keep(&path, b" \n").unwrap_err().exit_code(), 2);
+        assert_eq!(write_token(&path, b" \n").unwrap_err().exit_code(), 2);
     }
 }

@@ -11,8 +11,8 @@ use smr_pki::{Context, ContextStore};
 use crate::hooks::StoredNodeState;
 
 /// Short timeouts, so that an unresponsive member does not delay the command.
-const CONNECT: Duration = Duration::from_secs(3);
-const ANSWER: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of querying a member or a user-supplied address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,12 +21,12 @@ pub(in crate::backup) struct MemberQuery {
     pub(super) id: Option<u64>,
     /// The queried address.
     pub(super) address: String,
-    pub(super) answer: Answer,
+    pub(super) answer: MemberResponse,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
-    Has {
+pub(super) enum MemberResponse {
+    Status {
         cluster: String,
         name: String,
         /// The leader, if the member sees one that has a quorum.
@@ -35,36 +35,36 @@ pub(super) enum Answer {
         applied: u64,
         revision: u64,
     },
-    Silent(String),
+    Unreachable(String),
 }
 
 impl MemberQuery {
     /// Returns whether the node responded as a member of cluster `wanted`. If that id was lost (is
     /// empty), a valid certificate is enough.
-    pub(super) fn is_of(&self, wanted: &str) -> bool {
-        matches!(&self.answer, Answer::Has { cluster, .. } if wanted.is_empty() || cluster == wanted)
+    pub(super) fn is_in_cluster(&self, wanted: &str) -> bool {
+        matches!(&self.answer, MemberResponse::Status { cluster, .. } if wanted.is_empty() || cluster == wanted)
     }
 
     /// Returns the leader that the member sees.
     pub(super) fn leader(&self) -> Option<u64> {
         match &self.answer {
-            Answer::Has { leader, .. } => *leader,
-            Answer::Silent(_) => None,
+            MemberResponse::Status { leader, .. } => *leader,
+            MemberResponse::Unreachable(_) => None,
         }
     }
 
     /// Returns the last log index that the member is known to have.
     pub(super) fn applied(&self) -> u64 {
         match &self.answer {
-            Answer::Has { applied, .. } => *applied,
-            Answer::Silent(_) => 0,
+            MemberResponse::Status { applied, .. } => *applied,
+            MemberResponse::Unreachable(_) => 0,
         }
     }
 
     /// Returns the member's name, or else its id or address.
     pub(in crate::backup) fn name(&self) -> String {
         match (&self.answer, self.id) {
-            (Answer::Has { name, .. }, _) => name.clone(),
+            (MemberResponse::Status { name, .. }, _) => name.clone(),
             (_, Some(id)) => format!("node {id}"),
             _ => self.address.clone(),
         }
@@ -81,7 +81,7 @@ pub(in crate::backup) async fn query_members(
     let context = context(settings, config, stored);
     let port = config.api.listen.first().map_or(1443, std::net::SocketAddr::port);
     let members = stored.members.iter().filter(|member| member.id != stored.id);
-    let members = members.map(|member| (Some(member.id), api(&member.address, port)));
+    let members = members.map(|member| (Some(member.id), api_url(&member.address, port)));
     let extra = extra_urls.iter().map(|url| (None, url.clone()));
     let queries = members.chain(extra).map(|(id, url)| {
         let context = context.as_ref();
@@ -90,12 +90,12 @@ pub(in crate::backup) async fn query_members(
                 _ if url.is_empty() => {
                     Err("its address is unknown; specify it with `--ask`".into())
                 }
-                Ok(context) => ask(context, &url).await,
+                Ok(context) => query_member(context, &url).await,
                 Err(why) => Err(why.clone()),
             };
             match answer {
                 Ok((node, answer)) => MemberQuery { id: Some(node), address: url, answer },
-                Err(why) => MemberQuery { id, address: url, answer: Answer::Silent(why) },
+                Err(why) => MemberQuery { id, address: url, answer: MemberResponse::Unreachable(why) },
             }
         }
     });
@@ -103,11 +103,11 @@ pub(in crate::backup) async fn query_members(
     // Do not list a member as unreachable at its old address if it responded at another one.
     let responded: Vec<u64> = responses
         .iter()
-        .filter(|it| matches!(it.answer, Answer::Has { .. }))
+        .filter(|it| matches!(it.answer, MemberResponse::Status { .. }))
         .filter_map(|it| it.id)
         .collect();
     responses.retain(|it| {
-        matches!(it.answer, Answer::Has { .. }) || it.id.is_none_or(|id| !responded.contains(&id))
+        matches!(it.answer, MemberResponse::Status { .. }) || it.id.is_none_or(|id| !responded.contains(&id))
     });
     responses.sort_by_key(|it| it.id);
     responses.dedup_by_key(|it| (it.id, it.id.is_none().then(|| it.address.clone())));
@@ -115,7 +115,7 @@ pub(in crate::backup) async fn query_members(
 }
 
 /// Guesses a member's control API URL, assuming that it uses the same port as this node.
-fn api(peer: &str, port: u16) -> String {
+fn api_url(peer: &str, port: u16) -> String {
     match peer.rsplit_once(':') {
         Some((host, _)) if !host.is_empty() => format!("https://{host}:{port}"),
         _ => String::new(),
@@ -137,16 +137,16 @@ fn context(
     settings.context().map_err(|error| error.to_string())
 }
 
-async fn ask(context: &Context, url: &str) -> Result<(u64, Answer), String> {
+async fn query_member(context: &Context, url: &str) -> Result<(u64, MemberResponse), String> {
     let context = context.clone().with_api(url).map_err(|error| error.to_string())?;
-    let options = Options { connect: CONNECT, response: ANSWER, ..Options::default() };
+    let options = Options { connect: CONNECT_TIMEOUT, response: RESPONSE_TIMEOUT, ..Options::default() };
     let client =
         Client::new(&context, options).map_err(|error| root_cause(&error))?.with_stale_reads(true);
     let status = client.cluster().await.map_err(|error| root_cause(&error))?;
     let health = client.health().await.map_err(|error| root_cause(&error))?;
     let name = status.members.iter().find(|it| it.member.id == status.node);
     let name = name.map_or_else(|| format!("node {}", status.node), |it| it.member.name.clone());
-    let answer = Answer::Has {
+    let answer = MemberResponse::Status {
         cluster: status.id,
         name,
         leader: status.leader,

@@ -1,10 +1,10 @@
 //! Tests of the report shown before a recovery, and of when recovery is refused.
 
 use super::*;
-use crate::hooks::SurveyedMember;
+use crate::hooks::StoredMember;
 
 fn survey(voters: &[u64], last: u64) -> StoredNodeState {
-    let member = |id: &u64| SurveyedMember { id: *id, address: format!("10.0.0.{id}:9212") };
+    let member = |id: &u64| StoredMember { id: *id, address: format!("10.0.0.{id}:9212") };
     StoredNodeState {
         id: 1,
         name: "n1".into(),
@@ -21,11 +21,11 @@ fn survey(voters: &[u64], last: u64) -> StoredNodeState {
 
 fn silent(id: u64) -> MemberQuery {
     let address = format!("https://10.0.0.{id}:1443");
-    MemberQuery { id: Some(id), address, answer: Answer::Silent("connection refused".into()) }
+    MemberQuery { id: Some(id), address, answer: MemberResponse::Unreachable("connection refused".into()) }
 }
 
 fn runs(id: u64, cluster: &str, applied: u64) -> MemberQuery {
-    let answer = Answer::Has {
+    let answer = MemberResponse::Status {
         cluster: cluster.into(),
         name: format!("n{id}"),
         leader: None,
@@ -55,7 +55,7 @@ fn a_cluster_that_could_go_on_is_left_to_itself() {
     assert!(only.starts_with("this node is the only voter"), "{only}");
     // The cluster was recovered on another node, so this node's voter list is stale.
     let mut led = runs(2, "c", 80);
-    let Answer::Has { leader, .. } = &mut led.answer else { panic!("it answers") };
+    let MemberResponse::Status { leader, .. } = &mut led.answer else { panic!("it answers") };
     *leader = Some(2);
     let recovered = refusal(&[1, 2, 3], &[led, silent(3)]).unwrap();
     assert!(recovered.starts_with("n2 is responding and has a leader"), "{recovered}");
