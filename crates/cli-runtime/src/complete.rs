@@ -25,7 +25,7 @@ pub const VARIABLE: &str = "COMPLETE";
 
 /// The bash script. The library's own script inserts file names unquoted, so the shell would
 /// execute commands embedded in them.
-const BASH: &str = include_str!("complete/bash.sh");
+const BASH_SCRIPT: &str = include_str!("complete/bash.sh");
 
 /// Timeout for fetching candidates.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub fn script(settings: &Settings, shell: Shell) -> Outcome {
     let name = settings.persona.name();
     let completer: &dyn EnvCompleter = match shell {
         Shell::Bash => {
-            let script = BASH.replace("NAME", name).replace("PROGRAM", name);
+            let script = BASH_SCRIPT.replace("NAME", name).replace("PROGRAM", name);
             settings.printer.text(&script)?;
             return Ok(DONE);
         }
@@ -52,36 +52,36 @@ pub fn script(settings: &Settings, shell: Shell) -> Outcome {
 
 /// Completes context names.
 pub fn contexts(current: &OsStr) -> Vec<CompletionCandidate> {
-    starting(current, store().list().unwrap_or_default())
+    with_prefix(current, store().list().unwrap_or_default())
 }
 
 /// Completes kinds.
 pub fn kinds(current: &OsStr) -> Vec<CompletionCandidate> {
-    starting(current, Kind::ALL.iter().map(|kind| kind.as_str().to_owned()))
+    with_prefix(current, Kind::ALL.iter().map(|kind| kind.as_str().to_owned()))
 }
 
 /// Completes kinds up to the first slash, then the cluster's objects of that kind.
 pub fn resources(current: &OsStr) -> Vec<CompletionCandidate> {
     let typed = current.to_string_lossy();
     let Some((kind, _)) = typed.split_once('/') else {
-        return starting(current, Kind::ALL.iter().map(|kind| format!("{kind}/")));
+        return with_prefix(current, Kind::ALL.iter().map(|kind| format!("{kind}/")));
     };
     let query = ObjectQuery { kind: Some(kind.to_owned()), names: true, ..ObjectQuery::default() };
-    let objects = ask(|client| async move { client.objects(&query).await });
+    let objects = query_cluster(|client| async move { client.objects(&query).await });
     let items = objects.map(|list| list.items).unwrap_or_default();
-    starting(current, items.into_iter().map(|object| object.key.short()))
+    with_prefix(current, items.into_iter().map(|object| object.key.short()))
 }
 
 /// Completes generated replica names.
 pub fn replicas(current: &OsStr) -> Vec<CompletionCandidate> {
     let query = ReplicaQuery::default();
-    let replicas = ask(|client| async move { client.replicas(&query).await });
+    let replicas = query_cluster(|client| async move { client.replicas(&query).await });
     let items = replicas.map(|list| list.items).unwrap_or_default();
-    starting(current, items.into_iter().map(|replica| replica.key.to_string()))
+    with_prefix(current, items.into_iter().map(|replica| replica.key.to_string()))
 }
 
 /// Completes the argument of `explain`: a kind, or an object once there is a slash.
-pub fn explained(current: &OsStr) -> Vec<CompletionCandidate> {
+pub fn explain_targets(current: &OsStr) -> Vec<CompletionCandidate> {
     match current.to_string_lossy().contains('/') {
         true => resources(current),
         false => kinds(current),
@@ -90,9 +90,9 @@ pub fn explained(current: &OsStr) -> Vec<CompletionCandidate> {
 
 /// Completes node names.
 pub fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
-    let nodes = ask(|client| async move { client.nodes().await });
+    let nodes = query_cluster(|client| async move { client.nodes().await });
     let items = nodes.map(|list| list.items).unwrap_or_default();
-    starting(current, items.into_iter().map(|node| node.status.name))
+    with_prefix(current, items.into_iter().map(|node| node.status.name))
 }
 
 /// Completes paths and objects.
@@ -102,7 +102,7 @@ pub fn sources(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates
 }
 
-fn starting(current: &OsStr, names: impl IntoIterator<Item = String>) -> Vec<CompletionCandidate> {
+fn with_prefix(current: &OsStr, names: impl IntoIterator<Item = String>) -> Vec<CompletionCandidate> {
     let current = current.to_string_lossy();
     let names = names.into_iter().filter(|name| name.starts_with(&*current));
     names.map(CompletionCandidate::new).collect()
@@ -115,7 +115,7 @@ fn store() -> ContextStore {
 }
 
 /// Queries the cluster of the active context. Returns `None` on any failure or timeout.
-fn ask<T, F>(request: impl FnOnce(Client) -> F) -> Option<T>
+fn query_cluster<T, F>(request: impl FnOnce(Client) -> F) -> Option<T>
 where
     F: Future<Output = Result<T, smr_client::Error>>,
 {

@@ -8,7 +8,7 @@ use std::{error::Error as StdError, fmt::Write as _, io, path::PathBuf};
 use smr_wire::{ApiError, Code, ErrorDetail};
 
 pub use self::words::count;
-use self::words::{after_colon, config_message, definition_errors, listed, upgrade_progress};
+use self::words::{after_colon, config_message, definition_errors, join_names, upgrade_progress};
 
 /// Exit codes. Scripts depend on these.
 pub mod exit {
@@ -57,7 +57,7 @@ pub enum Error {
         hint: Option<String>,
     },
     /// An object was named where a single replica is required.
-    #[error("`{resource}` has {} replicas: {}", replicas.len(), listed(replicas))]
+    #[error("`{resource}` has {} replicas: {}", replicas.len(), join_names(replicas))]
     SeveralReplicas {
         /// The requested resource.
         resource: String,
@@ -240,7 +240,7 @@ pub enum Error {
         message: String,
     },
     /// Users still have certificates from the old CA and would be locked out.
-    #[error("certificates from the old CA are still in use by {}", listed(users))]
+    #[error("certificates from the old CA are still in use by {}", join_names(users))]
     UsersOnOldCa {
         /// Their names.
         users: Vec<String>,
@@ -328,7 +328,7 @@ pub enum Error {
     },
     /// Another node runs in the data directory.
     #[error("a node is already running in `{}`", dir.display())]
-    AlreadyRuns {
+    AlreadyRunning {
         /// The data directory.
         dir: PathBuf,
     },
@@ -424,7 +424,7 @@ pub enum Error {
     },
     /// The node's container exited before it was ready.
     #[error("the node's container exited with {code} before it was ready")]
-    ContainerEnded {
+    ContainerExited {
         /// Exit code.
         code: i64,
         /// The last lines of its log.
@@ -528,7 +528,7 @@ impl Error {
             | Self::CaRotationTimeout { nodes: lines, .. } => lines.clone(),
             Self::NetworkRangeInUse { reasons, .. } => reasons.clone(),
             Self::ReplicasFailed { failed } | Self::CreationFailed { failed } => failed.clone(),
-            Self::ContainerEnded { log, .. } => log.lines().map(str::to_owned).collect(),
+            Self::ContainerExited { log, .. } => log.lines().map(str::to_owned).collect(),
             Self::UpgradeRefused { lines }
             | Self::ExitedBeforeReady { lines, .. }
             | Self::NotStopped { replicas: lines } => lines.clone(),

@@ -10,7 +10,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use crate::{error::Error, output::Printer};
 
 /// Size limit for input that is expected to be short.
-const SHORT: u64 = 1 << 20;
+const MAX_INPUT_BYTES: u64 = 1 << 20;
 
 /// Asks for confirmation on standard error. Any answer other than yes aborts.
 pub fn confirm(printer: Printer, question: &str) -> Result<(), Error> {
@@ -28,7 +28,7 @@ pub fn confirm(printer: Printer, question: &str) -> Result<(), Error> {
 pub fn read_input() -> Result<String, Error> {
     let failed = |source| Error::Terminal { what: "standard input", source };
     let mut bytes = Vec::new();
-    io::stdin().lock().take(SHORT).read_to_end(&mut bytes).map_err(failed)?;
+    io::stdin().lock().take(MAX_INPUT_BYTES).read_to_end(&mut bytes).map_err(failed)?;
     smr_model::decode_text(bytes)
         .map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))
 }
@@ -61,7 +61,7 @@ pub fn ask(
 /// A guard that disables terminal echo until it is dropped.
 struct EchoGuard<'a> {
     terminal: &'a File,
-    before: Termios,
+    original: Termios,
 }
 
 impl<'a> EchoGuard<'a> {
@@ -70,12 +70,12 @@ impl<'a> EchoGuard<'a> {
         let mut no_echo = before.clone();
         no_echo.local_modes.remove(LocalModes::ECHO);
         tcsetattr(terminal, OptionalActions::Flush, &no_echo)?;
-        Ok(Self { terminal, before })
+        Ok(Self { terminal, original: before })
     }
 }
 
 impl Drop for EchoGuard<'_> {
     fn drop(&mut self) {
-        let _ = tcsetattr(self.terminal, OptionalActions::Now, &self.before);
+        let _ = tcsetattr(self.terminal, OptionalActions::Now, &self.original);
     }
 }

@@ -77,7 +77,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     }
     let loaded = base.override_with(&overrides)?;
     if is_running(&loaded)? {
-        return Err(Error::AlreadyRuns { dir: loaded.data.dir });
+        return Err(Error::AlreadyRunning { dir: loaded.data.dir });
     }
     if args.join.is_some() {
         check_join(settings, &loaded)?;

@@ -44,7 +44,7 @@ impl DataDirLock {
             .map_err(failed)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Err(Error::AlreadyRuns { dir: data.to_owned() }),
+            Err(Errno::WOULDBLOCK) => return Err(Error::AlreadyRunning { dir: data.to_owned() }),
             Err(err) => return Err(failed(err.into())),
         }
         file.set_len(0)

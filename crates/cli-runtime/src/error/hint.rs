@@ -61,9 +61,9 @@ impl Error {
             }
             Self::SeveralReplicas { .. } => "specify one of them",
             Self::StatusDenied { .. } => "run the command as the node's user or as root",
-            Self::AlreadyRuns { .. } => "stop it with `smr stop`",
+            Self::AlreadyRunning { .. } => "stop it with `smr stop`",
             Self::NotOurProcess { .. } => "if no node is running, remove the file",
-            Self::WaitTimeout { missing, .. } if missing.iter().any(|it| it.contains(PENDING)) => {
+            Self::WaitTimeout { missing, .. } if missing.iter().any(|it| it.contains(PENDING_MARKER)) => {
                 "`smrctl explain containers/GROUP/NAME` shows why each node rejects a pending replica; use `--timeout \
                  10m` to wait longer"
             }
@@ -144,4 +144,4 @@ fn start_hint(source: &(dyn StdError + 'static)) -> Option<String> {
 }
 
 /// Marks the detail line of an unscheduled replica.
-const PENDING: &str = ": pending";
+const PENDING_MARKER: &str = ": pending";

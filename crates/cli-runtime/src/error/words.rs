@@ -18,13 +18,13 @@ pub(super) fn after_colon(message: &str) -> String {
 pub(super) fn upgrade_progress(done: &[String], rest: &[String]) -> String {
     let part = |names: &[String], what: &str| match names {
         [] => String::new(),
-        names => format!("; {what}: {}", listed(names)),
+        names => format!("; {what}: {}", join_names(names)),
     };
     part(done, "upgraded") + &part(rest, "unchanged")
 }
 
 /// Joins the first ten names and counts the rest.
-pub(super) fn listed(names: &[String]) -> String {
+pub(super) fn join_names(names: &[String]) -> String {
     const SHOWN: usize = 10;
     let mut text = names.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
     if names.len() > SHOWN {

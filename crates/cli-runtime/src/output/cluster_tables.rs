@@ -81,7 +81,7 @@ pub fn member_table(members: &[MemberInfo], now: Timestamp) -> Table {
             (member.name.clone(), CellColour::Plain),
             (member.id.to_string(), CellColour::Plain),
             (role(info.raft, info.leader), CellColour::Plain),
-            (yes(member.role == smr_model::NodeRole::Voter), CellColour::Plain),
+            (yes_no(member.role == smr_model::NodeRole::Voter), CellColour::Plain),
             health,
             (lag(info.lag), CellColour::Plain),
             (or_dash(member.peer.clone()), CellColour::Plain),
@@ -143,7 +143,7 @@ pub fn certificate_table(certificates: &[CertificateInfo], now: Timestamp) -> Ta
             (certificate.serial.clone(), CellColour::Plain),
             (certificate.name.clone(), CellColour::Plain),
             (certificate.role.clone(), CellColour::Plain),
-            (of_node(certificate), CellColour::Plain),
+            (certificate_node(certificate), CellColour::Plain),
             (state.0.to_owned(), state.1),
             (until(certificate.not_after, now), CellColour::Plain),
             (or_dash(certificate.reason.clone()), CellColour::Plain),
@@ -153,7 +153,7 @@ pub fn certificate_table(certificates: &[CertificateInfo], now: Timestamp) -> Ta
 }
 
 /// Formats the node that a certificate was issued to or is stored on.
-fn of_node(certificate: &CertificateInfo) -> String {
+fn certificate_node(certificate: &CertificateInfo) -> String {
     match (certificate.node, certificate.local) {
         (Some(id), _) => id.to_string(),
         (None, Some(id)) => format!("on {id}"),
@@ -176,7 +176,7 @@ pub fn rollout_table(view: &RolloutView) -> Table {
             (or_dash(replica.node.clone()), CellColour::Plain),
             (generation, CellColour::Plain),
             (replica.state.to_string(), CellColour::Plain),
-            (yes(replica.ready), ready),
+            (yes_no(replica.ready), ready),
         ]);
     }
     table
@@ -245,7 +245,7 @@ fn lag(lag: Option<u64>) -> String {
     lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string())
 }
 
-fn yes(value: bool) -> String {
+fn yes_no(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 

@@ -5,7 +5,7 @@ use smr_wire::{GitCommit, GitopsObjectState, GitopsState, GitopsSync, GitopsView
 
 use super::{CellColour, Table, age, tables::or_dash};
 
-pub(super) fn state(state: GitopsState) -> CellColour {
+pub(super) fn state_colour(state: GitopsState) -> CellColour {
     match state {
         GitopsState::InSync => CellColour::Good,
         GitopsState::GitInvalid | GitopsState::DefinitionsInvalid => CellColour::Bad,
@@ -13,7 +13,7 @@ pub(super) fn state(state: GitopsState) -> CellColour {
     }
 }
 
-pub(super) fn short(commit: Option<&GitCommit>, fallback: &str) -> String {
+pub(super) fn short_commit(commit: Option<&GitCommit>, fallback: &str) -> String {
     commit.map_or_else(|| fallback.to_owned(), |commit| commit.short().to_owned())
 }
 
@@ -35,16 +35,16 @@ pub fn gitops_table(list: &[GitopsView], wide: bool, now: Timestamp) -> Table {
         let mut cells = vec![
             (view.key.to_string(), CellColour::Plain),
             (revision(view), CellColour::Plain),
-            (short(synced, "Never synced"), CellColour::Plain),
+            (short_commit(synced, "Never synced"), CellColour::Plain),
             (view.automatic_sync.to_string(), CellColour::Plain),
-            (view.status.state.as_str().to_owned(), state(view.status.state)),
+            (view.status.state.as_str().to_owned(), state_colour(view.status.state)),
         ];
         if wide {
             let reason = view.status.reason.as_ref().map(|reason| reason.message.clone());
             let plain = [
                 format!("{}/{}", view.ready, view.replicas),
                 age(view.status.since, now),
-                short(view.status.commit.as_ref(), "Not pulled"),
+                short_commit(view.status.commit.as_ref(), "Not pulled"),
                 or_dash(reason.unwrap_or_default()),
             ];
             cells.extend(plain.into_iter().map(|cell| (cell, CellColour::Plain)));
@@ -61,7 +61,7 @@ pub fn repositories_table(list: &[GitopsView]) -> Table {
         table.row([
             (view.key.to_string(), CellColour::Plain),
             (view.repository.clone(), CellColour::Plain),
-            (short(view.status.commit.as_ref(), "Not pulled"), CellColour::Plain),
+            (short_commit(view.status.commit.as_ref(), "Not pulled"), CellColour::Plain),
             (revision(view), CellColour::Plain),
         ]);
     }

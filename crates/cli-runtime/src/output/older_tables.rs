@@ -6,8 +6,8 @@ use smr_wire::{GitopsObjectState, GitopsView};
 
 use super::{
     CellColour, Table,
-    gitops_tables::{revision, short, state},
-    tables::{engine_state, or_dash, paint, ports, smr_state},
+    gitops_tables::{revision, short_commit, state_colour},
+    tables::{engine_state, or_dash, replica_colour, ports, smr_state},
 };
 
 /// Builds the table of `smr ps`, with one row per replica.
@@ -20,7 +20,7 @@ pub fn legacy_replica_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table
             (ports(replica), CellColour::Plain),
             (or_dash(replica.dependencies.join(" ")), CellColour::Plain),
             (engine_state(replica), CellColour::Plain),
-            (smr_state(replica, now), paint(replica)),
+            (smr_state(replica, now), replica_colour(replica)),
         ]);
     }
     table
@@ -32,11 +32,11 @@ pub fn legacy_gitops_table(list: &[GitopsView]) -> Table {
     let mut table = Table::new(header);
     for view in list {
         let status = &view.status;
-        let commit = short(status.commit.as_ref(), "Not pulled");
+        let commit = short_commit(status.commit.as_ref(), "Not pulled");
         let is_same = |state| matches!(state, GitopsObjectState::Synced | GitopsObjectState::Kept);
         let is_synced =
             status.synced.is_some() && status.objects.iter().all(|object| is_same(object.state));
-        let synced = short(status.synced.as_ref().map(|synced| &synced.commit), "Never synced");
+        let synced = short_commit(status.synced.as_ref().map(|synced| &synced.commit), "Never synced");
         let plain = [
             view.key.to_string(),
             format!("{} ({commit})", view.repository),
@@ -46,7 +46,7 @@ pub fn legacy_gitops_table(list: &[GitopsView]) -> Table {
             if is_synced { "InSync" } else { "Drifted" }.to_owned(),
         ];
         let cells = plain.into_iter().map(|cell| (cell, CellColour::Plain));
-        table.row(cells.chain([(status.state.as_str().to_owned(), state(status.state))]));
+        table.row(cells.chain([(status.state.as_str().to_owned(), state_colour(status.state))]));
     }
     table
 }

@@ -33,7 +33,7 @@ impl Table {
 
     /// Adds a row.
     pub fn row(&mut self, cells: impl IntoIterator<Item = (String, CellColour)>) {
-        self.rows.push(cells.into_iter().map(|(text, colour)| (cut(text), colour)).collect());
+        self.rows.push(cells.into_iter().map(|(text, colour)| (fit_cell(text), colour)).collect());
     }
 
     /// Adds a row without colours.
@@ -78,7 +78,7 @@ impl Table {
 }
 
 /// Replaces control characters with spaces and truncates to [`MAX_CELL`] characters.
-fn cut(mut text: String) -> String {
+fn fit_cell(mut text: String) -> String {
     if text.contains(|c: char| c.is_control()) {
         text = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     }

@@ -41,7 +41,7 @@ pub fn replica_table(
             (ports(replica), CellColour::Plain),
             (replica.image_state.as_str().to_owned(), CellColour::Plain),
             (engine_state(replica), CellColour::Plain),
-            (smr_state(replica, now), paint(replica)),
+            (smr_state(replica, now), replica_colour(replica)),
         ];
         if wide {
             cells.extend([
@@ -88,7 +88,7 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
 pub fn unavailable_node_notes(replicas: &[ReplicaStatus]) -> Vec<String> {
     let outage = |r: &ReplicaStatus| match r.reason.as_ref()?.code.as_str() {
         "EngineUnavailable" => Some(format!("the engine on node {} is not responding", r.node)),
-        "NodeUnavailable" if is_lost(r) => Some(format!("node {} is down", r.node)),
+        "NodeUnavailable" if is_unavailable(r) => Some(format!("node {} is down", r.node)),
         _ => None,
     };
     let nodes: BTreeSet<_> = replicas.iter().filter_map(outage).collect();
@@ -97,7 +97,7 @@ pub fn unavailable_node_notes(replicas: &[ReplicaStatus]) -> Vec<String> {
 
 /// Returns whether the replica is not serving because its node is down or its engine is
 /// unreachable.
-fn is_lost(replica: &ReplicaStatus) -> bool {
+fn is_unavailable(replica: &ReplicaStatus) -> bool {
     replica.node_down || (replica.state == ReplicaState::Running && !replica.ready)
 }
 
@@ -139,9 +139,9 @@ pub(super) fn engine_state(replica: &ReplicaStatus) -> String {
 }
 
 /// Returns the colour for a replica's state.
-pub(super) fn paint(replica: &ReplicaStatus) -> CellColour {
+pub(super) fn replica_colour(replica: &ReplicaStatus) -> CellColour {
     match replica.state {
-        _ if is_lost(replica) || replica.is_crash_looping() => CellColour::Bad,
+        _ if is_unavailable(replica) || replica.is_crash_looping() => CellColour::Bad,
         state if state.is_done() => CellColour::Good,
         state if state.needs_attention() => CellColour::Bad,
         ReplicaState::Dead => CellColour::Bad,

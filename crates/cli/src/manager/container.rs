@@ -161,7 +161,7 @@ pub(super) async fn run(
         let log = engine.last_log().await.unwrap_or_default();
         engine.remove().await?;
         let code = state.map(|state| state.exit_code).unwrap_or_default();
-        return Err(Error::ContainerEnded { code, log });
+        return Err(Error::ContainerExited { code, log });
     }
     if !wait_result.is_ok_and(|outcome| outcome.exit_code == 0) {
         return Err(Error::WaitTimeout {
