@@ -52,7 +52,7 @@ async fn test(settings: &Settings, output: Output) -> Outcome {
         Output::Json => printer.json(&test)?,
         Output::Yaml => printer.yaml(&test)?,
         Output::Name => printer.lines(test.answers.iter().map(|answer| &answer.receiver))?,
-        Output::Table | Output::Wide => printer.table(&answers(&test.answers))?,
+        Output::Table | Output::Wide => printer.table(&test_results_table(&test.answers))?,
     }
     if test.answers.is_empty() {
         printer.note(format_args!(
@@ -90,7 +90,7 @@ fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
     table
 }
 
-fn answers(answers: &[AlertAnswer]) -> Table {
+fn test_results_table(answers: &[AlertAnswer]) -> Table {
     let mut table = Table::new(["RECEIVER", "TYPE", "ANSWER"]);
     for answer in answers {
         let colour = if answer.ok { CellColour::Good } else { CellColour::Bad };

@@ -41,16 +41,16 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         }
         Output::Wide => {
             for result in &response.results {
-                printer.line(format_args!("{}: {}", result.key, word(result.action)))?;
+                printer.line(format_args!("{}: {}", result.key, action_label(result.action)))?;
             }
         }
         Output::Table => {
             for result in &response.results {
                 if !args.dry_run {
-                    printer.note(format_args!("{}: {}", result.key, word(result.action)));
+                    printer.note(format_args!("{}: {}", result.key, action_label(result.action)));
                 }
                 printer.line(match (args.dry_run, settings.persona) {
-                    (true, _) => format!("{}: would be {}", result.key, word(result.action)),
+                    (true, _) => format!("{}: would be {}", result.key, action_label(result.action)),
                     (false, Persona::Smr) => format!("object applied: {}", result.key.kind),
                     (false, _) => format!("object proposed for apply: {}", result.key.kind),
                 })?;
@@ -80,7 +80,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
         if input.body.is_project {
             let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
-            for line in published(&client, &applied).await? {
+            for line in published_addresses(&client, &applied).await? {
                 printer.note(line);
             }
         }
@@ -120,7 +120,7 @@ async fn remove_orphans(
 }
 
 /// Returns the addresses of the objects' published ports: `web: http://node-2:8080`.
-async fn published(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String>, Error> {
+async fn published_addresses(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String>, Error> {
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
     let nodes = client.nodes().await?.items;
     let mut lines = Vec::new();
@@ -197,7 +197,7 @@ impl ApplyInput {
         }
         for group in source::group_by_project(&others) {
             match source::read(&group, &options).await? {
-                Source::Pieces(more) => pieces.extend(more.pieces),
+                Source::Loaded(more) => pieces.extend(more.pieces),
                 Source::NotAPath => {
                     return Err(Error::NoSuchSource { source_name: group[0].to_owned() });
                 }
@@ -234,7 +234,7 @@ async fn send(
     Ok(response)
 }
 
-fn word(action: ApplyAction) -> &'static str {
+fn action_label(action: ApplyAction) -> &'static str {
     match action {
         ApplyAction::Created => "created",
         ApplyAction::Updated => "changed",

@@ -22,7 +22,7 @@ pub(crate) async fn run(settings: &Settings, command: ClusterCommand) -> Outcome
         ClusterCommand::Status(output) => status(settings, output.output).await,
         ClusterCommand::Leader(output) => leader(settings, output.output).await,
         ClusterCommand::Transfer(args) => transfer(settings, &args).await,
-        ClusterCommand::Settings(args) => change(settings, &args).await,
+        ClusterCommand::Settings(args) => change_settings(settings, &args).await,
     }
 }
 
@@ -47,7 +47,7 @@ async fn status(settings: &Settings, output: Output) -> Outcome {
 /// Returns the summary lines shown above the member table.
 fn summary(status: &ClusterStatus) -> Vec<String> {
     let leader = match (find_leader(status), status.leader) {
-        (Some(leader), _) => named(leader),
+        (Some(leader), _) => member_label(leader),
         (None, Some(id)) => format!("node {id}"),
         (None, None) => "unknown".to_owned(),
     };
@@ -70,7 +70,7 @@ fn find_leader(status: &ClusterStatus) -> Option<&MemberInfo> {
 }
 
 /// Formats a member as `node-1 (1)`.
-fn named(info: &MemberInfo) -> String {
+fn member_label(info: &MemberInfo) -> String {
     format!("{} ({})", info.member.name, info.member.id)
 }
 
@@ -82,7 +82,7 @@ async fn leader(settings: &Settings, output: Output) -> Outcome {
         Output::Json => settings.printer.json(leader)?,
         Output::Yaml => settings.printer.yaml(leader)?,
         Output::Name => settings.printer.line(&leader.member.name)?,
-        Output::Table | Output::Wide => settings.printer.line(named(leader))?,
+        Output::Table | Output::Wide => settings.printer.line(member_label(leader))?,
     }
     settings.note_stale(&client, Some(status.revision));
     Ok(DONE)
@@ -94,11 +94,11 @@ async fn transfer(settings: &Settings, args: &TransferArgs) -> Outcome {
     let transferring = client.transfer(&request);
     let status = with_progress_note(settings, "transferring leadership", transferring).await?;
     let leader = find_leader(&status).ok_or(Error::NoLeader)?;
-    settings.printer.line(format_args!("{} leads", named(leader)))?;
+    settings.printer.line(format_args!("{} leads", member_label(leader)))?;
     Ok(DONE)
 }
 
-async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
+async fn change_settings(settings: &Settings, args: &SettingsArgs) -> Outcome {
     let patch = parse(&args.changes)?;
     let client = settings.client()?;
     let current = match args.changes.is_empty() {
@@ -106,7 +106,7 @@ async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
         false => {
             let changing = client.patch_settings(&patch);
             let changed = with_progress_note(settings, "changing the settings", changing).await;
-            changed.map_err(|err| as_typed(err, &patch))?
+            changed.map_err(|err| with_typed_names(err, &patch))?
         }
     };
     let printer = settings.printer;
@@ -129,7 +129,7 @@ async fn change(settings: &Settings, args: &SettingsArgs) -> Outcome {
 }
 
 /// Rewrites a settings error in the names and units that the user typed.
-fn as_typed(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client::Error {
+fn with_typed_names(err: smr_client::Error, patch: &ClusterSettingsPatch) -> smr_client::Error {
     let down_after = patch.down_after_millis.map(|millis| format!("{millis}ms"));
     let is_of =
         |it: &ApiError| it.parameter.as_ref().is_some_and(|it| it.name == "downAfterMillis");

@@ -23,8 +23,8 @@ use tokio::time::Instant;
 use super::{DONE, Outcome, block_on};
 
 /// Timeout for checking an imported context. A node that just started needs some time to accept it.
-const TEST: Duration = Duration::from_secs(10);
-const TEST_PAUSE: Duration = Duration::from_millis(500);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs a `context` subcommand.
 pub fn run(settings: &Settings, args: ContextArgs) -> Outcome {
@@ -155,7 +155,7 @@ fn export(settings: &Settings, args: &ExportArgs) -> Outcome {
         None => settings.context()?.name().to_owned(),
     };
     let typed = match args.api {
-        None if settings.persona == Persona::Smr => typed_address(),
+        None if settings.persona == Persona::Smr => address_from_stdin(),
         _ => None,
     };
     print_exported(settings, &name, args.api.as_deref().or(typed.as_deref()))
@@ -163,7 +163,7 @@ fn export(settings: &Settings, args: &ExportArgs) -> Outcome {
 
 /// Reads the address from standard input without blocking, for older scripts that run `smr context
 /// export <<< https://HOST:PORT`.
-fn typed_address() -> Option<String> {
+fn address_from_stdin() -> Option<String> {
     let input = io::stdin();
     let mut ready = [PollFd::new(&input, PollFlags::IN)];
     if input.is_terminal() || poll(&mut ready, Some(&Timespec::default())).ok()? == 0 {
@@ -182,7 +182,7 @@ pub fn print_exported(settings: &Settings, name: &str, api: Option<&str>) -> Out
     let context = api.map_or(Ok(own.clone()), |api| own.clone().with_api(api))?;
     settings.printer.line(&exported)?;
     if settings.persona != Persona::Smrctl {
-        keep_key(settings, name, &exported);
+        write_legacy_key(settings, name, &exported);
     }
     if api.is_some() && !is_loopback(context.host()) {
         block_on(check_name(settings, &own, &context))?;
@@ -199,7 +199,7 @@ pub fn print_exported(settings: &Settings, name: &str, api: Option<&str>) -> Out
 
 /// Writes the key to the path that older instructions expect. Failure is ignored, because the key
 /// was also printed.
-fn keep_key(settings: &Settings, name: &str, exported: &ExportedContext) {
+fn write_legacy_key(settings: &Settings, name: &str, exported: &ExportedContext) {
     let path = settings.home.join("smr/smr/contexts").join(format!("{name}.key"));
     let exported = exported.to_string();
     let key = exported.split_whitespace().last().unwrap_or_default();
@@ -246,9 +246,9 @@ pub fn import(settings: &Settings, args: &ImportArgs) -> Outcome {
     let context = settings.contexts.import(&exported, args.name.as_deref())?;
     let name = context.name().to_owned();
     if settings.contexts.contains(&name) && !args.yes {
-        overwrite(settings, &name)?;
+        confirm_overwrite(settings, &name)?;
     }
-    let nodes = if args.offline { Vec::new() } else { block_on(test(settings, &context))? };
+    let nodes = if args.offline { Vec::new() } else { block_on(check_connection(settings, &context))? };
     settings.contexts.save(&context)?;
     remember_nodes(&settings.contexts, &context, &nodes);
     settings.contexts.switch(&name)?;
@@ -258,7 +258,7 @@ pub fn import(settings: &Settings, args: &ImportArgs) -> Outcome {
     Ok(DONE)
 }
 
-fn overwrite(settings: &Settings, name: &str) -> Result<(), Error> {
+fn confirm_overwrite(settings: &Settings, name: &str) -> Result<(), Error> {
     if !io::stdin().is_terminal() {
         return Err(Error::ContextExists { name: name.to_owned() });
     }
@@ -269,19 +269,19 @@ fn overwrite(settings: &Settings, name: &str) -> Result<(), Error> {
 
 /// Checks that the cluster accepts the context, retrying while it is unreachable. Returns the
 /// cluster's nodes, or none if they cannot be listed.
-async fn test(settings: &Settings, context: &Context) -> Result<Vec<NodeView>, Error> {
+async fn check_connection(settings: &Settings, context: &Context) -> Result<Vec<NodeView>, Error> {
     let client = Client::new(context, Options::default())?;
-    let deadline = Instant::now() + TEST;
+    let deadline = Instant::now() + CHECK_TIMEOUT;
     let mut notified = false;
     loop {
         match client.connect().await {
-            Err(err) if err.is_unreachable() && Instant::now() + TEST_PAUSE < deadline => {
+            Err(err) if err.is_unreachable() && Instant::now() + CHECK_RETRY_DELAY < deadline => {
                 if !notified {
                     let url = client.url();
                     settings.printer.note(format_args!("note: waiting for {url} to respond"));
                     notified = true;
                 }
-                tokio::time::sleep(TEST_PAUSE).await;
+                tokio::time::sleep(CHECK_RETRY_DELAY).await;
             }
             Err(err) => return Err(err.into()),
             Ok(()) => {

@@ -17,9 +17,9 @@ use tokio::{
 use super::{DONE, Outcome, object_key};
 
 /// The default port.
-const PORT: u16 = 1444;
+const DEFAULT_PORT: u16 = 1444;
 /// Number of consecutive ports to try, starting at the default.
-const MORE: u16 = 20;
+const PORT_ATTEMPTS: u16 = 20;
 
 /// Serves the dashboard until interrupted.
 pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
@@ -34,7 +34,7 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
         page = format!("{page}/{}", key.short());
     }
     let listener = listen(args.port).await?;
-    let address = listener.local_addr().map_err(|source| failed(args.port, source))?;
+    let address = listener.local_addr().map_err(|source| listen_error(args.port, source))?;
     let options =
         Options { read_only: args.read_only, version: smr_wire::program_version().to_owned() };
     let contexts = cluster::UserContexts::new(settings, context.name());
@@ -54,12 +54,12 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
     if !opened {
         printer.note(format_args!(
             "to open it from another machine, first run: {}",
-            link::tunnel(address.port(), std::env::var("SSH_CONNECTION").ok().as_deref(), settings)
+            link::tunnel_command(address.port(), std::env::var("SSH_CONNECTION").ok().as_deref(), settings)
         ));
     }
-    let more = another_link(settings, Arc::clone(&dashboard), address, &page);
+    let more = print_links_on_enter(settings, Arc::clone(&dashboard), address, &page);
     let outcome = tokio::select! {
-        served = dashboard.serve(listener) => served.map_err(|source| failed(args.port, source)),
+        served = dashboard.serve(listener) => served.map_err(|source| listen_error(args.port, source)),
         result = more => result,
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
@@ -68,7 +68,7 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
 }
 
 /// Prints a new link each time Enter is pressed.
-async fn another_link(
+async fn print_links_on_enter(
     settings: &Settings,
     dashboard: Arc<Dashboard>,
     address: std::net::SocketAddr,
@@ -88,18 +88,18 @@ async fn another_link(
 async fn listen(port: Option<u16>) -> Result<TcpListener, Error> {
     let bind_port = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     if let Some(port) = port {
-        return bind_port(port).await.map_err(|source| failed(Some(port), source));
+        return bind_port(port).await.map_err(|source| listen_error(Some(port), source));
     }
-    for port in PORT..PORT + MORE {
+    for port in DEFAULT_PORT..DEFAULT_PORT + PORT_ATTEMPTS {
         if let Ok(listener) = bind_port(port).await {
             return Ok(listener);
         }
     }
-    bind_port(0).await.map_err(|source| failed(None, source))
+    bind_port(0).await.map_err(|source| listen_error(None, source))
 }
 
-fn failed(port: Option<u16>, source: std::io::Error) -> Error {
-    let port = port.unwrap_or(PORT);
+fn listen_error(port: Option<u16>, source: std::io::Error) -> Error {
+    let port = port.unwrap_or(DEFAULT_PORT);
     Error::usage(
         format!("cannot listen on 127.0.0.1:{port}: {source}"),
         "choose another port; `smrctl dashboard --port 0` picks a free one",

@@ -34,7 +34,7 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
             return Err(err);
         }
     };
-    if let Err(err) = same_object(&key, &after) {
+    if let Err(err) = check_same_identity(&key, &after) {
         return Err(Error::EditRejected { path: file, source: Box::new(err) });
     }
     let query = ApplyQuery { source: Some(file.display().to_string()), ..ApplyQuery::default() };
@@ -54,7 +54,7 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
 
 /// Rejects a changed identity, which would create a second object and leave the first unchanged.
 /// Unparsable text is left for the cluster to reject.
-fn same_object(key: &ObjectKey, text: &str) -> Result<(), Error> {
+fn check_same_identity(key: &ObjectKey, text: &str) -> Result<(), Error> {
     let parsed = smr_model::parse(text, &"edited".into());
     let keys = parsed.documents.iter().map(|document| document.definition.key());
     match keys.into_iter().find(|other| other != key) {
@@ -118,8 +118,8 @@ mod tests {
                             name: b}\nspec: {k: v}\n";
         let key = "custom/a/b".parse::<ObjectRef>().unwrap().key("default").unwrap();
         assert!(!smr_model::parse(TEXT, &"edited".into()).has_errors());
-        same_object(&key, TEXT).unwrap();
-        same_object(&key, "kind: [").unwrap();
+        check_same_identity(&key, TEXT).unwrap();
+        check_same_identity(&key, "kind: [").unwrap();
         for changed in [
             TEXT.replace("name: b", "name: c"),
             TEXT.replace("group: a", "group: c"),
@@ -128,7 +128,7 @@ mod tests {
                 .replace("v}", "v}}"),
             format!("{TEXT}---\n{}", TEXT.replace("name: b", "name: c")),
         ] {
-            let err = same_object(&key, &changed).unwrap_err();
+            let err = check_same_identity(&key, &changed).unwrap_err();
             assert!(
                 err.to_string()
                     .starts_with("cannot change the object's identity from `custom/a/b` to"),

@@ -70,17 +70,17 @@ impl Target {
     }
 
     /// Returns whether the event concerns the target or, except for deletions, one of its replicas.
-    fn is(&self, event: &Event, wanted: &str) -> bool {
+    fn matches_event(&self, event: &Event, wanted: &str) -> bool {
         let object = &event.object;
         object.kind == self.kind
             && object.group == self.group
             && object.prefix == self.prefix
             && (object.name == self.name
-                || (wanted != DELETED && self.kind == Kind::Containers && self.has(&object.name)))
+                || (wanted != DELETED && self.kind == Kind::Containers && self.has_replica_named(&object.name)))
     }
 
     /// Returns whether `generated` is the generated name of a replica of this object.
-    fn has(&self, generated: &str) -> bool {
+    fn has_replica_named(&self, generated: &str) -> bool {
         let index = generated
             .strip_prefix(&self.group)
             .and_then(|rest| rest.strip_prefix('-')?.strip_prefix(&self.name)?.strip_prefix('-'));
@@ -111,7 +111,7 @@ async fn wait(
     if let Some(target) = target
         && from.is_none()
     {
-        let (holds, revision) = holds::check(&client, target, kind).await?;
+        let (holds, revision) = holds::is_reached(&client, target, kind).await?;
         if holds {
             return Ok(DONE);
         }
@@ -126,7 +126,7 @@ async fn wait(
     let mut events = EventFollower::new(client, settings.printer, query);
     loop {
         let event = events.next().await?;
-        if event.kind == kind && target.is_none_or(|target| target.is(&event, kind)) {
+        if event.kind == kind && target.is_none_or(|target| target.matches_event(&event, kind)) {
             return Ok(DONE);
         }
     }

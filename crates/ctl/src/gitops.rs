@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::{DONE, Outcome, apply::change_line, object_key, with_progress_note};
 
 /// Poll interval while waiting for a repository.
-const PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Runs a `gitops` subcommand.
 pub(crate) async fn run(settings: &Settings, command: GitopsCommand) -> Outcome {
@@ -31,8 +31,8 @@ pub(crate) async fn run(settings: &Settings, command: GitopsCommand) -> Outcome 
         GitopsCommand::Definitions(args) => definitions(settings, &args).await,
         GitopsCommand::Diff(args) => diff(settings, &args).await,
         GitopsCommand::History(args) => history(settings, &args).await,
-        GitopsCommand::Sync(args) => ask(settings, &args, GitopsAction::Sync).await,
-        GitopsCommand::Refresh(args) => ask(settings, &args, GitopsAction::Refresh).await,
+        GitopsCommand::Sync(args) => request_action(settings, &args, GitopsAction::Sync).await,
+        GitopsCommand::Refresh(args) => request_action(settings, &args, GitopsAction::Refresh).await,
         GitopsCommand::Commit(args) => commit(settings, args).await,
     }
 }
@@ -99,7 +99,7 @@ async fn repositories(settings: &Settings, output: Output) -> Outcome {
     Ok(DONE)
 }
 
-fn gitops(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
+fn gitops_key(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
     let key = object_key(settings, resource)?;
     match key.kind {
         Kind::Gitops => Ok(key),
@@ -111,7 +111,7 @@ fn gitops(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error>
 }
 
 async fn view(settings: &Settings, args: &GitopsViewArgs) -> Result<GitopsView, Error> {
-    let key = gitops(settings, &args.resource.resource)?;
+    let key = gitops_key(settings, &args.resource.resource)?;
     Ok(settings.client()?.gitops_of(&key.group, &key.name).await?)
 }
 
@@ -179,12 +179,12 @@ async fn history(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
 }
 
 /// Runs `gitops sync` or `gitops refresh`.
-pub(crate) async fn ask(
+pub(crate) async fn request_action(
     settings: &Settings,
     args: &GitopsActionArgs,
     action: GitopsAction,
 ) -> Outcome {
-    let key = gitops(settings, &args.resource.resource)?;
+    let key = gitops_key(settings, &args.resource.resource)?;
     let client = settings.client()?;
     client.request_gitops(&key.group, &key.name, action).await?;
     let prefix = smr_model::DEFAULT_PREFIX;
@@ -235,13 +235,13 @@ async fn wait(
                 missing: vec![missing],
             });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Runs `gitops commit`.
 pub(crate) async fn commit(settings: &Settings, args: GitopsCommitArgs) -> Outcome {
-    let key = gitops(settings, &args.resource.resource)?;
+    let key = gitops_key(settings, &args.resource.resource)?;
     let object = object_key(settings, &args.object)?;
     let patch: Value = serde_saphyr::from_str(&args.patch).map_err(|error| {
         Error::usage(

@@ -29,7 +29,7 @@ use smr_wire::{
 use super::{DONE, Outcome};
 
 /// Interval between progress updates.
-const PROGRESS: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs an `image` subcommand.
 pub(crate) async fn run(settings: &Settings, command: ImageCommand) -> Outcome {
@@ -48,7 +48,7 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
     let mut images = Vec::new();
     for name in &args.images.images {
         let found = docker.image_content(name).await?;
-        images.push((name, found.ok_or_else(|| unknown(name))?));
+        images.push((name, found.ok_or_else(|| not_found_error(name))?));
     }
     let mut pushed = Vec::new();
     for (name, image) in images {
@@ -74,7 +74,7 @@ async fn push(settings: &Settings, args: ImagePushArgs) -> Outcome {
     Ok(DONE)
 }
 
-fn unknown(name: &str) -> Error {
+fn not_found_error(name: &str) -> Error {
     let message = format!("image `{name}` not found in the local Docker");
     ApiError::new(Code::NotFound, message).hint("`docker images` lists the local images").into()
 }
@@ -140,7 +140,7 @@ async fn send(
         };
     let mut sending = std::pin::pin!(client.push_image(query, archive));
     let is_terminal = stderr_is_terminal();
-    let mut ticker = tokio::time::interval(PROGRESS);
+    let mut ticker = tokio::time::interval(PROGRESS_INTERVAL);
     loop {
         tokio::select! {
             done = &mut sending => {

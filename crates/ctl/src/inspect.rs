@@ -66,7 +66,7 @@ async fn show(settings: &Settings, client: &Client, args: InspectArgs) -> Outcom
     if inventory::is_engine_resource(key.kind) {
         let object = fetch(client, &key, args.reveal).await?;
         let nodes = inventory::fetch_nodes(client).await?.unwrap_or_default();
-        let nodes = inventory::on_nodes(&key, object.revision, &nodes);
+        let nodes = inventory::node_states(&key, object.revision, &nodes);
         return print(settings, args.output, &key, &WithNodes { object: &object, nodes });
     }
     let missing = match fetch(client, &key, args.reveal).await {

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use super::{DONE, Outcome};
 
 /// Poll interval for node states.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a failure must persist before the wait gives up, since the node's retry may succeed.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Returns whether nodes create objects of this kind in their engines.
 pub(super) fn is_engine_resource(kind: Kind) -> bool {
@@ -28,7 +28,7 @@ pub(super) fn is_engine_resource(kind: Kind) -> bool {
 }
 
 /// Returns whether `ps` should show per-node states rather than a plain list.
-pub(super) fn shows(args: &PsArgs) -> bool {
+pub(super) fn shows_node_states(args: &PsArgs) -> bool {
     is_engine_resource(args.kind) && matches!(args.view.output.output, Output::Table | Output::Wide)
 }
 
@@ -58,7 +58,7 @@ fn is_down(node: &NodeView) -> bool {
 
 /// Returns the per-node states of an object last changed at `revision`. Nodes without an inventory
 /// are omitted.
-pub(super) fn on_nodes(object: &ObjectKey, revision: u64, nodes: &[NodeView]) -> Vec<OnNode> {
+pub(super) fn node_states(object: &ObjectKey, revision: u64, nodes: &[NodeView]) -> Vec<OnNode> {
     let on = |node: &NodeView| {
         let inventory = node.inventory.as_ref()?;
         let name = node.status.name.clone();
@@ -105,7 +105,7 @@ pub(crate) async fn list(settings: &Settings, kind: Kind) -> Outcome {
 fn table(objects: &[Object], nodes: &[NodeView]) -> Table {
     let mut table = Table::new(["RESOURCE", "NODE", "STATE", "REASON"]);
     for object in objects {
-        let on = on_nodes(&object.key, object.revision, nodes);
+        let on = node_states(&object.key, object.revision, nodes);
         if on.is_empty() {
             table.plain_row([object.key.to_string(), "-".into(), "-".into(), "-".into()]);
         }
@@ -139,7 +139,7 @@ struct Progress {
     /// The subset of `missing` whose creation failed.
     failed: Vec<String>,
     /// Objects that exist but differ from their definition.
-    differ: Vec<String>,
+    drifted: Vec<String>,
 }
 
 fn progress(objects: &[(ObjectKey, u64)], nodes: &[NodeView]) -> Progress {
@@ -154,7 +154,7 @@ fn progress(objects: &[(ObjectKey, u64)], nodes: &[NodeView]) -> Progress {
                 why => format!("{object} on `{on}`: {}: {why}", state.as_str()),
             };
             if state == MadeState::Differs {
-                found.differ.push(line);
+                found.drifted.push(line);
             } else if !state.is_done() {
                 found.failed.extend((state == MadeState::Failed).then(|| line.clone()));
                 found.missing.push(line);
@@ -192,7 +192,7 @@ pub(super) async fn wait_until_created(
             now = progress(&objects, &nodes);
         }
         if responded && now.missing.is_empty() {
-            for line in &now.differ {
+            for line in &now.drifted {
                 settings.printer.note(format_args!("warning: {line}"));
             }
             return Ok(());
@@ -202,7 +202,7 @@ pub(super) async fn wait_until_created(
         } else {
             Some(*failing.get_or_insert_with(Instant::now))
         };
-        if since.is_some_and(|since| since.elapsed() >= PATIENCE) && !now.failed.is_empty() {
+        if since.is_some_and(|since| since.elapsed() >= FAILURE_GRACE_PERIOD) && !now.failed.is_empty() {
             return Err(Error::CreationFailed { failed: now.failed });
         }
         if started.elapsed() >= timeout {
@@ -213,7 +213,7 @@ pub(super) async fn wait_until_created(
                 missing: now.missing,
             });
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -230,7 +230,7 @@ pub(super) async fn wait_until_removed(
     let mut missing = Vec::new();
     while !removed.is_empty() {
         if let Some(nodes) = fetch_nodes(client).await? {
-            missing = left(&removed, revision, &nodes);
+            missing = leftovers(&removed, revision, &nodes);
             if missing.is_empty() {
                 break;
             }
@@ -239,12 +239,12 @@ pub(super) async fn wait_until_removed(
             let seconds = timeout.as_secs();
             return Err(Error::WaitTimeout { what: "gone".to_owned(), seconds, missing });
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-fn left(removed: &[&ObjectKey], revision: u64, nodes: &[NodeView]) -> Vec<String> {
+fn leftovers(removed: &[&ObjectKey], revision: u64, nodes: &[NodeView]) -> Vec<String> {
     let mut lines = Vec::new();
     for node in nodes.iter().filter(|node| !is_down(node)) {
         let Some(inventory) = &node.inventory else { continue };
@@ -292,7 +292,7 @@ mod tests {
             node("n2", Some(Inventory { revision: 5, items: Vec::new() })),
             node("n3", None),
         ];
-        let on = on_nodes(&key("back"), 5, &nodes);
+        let on = node_states(&key("back"), 5, &nodes);
         let texts: Vec<String> = on.iter().map(|it| format!("{} {}", it.node, it.state)).collect();
         assert_eq!(texts, ["n1 failed", "n2 ready"]);
         let found = progress(&[(key("back"), 5)], &nodes);
@@ -308,7 +308,7 @@ mod tests {
     fn nobody_waits_for_a_node_that_is_down() {
         let mut down = node("n1", says(MadeState::Removing, "in use"));
         assert_eq!(
-            left(&[&key("back")], 5, &[down.clone()]),
+            leftovers(&[&key("back")], 5, &[down.clone()]),
             ["network/shop/back on `n1`: removing: in use"]
         );
         assert_eq!(progress(&[(key("back"), 5)], &[down.clone()]), Progress::default());
@@ -317,7 +317,7 @@ mod tests {
         }))
         .unwrap();
         down.health = Some(health);
-        assert_eq!(left(&[&key("back")], 5, &[down.clone()]), [""; 0]);
-        assert_eq!(on_nodes(&key("back"), 5, &[down])[0].state, "unavailable");
+        assert_eq!(leftovers(&[&key("back")], 5, &[down.clone()]), [""; 0]);
+        assert_eq!(node_states(&key("back"), 5, &[down])[0].state, "unavailable");
     }
 }

@@ -82,12 +82,12 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
             None => Either::Left(gitops::list(settings, args.output.output)),
             Some(command) => Either::Right(gitops::run(settings, command)),
         }),
-        ClientCommand::Sync(args) => block_on(gitops::ask(settings, &args, GitopsAction::Sync)),
+        ClientCommand::Sync(args) => block_on(gitops::request_action(settings, &args, GitopsAction::Sync)),
         ClientCommand::Refresh(args) => {
-            block_on(gitops::ask(settings, &args, GitopsAction::Refresh))
+            block_on(gitops::request_action(settings, &args, GitopsAction::Refresh))
         }
         ClientCommand::Commit(args) => block_on(gitops::commit(settings, args)),
-        ClientCommand::Ps(args) if inventory::shows(&args) => {
+        ClientCommand::Ps(args) if inventory::shows_node_states(&args) => {
             block_on(inventory::list(settings, args.kind))
         }
         ClientCommand::Ps(args) => {

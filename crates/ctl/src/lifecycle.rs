@@ -50,7 +50,7 @@ pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
     if !args.waiting.wait {
         return Ok(DONE);
     }
-    until_ready(settings, &settings.client()?, &response.replicas, |_| true, &args.waiting).await
+    wait_until_ready(settings, &settings.client()?, &response.replicas, |_| true, &args.waiting).await
 }
 
 async fn set_stopped(
@@ -70,7 +70,7 @@ pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome 
     let (group, name, before, response) =
         with_replica(settings, &args.replica.replica, async |client, group, replica| {
             let before = match args.waiting.wait {
-                true => client.replicas(&of_group(group)).await?.items,
+                true => client.replicas(&group_query(group)).await?.items,
                 false => Vec::new(),
             };
             let response = client.restart(group, replica, &query).await?;
@@ -120,12 +120,12 @@ pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome 
     let tokens: BTreeMap<_, _> = restarted.map(|it| (it.key, it.restart_token)).collect();
     let replicas: Vec<ReplicaKey> = tokens.keys().cloned().collect();
     let is_new = |status: &ReplicaStatus| tokens.get(&status.key) != Some(&status.restart_token);
-    until_ready(settings, &client, &replicas, is_new, &args.waiting).await
+    wait_until_ready(settings, &client, &replicas, is_new, &args.waiting).await
 }
 
 /// Changes the number of replicas in the stored definition.
 pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
-    let key = rollout::containers(settings, &args.object)?;
+    let key = rollout::containers_key(settings, &args.object)?;
     let client = settings.client()?;
     let definition = client.object(&key, false).await?.definition;
     if definition.pointer("/spec/placement/strategy").is_some_and(|it| it == "global") {
@@ -148,7 +148,7 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
 
 /// Waits until the replicas are ready and have stayed up for the monitor time. Ignores statuses
 /// until `is_new` accepts them.
-async fn until_ready(
+async fn wait_until_ready(
     settings: &Settings,
     client: &Client,
     replicas: &[ReplicaKey],
@@ -173,6 +173,6 @@ async fn until_ready(
     Ok(DONE)
 }
 
-fn of_group(group: &str) -> ReplicaQuery {
+fn group_query(group: &str) -> ReplicaQuery {
     ReplicaQuery { group: Some(group.to_owned()), name: None }
 }

@@ -17,12 +17,12 @@ use super::{
 };
 
 /// Maximum number of log chunks per write.
-const AT_ONCE: usize = 4096;
+const MAX_CHUNKS_PER_WRITE: usize = 4096;
 
 /// Prints a container's log, keeping standard output and standard error separate.
 pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
     let query = LogQuery {
-        container: part(args.container),
+        container: container_param(args.container),
         previous: args.previous,
         follow: args.follow,
         tail: args.tail,
@@ -42,7 +42,7 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
         }
     };
     // Batch the chunks that are already available into one write.
-    let mut log = log.ready_chunks(AT_ONCE);
+    let mut log = log.ready_chunks(MAX_CHUNKS_PER_WRITE);
     while let Some(chunks) = log.next().await {
         let mut out = Vec::new();
         for chunk in chunks {
@@ -63,7 +63,7 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
 /// Prints the steps that the node took to reconcile a replica.
 pub(crate) async fn trace(settings: &Settings, args: TraceArgs) -> Outcome {
     let query = LogQuery {
-        container: part(args.container),
+        container: container_param(args.container),
         follow: args.follow,
         tail: args.tail,
         ..LogQuery::default()
@@ -78,7 +78,7 @@ pub(crate) async fn trace(settings: &Settings, args: TraceArgs) -> Outcome {
     Ok(DONE)
 }
 
-fn part(part: ContainerPart) -> Option<String> {
+fn container_param(part: ContainerPart) -> Option<String> {
     match part {
         ContainerPart::Main => None,
         ContainerPart::Init => Some("init".to_owned()),

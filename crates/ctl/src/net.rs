@@ -14,7 +14,7 @@ use smr_wire::{NetworkPeer, NetworkService, NetworkStatus, NetworkSubnet};
 use super::{DONE, Outcome};
 
 /// The backend name that marks a subnet of virtual addresses.
-const SERVICES: &str = "smr-services";
+const SERVICES_BACKEND: &str = "smr-services";
 
 /// Runs a `net` subcommand.
 pub(crate) async fn run(settings: &Settings, command: NetCommand) -> Outcome {
@@ -114,7 +114,7 @@ fn key_age(status: &NetworkStatus, now: Timestamp) -> String {
 fn lease_table(status: &NetworkStatus) -> Table {
     let mut table = Table::new(["SUBNET", "NODE", "ID", "ADDRESS", "BACKEND", "NETWORK"]);
     for lease in &status.leases {
-        if lease.backend == SERVICES {
+        if lease.backend == SERVICES_BACKEND {
             let text = ["-", "-", "-", "-", "(virtual addresses)"].map(str::to_owned);
             table.plain_row(std::iter::once(lease.subnet.clone()).chain(text));
             continue;
@@ -194,8 +194,8 @@ fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
             state,
             plain(peer.endpoint.clone()),
             plain(peer.latest_handshake.map_or_else(|| "-".to_owned(), |at| age(at, now))),
-            plain(bytes(peer.rx_bytes)),
-            plain(bytes(peer.tx_bytes)),
+            plain(format_bytes(peer.rx_bytes)),
+            plain(format_bytes(peer.tx_bytes)),
             plain(format!("{:.1} %", peer.loss_percent)),
             plain(peer.allowed_ips.join(",")),
         ];
@@ -210,7 +210,7 @@ fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
 }
 
 /// Formats a human-readable size with one decimal.
-pub(super) fn bytes(count: u64) -> String {
+pub(super) fn format_bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = count as f64;
     let mut unit = 0;
@@ -267,9 +267,9 @@ mod tests {
 
     #[test]
     fn sizes_are_short() {
-        assert_eq!(bytes(0), "0 B");
-        assert_eq!(bytes(1536), "1.5 KiB");
-        assert_eq!(bytes(3 << 30), "3.0 GiB");
+        assert_eq!(format_bytes(0), "0 B");
+        assert_eq!(format_bytes(1536), "1.5 KiB");
+        assert_eq!(format_bytes(3 << 30), "3.0 GiB");
     }
 
     #[test]

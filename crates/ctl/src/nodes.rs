@@ -27,14 +27,14 @@ pub(crate) async fn run(settings: &Settings, command: NodesCommand) -> Outcome {
     match command {
         NodesCommand::Ls(output) => list(settings, output.output).await,
         NodesCommand::Inspect(args) => inspect(settings, &args).await,
-        NodesCommand::Promote(args) => role(settings, &args.node, NodeRole::Voter).await,
-        NodesCommand::Demote(args) => role(settings, &args.node, NodeRole::Worker).await,
+        NodesCommand::Promote(args) => set_role(settings, &args.node, NodeRole::Voter).await,
+        NodesCommand::Demote(args) => set_role(settings, &args.node, NodeRole::Worker).await,
         NodesCommand::Drain(args) => drain_node(settings, &args).await,
         NodesCommand::Cordon(args) => {
-            available(settings, &args.node, Availability::Pause, "paused").await
+            set_availability(settings, &args.node, Availability::Pause, "paused").await
         }
         NodesCommand::Uncordon(args) => {
-            available(settings, &args.node, Availability::Active, "active").await
+            set_availability(settings, &args.node, Availability::Active, "active").await
         }
         NodesCommand::Label(args) => label(settings, &args).await,
         NodesCommand::Rm(args) => remove(settings, &args).await,
@@ -76,7 +76,7 @@ async fn patch(settings: &Settings, node: &str, patch: &NodePatch) -> Result<Nod
     Ok(with_progress_note(settings, "updating the node", client.patch_node(node, patch)).await?)
 }
 
-async fn role(settings: &Settings, node: &str, role: NodeRole) -> Outcome {
+async fn set_role(settings: &Settings, node: &str, role: NodeRole) -> Outcome {
     let change = NodePatch { role: Some(role), ..NodePatch::default() };
     let node = patch(settings, node, &change).await?;
     let name = &node.status.name;
@@ -93,7 +93,7 @@ async fn role(settings: &Settings, node: &str, role: NodeRole) -> Outcome {
     Ok(DONE)
 }
 
-async fn available(
+async fn set_availability(
     settings: &Settings,
     node: &str,
     availability: Availability,

@@ -24,7 +24,7 @@ use smr_registry::{
     versions_of,
 };
 
-pub(super) use self::error::{reference_error, refused, registry_error};
+pub(super) use self::error::{reference_error, invalid_error, registry_error};
 use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `pack` subcommand.
@@ -78,7 +78,7 @@ fn logout(settings: &Settings, args: &HostArgs) -> Outcome {
     if !forget(&path, &registry).map_err(registry_error)? {
         let hint =
             format!("`{}` contains the credentials saved by `smrctl pack login`", path.display());
-        return Err(refused(format!("registry not found: `{registry}`"), hint));
+        return Err(invalid_error(format!("registry not found: `{registry}`"), hint));
     }
     settings.printer.line("logout successfully")?;
     Ok(DONE)
@@ -156,7 +156,7 @@ fn verification_message(verification: &Verification) -> Result<String, Error> {
             "do not use it; notify its publisher and the registry administrator",
         ),
     };
-    Err(refused(format!("`{reference}` {why}"), hint))
+    Err(invalid_error(format!("`{reference}` {why}"), hint))
 }
 
 async fn inspect(settings: &Settings, args: InspectArgs) -> Outcome {
@@ -279,17 +279,17 @@ fn credentials_path(home: &Path) -> std::path::PathBuf {
 fn private_key(path: &Path) -> Result<PrivateKey, Error> {
     let text = smr_pki::SecretString::from(smr_pack::read_text(path)?);
     let key = PrivateKey::from_pem(smr_pki::ExposeSecret::expose_secret(&text));
-    key.map_err(|err| unusable(path, err))
+    key.map_err(|err| key_error(path, err))
 }
 
 fn trusted_key(path: &Path) -> Result<TrustedKey, Error> {
     let key =
-        PublicKey::from_pem(&smr_pack::read_text(path)?).map_err(|err| unusable(path, err))?;
+        PublicKey::from_pem(&smr_pack::read_text(path)?).map_err(|err| key_error(path, err))?;
     Ok(TrustedKey { name: path.display().to_string(), key })
 }
 
-fn unusable(path: &Path, err: smr_registry::KeyError) -> Error {
-    refused(format!("cannot use `{}`: {err}", path.display()), err.hint())
+fn key_error(path: &Path, err: smr_registry::KeyError) -> Error {
+    invalid_error(format!("cannot use `{}`: {err}", path.display()), err.hint())
 }
 
 #[cfg(test)]

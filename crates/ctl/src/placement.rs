@@ -100,7 +100,7 @@ pub(crate) async fn plan(settings: &Settings, args: PlanArgs) -> Outcome {
         Output::Name => printer.lines(plan.replicas.iter().map(resource))?,
         Output::Table | Output::Wide => {
             printer.table(&plan_table(&plan.replicas))?;
-            for line in homeless(&plan.replicas) {
+            for line in unschedulable_lines(&plan.replicas) {
                 printer.note(line);
             }
             printer.note(summary(&plan));
@@ -114,7 +114,7 @@ fn resource(replica: &PlannedReplica) -> String {
     format!("{}/{}/{}", Kind::Containers, replica.key.group, replica.name)
 }
 
-fn word(action: PlanAction) -> (&'static str, CellColour) {
+fn action_label(action: PlanAction) -> (&'static str, CellColour) {
     match action {
         PlanAction::Create => ("create", CellColour::Good),
         PlanAction::Keep => ("keep", CellColour::Plain),
@@ -127,7 +127,7 @@ fn word(action: PlanAction) -> (&'static str, CellColour) {
 fn plan_table(replicas: &[PlannedReplica]) -> Table {
     let mut table = Table::new(["ACTION", "RESOURCE", "NODE", "FROM"]);
     for replica in replicas {
-        let (action, colour) = word(replica.action);
+        let (action, colour) = action_label(replica.action);
         let node = match replica.node_id {
             Some(id) => (format!("{} ({id})", replica.node), CellColour::Plain),
             None if replica.action == PlanAction::Remove => ("-".to_owned(), CellColour::Plain),
@@ -145,7 +145,7 @@ fn plan_table(replicas: &[PlannedReplica]) -> Table {
 }
 
 /// Returns a line for each replica that would be unschedulable.
-fn homeless(replicas: &[PlannedReplica]) -> Vec<String> {
+fn unschedulable_lines(replicas: &[PlannedReplica]) -> Vec<String> {
     let pending_line = |replica: &PlannedReplica| {
         let reason = replica.reason.as_ref().filter(|_| replica.node_id.is_none())?;
         Some(format!("{}: pending: {}", resource(replica), reason.message))
@@ -163,7 +163,7 @@ fn summary(plan: &PlacementPlan) -> String {
         PlanAction::Keep,
     ];
     let number = |action| plan.replicas.iter().filter(|replica| replica.action == action).count();
-    let parts = order.map(|action| (word(action).0, number(action)));
+    let parts = order.map(|action| (action_label(action).0, number(action)));
     let parts: Vec<_> = parts
         .iter()
         .filter(|(_, number)| *number > 0)
@@ -248,7 +248,7 @@ mod tests {
         ];
         insta::assert_snapshot!(plan_table(&replicas).render(false));
         assert_eq!(
-            homeless(&replicas)[0],
+            unschedulable_lines(&replicas)[0],
             "containers/shop/shop-web-3: pending: no node fits: 3 port"
         );
         let plan = PlacementPlan { replicas, ..PlacementPlan::default() };

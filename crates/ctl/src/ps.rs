@@ -23,7 +23,7 @@ use super::{DONE, Outcome};
 /// Maximum number of reasons shown below the table.
 const MAX_REASONS: usize = 10;
 /// Changes within this interval are batched into one refresh.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// Shows replicas, once or whenever something changes.
@@ -37,7 +37,7 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaViewArgs) -> Out
     let query = WatchQuery { what: Some("replicas".to_owned()), ..WatchQuery::default() };
     let mut stream = client.watch(&query).await?;
     // Skip the initial state, which `show` lists. Only later changes trigger a refresh.
-    while changed(&client, &mut stream).await? != WatchKind::Synced {}
+    while next_change(&client, &mut stream).await? != WatchKind::Synced {}
     let redraw = settings.printer.is_terminal() && matches!(output, Output::Table | Output::Wide);
     loop {
         if redraw {
@@ -49,14 +49,14 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaViewArgs) -> Out
         }
         // Redraw every second even without changes, to update the ages.
         let idle = if redraw { Duration::from_secs(1) } else { Duration::MAX };
-        if let Ok(result) = tokio::time::timeout(idle, changed(&client, &mut stream)).await {
+        if let Ok(result) = tokio::time::timeout(idle, next_change(&client, &mut stream)).await {
             result?;
             let debounce = async {
                 loop {
-                    changed(&client, &mut stream).await?;
+                    next_change(&client, &mut stream).await?;
                 }
             };
-            if let Ok(result) = tokio::time::timeout(SETTLE, debounce).await {
+            if let Ok(result) = tokio::time::timeout(DEBOUNCE, debounce).await {
                 let result: Result<(), Error> = result;
                 result?;
             }
@@ -67,7 +67,7 @@ pub(crate) async fn replicas(settings: &Settings, view: &ReplicaViewArgs) -> Out
 type Stream = futures_util::stream::BoxStream<'static, Result<StreamItem, smr_client::Error>>;
 
 /// Waits for the next watch event.
-async fn changed(client: &Client, stream: &mut Stream) -> Result<WatchKind, Error> {
+async fn next_change(client: &Client, stream: &mut Stream) -> Result<WatchKind, Error> {
     loop {
         match stream.next().await {
             Some(Ok(StreamItem::Watch(event))) => return Ok(event.kind),

@@ -15,7 +15,7 @@ use smr_wire::{ApplyQuery, ObjectQuery};
 
 use super::{
     DONE, Outcome,
-    pack::{self, password, reference_error, refused, registry_error},
+    pack::{self, password, reference_error, invalid_error, registry_error},
     with_progress_note,
 };
 
@@ -101,7 +101,7 @@ async fn logout(settings: &Settings, host: &RegistryHost) -> Outcome {
     let done = settings.client()?.delete(&key).await?;
     if done.deleted.is_empty() {
         let message = format!("no credentials found for `{registry}`");
-        return Err(refused(message, "`smrctl registry ls` lists the stored credentials"));
+        return Err(invalid_error(message, "`smrctl registry ls` lists the stored credentials"));
     }
     settings.printer.line(format_args!("{registry}: all nodes now pull anonymously"))?;
     Ok(DONE)

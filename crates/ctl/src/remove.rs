@@ -24,11 +24,11 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
     let options = ReadOptions::new(settings, &args.variables)?;
-    source::check_set(&args.sources, &options.set);
+    source::warn_unused_set(&args.sources, &options.set);
     for group in source::group_by_project(&args.sources) {
         let name = group[0];
         match source::read(&group, &options).await? {
-            Source::Pieces(more) => pieces.extend(more.pieces),
+            Source::Loaded(more) => pieces.extend(more.pieces),
             Source::NotAPath => match name.parse::<ObjectRef>() {
                 Ok(resource) => keys.push(object_key(settings, &resource)?),
                 Err(_) if name.contains('.') && !name.contains("/kind/") => {
@@ -66,7 +66,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         return applications::release(settings, &applications).await;
     }
     if !args.yes {
-        applications::ask(settings, &applications).await?;
+        applications::confirm_removal(settings, &applications).await?;
     }
     // Networks and volumes last: they cannot be removed while containers use them.
     keys.sort_by_key(|key| matches!(key.kind, Kind::Network | Kind::Volume));
@@ -110,7 +110,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     }
     if args.wait {
         let started = Instant::now();
-        waiting::gone(settings, &client, RemovalWait::new(deleted.clone()), args.timeout.0).await?;
+        waiting::removed(settings, &client, RemovalWait::new(deleted.clone()), args.timeout.0).await?;
         let timeout = args.timeout.0.saturating_sub(started.elapsed());
         let removed = inventory::wait_until_removed(&client, &deleted, revision, timeout).await;
         removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{DONE, Outcome, object_key, waiting, with_progress_note};
 
 /// Poll interval for rollouts, which watches do not report.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs a `rollout` subcommand.
 pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome {
@@ -40,7 +40,7 @@ pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome
 }
 
 /// Resolves an argument to the key of a `containers` object.
-pub(crate) fn containers(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
+pub(crate) fn containers_key(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
     let key = object_key(settings, resource)?;
     match key.kind {
         Kind::Containers => Ok(key),
@@ -52,7 +52,7 @@ pub(crate) fn containers(settings: &Settings, resource: &ObjectRef) -> Result<Ob
 }
 
 async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
-    let key = containers(settings, &args.resource.resource)?;
+    let key = containers_key(settings, &args.resource.resource)?;
     let client = settings.client()?;
     let view = match args.wait {
         false => client.rollout(&key.group, &key.name).await?,
@@ -70,7 +70,7 @@ async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
         }
     }
     settings.note_stale(&client, Some(view.revision));
-    match args.wait.then(|| stopped(&view, view.generation)).flatten() {
+    match args.wait.then(|| stop_error(&view, view.generation)).flatten() {
         Some(err) => Err(err),
         None => Ok(DONE),
     }
@@ -87,7 +87,7 @@ async fn wait(
     let mut reported = String::new();
     loop {
         let view = client.rollout(&key.group, &key.name).await?;
-        if is_at_rest(&view) {
+        if is_settled(&view) {
             return Ok(view);
         }
         let progress = progress(&view);
@@ -95,23 +95,23 @@ async fn wait(
             settings.printer.note(&progress);
             reported = progress;
         }
-        if Instant::now() + PAUSE >= deadline {
+        if Instant::now() + POLL_INTERVAL >= deadline {
             return Err(Error::WaitTimeout {
                 what: "rolled out".to_owned(),
                 seconds: timeout.as_secs(),
                 missing: vec![reported],
             });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns whether the rollout will make no further progress on its own.
-fn is_at_rest(view: &RolloutView) -> bool {
+fn is_settled(view: &RolloutView) -> bool {
     match &view.rollout {
         // The leader has not started the rollout yet, or there is nothing to roll out.
         Some(rollout) if rollout.to != view.generation && rollout.state.is_terminal() => {
-            has_all(view)
+            is_fully_updated(view)
         }
         // Right after `undo`, the record still describes the previous rollout. The new one clears
         // its failures.
@@ -120,12 +120,12 @@ fn is_at_rest(view: &RolloutView) -> bool {
             rollout.state.is_terminal()
                 || matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
         }
-        None => has_all(view),
+        None => is_fully_updated(view),
     }
 }
 
 /// Returns whether every replica is at the stored generation, and is ready or stopped.
-fn has_all(view: &RolloutView) -> bool {
+fn is_fully_updated(view: &RolloutView) -> bool {
     view.replicas.iter().all(|replica| {
         replica.wanted == view.generation
             && replica.generation == view.generation
@@ -169,7 +169,7 @@ fn progress(view: &RolloutView) -> String {
 
 /// Returns an error if the rollout to `generation` or later is paused or rolls back. A canary that
 /// awaits promotion is not an error.
-pub(super) fn stopped(view: &RolloutView, generation: u64) -> Option<Error> {
+pub(super) fn stop_error(view: &RolloutView, generation: u64) -> Option<Error> {
     let rollout = view.rollout.as_ref().filter(|rollout| rollout.to >= generation)?;
     match rollout.state {
         RolloutState::Paused | RolloutState::RollingBack | RolloutState::RolledBack => {
@@ -191,7 +191,7 @@ pub(super) fn is_canary(view: &RolloutView, generation: u64) -> bool {
 }
 
 async fn history(settings: &Settings, args: &RolloutViewArgs) -> Outcome {
-    let key = containers(settings, &args.resource.resource)?;
+    let key = containers_key(settings, &args.resource.resource)?;
     let client = settings.client()?;
     let view = client.rollout(&key.group, &key.name).await?;
     let printer = settings.printer;
@@ -213,7 +213,7 @@ async fn change(
     action: RolloutAction,
     undo: Option<&RolloutUndoArgs>,
 ) -> Outcome {
-    let key = containers(settings, resource)?;
+    let key = containers_key(settings, resource)?;
     let client = settings.client()?;
     let request = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
     let response = with_progress_note(settings, "updating the rollout", request).await?;
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_wait_ends_when_nothing_more_happens_by_itself() {
-        let ends = |state, to, ready: &[bool]| is_at_rest(&view(state, to, ready));
+        let ends = |state, to, ready: &[bool]| is_settled(&view(state, to, ready));
         assert!(ends(Some("completed"), 3, &[true]));
         assert!(ends(Some("paused"), 3, &[false]) && ends(Some("canary"), 3, &[false]));
         assert!(!ends(Some("updating"), 3, &[true]));
@@ -275,21 +275,21 @@ mod tests {
         assert!(ends(Some("completed"), 2, &[true]), "a change of the count alone");
         let mut undone = view(Some("paused"), 2, &[false]);
         undone.rollout.as_mut().unwrap().failed.push(1);
-        assert!(!is_at_rest(&undone), "the leader has not seen the undo yet");
+        assert!(!is_settled(&undone), "the leader has not seen the undo yet");
         assert!(ends(None, 3, &[true]) && !ends(None, 3, &[false]));
     }
 
     #[test]
     fn what_stopped_is_told_with_its_message() {
-        let err = stopped(&view(Some("paused"), 3, &[]), 3).unwrap();
+        let err = stop_error(&view(Some("paused"), 3, &[]), 3).unwrap();
         assert_eq!(
             err.report(),
             "error: the rollout of `containers/shop/web` is paused: 2 replicas failed\nhint: run `smrctl rollout \
              resume containers/shop/web` to continue or `smrctl rollout undo containers/shop/web` to roll back\n"
         );
-        assert!(stopped(&view(Some("rolled_back"), 3, &[]), 3).is_some());
-        assert!(stopped(&view(Some("rolled_back"), 2, &[]), 3).is_none(), "another one");
-        assert!(stopped(&view(Some("canary"), 3, &[]), 3).is_none());
+        assert!(stop_error(&view(Some("rolled_back"), 3, &[]), 3).is_some());
+        assert!(stop_error(&view(Some("rolled_back"), 2, &[]), 3).is_none(), "another one");
+        assert!(stop_error(&view(Some("canary"), 3, &[]), 3).is_none());
         assert!(is_canary(&view(Some("canary"), 3, &[]), 3));
         let now = "2026-01-31T10:01:00Z".parse().unwrap();
         assert_eq!(

@@ -21,13 +21,13 @@ use smr_template::Delimiters;
 use crate::pack;
 
 /// Download timeout.
-const DOWNLOAD: Duration = Duration::from_secs(30);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of reading a source.
 #[derive(Debug)]
 pub(crate) enum Source {
     /// Texts that contain definitions.
-    Pieces(LoadedSources),
+    Loaded(LoadedSources),
     /// Not an existing path, but possibly a resource.
     NotAPath,
 }
@@ -37,10 +37,10 @@ pub(crate) enum Source {
 pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source, Error> {
     let (name, set, now) = (names[0], options.set.as_slice(), options.now);
     if name == "-" {
-        return text(smr_pack::read_stdin()?, options);
+        return from_text(smr_pack::read_stdin()?, options);
     }
     if name.starts_with("http://") || name.starts_with("https://") {
-        return from_address(name, options).await;
+        return from_url(name, options).await;
     }
     if name.starts_with("oci://") {
         return from_registry(name, options).await;
@@ -53,11 +53,11 @@ pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source
     let no_decrypt = |piece| Ok(piece);
     if path.is_dir() {
         let loaded = smr_pack::read_encrypted_dir(path, set, now, &options.compose, &no_decrypt)?;
-        return Ok(pieces(loaded));
+        return Ok(into_source(loaded));
     }
     if smr_pack::is_compose_file(path) {
         let paths: Vec<PathBuf> = names.iter().map(PathBuf::from).collect();
-        return Ok(pieces(smr_pack::read_project(&paths, set, &options.compose, &no_decrypt)?));
+        return Ok(into_source(smr_pack::read_project(&paths, set, &options.compose, &no_decrypt)?));
     }
     if path.exists() {
         let piece = smr_pack::read_file(path)?;
@@ -67,7 +67,7 @@ pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source
                  the directory that contains `Pack.yaml`"
             ));
         }
-        return Ok(Source::Pieces(LoadedSources {
+        return Ok(Source::Loaded(LoadedSources {
             pieces: vec![piece],
             ..LoadedSources::default()
         }));
@@ -88,7 +88,7 @@ pub(crate) async fn project(names: &[&str], options: &ReadOptions) -> Result<Loa
     } else if names[0] == "-" || names[0].contains("://") {
         let piece = match names[0] {
             "-" => smr_pack::read_stdin()?,
-            url => SourceText::new(url.to_owned(), smr_client::fetch_text(url, DOWNLOAD).await?),
+            url => SourceText::new(url.to_owned(), smr_client::fetch_text(url, DOWNLOAD_TIMEOUT).await?),
         };
         project_text(piece, options)?
     } else {
@@ -98,7 +98,7 @@ pub(crate) async fn project(names: &[&str], options: &ReadOptions) -> Result<Loa
             "specify a file with a `services` key, or its directory",
         ));
     };
-    tell(&loaded);
+    print_notes(&loaded);
     Ok(loaded)
 }
 
@@ -129,14 +129,14 @@ pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
 }
 
 /// Reads a standalone text that has no directory.
-fn text(piece: SourceText, options: &ReadOptions) -> Result<Source, Error> {
+fn from_text(piece: SourceText, options: &ReadOptions) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
-        return Ok(Source::Pieces(LoadedSources {
+        return Ok(Source::Loaded(LoadedSources {
             pieces: vec![piece],
             ..LoadedSources::default()
         }));
     }
-    Ok(pieces(project_text(piece, options)?))
+    Ok(into_source(project_text(piece, options)?))
 }
 
 /// Reads a standalone Compose file. For standard input, the current directory provides the project
@@ -151,12 +151,12 @@ fn project_text(piece: SourceText, options: &ReadOptions) -> Result<LoadedSource
 }
 
 /// Prints the warnings and notes, and wraps the result in a `Source`.
-fn pieces(loaded: LoadedSources) -> Source {
-    tell(&loaded);
-    Source::Pieces(loaded)
+fn into_source(loaded: LoadedSources) -> Source {
+    print_notes(&loaded);
+    Source::Loaded(loaded)
 }
 
-fn tell(loaded: &LoadedSources) {
+fn print_notes(loaded: &LoadedSources) {
     loaded.warnings.iter().for_each(warn);
     for note in &loaded.notes {
         smr_cli_runtime::output::write_stderr(&format!("note: {note}\n"));
@@ -164,11 +164,11 @@ fn tell(loaded: &LoadedSources) {
 }
 
 /// Downloads a text or an archive. Archives are detected by content, not by name.
-async fn from_address(url: &str, options: &ReadOptions) -> Result<Source, Error> {
+async fn from_url(url: &str, options: &ReadOptions) -> Result<Source, Error> {
     let limit = usize::try_from(smr_registry::PACK_LIMIT).unwrap_or(usize::MAX);
     let is_archive = &smr_registry::is_archive;
-    match smr_client::fetch_text_or_archive(url, DOWNLOAD, is_archive, limit).await? {
-        Download::Text(page) => text(SourceText::new(url.to_owned(), page), options),
+    match smr_client::fetch_text_or_archive(url, DOWNLOAD_TIMEOUT, is_archive, limit).await? {
+        Download::Text(page) => from_text(SourceText::new(url.to_owned(), page), options),
         // Strip the query and fragment from the display name: they may contain a token.
         Download::Archive(archive) => {
             let name = url.split(['?', '#']).next().unwrap_or(url);
@@ -181,18 +181,18 @@ async fn from_address(url: &str, options: &ReadOptions) -> Result<Source, Error>
 fn from_archive(archive: &[u8], name: &str, options: &ReadOptions) -> Result<Source, Error> {
     let dir = TempDir::new(options.now)?;
     pack::unpack(archive, &dir.0)?;
-    from_scratch(&dir, name, options)
+    from_temp_dir(&dir, name, options)
 }
 
 /// Reads a pack from a registry, through a temporary directory.
 async fn from_registry(name: &str, options: &ReadOptions) -> Result<Source, Error> {
     let dir = TempDir::new(options.now)?;
     pack::download(&options.home, name, &dir.0).await?;
-    from_scratch(&dir, name, options)
+    from_temp_dir(&dir, name, options)
 }
 
 /// Reads sources unpacked into a temporary directory. Messages call it `name`.
-fn from_scratch(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Source, Error> {
+fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Source, Error> {
     // Most archives wrap their contents in one top-level directory.
     let mut entries = fs::read_dir(&dir.0).into_iter().flatten().flatten();
     let top = match (entries.next(), entries.next()) {
@@ -225,7 +225,7 @@ fn from_scratch(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Sour
         relabel(&mut piece.file);
         piece.line_files.values_mut().for_each(relabel);
     }
-    Ok(pieces(loaded))
+    Ok(into_source(loaded))
 }
 
 fn is_archive(name: &str) -> bool {
@@ -257,12 +257,12 @@ impl Drop for TempDir {
 
 /// Reads sources, none of which may be a resource, and combines them into one request body.
 pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<Body, Error> {
-    check_set(names, &options.set);
+    warn_unused_set(names, &options.set);
     let (mut pieces, mut project) = (Vec::new(), None);
     let groups = group_by_project(names);
     for group in &groups {
         match read(group, options).await? {
-            Source::Pieces(loaded) => {
+            Source::Loaded(loaded) => {
                 // Track a project only if it is applied alone. Otherwise the other sources would
                 // later count as its orphans.
                 let is_whole = groups.len() == 1 && !loaded.objects.is_empty();
@@ -290,7 +290,7 @@ pub(crate) fn no_definitions(names: &[String]) -> Error {
 
 /// Warns if variables are set but no source is a pack or a Compose file, the only sources that use
 /// them.
-pub(crate) fn check_set(names: &[String], set: &[String]) {
+pub(crate) fn warn_unused_set(names: &[String], set: &[String]) {
     let has_variables = |name: &String| {
         name == "-"
             || name.contains("://")

@@ -12,10 +12,10 @@ pub(crate) async fn run(settings: &Settings, args: TemplateArgs) -> Outcome {
     let mut issues = Vec::new();
     let mut found = false;
     let options = ReadOptions::new(settings, &args.source.variables)?;
-    source::check_set(&args.source.sources, &options.set);
+    source::warn_unused_set(&args.source.sources, &options.set);
     for group in source::group_by_project(&args.source.sources) {
         let pieces = match source::read(&group, &options).await? {
-            Source::Pieces(found) => found.pieces,
+            Source::Loaded(found) => found.pieces,
             Source::NotAPath => {
                 return Err(Error::NoSuchSource { source_name: group[0].to_owned() });
             }

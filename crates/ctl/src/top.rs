@@ -18,7 +18,7 @@ pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
     let mut report =
         with_progress_note(settings, "collecting usage from the nodes", client.usage(&query))
             .await?;
-    let descending = |samples: &[UsageSample]| Reverse(order(samples, args.sort));
+    let descending = |samples: &[UsageSample]| Reverse(sort_key(samples, args.sort));
     report.nodes.sort_by_key(|node| descending(&node.samples));
     report.replicas.sort_by_key(|replica| descending(&replica.samples));
     if let Some(group) = &settings.only_group {
@@ -43,7 +43,7 @@ pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
 }
 
 /// Returns the sort key: the latest sample, with the selected metric first.
-fn order(samples: &[UsageSample], sort: TopSort) -> (u64, u64) {
+fn sort_key(samples: &[UsageSample], sort: TopSort) -> (u64, u64) {
     let newest = samples.last().map_or((0, 0), |sample| (sample.cpu_millis, sample.memory));
     match sort {
         TopSort::Cpu => newest,
@@ -103,5 +103,5 @@ fn cpu(millis: Option<u64>) -> String {
 
 /// Formats a size as `12.5 MiB`.
 fn memory(bytes: Option<u64>) -> String {
-    bytes.map_or("-".to_owned(), super::net::bytes)
+    bytes.map_or("-".to_owned(), super::net::format_bytes)
 }

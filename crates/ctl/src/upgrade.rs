@@ -26,13 +26,13 @@ use self::gate::{Baseline, CurrentState, Verdict};
 use crate::{DONE, Outcome, with_progress_note};
 
 /// Upload chunk size in bytes.
-const PIECE: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// Poll interval for node state.
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Seconds that a node waits beyond this command's timeout before it rolls back on its own.
-const GRACE: u64 = 30;
+const ROLLBACK_GRACE_SECS: u64 = 30;
 /// Timeout for a leadership transfer.
-const TRANSFER: Duration = Duration::from_secs(15);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The binary to roll out.
 struct Binary {
@@ -93,21 +93,21 @@ struct Report<'a> {
 /// Runs `smrctl upgrade`.
 pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
     let Some(path) = args.file.as_deref().filter(|_| args.image.is_none()) else {
-        return Err(image(args.image.as_deref().unwrap_or_default()));
+        return Err(image_error(args.image.as_deref().unwrap_or_default()));
     };
     let file = Binary::read(path)?;
     let client = settings.client()?;
     let mut steps = plan(&client, &file, &args.nodes).await?;
     if !args.dry_run {
         check(&client, &steps, args.nodes.is_empty()).await?;
-        roll(settings, &client, &file, &mut steps, args.timeout.0).await?;
+        upgrade_all(settings, &client, &file, &mut steps, args.timeout.0).await?;
     }
     print(settings, &file, &steps, args.output.output)?;
     Ok(DONE)
 }
 
 /// Creates the error that explains why nodes cannot be upgraded from an image.
-fn image(image: &str) -> Error {
+fn image_error(image: &str) -> Error {
     Error::usage(
         format!("cannot upgrade to the image `{image}`: a node cannot replace its own container"),
         "specify a binary: `smrctl upgrade FILE` (a node in a container keeps it until the container is recreated); \
@@ -194,7 +194,7 @@ async fn check(client: &Client, steps: &[Step], all: bool) -> Result<(), Error> 
     }
 }
 
-async fn roll(
+async fn upgrade_all(
     settings: &Settings,
     client: &Client,
     file: &Binary,
@@ -276,7 +276,7 @@ async fn upgrade(
         transfer_leadership(client, &before).await?;
         before = capture_baseline(client, node).await?;
     }
-    let blockers = before.refused();
+    let blockers = before.restart_blockers();
     if !blockers.is_empty() {
         return Err(UpgradeFailure { missing: blockers, ..Error::Unhealthy.into() });
     }
@@ -285,17 +285,17 @@ async fn upgrade(
     settings.printer.note(format_args!("{label}: sending {size_text}"));
     let binary = file.bytes.clone();
     let chunks = (0..size)
-        .step_by(PIECE)
-        .map(move |from| Ok::<_, std::io::Error>(binary.slice(from..size.min(from + PIECE))));
+        .step_by(CHUNK_BYTES)
+        .map(move |from| Ok::<_, std::io::Error>(binary.slice(from..size.min(from + CHUNK_BYTES))));
     let query = ProgramQuery {
         sha256: file.sha256.clone(),
-        confirm: Some((timeout.as_secs() + GRACE).clamp(10, 3600)),
+        confirm: Some((timeout.as_secs() + ROLLBACK_GRACE_SECS).clamp(10, 3600)),
     };
     let sending = client.put_program(node, &query, stream::iter(chunks).boxed());
     let sent =
         with_progress_note(settings, "waiting for the node to install the binary", sending).await;
     let version =
-        sent.map_err(|err| UpgradeFailure { state: left_as(&err), ..err.into() })?.version;
+        sent.map_err(|err| UpgradeFailure { state: state_after_error(&err), ..err.into() })?.version;
     settings.printer.note(format_args!("{label}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
         Ok(kept) => Ok((version, kept)),
@@ -307,7 +307,7 @@ async fn upgrade(
 }
 
 /// Describes the state of a node whose upload failed with `err`.
-fn left_as(err: &smr_client::Error) -> &'static str {
+fn state_after_error(err: &smr_client::Error) -> &'static str {
     match err {
         smr_client::Error::Api(_) => "the node was not changed",
         // The node may have installed the binary, and will roll back without a confirmation.
@@ -329,7 +329,7 @@ async fn capture_baseline(client: &Client, node: &str) -> Result<Baseline, Error
 
 /// Transfers leadership and waits until another node is the leader.
 async fn transfer_leadership(client: &Client, before: &Baseline) -> Result<ClusterStatus, Error> {
-    let deadline = Instant::now() + TRANSFER;
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
     client.transfer(&TransferRequest::default()).await?;
     loop {
         let found = client.cluster().await;
@@ -342,7 +342,7 @@ async fn transfer_leadership(client: &Client, before: &Baseline) -> Result<Clust
             found?;
             return Err(Error::NoLeader);
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -357,12 +357,12 @@ async fn wait(
 ) -> Result<usize, Vec<String>> {
     let deadline = Instant::now() + timeout;
     loop {
-        let missing = match now(client, node).await {
+        let missing = match current_state(client, node).await {
             Err(err) => vec![err.to_string()],
             Ok(now) => match before.verdict(&now, sha256) {
                 Verdict::Waiting(missing) => missing,
                 Verdict::RolledBack(why) => return Err(vec![why]),
-                Verdict::Works { kept } => match client.end_trial(node, TrialEnd::Confirm).await {
+                Verdict::Healthy { kept } => match client.end_trial(node, TrialEnd::Confirm).await {
                     Ok(_) => return Ok(kept),
                     // The trial is over, so an earlier confirmation succeeded and only its response
                     // was lost.
@@ -374,11 +374,11 @@ async fn wait(
         if Instant::now() >= deadline {
             return Err(missing);
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn now(client: &Client, node: &str) -> Result<CurrentState, smr_client::Error> {
+async fn current_state(client: &Client, node: &str) -> Result<CurrentState, smr_client::Error> {
     let program = client.program(node).await?;
     let (nodes, cluster) = (client.nodes().await?.items, client.cluster().await?);
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
@@ -398,17 +398,17 @@ async fn roll_back(
     // This fails if the node is rolling back on its own, or already has. That may take its whole
     // trial period.
     let _ = client.end_trial(node, TrialEnd::Undo).await;
-    let deadline = Instant::now() + timeout + Duration::from_secs(2 * GRACE);
+    let deadline = Instant::now() + timeout + Duration::from_secs(2 * ROLLBACK_GRACE_SECS);
     loop {
-        if let Ok(now) = now(client, node).await
-            && before.is_back(&now)
+        if let Ok(now) = current_state(client, node).await
+            && before.is_rolled_back(&now)
         {
             return "the node was rolled back to the previous binary";
         }
         if Instant::now() >= deadline {
             return "the node is unreachable, or also unhealthy with the previous binary";
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -14,7 +14,7 @@ use smr_wire::{WatchEvent, WatchKind};
 pub(crate) struct ReadinessWait {
     wanted: BTreeMap<ObjectKey, ObjectTarget>,
     seen: BTreeMap<(String, String), ReplicaStatus>,
-    told: BTreeMap<(String, String), ReportedStates>,
+    reported: BTreeMap<(String, String), ReportedStates>,
     /// Local time at which each replica was first seen ready with its current container.
     ready_since: BTreeMap<(String, String), Instant>,
     /// If set, all other replicas are ignored.
@@ -37,7 +37,7 @@ struct ObjectTarget {
     generation: u64,
     replicas: Option<u32>,
     /// Whether placement is global. The expected count is then the number of replicas seen.
-    everywhere: bool,
+    is_global: bool,
     /// Whether the containers are new, and so not yet known to stay up.
     is_changed: bool,
     /// How long a replica must stay ready. Zero if it has a readiness check.
@@ -112,7 +112,7 @@ impl ReadinessWait {
 
     /// Applies a watch event. Returns the status of an awaited replica if its state or reason is
     /// new for its generation, so that repeated retries are reported only once.
-    pub(crate) fn see(&mut self, event: WatchEvent) -> Option<ReplicaStatus> {
+    pub(crate) fn observe(&mut self, event: WatchEvent) -> Option<ReplicaStatus> {
         if event.kind == WatchKind::Synced {
             self.synced = true;
         }
@@ -123,7 +123,7 @@ impl ReadinessWait {
             let only = self.only.as_ref().map(|only| only.len() as u64);
             wanted.replicas = Some(only.or(replicas).unwrap_or(1) as u32);
             let strategy = object.definition.pointer("/spec/placement/strategy");
-            wanted.everywhere = strategy.is_some_and(|strategy| strategy == "global");
+            wanted.is_global = strategy.is_some_and(|strategy| strategy == "global");
             // Individually awaited replicas run their assigned generation, even in a paused
             // rollout.
             if only.is_none() {
@@ -148,7 +148,7 @@ impl ReadinessWait {
         } else if previous.is_none_or(|it| !it.ready || it.container_id != replica.container_id) {
             self.ready_since.insert(id.clone(), Instant::now());
         }
-        let told = self.told.entry(id).or_default();
+        let told = self.reported.entry(id).or_default();
         if told.generation != replica.generation {
             *told = ReportedStates { generation: replica.generation, ..ReportedStates::default() };
         }
@@ -176,7 +176,7 @@ impl ReadinessWait {
         let mut total = 0;
         for (key, wanted) in &self.wanted {
             let Some(mut replicas) = wanted.replicas else { return Progress::Waiting };
-            if wanted.everywhere {
+            if wanted.is_global {
                 replicas = self.replica_count(key).max(1);
             }
             let done = self.current().filter(|replica| {
@@ -230,7 +230,7 @@ impl ReadinessWait {
     /// Returns the number of ready replicas and the number wanted.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let ready = self.current().filter(|replica| is_ready(replica)).count();
-        let number = |(key, wanted): (&ObjectKey, &ObjectTarget)| match wanted.everywhere {
+        let number = |(key, wanted): (&ObjectKey, &ObjectTarget)| match wanted.is_global {
             true => self.replica_count(key).max(1) as usize,
             false => wanted.replicas.unwrap_or(1) as usize,
         };
@@ -266,7 +266,7 @@ impl RemovalWait {
     }
 
     /// Applies a watch event.
-    pub(crate) fn see(&mut self, event: WatchEvent) {
+    pub(crate) fn observe(&mut self, event: WatchEvent) {
         match event.kind {
             WatchKind::Synced => self.synced = true,
             WatchKind::Delete => {

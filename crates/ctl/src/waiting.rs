@@ -36,11 +36,11 @@ pub(crate) fn with_total_timeout(err: Error, total: Duration) -> Error {
 }
 
 /// Delay before reconnecting.
-const RECONNECT: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Poll interval for rollouts, which watches do not report.
-const ROLLOUTS: Duration = Duration::from_secs(1);
+const ROLLOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Poll interval for checking whether a node is drained.
-const EMPTY: Duration = Duration::from_millis(250);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of progress lines drawn at a time.
 const MAX_LINES: usize = 20;
 
@@ -59,8 +59,8 @@ pub(super) async fn ready(
     let mut screen = Screen::new(settings.printer);
     let rollouts = async {
         match rollouts(client, changed).await {
-            Stopped::Failed(err) => Err(err),
-            Stopped::Canary(key) => Ok(Waited::Canary(key)),
+            RolloutStop::Failed(err) => Err(err),
+            RolloutStop::Canary(key) => Ok(WaitOutcome::Canary(key)),
         }
     };
     let replicas = async {
@@ -74,9 +74,9 @@ pub(super) async fn ready(
                 None => watch.next().await,
             };
             match seen? {
-                WatchUpdate::Again => ready.restart(),
+                WatchUpdate::Restarted => ready.restart(),
                 WatchUpdate::Change(event) => {
-                    let change = ready.see(*event);
+                    let change = ready.observe(*event);
                     if let Some(replica) = change.filter(|_| !screen.redraws) {
                         screen.note(&line(&replica));
                     }
@@ -95,7 +95,7 @@ pub(super) async fn ready(
                     let until = ready.monitored_until().map(Instant::from_std);
                     monitored_until = until.filter(|at| *at > Instant::now());
                     if monitored_until.is_none() {
-                        return Ok(Waited::Ready(replicas));
+                        return Ok(WaitOutcome::Ready(replicas));
                     }
                 }
                 Progress::Failed(failed) => return Err(Error::ReplicasFailed { failed }),
@@ -117,8 +117,8 @@ pub(super) async fn ready(
     })??;
     let elapsed = smr_cli_runtime::output::age(started, Timestamp::now());
     settings.printer.note(match outcome {
-        Waited::Ready(replicas) => format!("{} ready after {elapsed}", count(replicas, "replica")),
-        Waited::Canary(key) => format!(
+        WaitOutcome::Ready(replicas) => format!("{} ready after {elapsed}", count(replicas, "replica")),
+        WaitOutcome::Canary(key) => format!(
             "{key}: canary replicas updated after {elapsed}; run `smrctl rollout promote {key}` to continue or `smrctl \
              rollout undo {key}` to roll back"
         ),
@@ -165,7 +165,7 @@ pub(super) async fn each(
         let mut is_synced = false;
         while !is_synced || !lines(&seen, Check::Waiting).is_empty() {
             match watch.next().await? {
-                WatchUpdate::Again => (seen, is_synced) = (BTreeMap::new(), false),
+                WatchUpdate::Restarted => (seen, is_synced) = (BTreeMap::new(), false),
                 WatchUpdate::Change(event) => match (event.kind, event.key, event.replica) {
                     (WatchKind::Synced, ..) => is_synced = true,
                     (WatchKind::Delete, Some(key), _) => drop(seen.remove(&key.to_string())),
@@ -189,7 +189,7 @@ pub(super) async fn each(
 }
 
 /// The outcome of a successful wait.
-enum Waited {
+enum WaitOutcome {
     /// This many replicas are ready.
     Ready(usize),
     /// The rollout of this object awaits promotion.
@@ -197,30 +197,30 @@ enum Waited {
 }
 
 /// The reason a rollout will not continue without intervention.
-enum Stopped {
+enum RolloutStop {
     Failed(Error),
     Canary(ObjectKey),
 }
 
 /// Returns when a rollout to one of these generations, or a later one, stops.
-async fn rollouts(client: &Client, changed: &[(ObjectKey, u64)]) -> Stopped {
+async fn rollouts(client: &Client, changed: &[(ObjectKey, u64)]) -> RolloutStop {
     loop {
         for (key, generation) in changed.iter().filter(|(key, _)| key.kind == Kind::Containers) {
             // Connection errors are reported by the concurrent replica watch.
             let Ok(view) = client.rollout(&key.group, &key.name).await else { continue };
-            if let Some(err) = rollout::stopped(&view, *generation) {
-                return Stopped::Failed(err);
+            if let Some(err) = rollout::stop_error(&view, *generation) {
+                return RolloutStop::Failed(err);
             }
             if rollout::is_canary(&view, *generation) {
-                return Stopped::Canary(key.clone());
+                return RolloutStop::Canary(key.clone());
             }
         }
-        tokio::time::sleep(ROLLOUTS).await;
+        tokio::time::sleep(ROLLOUT_POLL_INTERVAL).await;
     }
 }
 
 /// Waits until all replicas are removed.
-pub(super) async fn gone(
+pub(super) async fn removed(
     settings: &Settings,
     client: &Client,
     mut removal: RemovalWait,
@@ -234,8 +234,8 @@ pub(super) async fn gone(
         let mut watch = Watch::new(client, settings.printer);
         while !removal.is_done() {
             match watch.next().await? {
-                WatchUpdate::Again => removal.restart(),
-                WatchUpdate::Change(event) => removal.see(*event),
+                WatchUpdate::Restarted => removal.restart(),
+                WatchUpdate::Change(event) => removal.observe(*event),
                 WatchUpdate::Nothing => {}
             }
             if screen.redraws {
@@ -268,7 +268,7 @@ pub(super) async fn evacuated(
             match client.node(&node).await {
                 Ok(view) if view.replicas == 0 => return Ok(()),
                 Err(err) if !err.is_transient() => return Err(err.into()),
-                _ => tokio::time::sleep(EMPTY).await,
+                _ => tokio::time::sleep(DRAIN_POLL_INTERVAL).await,
             }
         }
     };
@@ -277,7 +277,7 @@ pub(super) async fn evacuated(
         let mut reported = (0, 0);
         loop {
             if let WatchUpdate::Change(event) = watch.next().await? {
-                evacuation.see(*event);
+                evacuation.observe(*event);
             }
             let (moved, total) = evacuation.counts();
             let progress = format!("{moved} of {} moved", count(total, "replica"));
@@ -308,7 +308,7 @@ pub(super) async fn evacuated(
 
 enum WatchUpdate {
     /// The watch restarted and will replay the current state.
-    Again,
+    Restarted,
     Change(Box<WatchEvent>),
     Nothing,
 }
@@ -318,12 +318,12 @@ struct Watch<'a> {
     client: &'a Client,
     printer: Printer,
     stream: Option<futures_util::stream::BoxStream<'static, Result<StreamItem, smr_client::Error>>>,
-    before: bool,
+    has_connected: bool,
 }
 
 impl<'a> Watch<'a> {
     fn new(client: &'a Client, printer: Printer) -> Self {
-        Self { client, printer, stream: None, before: false }
+        Self { client, printer, stream: None, has_connected: false }
     }
 
     async fn next(&mut self) -> Result<WatchUpdate, Error> {
@@ -332,14 +332,14 @@ impl<'a> Watch<'a> {
                 Ok(stream) => self.stream = Some(stream),
                 // Retry even the first attempt if the cluster is reachable but temporarily cannot
                 // serve reads.
-                Err(err) if err.is_transient() && (self.before || !err.is_unreachable()) => {
-                    tokio::time::sleep_until(Instant::now() + RECONNECT).await;
+                Err(err) if err.is_transient() && (self.has_connected || !err.is_unreachable()) => {
+                    tokio::time::sleep_until(Instant::now() + RECONNECT_DELAY).await;
                     return Ok(WatchUpdate::Nothing);
                 }
                 Err(err) => return Err(err.into()),
             }
-            self.before = true;
-            return Ok(WatchUpdate::Again);
+            self.has_connected = true;
+            return Ok(WatchUpdate::Restarted);
         };
         match stream.next().await {
             Some(Ok(StreamItem::Watch(event))) => Ok(WatchUpdate::Change(event)),

@@ -15,13 +15,13 @@ use tokio::time::Instant;
 use crate::{DONE, Outcome, with_progress_note};
 
 /// Poll interval for the nodes' progress, which cannot be watched.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `cert rotate-ca`.
 pub(super) async fn run(settings: &Settings, args: &RotateArgs) -> Outcome {
     let client = settings.client()?;
     let info = match args.step {
-        None => all(settings, &client, args).await?,
+        None => run_all_steps(settings, &client, args).await?,
         Some(RotateStep::Status) => client.authorities().await?,
         Some(RotateStep::Begin) => step(settings, &client, RotateAction::Begin, args.force).await?,
         Some(RotateStep::Switch) => {
@@ -49,7 +49,7 @@ async fn step(
 }
 
 /// Runs all remaining steps, waiting for the nodes between them.
-async fn all(
+async fn run_all_steps(
     settings: &Settings,
     client: &Client,
     args: &RotateArgs,
@@ -89,11 +89,11 @@ async fn wait(
     let mut reported = Vec::new();
     loop {
         let info = client.authorities().await?;
-        let pending = behind(&info, args.force, &done);
+        let pending = pending_nodes(&info, args.force, &done);
         if pending.is_empty() {
             return Ok(info);
         }
-        if Instant::now() + PAUSE >= deadline {
+        if Instant::now() + POLL_INTERVAL >= deadline {
             return Err(Error::CaRotationTimeout {
                 what: what.to_owned(),
                 seconds: args.timeout.0.as_secs(),
@@ -104,12 +104,12 @@ async fn wait(
             settings.printer.note(format_args!("waiting for {}", pending.join(", ")));
             reported = pending;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the nodes that have not completed the step.
-fn behind(info: &AuthoritiesInfo, force: bool, done: impl Fn(&TrustInfo) -> bool) -> Vec<String> {
+fn pending_nodes(info: &AuthoritiesInfo, force: bool, done: impl Fn(&TrustInfo) -> bool) -> Vec<String> {
     let pending = info.nodes.iter().filter(|node| !done(node) && (node.ready || !force));
     let names = pending.map(|node| match node.ready {
         true => node.name.clone(),
@@ -185,9 +185,9 @@ mod tests {
         };
         let nodes = vec![node("a", true, true), node("b", true, false), node("c", false, false)];
         let info = AuthoritiesInfo { nodes, ..AuthoritiesInfo::default() };
-        assert_eq!(behind(&info, false, |node| node.renewed), ["b", "c (down)"]);
-        assert_eq!(behind(&info, true, |node| node.renewed), ["b"]);
-        assert!(behind(&info, false, |node| node.current).is_empty());
+        assert_eq!(pending_nodes(&info, false, |node| node.renewed), ["b", "c (down)"]);
+        assert_eq!(pending_nodes(&info, true, |node| node.renewed), ["b"]);
+        assert!(pending_nodes(&info, false, |node| node.current).is_empty());
         assert!(table(&info).render(false).contains("c     1   no       all     old"));
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn open(url: &str) -> bool {
     if !has_screen {
         return false;
     }
-    let Ok(page) = leading_page(url) else { return false };
+    let Ok(page) = write_redirect_page(url) else { return false };
     let quiet = || Stdio::null();
     let started =
         Command::new(opener).arg(page).stdin(quiet()).stdout(quiet()).stderr(quiet()).spawn();
@@ -28,17 +28,17 @@ pub(super) fn open(url: &str) -> bool {
 
 /// Removes the redirect file.
 pub(super) fn clean_up() {
-    let _ = fs::remove_file(place());
+    let _ = fs::remove_file(redirect_path());
 }
 
-fn place() -> PathBuf {
+fn redirect_path() -> PathBuf {
     let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let dir = runtime_dir.filter(|dir| dir.is_dir()).unwrap_or_else(std::env::temp_dir);
     dir.join(format!("smr-dashboard-{}.html", std::process::id()))
 }
 
-fn leading_page(url: &str) -> std::io::Result<PathBuf> {
-    let path = place();
+fn write_redirect_page(url: &str) -> std::io::Result<PathBuf> {
+    let path = redirect_path();
     let _ = fs::remove_file(&path);
     // Create a new file, so that no other process already has it open.
     let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path)?;
@@ -48,7 +48,7 @@ fn leading_page(url: &str) -> std::io::Result<PathBuf> {
 
 /// Returns the `ssh` command that forwards the port to the browser's machine. `connection` is the
 /// value of `SSH_CONNECTION`.
-pub(super) fn tunnel(port: u16, connection: Option<&str>, settings: &Settings) -> String {
+pub(super) fn tunnel_command(port: u16, connection: Option<&str>, settings: &Settings) -> String {
     let server_ip = connection.and_then(|value| value.split(' ').nth(2)).map(str::to_owned);
     let host = server_ip.unwrap_or_else(|| settings.host().hostname);
     let user = std::env::var("USER").map(|user| format!("{user}@")).unwrap_or_default();
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_page_that_leads_to_the_link_is_for_the_user_alone() {
-        let page = leading_page("http://127.0.0.1:1/x#in=1").unwrap();
+        let page = write_redirect_page("http://127.0.0.1:1/x#in=1").unwrap();
         assert!(fs::read_to_string(&page).unwrap().contains("url=http://127.0.0.1:1/x#in=1"));
         assert_eq!(fs::metadata(&page).unwrap().permissions().mode() & 0o777, 0o600);
         fs::remove_file(page).unwrap();

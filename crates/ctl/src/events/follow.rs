@@ -8,8 +8,8 @@ use smr_client::Client;
 use smr_model::Event;
 use smr_wire::{EventQuery, StreamItem};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LAST_PAUSE: Duration = Duration::from_secs(10);
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// A reconnecting event stream.
 pub(super) struct EventFollower {
@@ -17,8 +17,8 @@ pub(super) struct EventFollower {
     printer: Printer,
     query: EventQuery,
     stream: Option<BoxStream<'static, Result<StreamItem, smr_client::Error>>>,
-    place: StreamPosition,
-    pause: Option<Duration>,
+    position: StreamPosition,
+    backoff: Option<Duration>,
 }
 
 /// The stream position: all events before `revision` were delivered, and `seen` events at it.
@@ -31,7 +31,7 @@ struct StreamPosition {
 
 impl StreamPosition {
     /// Records an event and returns whether it is new.
-    fn take(&mut self, revision: u64) -> bool {
+    fn record(&mut self, revision: u64) -> bool {
         if self.revision == Some(revision) && self.skip > 0 {
             self.skip -= 1;
             return false;
@@ -62,7 +62,7 @@ impl StreamPosition {
 
 impl EventFollower {
     pub(super) fn new(client: Client, printer: Printer, query: EventQuery) -> Self {
-        Self { client, printer, query, stream: None, place: StreamPosition::default(), pause: None }
+        Self { client, printer, query, stream: None, position: StreamPosition::default(), backoff: None }
     }
 
     /// Returns the next event. Fails if the first connection fails or the cluster rejects the
@@ -75,11 +75,11 @@ impl EventFollower {
             };
             match stream.next().await {
                 Some(Ok(StreamItem::Event(event))) => {
-                    if self.place.take(event.revision) {
+                    if self.position.record(event.revision) {
                         return Ok(event);
                     }
                 }
-                Some(Ok(StreamItem::Progress(revision))) => self.place.progress(revision),
+                Some(Ok(StreamItem::Progress(revision))) => self.position.progress(revision),
                 Some(Ok(_)) => {}
                 Some(Err(err)) if !err.is_unreachable() => return Err(err.into()),
                 Some(Err(_)) | None => {
@@ -91,22 +91,22 @@ impl EventFollower {
     }
 
     async fn connect(&mut self) -> Result<(), Error> {
-        if let Some(from) = self.place.resume() {
+        if let Some(from) = self.position.resume() {
             self.query.from = Some(from);
             self.query.new = false;
         }
-        if let Some(pause) = self.pause {
+        if let Some(pause) = self.backoff {
             tokio::time::sleep(pause).await;
         }
         match self.client.follow_events(&self.query).await {
             Ok(stream) => {
                 self.stream = Some(stream);
-                self.pause = Some(FIRST_PAUSE);
+                self.backoff = Some(MIN_BACKOFF);
                 Ok(())
             }
-            Err(err) => match self.pause {
+            Err(err) => match self.backoff {
                 Some(pause) if err.is_unreachable() => {
-                    self.pause = Some((pause * 2).min(LAST_PAUSE));
+                    self.backoff = Some((pause * 2).min(MAX_BACKOFF));
                     Ok(())
                 }
                 _ => Err(err.into()),
@@ -122,23 +122,23 @@ mod tests {
     #[test]
     fn nothing_is_shown_twice_and_nothing_is_left_out() {
         let mut place = StreamPosition::default();
-        assert!(place.take(4) && place.take(7) && place.take(7));
+        assert!(place.record(4) && place.record(7) && place.record(7));
         assert_eq!(place.resume(), Some(7));
         // The first two events of revision 7 are duplicates; the third is new.
-        assert!(!place.take(7) && !place.take(7) && place.take(7));
-        assert!(place.take(8));
+        assert!(!place.record(7) && !place.record(7) && place.record(7));
+        assert!(place.record(8));
         place.progress(12);
         assert_eq!(place.resume(), Some(13));
-        assert!(place.take(13));
+        assert!(place.record(13));
     }
 
     #[test]
     fn what_is_repeated_ends_with_the_next_revision() {
         let mut place = StreamPosition::default();
-        assert!(place.take(7) && place.take(7));
+        assert!(place.record(7) && place.record(7));
         place.resume();
-        assert!(!place.take(7));
-        assert!(place.take(9), "the cluster may have forgotten the second one");
-        assert!(!place.take(8), "revisions do not go back");
+        assert!(!place.record(7));
+        assert!(place.record(9), "the cluster may have forgotten the second one");
+        assert!(!place.record(8), "revisions do not go back");
     }
 }

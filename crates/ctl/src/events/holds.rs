@@ -9,7 +9,7 @@ use super::{DELETED, Target};
 
 /// Returns whether the state signalled by events of type `kind` is already reached, and the
 /// revision of that read.
-pub(super) async fn check(
+pub(super) async fn is_reached(
     client: &Client,
     target: &Target,
     kind: &str,
@@ -35,14 +35,14 @@ pub(super) async fn check(
     let mut matching = replicas.items.iter().filter(|replica| target.is_replica(&replica.key));
     let reached = match kind {
         DELETED => !object && matching.next().is_none(),
-        _ => matching.any(|replica| is_in(replica, kind)),
+        _ => matching.any(|replica| is_in_state(replica, kind)),
     };
     // Use the earlier revision, so that changes between the two reads are replayed.
     Ok((reached, objects.revision.min(replicas.revision)))
 }
 
 /// Returns whether a replica is in the state, or has passed through it and still satisfies it.
-fn is_in(replica: &ReplicaStatus, kind: &str) -> bool {
+fn is_in_state(replica: &ReplicaStatus, kind: &str) -> bool {
     match kind {
         "readiness_ready" => replica.ready && replica.state == ReplicaState::Running,
         _ => replica.state.as_str() == kind,

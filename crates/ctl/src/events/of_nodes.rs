@@ -10,7 +10,7 @@ use super::follow::EventFollower;
 use crate::{DONE, Outcome};
 
 /// Retry interval for a node that does not respond, for example because it is starting.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) async fn wait(
 ) -> Outcome {
     let (mut notified, mut since) = (false, None);
     loop {
-        let err = match once(settings, condition, kind, node, &mut since).await {
+        let err = match try_wait(settings, condition, kind, node, &mut since).await {
             Ok(()) => return Ok(DONE),
             Err(err) => err,
         };
@@ -56,13 +56,13 @@ pub(super) async fn wait(
             settings.printer.note(format_args!("note: waiting: {err}"));
             notified = true;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Makes one attempt. `since` is the first revision whose events count. It is kept across attempts,
 /// because the awaited event may be a restart of the contacted node.
-async fn once(
+async fn try_wait(
     settings: &Settings,
     condition: NodeCondition,
     kind: &str,
@@ -76,7 +76,7 @@ async fn once(
         Some(from) => from,
         None => *since.insert(client.cluster().await?.revision + 1),
     };
-    if holds(settings, condition, node).await? {
+    if is_reached(settings, condition, node).await? {
         return Ok(());
     }
     // Events identify a node by name, but the argument may be an id.
@@ -97,7 +97,7 @@ async fn once(
     }
 }
 
-async fn holds(
+async fn is_reached(
     settings: &Settings,
     condition: NodeCondition,
     node: Option<&str>,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use smr_cli_runtime::error::Error;
 
 /// The default engine address.
-const DEFAULT: &str = "unix:///var/run/docker.sock";
+const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 
 /// A reference to an engine.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) fn find(home: &Path) -> Result<String, Error> {
     let set = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
     let dir = set("DOCKER_CONFIG").map_or_else(|| home.join(".docker"), Into::into);
     let config = std::fs::read_to_string(dir.join("config.json")).ok();
-    let address = match named(set("DOCKER_HOST"), set("DOCKER_CONTEXT"), config.as_deref()) {
+    let address = match selected_engine(set("DOCKER_HOST"), set("DOCKER_CONTEXT"), config.as_deref()) {
         EngineRef::Address(address) => address,
         EngineRef::Context(name) => {
             let id = hex::encode(digest(&SHA256, name.as_bytes()));
@@ -37,10 +37,10 @@ pub(super) fn find(home: &Path) -> Result<String, Error> {
             })?
         }
     };
-    plain(address)
+    ensure_supported(address)
 }
 
-fn named(host: Option<String>, context: Option<String>, config: Option<&str>) -> EngineRef {
+fn selected_engine(host: Option<String>, context: Option<String>, config: Option<&str>) -> EngineRef {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Config {
@@ -52,7 +52,7 @@ fn named(host: Option<String>, context: Option<String>, config: Option<&str>) ->
     let configured = || serde_json::from_str::<Config>(config?).ok()?.current_context;
     match context.or_else(configured) {
         Some(name) if !name.is_empty() && name != "default" => EngineRef::Context(name),
-        _ => EngineRef::Address(DEFAULT.to_owned()),
+        _ => EngineRef::Address(DEFAULT_HOST.to_owned()),
     }
 }
 
@@ -64,7 +64,7 @@ fn address_in(text: &str) -> Option<String> {
 }
 
 /// Rejects transports that only the `docker` command supports, such as SSH and TLS.
-fn plain(address: String) -> Result<String, Error> {
+fn ensure_supported(address: String) -> Result<String, Error> {
     let is_known = ["unix://", "tcp://", "http://"].iter().any(|it| address.starts_with(it));
     let with_tls = env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
     if (address.starts_with("unix://") || !with_tls) && is_known {
@@ -86,17 +86,17 @@ mod tests {
     fn the_engine_is_the_one_that_docker_uses() {
         let text = |text: &str| Some(text.to_owned());
         let config = Some(r#"{"currentContext": "rootless", "auths": {}}"#);
-        let named_so = named(text("tcp://h:1"), text("other"), config);
+        let named_so = selected_engine(text("tcp://h:1"), text("other"), config);
         assert_eq!(named_so, EngineRef::Address("tcp://h:1".into()));
-        assert_eq!(named(None, text("other"), config), EngineRef::Context("other".into()));
-        assert_eq!(named(None, None, config), EngineRef::Context("rootless".into()));
-        let usual = EngineRef::Address(DEFAULT.into());
-        assert_eq!(named(None, text("default"), config), usual);
-        assert_eq!(named(None, None, Some("{}")), usual);
+        assert_eq!(selected_engine(None, text("other"), config), EngineRef::Context("other".into()));
+        assert_eq!(selected_engine(None, None, config), EngineRef::Context("rootless".into()));
+        let usual = EngineRef::Address(DEFAULT_HOST.into());
+        assert_eq!(selected_engine(None, text("default"), config), usual);
+        assert_eq!(selected_engine(None, None, Some("{}")), usual);
         let meta =
             r#"{"Name": "a", "Endpoints": {"docker": {"Host": "unix:///run/user/1/docker.sock"}}}"#;
         assert_eq!(address_in(meta).as_deref(), Some("unix:///run/user/1/docker.sock"));
         assert_eq!(address_in("{}"), None);
-        assert!(plain("ssh://me@host".into()).is_err());
+        assert!(ensure_supported("ssh://me@host".into()).is_err());
     }
 }

@@ -13,9 +13,9 @@ use smr_wire::{Code, LogQuery};
 use crate::{DONE, Outcome};
 
 /// Maximum number of merged logs. Each replica needs its own stream.
-const MOST_REPLICAS: usize = 100;
+const MAX_REPLICAS: usize = 100;
 /// Longer lines are split, which bounds memory use for logs without newlines.
-const LONGEST_LINE: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 type Log = BoxStream<'static, Result<Line, smr_client::Error>>;
 
@@ -35,10 +35,10 @@ pub(super) async fn print(
     replicas: &[ReplicaKey],
     query: &LogQuery,
 ) -> Outcome {
-    if replicas.len() > MOST_REPLICAS {
+    if replicas.len() > MAX_REPLICAS {
         return Err(Error::usage(
             format!(
-                "the object has {} replicas, but at most {MOST_REPLICAS} logs can be merged",
+                "the object has {} replicas, but at most {MAX_REPLICAS} logs can be merged",
                 replicas.len()
             ),
             "specify a single replica",
@@ -142,7 +142,7 @@ impl Splitter {
             // The engine splits long lines and prefixes each part with a timestamp.
             let segment = if pending.is_empty() { segment } else { split_timestamp(segment).1 };
             pending.extend_from_slice(segment);
-            if segment.ends_with(b"\n") || pending.len() >= LONGEST_LINE {
+            if segment.ends_with(b"\n") || pending.len() >= MAX_LINE_BYTES {
                 lines.extend(self.take(index));
             }
         }

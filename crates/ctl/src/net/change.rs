@@ -19,9 +19,9 @@ use smr_wire::{
 use super::super::{DONE, Outcome, with_progress_note};
 
 /// Maximum time to wait for the nodes to move to a new range.
-const MOVE: Duration = Duration::from_secs(30);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Poll interval.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs `net rotate-key`.
 pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> Outcome {
@@ -29,14 +29,14 @@ pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> O
     let request = KeyRotationRequest { nodes: args.nodes, all: args.all };
     let rotation = client.rotate_keys(&request);
     let rotation = with_progress_note(settings, "requesting key rotation", rotation).await?;
-    settings.printer.lines(told(&rotation))?;
+    settings.printer.lines(rotation_lines(&rotation))?;
     if !rotation.nodes.is_empty() {
         settings.printer.note("note: `smrctl net status` shows a node's progress");
     }
     Ok(DONE)
 }
 
-fn told(rotation: &KeyRotation) -> Vec<String> {
+fn rotation_lines(rotation: &KeyRotation) -> Vec<String> {
     let rotating = rotation.nodes.iter().map(|name| format!("node {name} is rotating its WireGuard key"));
     let deferred = rotation.down.iter().map(|name| {
         format!("node {name} is down and will rotate its WireGuard key when it is back")
@@ -71,7 +71,7 @@ pub(super) async fn set(settings: &Settings, args: NetSetArgs) -> Outcome {
     let changed = client.change_network(&change);
     let changed = with_progress_note(settings, "changing the network", changed).await?;
     printer.line(format_args!("the network is {} now", range(&changed.to)))?;
-    follow(settings, &client, &changed).await
+    wait_for_subnets(settings, &client, &changed).await
 }
 
 fn range(range: &NetworkRange) -> String {
@@ -100,13 +100,13 @@ fn confirm(settings: &Settings, preview: &NetworkChanged) -> Result<(), Error> {
 }
 
 /// Waits for the nodes' new subnets and prints them.
-async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) -> Outcome {
+async fn wait_for_subnets(settings: &Settings, client: &Client, changed: &NetworkChanged) -> Outcome {
     let started = Instant::now();
     let printer = settings.printer;
     loop {
         let status = client.network().await?;
-        let (done, missing) = moved(&status, changed);
-        if missing.is_empty() || started.elapsed() >= MOVE {
+        let (done, missing) = move_progress(&status, changed);
+        if missing.is_empty() || started.elapsed() >= MOVE_TIMEOUT {
             printer.lines(done)?;
             if !missing.is_empty() {
                 printer.note(format_args!(
@@ -116,19 +116,19 @@ async fn follow(settings: &Settings, client: &Client, changed: &NetworkChanged) 
             }
             return Ok(DONE);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns a line for each node that has its new subnet, and the names of those that do not yet.
-fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<String>) {
+fn move_progress(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<String>) {
     let (mut done, mut missing) = (Vec::new(), Vec::new());
     for name in &changed.moves {
         let subnet = status
             .leases
             .iter()
             .filter(|lease| lease.name == *name && lease.network.is_empty())
-            .find(|lease| is_part(&lease.subnet, &changed.to));
+            .find(|lease| is_in_range(&lease.subnet, &changed.to));
         match subnet {
             Some(lease) => done.push(format!("node {name} has {}", lease.subnet)),
             None => missing.push(name.clone()),
@@ -138,7 +138,7 @@ fn moved(status: &NetworkStatus, changed: &NetworkChanged) -> (Vec<String>, Vec<
 }
 
 /// Returns whether a subnet belongs to the range.
-fn is_part(subnet: &str, range: &NetworkRange) -> bool {
+fn is_in_range(subnet: &str, range: &NetworkRange) -> bool {
     let read = |text: &str| {
         let (address, len) = text.split_once('/')?;
         let address: std::net::Ipv4Addr = address.parse().ok()?;
@@ -193,17 +193,17 @@ mod tests {
             NetworkLease { network: "back".into(), ..lease("n2", "10.20.3.0/25") },
         ];
         let status = NetworkStatus { leases, ..NetworkStatus::default() };
-        let (there, missing) = moved(&status, &changed());
+        let (there, missing) = move_progress(&status, &changed());
         assert_eq!(there, ["node n1 has 10.20.1.0/25"]);
         assert_eq!(missing, ["n2"]);
-        assert!(!is_part("10.20.1.0/24", &changed().to) && !is_part("?", &changed().to));
+        assert!(!is_in_range("10.20.1.0/24", &changed().to) && !is_in_range("?", &changed().to));
     }
 
     #[test]
     fn who_is_asked_is_told() {
         let asked = KeyRotation { nodes: vec!["n1".into()], down: vec!["n3".into()] };
         assert_eq!(
-            told(&asked),
+            rotation_lines(&asked),
             [
                 "node n1 is rotating its WireGuard key",
                 "node n3 is down and will rotate its WireGuard key when it is back"

@@ -35,7 +35,7 @@ pub async fn drain(
         match with_progress_note(settings, "updating the node", stopping).await {
             Ok(changed) => view = changed,
             // Older nodes do not know `stop`, but their drain stops everything anyway.
-            Err(err) if is_unknown(&err) => {}
+            Err(err) if is_unsupported(&err) => {}
             Err(err) => return Err(err.into()),
         }
     }
@@ -43,7 +43,7 @@ pub async fn drain(
     let mut evacuation = Evacuation::new(id, before);
     waiting::evacuated(settings, client, &mut evacuation, timeout).await?;
     for replica in client.replicas(&query).await?.items {
-        evacuation.take(replica);
+        evacuation.record(replica);
     }
     for line in evacuation.staying() {
         settings.printer.note(format_args!("note: not moved: {line}"));
@@ -55,7 +55,7 @@ pub async fn drain(
 }
 
 /// Returns whether the error means that the node did not understand the request.
-fn is_unknown(err: &smr_client::Error) -> bool {
+fn is_unsupported(err: &smr_client::Error) -> bool {
     matches!(err.code(), Some(Code::BadRequest | Code::Invalid))
 }
 
@@ -71,7 +71,7 @@ impl Evacuation {
     /// Starts tracking those of `replicas` that are on `node`.
     pub(crate) fn new(node: u64, replicas: impl IntoIterator<Item = ReplicaStatus>) -> Self {
         let on_it = replicas.into_iter().filter(|replica| replica.node_id == node);
-        let replicas = on_it.map(|replica| (place(&replica), replica)).collect();
+        let replicas = on_it.map(|replica| (replica_id(&replica), replica)).collect();
         Self { node, replicas }
     }
 
@@ -81,20 +81,20 @@ impl Evacuation {
     }
 
     /// Applies a watch event.
-    pub(crate) fn see(&mut self, event: WatchEvent) {
+    pub(crate) fn observe(&mut self, event: WatchEvent) {
         if event.kind == WatchKind::Delete
             && let Some(key) = &event.key
         {
             self.replicas.remove(&(key.group.clone(), key.name.clone()));
         }
         if let Some(replica) = event.replica.filter(|_| event.kind == WatchKind::Put) {
-            self.take(replica);
+            self.record(replica);
         }
     }
 
     /// Records the status of a replica that is or was on the node.
-    fn take(&mut self, replica: ReplicaStatus) {
-        let place = place(&replica);
+    fn record(&mut self, replica: ReplicaStatus) {
+        let place = replica_id(&replica);
         if replica.node_id == self.node || self.replicas.contains_key(&place) {
             self.replicas.insert(place, replica);
         }
@@ -102,7 +102,7 @@ impl Evacuation {
 
     /// Returns whether the leader keeps the replica on the drained node because it cannot run
     /// elsewhere.
-    fn is_to_stay(&self, replica: &ReplicaStatus) -> bool {
+    fn must_stay(&self, replica: &ReplicaStatus) -> bool {
         let code = replica.reason.as_ref().map(|reason| reason.code.as_str());
         let stay_codes = [Assignment::STAYS_ON_DRAINED, Assignment::STAYS_ON_STOPPED].map(Some);
         replica.node_id == self.node && stay_codes.contains(&code)
@@ -116,7 +116,7 @@ impl Evacuation {
 
     /// Returns a line for each replica that is still on the node or not yet ready elsewhere.
     pub(crate) fn missing(&self) -> Vec<String> {
-        let is_pending = |replica: &&ReplicaStatus| !self.has_left(replica) && !self.is_to_stay(replica);
+        let is_pending = |replica: &&ReplicaStatus| !self.has_left(replica) && !self.must_stay(replica);
         let describe = |replica: &ReplicaStatus| match replica.node_id == self.node {
             true => format!("{}: still on the node: {}", replica.key, replica.state),
             false => format!("{} (on {})", line(replica), replica.node),
@@ -169,7 +169,7 @@ impl fmt::Display for Evacuation {
     }
 }
 
-fn place(replica: &ReplicaStatus) -> (String, String) {
+fn replica_id(replica: &ReplicaStatus) -> (String, String) {
     (replica.key.group.clone(), replica.key.generated_name())
 }
 
@@ -199,7 +199,7 @@ mod tests {
         let before = [on(2, 1, running), on(2, 2, running), on(1, 3, running)];
         let mut evacuation = Evacuation::new(2, before);
         assert_eq!(evacuation.counts(), (0, 2), "the third is elsewhere");
-        evacuation.see(put(on(1, 1, ReplicaState::Start)));
+        evacuation.observe(put(on(1, 1, ReplicaState::Start)));
         assert_eq!(
             evacuation.missing(),
             [
@@ -207,12 +207,12 @@ mod tests {
                 "containers/shop/shop-web-2: still on the node: running"
             ]
         );
-        evacuation.see(put(on(1, 1, running)));
-        evacuation.see(put(on(1, 3, ReplicaState::Start)));
+        evacuation.observe(put(on(1, 1, running)));
+        evacuation.observe(put(on(1, 3, ReplicaState::Start)));
         assert_eq!(evacuation.counts(), (1, 2));
         let mut pending = on(0, 2, ReplicaState::Pending);
         pending.reason = Some(Reason::new("NoNode", "no node fits: 1 drained"));
-        evacuation.see(put(pending));
+        evacuation.observe(put(pending));
         assert!(evacuation.missing().is_empty());
         assert_eq!(evacuation.to_string(), " (1 replica moved, 1 unschedulable)");
         assert_eq!(
@@ -227,12 +227,12 @@ mod tests {
         let mut evacuation = Evacuation::new(2, [on(2, 1, running), on(2, 2, running)]);
         let mut stays = on(2, 1, running);
         stays.reason = Some(Reason::new("NodeDrained", "node `node-2` is drained, and ..."));
-        evacuation.see(put(stays));
+        evacuation.observe(put(stays));
         assert_eq!(
             evacuation.missing(),
             ["containers/shop/shop-web-2: still on the node: running"]
         );
-        evacuation.see(put(on(1, 2, running)));
+        evacuation.observe(put(on(1, 2, running)));
         assert_eq!(
             evacuation.staying(),
             ["containers/shop/shop-web-1: running: node `node-2` is drained, and ..."]
@@ -243,10 +243,10 @@ mod tests {
     #[test]
     fn what_came_in_between_is_told_too_and_what_was_removed_is_not() {
         let mut evacuation = Evacuation::new(2, [on(2, 1, ReplicaState::Running)]);
-        evacuation.see(put(on(2, 5, ReplicaState::Prepare)));
+        evacuation.observe(put(on(2, 5, ReplicaState::Prepare)));
         assert_eq!(evacuation.missing().len(), 2);
         let gone = WatchEvent { kind: WatchKind::Delete, ..put(on(2, 1, ReplicaState::Running)) };
-        evacuation.see(gone);
+        evacuation.observe(gone);
         assert_eq!(evacuation.counts(), (0, 1));
     }
 }

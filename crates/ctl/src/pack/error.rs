@@ -7,7 +7,7 @@ use smr_registry::{Error as Registry, ReferenceError};
 use smr_wire::{ApiError, Code};
 
 /// Creates an error with a hint.
-pub(crate) fn refused(message: impl Into<String>, hint: impl Into<String>) -> Error {
+pub(crate) fn invalid_error(message: impl Into<String>, hint: impl Into<String>) -> Error {
     ApiError::new(Code::Invalid, message).hint(hint).into()
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn registry_error(err: Registry) -> Error {
         }
     }
     match hint {
-        Some(hint) => refused(message, hint),
+        Some(hint) => invalid_error(message, hint),
         None => ApiError::new(Code::Invalid, message).into(),
     }
 }

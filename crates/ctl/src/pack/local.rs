@@ -8,7 +8,7 @@ use std::{
 use serde_json::json;
 use smr_cli_runtime::error::Error;
 
-use super::error::refused;
+use super::error::invalid_error;
 
 /// Creates an empty pack.
 pub(super) fn init(dir: &Path) -> Result<(), Error> {
@@ -22,7 +22,7 @@ pub(super) fn init(dir: &Path) -> Result<(), Error> {
     }
     fs::create_dir(dir).map_err(|err| match err.kind() {
         io::ErrorKind::AlreadyExists => {
-            refused(format!("`{}` exists", dir.display()), "choose another name, or move it away")
+            invalid_error(format!("`{}` exists", dir.display()), "choose another name, or move it away")
         }
         _ => failed(dir, err),
     })?;
@@ -41,7 +41,7 @@ pub(super) fn init(dir: &Path) -> Result<(), Error> {
 pub(super) fn source(repository: &str) -> Result<PathBuf, Error> {
     find(Path::new(""), repository).ok_or_else(|| {
         let name = repository.rsplit('/').next().unwrap_or_default();
-        refused(
+        invalid_error(
             format!("no pack found in the directory `{name}`"),
             format!("run the command in the directory that contains `{name}`, or create the pack with `smrctl pack \
                 init {name}`"),

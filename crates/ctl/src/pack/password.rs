@@ -11,7 +11,7 @@ const MAX_LENGTH: u64 = 64 << 10;
 /// Prompts for the user name.
 pub(crate) fn ask_name() -> Result<String, Error> {
     let name = terminal("Username: ", false)?.trim().to_owned();
-    if name.is_empty() { Err(none("name", "specify it with `--username NAME`")) } else { Ok(name) }
+    if name.is_empty() { Err(missing_error("name", "specify it with `--username NAME`")) } else { Ok(name) }
 }
 
 /// Prompts for the password without echo.
@@ -27,12 +27,12 @@ pub(crate) fn from_stdin() -> Result<SecretString, Error> {
 
 fn password(line: String) -> Result<SecretString, Error> {
     match line.is_empty() {
-        true => Err(none("password", "pass it on standard input with `--password-stdin`")),
+        true => Err(missing_error("password", "pass it on standard input with `--password-stdin`")),
         false => Ok(SecretString::from(line)),
     }
 }
 
-fn none(what: &str, hint: &str) -> Error {
+fn missing_error(what: &str, hint: &str) -> Error {
     Error::usage(format!("no {what} was given"), hint)
 }
 

@@ -11,11 +11,11 @@ use smr_wire::{ObjectQuery, PRUNE_LABEL};
 use super::super::{DONE, Outcome};
 
 /// Maximum number of objects listed before the confirmation prompt.
-const LISTED: usize = 20;
+const MAX_LISTED: usize = 20;
 
 /// Lists the objects that would also be removed and asks for confirmation. Does nothing without a
 /// terminal.
-pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Result<(), Error> {
+pub(super) async fn confirm_removal(settings: &Settings, applications: &[ObjectKey]) -> Result<(), Error> {
     if applications.is_empty() || !io::stdin().is_terminal() {
         return Ok(());
     }
@@ -37,11 +37,11 @@ pub(super) async fn ask(settings: &Settings, applications: &[ObjectKey]) -> Resu
     }
     let printer = settings.printer;
     printer.note(format_args!("These objects will also be removed and their containers stopped:"));
-    for key in pruned.iter().take(LISTED) {
+    for key in pruned.iter().take(MAX_LISTED) {
         printer.note(format_args!("  {key}"));
     }
-    if pruned.len() > LISTED {
-        printer.note(format_args!("  and {} more", pruned.len() - LISTED));
+    if pruned.len() > MAX_LISTED {
+        printer.note(format_args!("  and {} more", pruned.len() - MAX_LISTED));
     }
     printer.note(format_args!("Use `--keep` to stop syncing but leave them running."));
     prompt::confirm(printer, "Remove the application?")

@@ -6,7 +6,7 @@ use smr_pack::SourceText;
 use smr_wire::{ApiError, Code, ErrorDetail, Warning};
 
 /// The source name of a request that combines several texts.
-const COMBINED: &str = "definitions";
+const COMBINED_NAME: &str = "definitions";
 
 /// A request body built from one or more texts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,12 +21,12 @@ pub(crate) struct Body {
     /// are inactive.
     pub project: Option<Vec<String>>,
     /// The position of each text. Empty if line numbers need no mapping.
-    starts: Vec<Start>,
+    segments: Vec<Segment>,
 }
 
 /// The position of a text within a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Start {
+struct Segment {
     /// The request line on which the text starts.
     line: u32,
     /// The length of the text in bytes.
@@ -45,11 +45,11 @@ impl Body {
         if pieces.len() == 1 && !is_project && is_as_written(&pieces[0]) {
             let piece = pieces.remove(0);
             let (source, text) = (piece.file, piece.text);
-            return Self { source, text, is_project, project: None, starts: Vec::new() };
+            return Self { source, text, is_project, project: None, segments: Vec::new() };
         }
-        let source = COMBINED.to_owned();
+        let source = COMBINED_NAME.to_owned();
         let (text, starts) = (String::new(), Vec::new());
-        let mut body = Self { source, text, is_project, project: None, starts };
+        let mut body = Self { source, text, is_project, project: None, segments: starts };
         let mut line = 1;
         for piece in pieces {
             if !body.text.is_empty() {
@@ -62,7 +62,7 @@ impl Body {
             }
             let text = piece.text;
             let piece = SourceText { text: String::new(), ..piece };
-            body.starts.push(Start { line, size: text.len(), piece });
+            body.segments.push(Segment { line, size: text.len(), piece });
             line += text.lines().count() as u32;
         }
         body
@@ -72,11 +72,11 @@ impl Body {
     /// `GROUP/NAME`.
     pub(crate) fn compose_services(&self) -> String {
         let lines: Vec<&str> = self.text.lines().collect();
-        let converted = self.starts.iter().filter(|start| !start.piece.columns.is_empty());
+        let converted = self.segments.iter().filter(|start| !start.piece.columns.is_empty());
         let documents = converted.flat_map(|start| {
             let own = lines.iter().skip(start.line as usize - 1).take(start.piece.lines.len());
             let text = own.copied().collect::<Vec<_>>().join("\n");
-            smr_model::parse(&text, &SourceName::new(COMBINED)).documents
+            smr_model::parse(&text, &SourceName::new(COMBINED_NAME)).documents
         });
         let keys = documents.map(|it| it.definition.key()).filter(|it| it.kind == Kind::Containers);
         keys.map(|key| format!("{}/{}", key.group, key.name)).collect::<Vec<_>>().join(",")
@@ -92,7 +92,7 @@ impl Body {
 
     /// Maps a position in the request to its original file, line and column.
     fn locate(&self, line: u32, column: u32) -> Option<(&str, u32, u32)> {
-        let start = self.starts.iter().rev().find(|start| start.line <= line)?;
+        let start = self.segments.iter().rev().find(|start| start.line <= line)?;
         let line = (line - start.line) as usize + 1;
         let (file, line, column) = start.piece.source_position(line, column as usize);
         let number = |it: usize| u32::try_from(it).unwrap_or(u32::MAX);
@@ -101,7 +101,7 @@ impl Body {
 
     /// Returns the file name of the largest text.
     fn largest(&self) -> &str {
-        let largest = self.starts.iter().max_by_key(|start| start.size);
+        let largest = self.segments.iter().max_by_key(|start| start.size);
         largest.map_or(&self.source, |start| &start.piece.file)
     }
 
@@ -136,7 +136,7 @@ impl Body {
 
     /// Rewrites `definitions:21:13 (document 4): ...` as `web.yaml:5:13: ...`.
     fn localize_text(&self, text: &str) -> Option<String> {
-        let rest = text.strip_prefix(COMBINED)?.strip_prefix(':')?;
+        let rest = text.strip_prefix(COMBINED_NAME)?.strip_prefix(':')?;
         let (line, rest) = rest.split_once(':')?;
         let (column, message) = rest.split_once(": ")?;
         let column = column.split_once(" (document ").map_or(column, |(column, _)| column);

@@ -24,7 +24,7 @@ pub(super) struct CurrentState {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The node is as healthy as before.
-    Works {
+    Healthy {
         /// The number of untouched containers.
         kept: usize,
     },
@@ -40,7 +40,7 @@ fn is_ready(node: &NodeView) -> bool {
 
 impl Baseline {
     /// Returns the reasons why the node must not be restarted now.
-    pub(super) fn refused(&self) -> Vec<String> {
+    pub(super) fn restart_blockers(&self) -> Vec<String> {
         let voters = &self.cluster.voters;
         let is_up = |id: &&u64| {
             let members = &self.cluster.members;
@@ -62,7 +62,7 @@ impl Baseline {
     }
 
     /// Returns whether the node has restarted with its previous binary and is ready.
-    pub(super) fn is_back(&self, now: &CurrentState) -> bool {
+    pub(super) fn is_rolled_back(&self, now: &CurrentState) -> bool {
         now.program.sha256 == self.program.sha256
             && now.nodes.iter().any(|node| {
                 node.status.id == self.node.status.id
@@ -133,7 +133,7 @@ impl Baseline {
             }
         }
         match missing.is_empty() {
-            true => Verdict::Works { kept },
+            true => Verdict::Healthy { kept },
             false => Verdict::Waiting(missing),
         }
     }
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn all_has_to_be_as_good_as_before() {
-        assert_eq!(before().verdict(&now(), "new"), Verdict::Works { kept: 1 });
+        assert_eq!(before().verdict(&now(), "new"), Verdict::Healthy { kept: 1 });
         let down = |id: usize| {
             move |now: &mut CurrentState| {
                 let time = Timestamp::UNIX_EPOCH;
@@ -248,8 +248,8 @@ mod tests {
         later.program = ProgramInfo { undone: Some("why".to_owned()), ..program("old", "0.1.0") };
         later.nodes[1].status.version = "0.1.0".to_owned();
         assert_eq!(before().verdict(&later, "new"), Verdict::RolledBack("why".to_owned()));
-        assert!(before().is_back(&later));
-        assert!(!before().is_back(&now()));
+        assert!(before().is_rolled_back(&later));
+        assert!(!before().is_rolled_back(&now()));
         // Not restarted at all yet.
         later.nodes[1] = node(2, "0.1.0", 10);
         assert!(matches!(before().verdict(&later, "new"), Verdict::Waiting(_)));
@@ -258,11 +258,11 @@ mod tests {
     #[test]
     fn a_vote_that_is_needed_stays() {
         let mut before = before();
-        assert!(before.refused().is_empty());
+        assert!(before.restart_blockers().is_empty());
         before.cluster.members[2] = member(3, Health::Down);
-        assert_eq!(before.refused().len(), 1);
+        assert_eq!(before.restart_blockers().len(), 1);
         before.cluster.voters = vec![1];
         before.cluster.quorum = 1;
-        assert!(before.refused().is_empty(), "one vote is always needed");
+        assert!(before.restart_blockers().is_empty(), "one vote is always needed");
     }
 }

@@ -55,7 +55,7 @@ fn gone(index: u32) -> WatchEvent {
 fn after(events: impl IntoIterator<Item = WatchEvent>) -> ReadinessWait {
     let mut ready = ReadinessWait::new([(web(), 2)]);
     for event in events {
-        ready.see(event);
+        ready.observe(event);
     }
     ready
 }
@@ -168,11 +168,11 @@ fn an_object_without_replicas_and_one_that_is_removed_are_done() {
 #[test]
 fn only_changes_are_told_and_only_of_what_is_waited_for() {
     let mut ready = after([]);
-    assert!(ready.see(replica(status(1, 2, ReplicaState::Start))).is_some());
-    assert!(ready.see(replica(status(1, 2, ReplicaState::Start))).is_none());
+    assert!(ready.observe(replica(status(1, 2, ReplicaState::Start))).is_some());
+    assert!(ready.observe(replica(status(1, 2, ReplicaState::Start))).is_none());
     let mut other = status(1, 2, ReplicaState::Start);
     other.key = ReplicaKey::new("shop", "db", 1);
-    assert!(ready.see(replica(other)).is_none());
+    assert!(ready.observe(replica(other)).is_none());
     let secrets = ReadinessWait::new([(ObjectKey::new(Kind::Secret, "shop", "web"), 1)]);
     assert!(secrets.is_empty());
 }
@@ -191,17 +191,17 @@ fn what_is_tried_again_is_told_once() {
             status.restarts = attempt;
             status.reason = (!code.is_empty())
                 .then(|| Reason::new(code, format!("attempt {attempt} at 10:00:0{attempt}")));
-            told += usize::from(ready.see(replica(status)).is_some());
+            told += usize::from(ready.observe(replica(status)).is_some());
         }
     }
     assert_eq!(told, 3);
     ready.restart();
-    assert!(ready.see(replica(status(1, 2, ReplicaState::Start))).is_none());
+    assert!(ready.observe(replica(status(1, 2, ReplicaState::Start))).is_none());
     let mut other = status(1, 2, ReplicaState::DaemonFailure);
     other.reason = Some(Reason::new("EngineRefused", "why"));
-    assert!(ready.see(replica(other)).is_some(), "another reason is news");
+    assert!(ready.observe(replica(other)).is_some(), "another reason is news");
     assert!(
-        ready.see(replica(status(1, 3, ReplicaState::Start))).is_some(),
+        ready.observe(replica(status(1, 3, ReplicaState::Start))).is_some(),
         "so is a new definition"
     );
 }
@@ -209,13 +209,13 @@ fn what_is_tried_again_is_told_once() {
 #[test]
 fn gone_is_when_nothing_is_left() {
     let mut waits = RemovalWait::new([web(), ObjectKey::new(Kind::Secret, "shop", "s")]);
-    waits.see(replica(status(1, 2, ReplicaState::Running)));
-    waits.see(replica(status(2, 2, ReplicaState::Delete)));
-    waits.see(event(WatchKind::Synced));
-    waits.see(gone(1));
+    waits.observe(replica(status(1, 2, ReplicaState::Running)));
+    waits.observe(replica(status(2, 2, ReplicaState::Delete)));
+    waits.observe(event(WatchKind::Synced));
+    waits.observe(gone(1));
     assert!(!waits.is_done());
     assert_eq!(waits.missing(), ["containers/shop/shop-web-2: delete"]);
-    waits.see(gone(2));
+    waits.observe(gone(2));
     assert!(waits.is_done());
     waits.restart();
     assert!(!waits.is_done());
@@ -225,8 +225,8 @@ fn gone_is_when_nothing_is_left() {
 fn changed_replicas_without_a_readiness_check_are_monitored() {
     let monitored = |spec, changed: &[ObjectKey], given| {
         let mut ready = ReadinessWait::new([(web(), 2)]).monitoring(changed, given);
-        ready.see(object(2, spec));
-        ready.see(replica(status(1, 2, ReplicaState::Running)));
+        ready.observe(object(2, spec));
+        ready.observe(replica(status(1, 2, ReplicaState::Running)));
         let since = *ready.ready_since.values().next().unwrap();
         ready.monitored_until().map_or(0, |until| (until - since).as_secs())
     };
