@@ -168,9 +168,9 @@ impl Client {
         let request = self.request(Method::GET, routes::HEALTH).timeout(self.options().response);
         let response = self.execute(request).await?;
         let status = response.status().as_u16();
-        let body = response.bytes().await.map_err(|err| self.failure(err))?;
+        let body = response.bytes().await.map_err(|err| self.request_error(err))?;
         serde_json::from_slice(&body)
-            .map_err(|_| crate::connection::refusal(routes::HEALTH, status, &body))
+            .map_err(|_| crate::connection::parse_error_body(routes::HEALTH, status, &body))
     }
 
     /// Returns the node's version information.

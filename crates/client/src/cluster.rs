@@ -119,7 +119,7 @@ impl Client {
     {
         let request = self.request(Method::PUT, &program_path(node)).query(query);
         let request = request.header(header::CONTENT_TYPE, "application/octet-stream");
-        let client = self.with_response_timeout(UPLOAD);
+        let client = self.with_response_timeout(UPLOAD_TIMEOUT);
         client.json(request.body(reqwest::Body::wrap_stream(body))).await
     }
 
@@ -298,7 +298,7 @@ impl Client {
 }
 
 /// Timeout for uploading a binary to a node.
-const UPLOAD: Duration = Duration::from_mins(10);
+const UPLOAD_TIMEOUT: Duration = Duration::from_mins(10);
 
 fn program_path(node: &str) -> String {
     routes::NODE_PROGRAM.replace("{node}", &escape(node))

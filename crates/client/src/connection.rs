@@ -9,7 +9,7 @@ use smr_pki::{Alpn, Context, Credentials};
 use smr_wire::{ApiError, Code, ErrorBody, ReadQuery};
 
 use crate::{
-    error::{Error, transport},
+    error::{Error, transport_error},
     within::{self, Connect},
 };
 
@@ -38,7 +38,7 @@ impl Default for Options {
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
-    way: Transport,
+    transport: Transport,
     url: Arc<str>,
     options: Options,
     /// Whether reads are served from the node's local copy.
@@ -90,9 +90,9 @@ impl Client {
             .connect_timeout(options.connect)
             .user_agent(concat!("smrctl/", env!("CARGO_PKG_VERSION")))
             .build()
-            .map_err(|err| transport(url, err.into(), true))?;
+            .map_err(|err| transport_error(url, err.into(), true))?;
         let url = url.trim_end_matches('/').into();
-        Ok(Self { http, way: Transport::Network(Arc::new(tls)), url, options, stale: false })
+        Ok(Self { http, transport: Transport::Network(Arc::new(tls)), url, options, stale: false })
     }
 
     /// Creates a client for a control API in this process. `connect` opens a plain HTTP connection
@@ -105,13 +105,13 @@ impl Client {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|err| transport(url, err.into(), true))?
+            .map_err(|err| transport_error(url, err.into(), true))?
             .with_root_certificates(RootCertStore::empty())
             .with_no_client_auth();
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().build();
-        let http = http.map_err(|err| transport(url, err.into(), true))?;
+        let http = http.map_err(|err| transport_error(url, err.into(), true))?;
         let url = url.trim_end_matches('/').into();
-        Ok(Self { http, way: Transport::InProcess(connect), url, options, stale: false })
+        Ok(Self { http, transport: Transport::InProcess(connect), url, options, stale: false })
     }
 
     /// Returns a copy that, if `stale` is set, reads from the local copy of the node at
@@ -135,8 +135,8 @@ impl Client {
         self.options
     }
 
-    pub(crate) fn way(&self) -> &Transport {
-        &self.way
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.transport
     }
 
     pub(crate) fn request(&self, method: Method, path: &str) -> reqwest::RequestBuilder {
@@ -148,12 +148,12 @@ impl Client {
         &self,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Error> {
-        match &self.way {
-            Transport::Network(_) => request.send().await.map_err(|err| self.failure(err)),
+        match &self.transport {
+            Transport::Network(_) => request.send().await.map_err(|err| self.request_error(err)),
             Transport::InProcess(connect) => {
-                let request = request.build().map_err(|err| self.failure(err))?;
+                let request = request.build().map_err(|err| self.request_error(err))?;
                 let result = within::send(connect(), request).await;
-                result.map_err(|err| transport(&self.url, err, false))
+                result.map_err(|err| transport_error(&self.url, err, false))
             }
         }
     }
@@ -172,7 +172,7 @@ impl Client {
         if response.status().is_success() {
             return Ok(response);
         }
-        Err(self.refusal(response).await)
+        Err(self.error_from_response(response).await)
     }
 
     /// Sends a request and parses the JSON response.
@@ -182,7 +182,7 @@ impl Client {
     ) -> Result<T, Error> {
         let response = self.send(request.timeout(self.options.response)).await?;
         let url = response.url().path().to_owned();
-        let body = response.bytes().await.map_err(|err| self.failure(err))?;
+        let body = response.bytes().await.map_err(|err| self.request_error(err))?;
         serde_json::from_slice(&body)
             .map_err(|err| Error::Protocol { url, what: format!("unexpected body, {err}") })
     }
@@ -210,28 +210,28 @@ impl Client {
     }
 
     /// Reads the error envelope of a failed response.
-    async fn refusal(&self, response: reqwest::Response) -> Error {
+    async fn error_from_response(&self, response: reqwest::Response) -> Error {
         let status = response.status().as_u16();
         let url = response.url().path().to_owned();
         let body = match response.bytes().await {
             Ok(body) => body,
-            Err(err) => return self.failure(err),
+            Err(err) => return self.request_error(err),
         };
-        refusal(&url, status, &body)
+        parse_error_body(&url, status, &body)
     }
 
-    pub(crate) fn failure(&self, err: reqwest::Error) -> Error {
+    pub(crate) fn request_error(&self, err: reqwest::Error) -> Error {
         if err.is_timeout() && !err.is_connect() {
             return Error::Timeout { url: self.url.to_string(), after: self.options.response };
         }
         let connecting = err.is_connect();
-        transport(&self.url, err.without_url().into(), connecting)
+        transport_error(&self.url, err.without_url().into(), connecting)
     }
 }
 
 /// Parses an error envelope. Any other body is a protocol error, except for the few statuses that
 /// layers below the API send themselves.
-pub(crate) fn refusal(url: &str, status: u16, body: &[u8]) -> Error {
+pub(crate) fn parse_error_body(url: &str, status: u16, body: &[u8]) -> Error {
     if let Ok(body) = serde_json::from_slice::<ErrorBody>(body) {
         return body.error.into();
     }

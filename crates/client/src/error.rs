@@ -168,16 +168,16 @@ impl From<ApiError> for Error {
 }
 
 /// Classifies a transport failure by its cause chain.
-pub(crate) fn transport(url: &str, err: Cause, connecting: bool) -> Error {
+pub(crate) fn transport_error(url: &str, err: Cause, connecting: bool) -> Error {
     let url = url.to_owned();
     if chain(&*err).into_iter().any(is_tls) {
         let source = match smr_pki::explain_handshake(&*err) {
-            Some(explanation) => Box::new(Root(explanation)),
-            None => root(&*err),
+            Some(explanation) => Box::new(RootCause(explanation)),
+            None => root_cause(&*err),
         };
         return Error::Tls { url, source };
     }
-    let source = root(&*err);
+    let source = root_cause(&*err);
     if connecting { Error::Unreachable { url, source } } else { Error::Lost { url, source } }
 }
 
@@ -202,24 +202,24 @@ fn is_tls(err: &(dyn StdError + 'static)) -> bool {
 }
 
 /// Returns the innermost cause of `err`.
-pub(crate) fn root(err: &(dyn StdError + 'static)) -> Cause {
-    Box::new(Root::from_error(err))
+pub(crate) fn root_cause(err: &(dyn StdError + 'static)) -> Cause {
+    Box::new(RootCause::from_error(err))
 }
 
 /// The innermost cause of an error. The outer layers only repeat that a request failed.
 #[derive(Debug)]
-struct Root(String);
+struct RootCause(String);
 
-impl Root {
+impl RootCause {
     fn from_error(err: &(dyn StdError + 'static)) -> Self {
         Self(chain(err).last().map(|err| err.to_string()).unwrap_or_default())
     }
 }
 
-impl std::fmt::Display for Root {
+impl std::fmt::Display for RootCause {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl StdError for Root {}
+impl StdError for RootCause {}

@@ -21,8 +21,8 @@ use tokio_tungstenite::{
 use crate::{
     Client, Error, LogSource,
     api::replica_path,
-    connection::{Transport, refusal},
-    error::{Cause, transport},
+    connection::{Transport, parse_error_body},
+    error::{Cause, transport_error},
 };
 
 /// The transport underneath the WebSocket.
@@ -91,9 +91,9 @@ impl Client {
     ) -> Result<Exec, Error> {
         // Build a request only to encode the query the same way as everywhere else.
         let url = self.request(http::Method::GET, path).query(query).build();
-        let url = url.map_err(|err| self.failure(err))?.url().clone();
-        let unreachable = |err: Cause| transport(self.url(), err, true);
-        let stream: Box<dyn Io> = match self.way() {
+        let url = url.map_err(|err| self.request_error(err))?.url().clone();
+        let unreachable = |err: Cause| transport_error(self.url(), err, true);
+        let stream: Box<dyn Io> = match self.transport() {
             Transport::InProcess(connect) => Box::new(connect()),
             Transport::Network(tls) => {
                 let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
@@ -124,9 +124,9 @@ impl Client {
             }
             Err(tungstenite::Error::Http(response)) => {
                 let body = response.body().as_deref().unwrap_or_default();
-                Err(refusal(route, response.status().as_u16(), body))
+                Err(parse_error_body(route, response.status().as_u16(), body))
             }
-            Err(err) => Err(transport(self.url(), Box::new(err), false)),
+            Err(err) => Err(transport_error(self.url(), Box::new(err), false)),
         }
     }
 }
@@ -141,8 +141,8 @@ impl Exec {
             loop {
                 let item = match messages.next().await {
                     Some(Ok(message)) => read(message, &url),
-                    Some(Err(err)) => Some(Err(transport(&url, Box::new(err), false))),
-                    None => Some(Err(lost(&url))),
+                    Some(Err(err)) => Some(Err(transport_error(&url, Box::new(err), false))),
+                    None => Some(Err(closed_error(&url))),
                 };
                 let Some(item) = item else { continue };
                 let has_more = matches!(item, Ok(ExecOutput::Bytes(..)));
@@ -174,12 +174,12 @@ fn read(message: Message, url: &str) -> Option<Result<ExecOutput, Error>> {
             Ok(ExecControl::Resize(_)) => None,
             Err(err) => Some(Err(protocol(format!("invalid message: {err}")))),
         },
-        Message::Close(_) => Some(Err(lost(url))),
+        Message::Close(_) => Some(Err(closed_error(url))),
         Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => None,
     }
 }
 
-fn lost(url: &str) -> Error {
+fn closed_error(url: &str) -> Error {
     let source = std::io::Error::new(
         std::io::ErrorKind::UnexpectedEof,
         "the connection closed before the command exited",
@@ -209,6 +209,6 @@ impl ExecInput {
     }
 
     async fn send(&mut self, message: Message) -> Result<(), Error> {
-        self.sink.send(message).await.map_err(|err| transport(&self.url, Box::new(err), false))
+        self.sink.send(message).await.map_err(|err| transport_error(&self.url, Box::new(err), false))
     }
 }

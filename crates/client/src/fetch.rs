@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::StreamExt as _;
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::{Error, error::root};
+use crate::{Error, error::root_cause};
 
 /// Size limit for a downloaded text.
 const TEXT_LIMIT: usize = 16 << 20;
@@ -60,7 +60,7 @@ async fn fetch_bytes(
 ) -> Result<Vec<u8>, Error> {
     let failed = |err: reqwest::Error| Error::Download {
         url: url.to_owned(),
-        source: root(&err.without_url()),
+        source: root_cause(&err.without_url()),
     };
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(public_tls(url)?)

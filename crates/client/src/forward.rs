@@ -40,7 +40,7 @@ impl Client {
         let status = response.status().as_u16();
         let kind = response.headers().get(header::CONTENT_TYPE);
         let content_type = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default().to_owned();
-        let body = response.bytes().await.map_err(|err| self.failure(err))?;
+        let body = response.bytes().await.map_err(|err| self.request_error(err))?;
         Ok(Forwarded { status, content_type, body })
     }
 }

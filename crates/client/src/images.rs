@@ -13,20 +13,20 @@ use smr_wire::{
 use crate::{Client, Error};
 
 /// Timeout for requests that query the engines.
-const LOOK: Duration = Duration::from_secs(60);
+const ENGINE_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for uploading an image to a node and loading it into the engine.
-const UPLOAD: Duration = Duration::from_hours(6);
+const UPLOAD_TIMEOUT: Duration = Duration::from_hours(6);
 
 impl Client {
     /// Lists the images of all nodes that respond.
     pub async fn stored_images(&self) -> Result<StoredImageList, Error> {
-        self.with_response_timeout(LOOK).get(routes::IMAGES_STORED, &()).await
+        self.with_response_timeout(ENGINE_QUERY_TIMEOUT).get(routes::IMAGES_STORED, &()).await
     }
 
     /// Returns which layers of an image the node already has, before a push.
     pub async fn plan_image_push(&self, push: &ImagePush) -> Result<ImagePushPlan, Error> {
         let request = self.request(Method::POST, routes::IMAGES_PUSHED).json(push);
-        self.with_response_timeout(LOOK).json(request).await
+        self.with_response_timeout(ENGINE_QUERY_TIMEOUT).json(request).await
     }
 
     /// Pushes an image to the node, as an archive.
@@ -40,7 +40,7 @@ impl Client {
     {
         let request = self.request(Method::PUT, routes::IMAGES_PUSHED).query(query);
         let request = request.header(header::CONTENT_TYPE, "application/x-tar");
-        let client = self.with_response_timeout(UPLOAD);
+        let client = self.with_response_timeout(UPLOAD_TIMEOUT);
         client.json(request.body(reqwest::Body::wrap_stream(archive))).await
     }
 

@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, stream};
 use smr_wire::{ApiError, StreamItem};
 
-use crate::error::{Error, transport};
+use crate::error::{Error, transport_error};
 
 /// Maximum size of a line or frame.
 const MAX_ITEM: usize = 16 << 20;
@@ -138,7 +138,7 @@ pub(crate) fn chunks(
         };
         match next? {
             Ok(bytes) => Some((Ok(bytes), Some((body, url)))),
-            Err(err) => Some((Err(transport(&url, err.without_url().into(), false)), None)),
+            Err(err) => Some((Err(transport_error(&url, err.without_url().into(), false)), None)),
         }
     }))
 }

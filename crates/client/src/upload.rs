@@ -9,19 +9,19 @@ use reqwest::{Body, RequestBuilder, header};
 /// Bodies above this size are delayed so that a rejection can arrive first. A node reads for only a
 /// limited time after rejecting, and a client that is disconnected while sending never sees the
 /// response.
-const LARGE: usize = 16 << 20;
+const LARGE_BODY_BYTES: usize = 16 << 20;
 
 /// The delay for large bodies. It is fixed, because a node's acceptance cannot be observed here.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LARGE_BODY_DELAY: Duration = Duration::from_secs(1);
 
 /// Sets `text` as the request body.
 pub(crate) fn with_body(request: RequestBuilder, text: String) -> RequestBuilder {
-    if text.len() <= LARGE {
+    if text.len() <= LARGE_BODY_BYTES {
         return request.body(text);
     }
     let length = text.len();
     let delayed = async move {
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(LARGE_BODY_DELAY).await;
         Ok::<_, Infallible>(Bytes::from(text))
     };
     request
