@@ -100,7 +100,7 @@ impl ReceiverType {
     }
 
     /// Returns the allowed URL schemes and an example URL.
-    fn addresses(self) -> ([&'static str; 2], &'static str) {
+    fn url_schemes(self) -> ([&'static str; 2], &'static str) {
         match self {
             Self::Mail => (["smtp://", "smtps://"], "smtp://mail.example.com:587"),
             _ => (["https://", "http://"], "https://alerts.example.com/hook"),
@@ -196,7 +196,7 @@ impl Receiver {
             password: source("token").or_else(|| source("password")),
             user: text("user"),
             from: text("from").unwrap_or_default(),
-            to: addressees(&text("to").unwrap_or_default()),
+            to: recipients(&text("to").unwrap_or_default()),
             ca_file: text("ca_file").map(PathBuf::from),
         })
     }
@@ -214,7 +214,7 @@ fn secret_source(text: &str) -> Option<Source> {
     is_whole.then_some(Source::Secret { group, name, key })
 }
 
-fn addressees(text: &str) -> Vec<String> {
+fn recipients(text: &str) -> Vec<String> {
     text.split(',').map(|address| address.trim().to_owned()).filter(|address| !address.is_empty()).collect()
 }
 
@@ -255,7 +255,7 @@ impl ReceiverValidator<'_> {
     fn fault_at(&mut self, key: &str, at: Range<usize>, message: impl Into<String>) {
         let key = if key.is_empty() { String::new() } else { format!(".{}", bare_key(key)) };
         let inside = format!(".{}{key}", bare_key(self.name));
-        self.faults.push(Fault { inside, span: Some(at), message: message.into() });
+        self.faults.push(Fault { subpath: inside, span: Some(at), message: message.into() });
     }
 
     fn table(&mut self, table: &DeTable<'_>) {
@@ -286,11 +286,11 @@ impl ReceiverValidator<'_> {
                 None => self.fault_at(key, at, "must be a single-line string"),
             }
         }
-        self.complete(kind);
+        self.check_required(kind);
     }
 
     /// Checks that required keys are present and that no alternatives conflict.
-    fn complete(&mut self, kind: ReceiverType) {
+    fn check_required(&mut self, kind: ReceiverType) {
         let has = |key: &str| self.texts.contains_key(key);
         let count = |keys: &[&str]| keys.iter().filter(|key| has(key)).count();
         let urls = count(&["url", "url_file", "url_secret"]);
@@ -335,7 +335,7 @@ fn value_error(kind: ReceiverType, key: &str, text: &str) -> Option<String> {
         |text: &str| text.split_once('@').is_some_and(|(a, b)| !a.is_empty() && !b.is_empty());
     match key {
         "url" => {
-            let (schemes, example) = kind.addresses();
+            let (schemes, example) = kind.url_schemes();
             let rest = schemes.iter().find_map(|scheme| text.strip_prefix(scheme));
             let is_address = rest.is_some_and(|rest| {
                 !rest.starts_with(['/', ':', '?', '#']) && !rest.is_empty() && !rest.contains(' ')
@@ -346,8 +346,8 @@ fn value_error(kind: ReceiverType, key: &str, text: &str) -> Option<String> {
         "from" if !is_mailbox(text) => {
             Some("is not an email address; write e.g. \"smr@example.com\"".to_owned())
         }
-        "to" if addressees(text).is_empty()
-            || !addressees(text).iter().all(|it| is_mailbox(it)) =>
+        "to" if recipients(text).is_empty()
+            || !recipients(text).iter().all(|it| is_mailbox(it)) =>
         {
             Some("must contain only email addresses; write e.g. [\"ops@example.com\"]".to_owned())
         }

@@ -20,7 +20,7 @@ use crate::{
 /// it is the whole value, and the message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
-    pub(crate) inside: String,
+    pub(crate) subpath: String,
     pub(crate) span: Option<std::ops::Range<usize>>,
     pub(crate) message: String,
 }
@@ -37,10 +37,10 @@ pub(crate) fn value(
     raw: &str,
     example: &str,
 ) -> Result<Value, Faults> {
-    let written = RawValue { found, raw, example };
+    let written = RawValue { parsed: found, raw, example };
     match kind {
         Kind::Bool => {
-            found.as_bool().map(Value::Bool).ok_or_else(|| written.wrong("true or false"))
+            found.as_bool().map(Value::Bool).ok_or_else(|| written.type_error("true or false"))
         }
         Kind::Integer { min, max } => integer(written, min, max),
         Kind::Number { min, max } => number(written, min, max),
@@ -63,22 +63,22 @@ pub(crate) fn value(
         Kind::Addresses { empty } => addresses(written, empty),
         Kind::Peer => {
             let text = written.text("a name or address with a port")?;
-            peer(text, example).map(Value::Text).map_err(whole)
+            peer(text, example).map(Value::Text).map_err(value_fault)
         }
         Kind::Urls => list(written, "a list of addresses", url).map(Value::Texts),
         Kind::Domains => list(written, "a list of DNS names", domain).map(Value::Texts),
         Kind::Ips => list(written, "a list of IP addresses", ip).map(Value::Texts),
         Kind::Ip => {
             let text = written.text("an IP address")?;
-            ip(text).map(Value::Text).map_err(whole)
+            ip(text).map(Value::Text).map_err(value_fault)
         }
         Kind::PrivateNet => {
             let text = written.text("a network with its prefix length")?;
-            private_net(text, example).map(Value::Text).map_err(whole)
+            private_net(text, example).map(Value::Text).map_err(value_fault)
         }
         Kind::Interface => {
             let text = written.text("a name")?;
-            interface(text, example).map(Value::Text).map_err(whole)
+            interface(text, example).map(Value::Text).map_err(value_fault)
         }
         Kind::Text => {
             let text = written.text("a text")?;
@@ -87,17 +87,17 @@ pub(crate) fn value(
                     "{} must be a single non-empty line; write e.g. {example}",
                     quote(text)
                 );
-                return Err(whole(message));
+                return Err(value_fault(message));
             }
             Ok(Value::Text(text.trim().to_owned()))
         }
         Kind::Receivers => {
-            let table = found.as_table().ok_or_else(|| written.wrong("a table of receivers"))?;
+            let table = found.as_table().ok_or_else(|| written.type_error("a table of receivers"))?;
             alerts::receivers(table).map(Value::Tables)
         }
         Kind::Labels => {
             let what = "a table of strings";
-            let table = found.as_table().ok_or_else(|| written.wrong(what))?;
+            let table = found.as_table().ok_or_else(|| written.type_error(what))?;
             labels(table, example).map(Value::Map)
         }
     }
@@ -133,47 +133,47 @@ pub(crate) fn shorten(raw: &str) -> String {
 }
 
 fn out_of_range(value: &str, min: impl Display, max: impl Display) -> Faults {
-    whole(format!("{value} is out of range; expected {min} to {max}"))
+    value_fault(format!("{value} is out of range; expected {min} to {max}"))
 }
 
-fn whole(message: String) -> Faults {
-    vec![Fault { inside: String::new(), span: None, message }]
+fn value_fault(message: String) -> Faults {
+    vec![Fault { subpath: String::new(), span: None, message }]
 }
 
 /// A value as written in the document.
 #[derive(Clone, Copy)]
 struct RawValue<'a> {
-    found: &'a DeValue<'a>,
+    parsed: &'a DeValue<'a>,
     raw: &'a str,
     example: &'a str,
 }
 
 impl<'a> RawValue<'a> {
-    fn wrong(self, what: &str) -> Faults {
-        whole(wrong_type(self.found, self.raw, what, self.example))
+    fn type_error(self, what: &str) -> Faults {
+        value_fault(wrong_type(self.parsed, self.raw, what, self.example))
     }
 
     fn text(self, what: &str) -> Result<&'a str, Faults> {
-        self.found.as_str().ok_or_else(|| self.wrong(what))
+        self.parsed.as_str().ok_or_else(|| self.type_error(what))
     }
 }
 
 fn integer(written: RawValue<'_>, min: i64, max: i64) -> Result<Value, Faults> {
-    let found = written.found.as_integer().ok_or_else(|| written.wrong("an integer"))?;
+    let found = written.parsed.as_integer().ok_or_else(|| written.type_error("an integer"))?;
     match i64::from_str_radix(found.as_str(), found.radix()) {
         Ok(number) if (min..=max).contains(&number) => Ok(Value::Integer(number)),
         _ if max == i64::MAX => {
-            Err(whole(format!("{} is out of range; expected {min} or more", written.raw)))
+            Err(value_fault(format!("{} is out of range; expected {min} or more", written.raw)))
         }
         _ => Err(out_of_range(written.raw, min, max)),
     }
 }
 
 fn number(written: RawValue<'_>, min: f64, max: f64) -> Result<Value, Faults> {
-    let number = match written.found {
+    let number = match written.parsed {
         DeValue::Integer(n) => i64::from_str_radix(n.as_str(), n.radix()).ok().map(|n| n as f64),
         DeValue::Float(n) => n.as_str().parse().ok(),
-        _ => return Err(written.wrong("a number")),
+        _ => return Err(written.type_error("a number")),
     };
     match number {
         Some(number) if (min..=max).contains(&number) => Ok(Value::Number(number)),
@@ -184,13 +184,13 @@ fn number(written: RawValue<'_>, min: f64, max: f64) -> Result<Value, Faults> {
 fn choice(written: RawValue<'_>, words: &[&str]) -> Result<Value, Faults> {
     let allowed = words.iter().map(|w| quote(w)).collect::<Vec<_>>().join(", ");
     let what = format!("one of {allowed}");
-    let Some(text) = written.found.as_str() else {
-        return Err(whole(wrong_type(written.found, written.raw, &what, "")));
+    let Some(text) = written.parsed.as_str() else {
+        return Err(value_fault(wrong_type(written.parsed, written.raw, &what, "")));
     };
     if words.contains(&text) {
         return Ok(Value::Text(text.to_owned()));
     }
-    Err(whole(format!("{} is not a valid value; expected {what}", quote(text))))
+    Err(value_fault(format!("{} is not a valid value; expected {what}", quote(text))))
 }
 
 fn duration(written: RawValue<'_>, min: Duration, max: Duration) -> Result<Value, Faults> {
@@ -198,7 +198,7 @@ fn duration(written: RawValue<'_>, min: Duration, max: Duration) -> Result<Value
     match parse_duration(text) {
         Some(duration) if (min..=max).contains(&duration) => Ok(Value::Duration(duration)),
         Some(_) => Err(out_of_range(&quote(text), format_duration(min), format_duration(max))),
-        None => Err(whole(format!(
+        None => Err(value_fault(format!(
             "{} is not a duration; write a whole number and ms, s, m, h or d, e.g. {}",
             quote(text),
             written.example
@@ -222,7 +222,7 @@ fn size(written: RawValue<'_>, min: u64, max: u64) -> Result<Value, Faults> {
     match parse_size(text) {
         Some(size) if (min..=max).contains(&size) => Ok(Value::Size(size)),
         Some(_) => Err(out_of_range(&quote(text), format_size(min), format_size(max))),
-        None => Err(whole(format!(
+        None => Err(value_fault(format!(
             "{} is not a size; write a whole number and B, KiB, MiB, GiB or TiB, e.g. {}",
             quote(text),
             written.example
@@ -235,7 +235,7 @@ fn label(written: RawValue<'_>) -> Result<Value, Faults> {
     if is_label(text) {
         return Ok(Value::Text(text.to_owned()));
     }
-    Err(whole(format!(
+    Err(value_fault(format!(
         "{} is not a node name; write 1 to 63 lower-case letters, digits and -, e.g. {}",
         quote(text),
         written.example
@@ -245,7 +245,7 @@ fn label(written: RawValue<'_>) -> Result<Value, Faults> {
 fn socket(written: RawValue<'_>) -> Result<Value, Faults> {
     let text = written.text("the address of a socket")?;
     let Some(socket) = text.strip_prefix("unix://") else {
-        return Err(whole(format!(
+        return Err(value_fault(format!(
             "{} is not a local socket; write unix:// and its path, e.g. {}",
             quote(text),
             written.example
@@ -262,7 +262,7 @@ fn addresses(written: RawValue<'_>, empty: bool) -> Result<Value, Faults> {
         })
     })?;
     if addresses.is_empty() && !empty {
-        return Err(whole(format!("is empty; write {what}, e.g. {}", written.example)));
+        return Err(value_fault(format!("is empty; write {what}, e.g. {}", written.example)));
     }
     Ok(Value::Addresses(addresses))
 }
@@ -270,7 +270,7 @@ fn addresses(written: RawValue<'_>, empty: bool) -> Result<Value, Faults> {
 /// Validates and normalises the `host:port` of a single machine.
 fn peer(text: &str, example: &str) -> Result<String, String> {
     match host_and_port(text) {
-        Some((host, Some(port))) => Ok(joined(&host, port)),
+        Some((host, Some(port))) => Ok(join_host_port(&host, port)),
         Some((_, None)) => Err(format!("{} has no port; write e.g. {example}", quote(text))),
         None => Err(format!("{} is not a valid host address; write e.g. {example}", quote(text))),
     }
@@ -285,7 +285,7 @@ fn url(text: &str) -> Result<String, String> {
         return Err(format!("{} is not an https address{more}; write e.g. {example}", quote(text)));
     };
     match host_and_port(rest.strip_suffix('/').unwrap_or(rest)) {
-        Some((host, port)) => Ok(format!("https://{}", joined(&host, port.unwrap_or(PORT)))),
+        Some((host, port)) => Ok(format!("https://{}", join_host_port(&host, port.unwrap_or(PORT)))),
         None => Err(format!("{} has no valid host; write e.g. {example}", quote(text))),
     }
 }
@@ -293,14 +293,14 @@ fn url(text: &str) -> Result<String, String> {
 /// Splits an address into its host, in lower case and without brackets, and its port.
 pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
     if let Ok(ip) = text.parse::<IpAddr>() {
-        return is_machine(ip).then(|| (ip.to_string(), None));
+        return is_unicast(ip).then(|| (ip.to_string(), None));
     }
     if let Some(ip) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         let ip = IpAddr::V6(ip.parse().ok()?);
-        return is_machine(ip).then(|| (ip.to_string(), None));
+        return is_unicast(ip).then(|| (ip.to_string(), None));
     }
     if let Ok(address) = text.parse::<SocketAddr>() {
-        let is_valid = is_machine(address.ip()) && address.port() != 0;
+        let is_valid = is_unicast(address.ip()) && address.port() != 0;
         return is_valid.then(|| (address.ip().to_string(), Some(address.port())));
     }
     let (name, port) = match text.split_once(':') {
@@ -316,11 +316,11 @@ pub(crate) fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
 }
 
 /// Joins a host and a port, putting IPv6 addresses in brackets.
-pub(crate) fn joined(host: &str, port: u16) -> String {
+pub(crate) fn join_host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn is_machine(ip: IpAddr) -> bool {
+fn is_unicast(ip: IpAddr) -> bool {
     !ip.is_unspecified() && !ip.is_multicast()
 }
 
@@ -336,7 +336,7 @@ fn domain(text: &str) -> Result<String, String> {
 
 fn ip(text: &str) -> Result<String, String> {
     match text.parse::<IpAddr>() {
-        Ok(ip) if !is_machine(ip) => {
+        Ok(ip) if !is_unicast(ip) => {
             Err(format!("{} is not a valid host address; write e.g. \"192.0.2.10\"", quote(text)))
         }
         Ok(ip) => Ok(ip.to_string()),
@@ -348,7 +348,7 @@ fn ip(text: &str) -> Result<String, String> {
 }
 
 /// Private and shared address ranges (RFC 1918, RFC 6598).
-const PRIVATE: [&str; 4] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"];
+const PRIVATE_RANGES: [&str; 4] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"];
 
 /// Parses an overlay range with the same rules as `overlay.cidr`.
 ///
@@ -374,14 +374,14 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
     if net.trunc() != net {
         return Err(format!("{quoted} has host bits set; write \"{}\"", net.trunc()));
     }
-    let is_private = PRIVATE
+    let is_private = PRIVATE_RANGES
         .iter()
         .filter_map(|range| range.parse::<ipnet::Ipv4Net>().ok())
         .any(|range| range.contains(&net));
     if !is_private {
         return Err(format!(
             "{quoted} is not a private range; use a range within {}, e.g. {example}",
-            PRIVATE.join(", ")
+            PRIVATE_RANGES.join(", ")
         ));
     }
     Ok(net.to_string())
@@ -407,7 +407,7 @@ fn list<T>(
     what: &str,
     check: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, Faults> {
-    let array = written.found.as_array().ok_or_else(|| written.wrong(what))?;
+    let array = written.parsed.as_array().ok_or_else(|| written.type_error(what))?;
     let mut values = Vec::new();
     let mut faults = Faults::new();
     for (index, item) in array.iter().enumerate() {
@@ -421,7 +421,7 @@ fn list<T>(
             },
             None => format!("this list accepts only strings, e.g. {}", written.example),
         };
-        faults.push(Fault { inside: format!("[{index}]"), span: Some(item.span()), message });
+        faults.push(Fault { subpath: format!("[{index}]"), span: Some(item.span()), message });
     }
     if faults.is_empty() { Ok(values) } else { Err(faults) }
 }
@@ -432,7 +432,7 @@ fn labels(table: &DeTable<'_>, example: &str) -> Result<BTreeMap<String, String>
     for (key, item) in table {
         let name: &str = key.get_ref();
         let fault = |message: String| Fault {
-            inside: format!(".{}", bare_key(name)),
+            subpath: format!(".{}", bare_key(name)),
             span: Some(item.span()),
             message,
         };
@@ -457,12 +457,12 @@ fn labels(table: &DeTable<'_>, example: &str) -> Result<BTreeMap<String, String>
 
 fn path(path: &str, original: &str, example: &str) -> Result<(), Faults> {
     if path.contains('\0') {
-        return Err(whole(format!("{} contains a NUL character", quote(original))));
+        return Err(value_fault(format!("{} contains a NUL character", quote(original))));
     }
     if path.starts_with('/') {
         return Ok(());
     }
-    Err(whole(format!("{} is not an absolute path; write e.g. {example}", quote(original))))
+    Err(value_fault(format!("{} is not an absolute path; write e.g. {example}", quote(original))))
 }
 
 pub(crate) fn is_label(text: &str) -> bool {

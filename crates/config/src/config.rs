@@ -20,7 +20,7 @@ use crate::{
 pub const DEFAULT_PATH: &str = "/etc/smr/smr.toml";
 
 /// Maximum size of a configuration file.
-const MAX_FILE: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Host facts that some defaults depend on. The caller supplies them, because this crate does not
 /// inspect the host.
@@ -320,8 +320,8 @@ impl Config {
         let unreadable = |err: std::io::Error| ConfigErrors::unreadable(&name, &err);
         let file = std::fs::File::open(path).map_err(unreadable)?;
         let mut bytes = Vec::new();
-        file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-        if bytes.len() as u64 > MAX_FILE {
+        file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+        if bytes.len() as u64 > MAX_FILE_BYTES {
             return Err(Problem::new(
                 &name,
                 "is too large for a configuration file: it exceeds 1 MiB",

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::{
     Problem,
-    check::{host_and_port, joined},
+    check::{host_and_port, join_host_port},
     setting::{Origin, Settings},
     units::format_duration,
 };
@@ -18,7 +18,7 @@ pub(crate) fn check(settings: &Settings, problems: &mut Vec<Problem>) {
     worker(settings, problems);
     timing(settings, problems);
     subnets(settings, problems);
-    open_etcd(settings, problems);
+    remote_etcd(settings, problems);
     repository(settings, problems);
     signatures(settings, problems);
     dashboard_certificate(settings, problems);
@@ -104,7 +104,7 @@ fn subnets(settings: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-fn open_etcd(settings: &Settings, problems: &mut Vec<Problem>) {
+fn remote_etcd(settings: &Settings, problems: &mut Vec<Problem>) {
     for (index, address) in settings.addresses("etcd.listen").iter().enumerate() {
         if !address.ip().is_loopback() {
             let message = format!(
@@ -226,13 +226,13 @@ pub(crate) fn peer_address(settings: &Settings) -> Option<String> {
             };
             dialled.to_string()
         });
-    Some(joined(&host, first.port()))
+    Some(join_host_port(&host, first.port()))
 }
 
 /// Checks that a node joining a remote cluster is reachable from other machines.
 fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
     let join = settings.texts("cluster.join");
-    let remote = join.iter().find(|url| !is_here(url.trim_start_matches("https://")));
+    let remote = join.iter().find(|url| !is_loopback_address(url.trim_start_matches("https://")));
     let Some(remote) = remote else { return };
     let listen = settings.addresses("cluster.listen");
     let error_key = |key: &'static str| match origin(settings, key) {
@@ -251,7 +251,7 @@ fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
                  cluster.listen, e.g. [\"[::]:9212\"]"
             ),
         );
-    } else if let Some(address) = peer_address(settings).filter(|address| is_here(address)) {
+    } else if let Some(address) = peer_address(settings).filter(|address| is_loopback_address(address)) {
         fault(
             error_key("cluster.address"),
             format!(
@@ -263,7 +263,7 @@ fn reachable(settings: &Settings, problems: &mut Vec<Problem>) {
 }
 
 /// Returns whether `host:port` is a loopback address.
-fn is_here(address: &str) -> bool {
+fn is_loopback_address(address: &str) -> bool {
     // Port 0 means that the listener's port is not chosen yet.
     let address = address.strip_suffix(":0").unwrap_or(address);
     host_and_port(address).is_some_and(|(host, _)| {

@@ -65,7 +65,7 @@ pub(crate) enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Default {
     /// This TOML value.
-    Is(&'static str),
+    Literal(&'static str),
     /// No value.
     Unset,
     /// The first label of the host name.

@@ -26,7 +26,7 @@ fn option(field: &Field, schema: &Value) -> Value {
         option["format"] = json!("path");
     }
     let default = match field.default {
-        Default::Is(_) | Default::Unset => None,
+        Default::Literal(_) | Default::Unset => None,
         Default::Hostname => Some("the first label of `networking.hostName`"),
         Default::ContextsDir => Some("`/root/.smrctl/contexts`"),
     };

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The TOML parser's message for a duplicate key.
-const DUPLICATE: &str = "duplicate key";
+const DUPLICATE_KEY_ERROR: &str = "duplicate key";
 
 /// Parses a file and applies its keys to `settings`.
 pub(crate) fn file(text: &str, name: &str, settings: &mut Settings) -> Result<(), ConfigErrors> {
@@ -23,7 +23,7 @@ pub(crate) fn file(text: &str, name: &str, settings: &mut Settings) -> Result<()
     let (table, errors) = DeTable::parse_recoverable(text);
     let mut problems: Vec<Problem> = errors.iter().map(|err| document.syntax(err)).collect();
     // After any other syntax error the rest may be misparsed, so report only the syntax errors.
-    if errors.iter().any(|err| err.message() != DUPLICATE) {
+    if errors.iter().any(|err| err.message() != DUPLICATE_KEY_ERROR) {
         return ConfigErrors::check(problems);
     }
     walk(&document, table.get_ref(), "", settings, &mut problems);
@@ -61,7 +61,7 @@ pub(crate) fn overrides(
         match checked {
             Ok(value) => settings.set(field, value, origin),
             Err(faults) => problems.extend(faults.into_iter().map(|fault| {
-                origin.problem(format!("{}{}", field.key, fault.inside), fault.message)
+                origin.problem(format!("{}{}", field.key, fault.subpath), fault.message)
             })),
         }
     }
@@ -97,7 +97,7 @@ impl Document<'_> {
 
     fn syntax(&self, err: &toml::de::Error) -> Problem {
         let span = err.span().unwrap_or_default();
-        let (at, message) = if err.message() == DUPLICATE {
+        let (at, message) = if err.message() == DUPLICATE_KEY_ERROR {
             let key = self.text.get(span.clone()).unwrap_or_default();
             (span.start, format!("`{}` is set twice; remove one of them", check::shorten(key)))
         } else {
@@ -162,11 +162,11 @@ fn walk(
                 }
                 Err(faults) => problems.extend(faults.into_iter().map(|fault| {
                     let at = fault.span.map_or(value.span().start, |span| span.start);
-                    document.problem(at, format!("{full}{}", fault.inside), fault.message)
+                    document.problem(at, format!("{full}{}", fault.subpath), fault.message)
                 })),
             }
         } else {
-            let message = unknown(path, name);
+            let message = unknown_key_message(path, name);
             problems.push(document.problem(key.span().start, full, message));
         }
     }
@@ -174,7 +174,7 @@ fn walk(
 
 /// Builds the message for an unknown key. Suggests a similar key, or the table it belongs in, or
 /// else lists the valid keys.
-fn unknown(table: &str, name: &str) -> String {
+fn unknown_key_message(table: &str, name: &str) -> String {
     let siblings = field::children(table);
     if let Some(suggestion) = nearest(name, siblings.iter().copied()) {
         return format!("unknown key; did you mean {}?", quote(suggestion));

@@ -40,7 +40,7 @@ pub fn reference_markdown() -> String {
 
 fn default_of(field: &Field) -> String {
     match field.default {
-        Default::Is(text) => format!("`{text}`"),
+        Default::Literal(text) => format!("`{text}`"),
         Default::Unset => "not set".to_owned(),
         Default::Hostname => "the first label of the machine's host name".to_owned(),
         Default::ContextsDir => {

@@ -7,7 +7,7 @@ use crate::{
     setting::Origin,
 };
 
-const WIDTH: usize = 96;
+const COMMENT_WIDTH: usize = 96;
 
 impl Config {
     /// Renders every key with its effective value and description. Keys without a value are
@@ -63,7 +63,7 @@ pub fn init_text() -> String {
         for field in fields_of(section.key) {
             comment(&mut text, field.doc);
             let value = match field.default {
-                Default::Is(default) => default,
+                Default::Literal(default) => default,
                 Default::Unset | Default::Hostname | Default::ContextsDir => field.example,
             };
             text.push_str(&format!("# {} = {value}\n", field.split().1));
@@ -84,11 +84,11 @@ fn header(text: &mut String, doc: &str, key: &str) {
     text.push_str(&format!("[{key}]\n"));
 }
 
-/// Appends `doc` as comment lines of at most `WIDTH` characters.
+/// Appends `doc` as comment lines of at most `COMMENT_WIDTH` characters.
 fn comment(text: &mut String, doc: &str) {
     let mut line = String::from("#");
     for word in doc.split_whitespace() {
-        if line.len() + 1 + word.len() > WIDTH {
+        if line.len() + 1 + word.len() > COMMENT_WIDTH {
             text.push_str(&line);
             text.push('\n');
             line = String::from("#");

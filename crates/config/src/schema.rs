@@ -90,7 +90,7 @@ fn property(field: &Field) -> Value {
         }),
     };
     property["description"] = json!(field.doc);
-    if let Default::Is(text) = field.default
+    if let Default::Literal(text) = field.default
         && let Ok(value) = DeValue::parse(text)
     {
         property["default"] = to_json(value.get_ref());

@@ -45,7 +45,7 @@ pub(crate) struct Setting {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Settings(BTreeMap<&'static str, Setting>);
 
-const KIND: &str = "the table of fields gives the key a default of this kind, which a test reads";
+const EXPECT_DEFAULT: &str = "the table of fields gives the key a default of this kind, which a test reads";
 
 impl Settings {
     pub(crate) fn defaults(host: &Host) -> Self {
@@ -65,7 +65,7 @@ impl Settings {
     }
 
     pub(crate) fn text(&self, key: &str) -> &str {
-        self.optional_text(key).expect(KIND)
+        self.optional_text(key).expect(EXPECT_DEFAULT)
     }
 
     pub(crate) fn optional_text(&self, key: &str) -> Option<&str> {
@@ -90,15 +90,15 @@ impl Settings {
     }
 
     pub(crate) fn net(&self, key: &str) -> ipnet::Ipv4Net {
-        self.text(key).parse().expect(KIND)
+        self.text(key).parse().expect(EXPECT_DEFAULT)
     }
 
     pub(crate) fn map(&self, key: &str) -> &BTreeMap<String, String> {
-        match &self.get(key).expect(KIND).value {
+        match &self.get(key).expect(EXPECT_DEFAULT).value {
             Value::Map(map) => Some(map),
             _ => None,
         }
-        .expect(KIND)
+        .expect(EXPECT_DEFAULT)
     }
 
     pub(crate) fn bool(&self, key: &str) -> bool {
@@ -113,32 +113,32 @@ impl Settings {
     }
 
     pub(crate) fn number(&self, key: &str) -> f64 {
-        match self.get(key).expect(KIND).value {
+        match self.get(key).expect(EXPECT_DEFAULT).value {
             Value::Number(value) => Some(value),
             _ => None,
         }
-        .expect(KIND)
+        .expect(EXPECT_DEFAULT)
     }
 
     pub(crate) fn size(&self, key: &str) -> u64 {
-        match self.get(key).expect(KIND).value {
+        match self.get(key).expect(EXPECT_DEFAULT).value {
             Value::Size(value) => Some(value),
             _ => None,
         }
-        .expect(KIND)
+        .expect(EXPECT_DEFAULT)
     }
 
     pub(crate) fn duration(&self, key: &str) -> Duration {
-        match self.get(key).expect(KIND).value {
+        match self.get(key).expect(EXPECT_DEFAULT).value {
             Value::Duration(value) => Some(value),
             _ => None,
         }
-        .expect(KIND)
+        .expect(EXPECT_DEFAULT)
     }
 
     /// Returns the duration, or `None` if the value is `off`.
     pub(crate) fn age(&self, key: &str) -> Option<Duration> {
-        match self.get(key).expect(KIND).value {
+        match self.get(key).expect(EXPECT_DEFAULT).value {
             Value::Duration(value) => Some(value),
             _ => None,
         }
@@ -159,7 +159,7 @@ fn default_of(field: &Field, host: &Host) -> Option<Value> {
             let home = if host.home.is_absolute() { &host.home } else { Path::new("/root") };
             Some(Value::Text(home.join(".smrctl/contexts").display().to_string()))
         }
-        Default::Is(text) => {
+        Default::Literal(text) => {
             let value = DeValue::parse(text).expect("defaults are TOML, which a test reads");
             let checked = check::value(field.kind, value.get_ref(), text, field.example);
             Some(checked.expect("defaults pass their checks, which a test reads"))

@@ -6,7 +6,7 @@ use crate::value::quote;
 
 /// Detects a common error in a line, and returns its offset and a suggested fix.
 pub(crate) fn common_syntax_error(line: &str) -> Option<(usize, String)> {
-    if let Some((at, c)) = line.char_indices().find(|(_, c)| is_unseen(*c))
+    if let Some((at, c)) = line.char_indices().find(|(_, c)| is_invisible(*c))
         && !line[..at].contains(['"', '\'', '#'])
     {
         let message = format!(
@@ -18,12 +18,12 @@ pub(crate) fn common_syntax_error(line: &str) -> Option<(usize, String)> {
     let (key, written) = line.split_once('=').filter(|(key, _)| !key.contains('#'))?;
     let value = without_comment(written).trim();
     let at = line.len() - written.trim_start().len();
-    let quoted = in_quotes(value)?;
+    let quoted = add_quotes(value)?;
     Some((at, format!("strings must be quoted; write {} = {quoted}", key.trim())))
 }
 
 /// Adds missing quotes to a value. Returns `None` if that does not make it valid.
-fn in_quotes(value: &str) -> Option<String> {
+fn add_quotes(value: &str) -> Option<String> {
     let is_value = |text: &str| DeValue::parse(text).is_ok();
     if value.is_empty() || value.starts_with(['"', '\'', '{']) || is_value(value) {
         return None;
@@ -31,15 +31,15 @@ fn in_quotes(value: &str) -> Option<String> {
     if let Some(items) = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         let items = items.split(',').map(str::trim).filter(|item| !item.is_empty());
         let items: Vec<String> =
-            items.map(|item| if is_value(item) { item.to_owned() } else { bare(item) }).collect();
+            items.map(|item| if is_value(item) { item.to_owned() } else { requote(item) }).collect();
         let list = format!("[{}]", items.join(", "));
         return is_value(&list).then_some(list);
     }
-    (!value.starts_with('[')).then(|| bare(value))
+    (!value.starts_with('[')).then(|| requote(value))
 }
 
 /// Quotes text for TOML, stripping any typographic quotes.
-fn bare(text: &str) -> String {
+fn requote(text: &str) -> String {
     quote(
         text.trim_matches(|c| {
             matches!(c, '“' | '”' | '„' | '‘' | '’' | '‚' | '«' | '»' | '"' | '\'')
@@ -51,7 +51,7 @@ fn without_comment(written: &str) -> &str {
     written.find(" #").map_or(written, |at| &written[..at])
 }
 
-fn is_unseen(c: char) -> bool {
+fn is_invisible(c: char) -> bool {
     matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}') || (!c.is_ascii() && c.is_whitespace())
 }
 
