@@ -49,7 +49,7 @@ const FILES: &[(&str, &[u8])] = embedded![
 ];
 
 /// Files that are inlined into the page: the tag to replace, the element name and the file.
-const INLINE: [(&str, &str, &str); 2] = [
+const INLINED_FILES: [(&str, &str, &str); 2] = [
     ("<script src=\"/-/assets/reload.js\"></script>", "script", "reload.js"),
     ("<link rel=\"stylesheet\" href=\"/-/assets/style.css\">", "style", "style.css"),
 ];
@@ -61,7 +61,7 @@ fn text(name: &str) -> &'static str {
 }
 
 /// A compressed file.
-struct Packed {
+struct Compressed {
     gzip: Vec<u8>,
     /// The `ETag`, derived from the content.
     tag: String,
@@ -90,7 +90,7 @@ pub(crate) fn respond(path: &str, headers: &HeaderMap) -> Response {
         .header(header::CONTENT_TYPE, kind)
         .header(header::CACHE_CONTROL, cache_control)
         .header(header::VARY, "accept-encoding");
-    let response = match packed(name).filter(|_| header_contains(header::ACCEPT_ENCODING, "gzip")) {
+    let response = match compressed(name).filter(|_| header_contains(header::ACCEPT_ENCODING, "gzip")) {
         Some(packed) if header_contains(header::IF_NONE_MATCH, &packed.tag) => {
             response.status(StatusCode::NOT_MODIFIED).body(Body::empty())
         }
@@ -106,20 +106,20 @@ pub(crate) fn respond(path: &str, headers: &HeaderMap) -> Response {
 fn read(name: &str) -> Option<Cow<'static, [u8]>> {
     let (_, embedded) = FILES.iter().find(|(known, _)| *known == name)?;
     // During development, read from disk so that a reload shows changes.
-    if let Some(dir) = working_copy() {
+    if let Some(dir) = dev_assets_dir() {
         return std::fs::read(std::path::Path::new(&dir).join(name)).ok().map(Cow::Owned);
     }
-    Some(sent(name, embedded))
+    Some(served_content(name, embedded))
 }
 
 /// Returns a file as it is served. The page gets digest-prefixed asset URLs, an inlined script that
 /// recovers from missing assets, and the inlined style so that it paints immediately.
-fn sent(name: &str, embedded: &'static [u8]) -> Cow<'static, [u8]> {
+fn served_content(name: &str, embedded: &'static [u8]) -> Cow<'static, [u8]> {
     if name != "index.html" {
         return Cow::Borrowed(embedded);
     }
     let page = String::from_utf8_lossy(embedded).into_owned();
-    let page = INLINE.iter().fold(page, |page, (tag, element, file)| {
+    let page = INLINED_FILES.iter().fold(page, |page, (tag, element, file)| {
         page.replace(tag, &format!("<{element}>{}</{element}>", text(file)))
     });
     let page = page.replace("/-/assets/", &format!("/-/assets/{}/", digest()));
@@ -127,10 +127,10 @@ fn sent(name: &str, embedded: &'static [u8]) -> Cow<'static, [u8]> {
 }
 
 /// Returns the CSP hash sources of the inlined script and style.
-pub(crate) fn inline() -> &'static [String; 2] {
+pub(crate) fn inline_hashes() -> &'static [String; 2] {
     static SOURCES: OnceLock<[String; 2]> = OnceLock::new();
     SOURCES.get_or_init(|| {
-        INLINE.map(|(_, _, file)| {
+        INLINED_FILES.map(|(_, _, file)| {
             let digest = ring::digest::digest(&ring::digest::SHA256, text(file).as_bytes());
             format!("'sha256-{}'", STANDARD.encode(digest))
         })
@@ -151,25 +151,25 @@ fn digest() -> &'static str {
     })
 }
 
-fn working_copy() -> Option<std::ffi::OsString> {
+fn dev_assets_dir() -> Option<std::ffi::OsString> {
     std::env::var_os("SMR_DASHBOARD_ASSETS").filter(|_| cfg!(debug_assertions))
 }
 
-fn packed(name: &str) -> Option<&'static Packed> {
-    static PACKED: [OnceLock<Packed>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
-    if working_copy().is_some() {
+fn compressed(name: &str) -> Option<&'static Compressed> {
+    static PACKED: [OnceLock<Compressed>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
+    if dev_assets_dir().is_some() {
         return None;
     }
     // Compress each file on first use, so that the page does not wait for the others.
     let at = FILES.iter().position(|(known, _)| *known == name)?;
-    Some(PACKED[at].get_or_init(|| pack(&sent(name, FILES[at].1))))
+    Some(PACKED[at].get_or_init(|| compress(&served_content(name, FILES[at].1))))
 }
 
-fn pack(plain: &[u8]) -> Packed {
+fn compress(plain: &[u8]) -> Compressed {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
     let gzip = encoder.write_all(plain).and_then(|()| encoder.finish());
     let digest = ring::digest::digest(&ring::digest::SHA256, plain);
-    Packed {
+    Compressed {
         gzip: gzip.expect("memory takes everything"),
         tag: hex::encode(&digest.as_ref()[..12]),
     }
@@ -202,9 +202,9 @@ mod tests {
 
     #[test]
     fn the_page_has_script_and_style_and_asks_for_files_that_stay() {
-        let page = sent("index.html", FILES.iter().find(|it| it.0 == "index.html").unwrap().1);
+        let page = served_content("index.html", FILES.iter().find(|it| it.0 == "index.html").unwrap().1);
         let page = str::from_utf8(&page).unwrap();
-        for (tag, name, file) in INLINE {
+        for (tag, name, file) in INLINED_FILES {
             let content = text(file);
             assert!(!content.is_empty(), "no {file}");
             // The content must be inlined unchanged, or it would not match the CSP hash.
@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn all_pages_together_are_small() {
         let (plain, sent) = FILES.iter().fold((0, 0), |(plain, sent), (_, content)| {
-            (plain + content.len(), sent + pack(content).gzip.len())
+            (plain + content.len(), sent + compress(content).gzip.len())
         });
         assert!(plain < 250_000, "{plain} bytes in the binary");
         assert!(sent < 100_000, "{sent} bytes on the line");

@@ -11,10 +11,10 @@ use std::{
 use smr_wire::{ApiError, Code};
 
 /// Maximum number of invalid codes from one network within [`WINDOW`].
-const MOST: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 const WINDOW: Duration = Duration::from_mins(1);
 /// Maximum number of tracked networks.
-const NETWORKS: usize = 4096;
+const MAX_NETWORKS: usize = 4096;
 
 /// Recent failed attempts, by source network.
 #[derive(Default)]
@@ -25,21 +25,21 @@ impl Attempts {
     pub(crate) fn count(&self, from: IpAddr, now: Instant) -> Result<(), ApiError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let network = smr_listener::limit_key(from);
-        if !known.contains_key(&network) && known.len() >= NETWORKS {
+        if !known.contains_key(&network) && known.len() >= MAX_NETWORKS {
             known.retain(|_, (window_start, _)| now.duration_since(*window_start) < WINDOW);
         }
         let rate_limited = || {
             let message = "too many sign-in attempts with invalid links";
             Err(ApiError::new(Code::Unavailable, message).hint("try again in a minute"))
         };
-        if known.len() >= NETWORKS && !known.contains_key(&network) {
+        if known.len() >= MAX_NETWORKS && !known.contains_key(&network) {
             return rate_limited();
         }
         let (window_start, count) = known.entry(network).or_insert((now, 0));
         if now.duration_since(*window_start) >= WINDOW {
             (*window_start, *count) = (now, 0);
         }
-        if *count >= MOST {
+        if *count >= MAX_ATTEMPTS {
             return rate_limited();
         }
         *count += 1;
@@ -67,7 +67,7 @@ mod tests {
             attempts.count(here, now).unwrap();
             attempts.uncount(here);
         }
-        for _ in 0..MOST {
+        for _ in 0..MAX_ATTEMPTS {
             attempts.count(here, now).unwrap();
         }
         assert!(attempts.count(here, now).is_err());
@@ -78,10 +78,10 @@ mod tests {
     #[test]
     fn strangers_take_no_more_memory_than_there_is_for_them() {
         let (attempts, now) = (Attempts::default(), Instant::now());
-        let all = NETWORKS as u32 + 10;
+        let all = MAX_NETWORKS as u32 + 10;
         let good = (0..all).filter(|n| attempts.count(IpAddr::from(n.to_be_bytes()), now).is_ok());
-        assert_eq!(good.count(), NETWORKS);
-        assert!(attempts.0.lock().unwrap().len() <= NETWORKS);
+        assert_eq!(good.count(), MAX_NETWORKS);
+        assert!(attempts.0.lock().unwrap().len() <= MAX_NETWORKS);
         assert!(attempts.count(IpAddr::from([255, 0, 0, 1]), now + WINDOW).is_ok());
     }
 }

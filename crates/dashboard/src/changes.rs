@@ -10,7 +10,7 @@ use crate::{
     cluster::Stream,
     relay::{Relay, Source, State},
     table::List,
-    upstream::{POLL_INTERVAL, RETRY, ask, escape},
+    upstream::{POLL_INTERVAL, RETRY_DELAY, get_or_stale, escape},
 };
 
 /// The revisions from which the watches resume.
@@ -60,9 +60,9 @@ async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
             // Fall back to the node's local copy, which catches up when the quorum returns.
             Code::NoQuorum | Code::NoLeader if !stale => stale = true,
             _ => {
-                relay.update(|state| state.link_all(what, Some(&error), false));
+                relay.update(|state| state.set_sources_status(what, Some(&error), false));
                 stale = false;
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 if what.len() == 1 {
                     return;
                 }
@@ -81,7 +81,7 @@ async fn consume_stream(
     // The keys of the initial state. Any other cached entry has been deleted.
     let mut present = from.is_none().then(HashMap::new);
     if present.is_none() {
-        relay.update(|state| state.link_all(what, None, true));
+        relay.update(|state| state.set_sources_status(what, None, true));
     }
     // Apply all items that are already available as one update.
     while let Some(first) = stream.next().await {
@@ -96,11 +96,11 @@ async fn consume_stream(
                                 state.keep_only(*source, &present);
                             }
                         }
-                        state.link_all(what, None, true);
+                        state.set_sources_status(what, None, true);
                     }
                     Ok(StreamItem::Watch(event)) => {
                         let revision = event.revision;
-                        let (subject, key) = state.take(*event, what[0]);
+                        let (subject, key) = state.apply_event(*event, what[0]);
                         match &mut present {
                             Some(present) => {
                                 present.entry(subject).or_insert_with(HashSet::new).insert(key);
@@ -133,19 +133,19 @@ async fn poll_legacy_node(relay: &Relay) {
     let mut previous = BTreeSet::new();
     loop {
         ticker.tick().await;
-        let nodes = ask(relay, "nodes").await;
+        let nodes = get_or_stale(relay, "nodes").await;
         relay.update(|state| match nodes {
             Ok((nodes, problem)) => {
                 state.replace(List::Nodes, &nodes, |node| Some(node["id"].to_string()));
-                state.link(Source::Nodes, problem, true);
+                state.set_source_status(Source::Nodes, problem, true);
             }
-            Err(error) => state.link(Source::Nodes, Some(error), false),
+            Err(error) => state.set_source_status(Source::Nodes, Some(error), false),
         });
         // Poll once more after the last replica is updated, to see the rollout finish.
-        let current = relay.changing();
+        let current = relay.active_rollouts();
         for (group, name) in current.union(&previous) {
             let path = format!("rollouts/{}/{}", escape(group), escape(name));
-            let Ok((view, _)) = ask(relay, &path).await else { continue };
+            let Ok((view, _)) = get_or_stale(relay, &path).await else { continue };
             let view = serde_json::json!({"rollout": view["rollout"]});
             let key = format!("{group}/{name}");
             relay.update(|state| state.table.put(List::Rollouts, &key, &view.to_string()));
@@ -165,7 +165,7 @@ fn list(what: Watched) -> List {
 
 impl State {
     /// Applies an event and returns its subject and key. The subject defaults to `default_subject`.
-    fn take(&mut self, event: WatchEvent, default_subject: Watched) -> (Watched, String) {
+    fn apply_event(&mut self, event: WatchEvent, default_subject: Watched) -> (Watched, String) {
         let WatchEvent { what, key, object, replica, rollout, id, node, .. } = event;
         let what = what.unwrap_or(default_subject);
         let key = match (key, id) {
@@ -205,7 +205,7 @@ impl State {
         self.table.retain(list(what), present);
     }
 
-    fn link_all(&mut self, what: &[Watched], problem: Option<&ApiError>, synced: bool) {
+    fn set_sources_status(&mut self, what: &[Watched], problem: Option<&ApiError>, synced: bool) {
         for source in what {
             let source = match source {
                 Watched::Objects => Source::Objects,
@@ -213,7 +213,7 @@ impl State {
                 Watched::Nodes => Source::Nodes,
                 Watched::Rollouts => continue,
             };
-            self.link(source, problem.cloned(), synced);
+            self.set_source_status(source, problem.cloned(), synced);
         }
     }
 }
@@ -239,16 +239,16 @@ mod tests {
     fn a_line_is_about_what_it_says_and_else_about_what_was_asked_for() {
         let mut state = State::default();
         for index in 1..=3 {
-            let (what, key) = state.take(replica(index), Watched::Replicas);
+            let (what, key) = state.apply_event(replica(index), Watched::Replicas);
             assert_eq!((what, key), (Watched::Replicas, format!("shop/shop-web-{index}")));
         }
         let key = |name: &str| Some(ObjectKey::new(Kind::Containers, "shop", name));
         let gone =
             || WatchEvent { key: key("shop-web-1"), ..WatchEvent::new(WatchKind::Delete, 2) };
         let object = WatchEvent { what: Some(Watched::Objects), ..gone() };
-        state.take(object, Watched::Replicas);
+        state.apply_event(object, Watched::Replicas);
         assert_eq!(state.replicas.len(), 3, "an object may be called like a replica");
-        state.take(gone(), Watched::Replicas);
+        state.apply_event(gone(), Watched::Replicas);
         assert_eq!(
             known(&state),
             ["[\"replicas\",\"shop/shop-web-2\"", "[\"replicas\",\"shop/shop-web-3\""]
@@ -258,8 +258,8 @@ mod tests {
     #[test]
     fn what_is_not_told_again_after_a_gap_is_gone() {
         let mut state = State::default();
-        state.take(replica(1), Watched::Replicas);
-        let (what, key) = state.take(replica(2), Watched::Replicas);
+        state.apply_event(replica(1), Watched::Replicas);
+        let (what, key) = state.apply_event(replica(2), Watched::Replicas);
         state.table.put(List::Nodes, "7", "{}");
         let present = HashMap::from([(what, HashSet::from([key]))]);
         for what in Watched::ALL {

@@ -33,7 +33,7 @@ impl Request {
 
 /// A response from the control API, which may have an error status.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct ApiResponse {
     /// HTTP status.
     pub status: u16,
     /// The content type of the body.
@@ -64,7 +64,7 @@ pub enum RunOutput {
 #[async_trait]
 pub trait Cluster: Send + Sync + 'static {
     /// Sends a request to the control API. An error means that there was no response.
-    async fn request(&self, request: Request) -> Result<Answer, ApiError>;
+    async fn request(&self, request: Request) -> Result<ApiResponse, ApiError>;
 
     /// Streams the current state, followed by changes. `stale` reads the node's local copy, which
     /// needs no quorum.

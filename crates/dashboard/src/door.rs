@@ -21,10 +21,10 @@ use crate::{
 };
 
 /// Interval at which a stream checks that its page is still signed in.
-const CHECK: Duration = Duration::from_secs(1);
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The hint for a failed sign-in at a node.
-const HINT: &str = "create a link with `smrctl dashboard --at` and open it in this browser";
+const SIGN_IN_HINT: &str = "create a link with `smrctl dashboard --at` and open it in this browser";
 
 /// A node that serves the dashboard to remote browsers.
 #[async_trait]
@@ -39,7 +39,7 @@ pub trait ServingNode: Send + Sync + 'static {
     async fn sign_in(&self, code: &str, page: &str) -> Result<String, ApiError>;
 
     /// Returns the identity behind a token, which must currently be valid.
-    fn pass(&self, token: &str) -> Result<Pass, ApiError>;
+    fn verify_token(&self, token: &str) -> Result<Pass, ApiError>;
 
     /// Opens the cluster with the permissions of `pass`.
     fn open(&self, pass: &Pass) -> Result<ClusterSession, ApiError>;
@@ -48,7 +48,7 @@ pub trait ServingNode: Send + Sync + 'static {
 /// The serving mode, which determines how users sign in.
 pub(crate) enum AccessMode {
     /// On loopback, with the clusters of the user who started the dashboard.
-    Own { gate: Arc<LoopbackAuth>, contexts: Box<dyn Contexts>, read_only: bool },
+    Loopback { gate: Arc<LoopbackAuth>, contexts: Box<dyn Contexts>, read_only: bool },
     /// At a node, with that node's cluster.
     Node { node: Box<dyn ServingNode>, attempts: Attempts },
 }
@@ -65,7 +65,7 @@ impl AccessMode {
     /// Returns the accepted host names for a connection to address `at`.
     pub(crate) fn site(&self, at: IpAddr) -> Site {
         match self {
-            Self::Own { .. } => Site::Loopback,
+            Self::Loopback { .. } => Site::Loopback,
             Self::Node { node, .. } => Site::Node { names: node.names(), at },
         }
     }
@@ -78,7 +78,7 @@ impl AccessMode {
         from: IpAddr,
     ) -> Result<String, ApiError> {
         match self {
-            Self::Own { gate, .. } => gate.exchange(code, page, Instant::now()).map(str::to_owned),
+            Self::Loopback { gate, .. } => gate.exchange(code, page, Instant::now()).map(str::to_owned),
             Self::Node { node, attempts } => {
                 attempts.count(from, Instant::now())?;
                 let token = node.sign_in(code, page).await;
@@ -92,27 +92,27 @@ impl AccessMode {
     }
 
     /// Authenticates an `Authorization` header.
-    pub(crate) fn guest(&self, authorization: Option<&str>) -> Result<Principal, ApiError> {
+    pub(crate) fn authenticate(&self, authorization: Option<&str>) -> Result<Principal, ApiError> {
         match self {
-            Self::Own { gate, .. } => gate.check(authorization).map(|()| Principal::Owner),
+            Self::Loopback { gate, .. } => gate.check(authorization).map(|()| Principal::Owner),
             Self::Node { node, .. } => {
                 let token = authorization.and_then(|value| value.strip_prefix("Bearer "));
                 let token = token.filter(|token| !token.is_empty());
-                node.pass(token.ok_or_else(unsigned)?).map(Principal::User)
+                node.verify_token(token.ok_or_else(not_signed_in)?).map(Principal::User)
             }
         }
     }
 
     /// Waits until the guest's token is no longer valid.
-    pub(crate) async fn ended(&self, guest: &Principal, authorization: &str) -> ApiError {
+    pub(crate) async fn session_ended(&self, guest: &Principal, authorization: &str) -> ApiError {
         if matches!(guest, Principal::Owner) {
             return std::future::pending().await;
         }
-        let mut ticker = tokio::time::interval(CHECK);
+        let mut ticker = tokio::time::interval(SESSION_CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticker.tick().await;
-            if let Err(error) = self.guest(Some(authorization)) {
+            if let Err(error) = self.authenticate(Some(authorization)) {
                 return error;
             }
         }
@@ -121,7 +121,7 @@ impl AccessMode {
     /// Returns the requested context and all available ones. `-` means the first one.
     pub(crate) fn contexts(&self, requested: String) -> Result<(String, Vec<String>), ApiError> {
         match self {
-            Self::Own { contexts, .. } => {
+            Self::Loopback { contexts, .. } => {
                 let all = contexts.names()?;
                 let first = || all.first().cloned().unwrap_or_default();
                 Ok((if requested == "-" { first() } else { requested }, all))
@@ -140,19 +140,19 @@ impl AccessMode {
         context: &str,
     ) -> Result<ClusterSession, ApiError> {
         match (self, principal) {
-            (Self::Own { contexts, .. }, _) => contexts.open(context),
+            (Self::Loopback { contexts, .. }, _) => contexts.open(context),
             (Self::Node { node, .. }, Principal::User(pass)) => {
                 node.context(context)?;
                 node.open(pass)
             }
-            (Self::Node { .. }, Principal::Owner) => Err(unsigned()),
+            (Self::Node { .. }, Principal::Owner) => Err(not_signed_in()),
         }
     }
 
     /// Returns the reason why the guest may not make changes, if any.
     pub(crate) fn read_only(&self, principal: &Principal) -> Option<&'static str> {
         match (self, principal) {
-            (Self::Own { read_only, .. }, _) => {
+            (Self::Loopback { read_only, .. }, _) => {
                 read_only.then_some("this dashboard was started with `--read-only`")
             }
             (_, Principal::User(pass)) => (!pass.role.covers(Role::Operator)).then_some(
@@ -164,13 +164,13 @@ impl AccessMode {
     }
 }
 
-fn unsigned() -> ApiError {
-    ApiError::new(Code::Unauthenticated, "this page is not signed in").hint(HINT)
+fn not_signed_in() -> ApiError {
+    ApiError::new(Code::Unauthenticated, "this page is not signed in").hint(SIGN_IN_HINT)
 }
 
 impl Principal {
     /// Returns the key of the relay that is shared by all pages with the same permissions.
-    pub(crate) fn view(&self, context: &str) -> String {
+    pub(crate) fn relay_key(&self, context: &str) -> String {
         match self {
             Self::Owner => context.to_owned(),
             Self::User(pass) => format!("{} {}", pass.serial, pass.role),

@@ -50,7 +50,7 @@ pub(crate) fn check(
     read_only: Option<&str>,
 ) -> Result<(), ApiError> {
     let forbid = |what: String| Err(ApiError::new(Code::Forbidden, what));
-    let found = RULES.iter().find(|rule| rule.method == *method && fits(rule.path, path));
+    let found = RULES.iter().find(|rule| rule.method == *method && path_matches(rule.path, path));
     let Some(rule) = found else {
         return forbid(format!(
             "`{method} {path}` is not allowed from the dashboard; use `smrctl`"
@@ -74,12 +74,12 @@ pub(crate) fn check(
 }
 
 /// Returns whether a path matches a rule. `*` matches one name.
-fn fits(rule: &str, path: &str) -> bool {
+fn path_matches(rule: &str, path: &str) -> bool {
     let (mut wanted, mut parts) = (rule.split('/'), path.split('/'));
     loop {
         match (wanted.next(), parts.next()) {
             (None, None) => return true,
-            (Some("*"), Some(part)) if is_name(part) => {}
+            (Some("*"), Some(part)) if is_safe_segment(part) => {}
             (Some(word), Some(part)) if word == part => {}
             _ => return false,
         }
@@ -88,7 +88,7 @@ fn fits(rule: &str, path: &str) -> bool {
 
 /// Returns whether a segment is safe to put back into a path. URL parsers resolve dot segments,
 /// even percent-encoded ones.
-fn is_name(segment: &str) -> bool {
+fn is_safe_segment(segment: &str) -> bool {
     let decoded = segment.to_ascii_lowercase().replace("%2e", ".");
     !segment.contains(['\\', '?', '#']) && !matches!(decoded.as_str(), "" | "." | "..")
 }

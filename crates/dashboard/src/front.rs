@@ -24,13 +24,13 @@ const LIMITS: Limits = Limits {
     handshakes: 64,
     handshakes_per_address: 16,
     waiting_per_address: 48,
-    handshake_timeout: PATIENCE,
+    handshake_timeout: HANDSHAKE_TIMEOUT,
     connections: 512,
 };
 /// Timeout for a handshake, and for the headers of a request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long requests may continue when the node shuts down.
-const GRACE: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// The running dashboard server of a node.
 pub struct DashboardListener(Listener);
@@ -49,10 +49,10 @@ impl DashboardListener {
     ) -> Result<Self, Error> {
         let sockets = smr_listener::bind(listen)?;
         let router = Dashboard::at_node(node, version).router();
-        let http = Arc::new(Http::new(PATIENCE));
+        let http = Arc::new(Http::new(HANDSHAKE_TIMEOUT));
         let refused_metric = "smr_dashboard_handshakes_refused_total";
         Ok(Self(Listener::start(sockets, Some(tls), LIMITS, refused_metric, move |connection| {
-            answer(connection, Arc::clone(&http), router.clone())
+            serve_connection(connection, Arc::clone(&http), router.clone())
         })))
     }
 
@@ -63,14 +63,14 @@ impl DashboardListener {
 
     /// Stops accepting connections and closes the remaining ones.
     pub async fn shutdown(self) {
-        self.0.shutdown(GRACE).await;
+        self.0.shutdown(SHUTDOWN_GRACE).await;
     }
 }
 
-async fn answer(connection: Connection, http: Arc<Http>, router: Router) {
+async fn serve_connection(connection: Connection, http: Arc<Http>, router: Router) {
     let from = connection.address.ip();
     let Ok(at) = connection.socket().local_addr() else { return };
-    let info = ConnectionInfo { user: None, from, at: at.ip() };
+    let info = ConnectionInfo { uid: None, remote_ip: from, local_ip: at.ip() };
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(ConnectInfo(info));

@@ -13,12 +13,12 @@ use crate::{
 };
 
 /// The prefix of all routes other than pages. It cannot clash with a context name.
-pub(crate) const OWN: &str = "/-/";
+pub(crate) const INTERNAL_PREFIX: &str = "/-/";
 
 /// The path of the WebSocket.
-pub(crate) const STREAM: &str = "/-/stream";
+pub(crate) const STREAM_PATH: &str = "/-/stream";
 /// The prefix of scripts and styles, which contain no cluster data.
-const ASSETS: &str = "/-/assets/";
+const ASSETS_PREFIX: &str = "/-/assets/";
 
 const PROXY_HINT: &str = "a proxy must serve HTTPS under a name listed in `dashboard.names`, and should forward the \
     browser's `Host` header, including the port";
@@ -41,7 +41,7 @@ impl Site {
             Self::Loopback => without_port(host).is_some_and(|name| {
                 matches!(name, "127.0.0.1" | "[::1]") || name.eq_ignore_ascii_case("localhost")
             }),
-            Self::Node { names, at } => names.admit(host, *at),
+            Self::Node { names, at } => names.accepts_host(host, *at),
         }
     }
 
@@ -93,7 +93,7 @@ pub(crate) fn check(site: &Site, uri: &Uri, headers: &HeaderMap) -> Result<(), A
         }
     }
     // Other sites may link to the pages, which contain no data, but may not use any other route.
-    if uri.path().starts_with(OWN)
+    if uri.path().starts_with(INTERNAL_PREFIX)
         && let Some(site) = text(FETCH_SITE)
         && !matches!(site, "same-origin" | "none")
     {
@@ -111,11 +111,11 @@ fn is_proxied(site: &Site, origin: &str, path: &str, fetch_site: Option<&str>) -
     let is_ours = origin.strip_prefix("https://").is_some_and(|host| site.is_ours(host));
     match fetch_site {
         // Under an unknown name, the page still needs its scripts to explain the rejection.
-        Some("same-origin") => is_ours || path.starts_with(ASSETS),
+        Some("same-origin") => is_ours || path.starts_with(ASSETS_PREFIX),
         Some(_) => false,
         // Some browsers omit the header in a WebSocket handshake. The stream sends nothing without
         // the token.
-        None => is_ours && path == STREAM,
+        None => is_ours && path == STREAM_PATH,
     }
 }
 
@@ -124,9 +124,9 @@ fn forbidden(message: String) -> ApiError {
 }
 
 /// Returns the security headers for a response. `host` must have passed [`check`].
-pub(crate) fn policies(site: &Site, host: &str) -> [(HeaderName, HeaderValue); 7] {
+pub(crate) fn security_headers(site: &Site, host: &str) -> [(HeaderName, HeaderValue); 7] {
     let [_, stream] = site.schemes();
-    let [script, style] = assets::inline();
+    let [script, style] = assets::inline_hashes();
     // Older Safari versions do not match WebSocket URLs against `'self'`.
     let content = format!(
         "default-src 'none'; script-src 'self' {script}; style-src 'self' {style}; img-src 'self'; \
@@ -210,12 +210,12 @@ mod tests {
         let host = ("host", "10.0.0.5:8443");
         let (ours, other) =
             (("origin", "https://dash.example.com"), ("origin", "https://a.example"));
-        assert!(passes_at(&site, STREAM, &[host, ours]));
-        assert!(!passes_at(&site, STREAM, &[host, other]));
-        assert!(!passes_at(&site, STREAM, &[host, ours, ("sec-fetch-site", "same-site")]));
+        assert!(passes_at(&site, STREAM_PATH, &[host, ours]));
+        assert!(!passes_at(&site, STREAM_PATH, &[host, other]));
+        assert!(!passes_at(&site, STREAM_PATH, &[host, ours, ("sec-fetch-site", "same-site")]));
         let unknown_name = [host, other, ("sec-fetch-site", "same-origin")];
         assert!(passes_at(&site, "/-/assets/app.js", &unknown_name));
-        assert!(!passes_at(&site, STREAM, &unknown_name));
+        assert!(!passes_at(&site, STREAM_PATH, &unknown_name));
     }
 
     #[test]
@@ -234,7 +234,7 @@ mod tests {
         for origin in ["http://node-1.example.com:8443", "https://node-1.example.com", "null"] {
             assert!(!passes_at(&site, api, &[own, ("origin", origin)]), "{origin}");
         }
-        let [(_, policy), ..] = policies(&site, own.1);
+        let [(_, policy), ..] = security_headers(&site, own.1);
         assert!(policy.to_str().unwrap().contains("'self' wss://node-1.example.com:8443;"));
     }
 }

@@ -24,46 +24,46 @@ use tokio::sync::watch;
 
 /// Headers that identify a change and the dashboard process it was first sent to. Only retries send
 /// the latter.
-const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-const EPOCH: HeaderName = HeaderName::from_static("smr-epoch");
+const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+const EPOCH_HEADER: HeaderName = HeaderName::from_static("smr-epoch");
 
 /// Maximum length of an idempotency key.
-const NAME: usize = 64;
+const MAX_KEY_LENGTH: usize = 64;
 /// How long responses are kept. Pages stop retrying long before that.
-const KEPT: Duration = Duration::from_secs(30);
+const RESPONSE_TTL: Duration = Duration::from_secs(30);
 /// Maximum number of changes in progress or cached. A page makes only one at a time.
-const MOST: usize = 1000;
+const MAX_ENTRIES: usize = 1000;
 
 /// A cached response.
 #[derive(Debug, Clone)]
-struct Answer {
-    given: Instant,
+struct CachedResponse {
+    created: Instant,
     head: response::Parts,
     body: Bytes,
 }
 
-type Waiting = watch::Receiver<Option<Answer>>;
-type Making = watch::Sender<Option<Answer>>;
+type ResponseReceiver = watch::Receiver<Option<CachedResponse>>;
+type ResponseSender = watch::Sender<Option<CachedResponse>>;
 
 /// The responses to recent changes, by cache key.
 #[derive(Debug, Default)]
-pub(crate) struct Answers(Mutex<HashMap<String, Waiting>>);
+pub(crate) struct ResponseCache(Mutex<HashMap<String, ResponseReceiver>>);
 
-impl Answers {
+impl ResponseCache {
     /// Looks up the response to a change. For a new change, also returns the sender: the caller
     /// must then run the request.
-    fn find(&self, key: String, now: Instant) -> Result<(Waiting, Option<Making>), ApiError> {
+    fn find(&self, key: String, now: Instant) -> Result<(ResponseReceiver, Option<ResponseSender>), ApiError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|_, entry| match &*entry.borrow() {
-            Some(entry) => now.duration_since(entry.given) < KEPT,
+            Some(entry) => now.duration_since(entry.created) < RESPONSE_TTL,
             // A change in progress still has its sender.
             None => entry.has_changed().is_ok(),
         });
         if let Some(entry) = known.get(&key) {
             return Ok((entry.clone(), None));
         }
-        if known.len() >= MOST {
-            let message = format!("more than {MOST} changes were requested in 30 seconds");
+        if known.len() >= MAX_ENTRIES {
+            let message = format!("more than {MAX_ENTRIES} changes were requested in 30 seconds");
             return Err(ApiError::new(Code::Unavailable, message).hint("try again in a moment"));
         }
         let (sender, entry) = watch::channel(None);
@@ -74,29 +74,29 @@ impl Answers {
 
 /// Returns the cache key of a request that has an idempotency key. It includes the token, so users
 /// cannot collide.
-fn name(parts: &Parts) -> Option<String> {
+fn cache_key(parts: &Parts) -> Option<String> {
     let text = |name| parts.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let key = text(KEY).filter(|key| !key.is_empty() && key.len() <= NAME)?;
+    let key = text(KEY_HEADER).filter(|key| !key.is_empty() && key.len() <= MAX_KEY_LENGTH)?;
     Some(format!("{key} {} {} {}", parts.method, parts.uri, text(header::AUTHORIZATION)?))
 }
 
 /// Returns whether this is a retry of a request sent to an earlier dashboard process, whose outcome
 /// is unknown.
-fn is_lost(headers: &HeaderMap, epoch: &str) -> bool {
-    headers.get(EPOCH).is_some_and(|first| first.as_bytes() != epoch.as_bytes())
+fn is_from_earlier_process(headers: &HeaderMap, epoch: &str) -> bool {
+    headers.get(EPOCH_HEADER).is_some_and(|first| first.as_bytes() != epoch.as_bytes())
 }
 
 /// Runs a change, or returns the response of an earlier or concurrent attempt. `limit` is the
 /// maximum body size.
-pub(crate) async fn answer(
-    cache: &Answers,
+pub(crate) async fn run_once(
+    cache: &ResponseCache,
     epoch: &str,
     limit: usize,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
-    let Some(name) = name(&parts) else {
+    let Some(name) = cache_key(&parts) else {
         return Ok(next.run(Request::from_parts(parts, body)).await);
     };
     // Read the whole body first, because the browser may disconnect partway.
@@ -106,26 +106,26 @@ pub(crate) async fn answer(
     };
     let (mut receiver, sender) = cache.find(name, Instant::now())?;
     if let Some(sender) = sender {
-        if is_lost(&parts.headers, epoch) {
+        if is_from_earlier_process(&parts.headers, epoch) {
             let message =
                 "the dashboard has restarted and cannot determine whether the change was applied";
-            return Err(unknown(message));
+            return Err(outcome_unknown(message));
         }
         tokio::spawn(async move {
             let (head, body) =
                 next.run(Request::from_parts(parts, Body::from(body))).await.into_parts();
             if let Ok(body) = to_bytes(body, usize::MAX).await {
-                sender.send_replace(Some(Answer { given: Instant::now(), head, body }));
+                sender.send_replace(Some(CachedResponse { created: Instant::now(), head, body }));
             }
         });
     }
     let answer = receiver.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
     answer
-        .map(|Answer { head, body, .. }| Response::from_parts(head, Body::from(body)))
-        .ok_or_else(|| unknown("no response was received for the change"))
+        .map(|CachedResponse { head, body, .. }| Response::from_parts(head, Body::from(body)))
+        .ok_or_else(|| outcome_unknown("no response was received for the change"))
 }
 
-fn unknown(message: &str) -> ApiError {
+fn outcome_unknown(message: &str) -> ApiError {
     ApiError::new(Code::OutcomeUnknown, message)
         .hint("check whether the change was applied, and retry if not")
 }
@@ -136,25 +136,25 @@ mod tests {
 
     #[test]
     fn answers_are_kept_for_a_while_and_not_without_end() {
-        let (answers, start) = (Answers::default(), Instant::now());
+        let (answers, start) = (ResponseCache::default(), Instant::now());
         let (_, sender) = answers.find("first".to_owned(), start).unwrap();
         let sender = sender.expect("a new change");
         assert!(
-            answers.find("first".to_owned(), start + KEPT * 9).unwrap().1.is_none(),
+            answers.find("first".to_owned(), start + RESPONSE_TTL * 9).unwrap().1.is_none(),
             "it is being made"
         );
         let (head, ()) = http::Response::new(()).into_parts();
-        sender.send_replace(Some(Answer { given: start, head, body: Bytes::new() }));
+        sender.send_replace(Some(CachedResponse { created: start, head, body: Bytes::new() }));
         drop(sender);
         assert!(
-            answers.find("first".to_owned(), start + KEPT / 2).unwrap().1.is_none(),
+            answers.find("first".to_owned(), start + RESPONSE_TTL / 2).unwrap().1.is_none(),
             "it was made"
         );
         let making: Vec<_> =
-            (1..MOST).map(|it| answers.find(it.to_string(), start).unwrap().1).collect();
+            (1..MAX_ENTRIES).map(|it| answers.find(it.to_string(), start).unwrap().1).collect();
         assert_eq!(answers.find("more".to_owned(), start).unwrap_err().code, Code::Unavailable);
         assert!(
-            answers.find("more".to_owned(), start + KEPT).unwrap().1.is_some(),
+            answers.find("more".to_owned(), start + RESPONSE_TTL).unwrap().1.is_some(),
             "one is forgotten"
         );
         drop(making);

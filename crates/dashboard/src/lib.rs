@@ -34,7 +34,7 @@ mod table;
 mod upstream;
 
 pub use cluster::{
-    Answer, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
+    ApiResponse, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
 };
 pub use door::ServingNode;
 pub use front::DashboardListener;

@@ -15,16 +15,16 @@ use smr_wire::{ApiError, Code, LogQuery};
 use tokio::{sync::Notify, task::JoinSet};
 
 use crate::{
-    logs::{Line, Merge, Origin, Splitter},
+    logs::{Line, ReorderBuffer, Origin, Splitter},
     relay::Relay,
 };
 
 /// Maximum number of replicas followed at once.
-const MOST: usize = 50;
+const MAX_REPLICAS: usize = 50;
 /// How long to wait for a status update after a log ends.
-const NEWS: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before retrying a log that could not be read.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A page's request for logs.
 #[derive(Debug, Clone, Deserialize)]
@@ -66,8 +66,8 @@ pub(crate) struct LogFeed {
 
 #[derive(Default)]
 struct Shared {
-    merge: Mutex<(Merge, usize)>,
-    more: Notify,
+    merge: Mutex<(ReorderBuffer, usize)>,
+    wakeup: Notify,
 }
 
 impl LogFeed {
@@ -75,17 +75,17 @@ impl LogFeed {
         let shared = Arc::<Shared>::default();
         let wanted = Arc::new(wanted);
         let mut tasks = JoinSet::new();
-        let names = wanted.replicas.iter().take(MOST);
+        let names = wanted.replicas.iter().take(MAX_REPLICAS);
         shared.lock().1 = names.len();
         for name in names {
             let reader = Reader {
                 relay: Arc::clone(relay),
-                wanted: Arc::clone(&wanted),
-                find: wanted.find.as_deref().filter(|find| !find.is_empty()).map(pattern),
+                request: Arc::clone(&wanted),
+                filter: wanted.find.as_deref().filter(|find| !find.is_empty()).map(pattern),
                 name: name.as_str().into(),
                 shared: Arc::clone(&shared),
-                last: String::new(),
-                note: String::new(),
+                last_time: String::new(),
+                last_note: String::new(),
             };
             tasks.spawn(reader.run());
         }
@@ -105,7 +105,7 @@ impl LogFeed {
                     return Batch { lines: Vec::new(), dropped: 0, done: true };
                 }
                 None => {
-                    self.shared.more.notified().await;
+                    self.shared.wakeup.notified().await;
                     continue;
                 }
             }
@@ -118,7 +118,7 @@ impl LogFeed {
 }
 
 impl Shared {
-    fn lock(&self) -> std::sync::MutexGuard<'_, (Merge, usize)> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, (ReorderBuffer, usize)> {
         self.merge.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -132,32 +132,32 @@ fn pattern(search: &str) -> Regex {
 /// The reader of one replica's log.
 struct Reader {
     relay: Arc<Relay>,
-    wanted: Arc<LogRequest>,
-    find: Option<Regex>,
+    request: Arc<LogRequest>,
+    filter: Option<Regex>,
     name: Arc<str>,
     shared: Arc<Shared>,
     /// Timestamp of the last line, from which to resume.
-    last: String,
+    last_time: String,
     /// The last note sent about the replica.
-    note: String,
+    last_note: String,
 }
 
 impl Drop for Reader {
     fn drop(&mut self) {
         self.shared.lock().1 -= 1;
-        self.shared.more.notify_one();
+        self.shared.wakeup.notify_one();
     }
 }
 
 /// Returns a value that identifies one run of a container.
-fn run_of(status: Option<&ReplicaStatus>) -> Option<(Option<Timestamp>, String)> {
+fn run_id(status: Option<&ReplicaStatus>) -> Option<(Option<Timestamp>, String)> {
     status.map(|status| (status.started_at, status.container_id.clone()))
 }
 
 impl Reader {
     async fn run(mut self) {
         let known = self.wait(|status| status.is_some());
-        let _ = tokio::time::timeout(NEWS, known).await;
+        let _ = tokio::time::timeout(STATUS_TIMEOUT, known).await;
         let status = self.status();
         // The previous container's last output is often the interesting part.
         if status.as_ref().is_some_and(|status| status.restarts > 0 || status.quick_deaths > 0) {
@@ -167,9 +167,9 @@ impl Reader {
         let mut first = true;
         loop {
             let status = self.status();
-            let run = run_of(status.as_ref());
+            let run = run_id(status.as_ref());
             let outcome = self.read(self.query(first, status.as_ref())).await;
-            if !self.wanted.follow {
+            if !self.request.follow {
                 return;
             }
             first = false;
@@ -177,26 +177,26 @@ impl Reader {
                 Ok(()) => {
                     let ended = self.wait(|status| {
                         status.is_none_or(|it| it.state != ReplicaState::Running)
-                            || run_of(status) != run
+                            || run_id(status) != run
                     });
-                    if tokio::time::timeout(NEWS, ended).await.is_err() {
+                    if tokio::time::timeout(STATUS_TIMEOUT, ended).await.is_err() {
                         // The container is still running; only the stream was interrupted.
                         continue;
                     }
                     let Some(status) = self.status() else { return self.note("removed") };
-                    self.note(&ending(&status));
+                    self.note(&describe_exit(&status));
                 }
                 Err(error) if error.code == Code::NotFound => match self.status() {
-                    Some(status) => self.note(&ending(&status)),
+                    Some(status) => self.note(&describe_exit(&status)),
                     None => return self.note("replica not found"),
                 },
                 Err(error) => {
                     self.note(&error.message);
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
-            let next = self.wait(|status| status.is_none() || run_of(status) != run);
+            let next = self.wait(|status| status.is_none() || run_id(status) != run);
             next.await;
             if self.status().is_none() {
                 return self.note("removed");
@@ -205,26 +205,26 @@ impl Reader {
     }
 
     fn status(&self) -> Option<ReplicaStatus> {
-        self.relay.replica(&self.wanted.group, &self.name)
+        self.relay.replica(&self.request.group, &self.name)
     }
 
     async fn wait(&self, predicate: impl Fn(Option<&ReplicaStatus>) -> bool) {
-        self.relay.wait(&self.wanted.group, &self.name, predicate).await;
+        self.relay.wait(&self.request.group, &self.name, predicate).await;
     }
 
     fn query(&self, first: bool, status: Option<&ReplicaStatus>) -> LogQuery {
         let inits = |status: &&ReplicaStatus| {
             matches!(status.state, ReplicaState::Init | ReplicaState::InitFailed)
         };
-        let last = self.last.parse::<Timestamp>().ok().map(Timestamp::as_second);
+        let last = self.last_time.parse::<Timestamp>().ok().map(Timestamp::as_second);
         LogQuery {
             container: status.filter(inits).map(|_| "init".to_owned()),
             previous: false,
-            follow: self.wanted.follow,
-            tail: self.wanted.tail.filter(|_| first),
-            since: last.or(self.wanted.since),
+            follow: self.request.follow,
+            tail: self.request.tail.filter(|_| first),
+            since: last.or(self.request.since),
             until: None,
-            find: self.find.as_ref().map(|find| format!("(?i){find}")),
+            find: self.filter.as_ref().map(|find| format!("(?i){find}")),
             timestamps: true,
         }
     }
@@ -232,19 +232,19 @@ impl Reader {
     /// Reads until the log ends.
     async fn read(&mut self, query: LogQuery) -> Result<(), ApiError> {
         let cluster = self.relay.cluster();
-        let mut log = match cluster.logs(&self.wanted.group, &self.name, query.clone()).await {
+        let mut log = match cluster.logs(&self.request.group, &self.name, query.clone()).await {
             // An older node cannot filter, so request all lines and filter here.
             Err(error) if error.code == Code::BadRequest && query.find.is_some() => {
                 let all = LogQuery { find: None, ..query };
-                cluster.logs(&self.wanted.group, &self.name, all).await?
+                cluster.logs(&self.request.group, &self.name, all).await?
             }
             log => log?,
         };
         let mut splitter = Splitter::default();
         // `since` has one-second resolution, so skip the lines of that second that were already
         // sent.
-        let before = std::mem::take(&mut self.last);
-        self.last.clone_from(&before);
+        let before = std::mem::take(&mut self.last_time);
+        self.last_time.clone_from(&before);
         while let Some(chunk) = log.next().await {
             let chunk = chunk?;
             for line in splitter.push(chunk.stderr, &chunk.data) {
@@ -262,16 +262,16 @@ impl Reader {
         if *time <= *before {
             return;
         }
-        self.last.clone_from(&time);
-        if self.find.as_ref().is_none_or(|find| find.is_match(&text)) {
+        self.last_time.clone_from(&time);
+        if self.filter.as_ref().is_none_or(|find| find.is_match(&text)) {
             self.send(time, if stderr { Origin::Stderr } else { Origin::Stdout }, text);
         }
     }
 
     /// Sends a note about the replica, unless it repeats the last one.
     fn note(&mut self, text: &str) {
-        if self.note != text {
-            text.clone_into(&mut self.note);
+        if self.last_note != text {
+            text.clone_into(&mut self.last_note);
             self.send(now(), Origin::Note, text.to_owned());
         }
     }
@@ -279,12 +279,12 @@ impl Reader {
     fn send(&self, time: String, origin: Origin, text: String) {
         let line = Line { time, replica: Arc::clone(&self.name), origin, text };
         self.shared.lock().0.push(line, Instant::now());
-        self.shared.more.notify_one();
+        self.shared.wakeup.notify_one();
     }
 }
 
 /// Describes the state of a container whose log has ended.
-fn ending(status: &ReplicaStatus) -> String {
+fn describe_exit(status: &ReplicaStatus) -> String {
     let exit = status.exit_code.map(|code| format!("ended with exit code {code}"));
     let why = status.reason.as_ref().map(|reason| format!("{}: {}", status.state, reason.message));
     match (exit, why) {

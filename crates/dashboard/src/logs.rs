@@ -7,11 +7,11 @@ use std::{
 };
 
 /// How long a line is held so that older lines of other replicas can arrive.
-const HELD: Duration = Duration::from_millis(300);
+const REORDER_DELAY: Duration = Duration::from_millis(300);
 /// Maximum number of lines buffered for a slow page. Older ones are dropped and counted.
-const WAITING: usize = 10_000;
+const MAX_BUFFERED_LINES: usize = 10_000;
 /// Maximum line length. Longer lines are truncated.
-const LENGTH: usize = 16 << 10;
+const MAX_LINE_BYTES: usize = 16 << 10;
 
 /// The origin of a line. The pages depend on these numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ struct PartialLine {
 
 impl PartialLine {
     fn extend(&mut self, more: &[u8]) {
-        let fitting = more.len().min(LENGTH - self.bytes.len());
+        let fitting = more.len().min(MAX_LINE_BYTES - self.bytes.len());
         self.bytes.extend_from_slice(&more[..fitting]);
         self.omitted += more.len() - fitting;
     }
@@ -64,7 +64,7 @@ impl Splitter {
             let end_of_line = segment.strip_suffix(b"\n");
             rest.extend(end_of_line.unwrap_or(segment));
             if end_of_line.is_some() {
-                lines.push(dated(&std::mem::take(rest)));
+                lines.push(split_timestamp(&std::mem::take(rest)));
             }
         }
         lines
@@ -74,12 +74,12 @@ impl Splitter {
     pub(crate) fn finish(&mut self) -> Vec<(bool, (Option<String>, String))> {
         let streams = [false, true].into_iter().zip(&mut self.rest);
         let left = streams.filter(|(_, rest)| !rest.bytes.is_empty());
-        left.map(|(stderr, rest)| (stderr, dated(&std::mem::take(rest)))).collect()
+        left.map(|(stderr, rest)| (stderr, split_timestamp(&std::mem::take(rest)))).collect()
     }
 }
 
 /// Splits the engine's timestamp off a line.
-fn dated(line: &PartialLine) -> (Option<String>, String) {
+fn split_timestamp(line: &PartialLine) -> (Option<String>, String) {
     let mut text = String::from_utf8_lossy(&line.bytes).into_owned();
     if line.omitted > 0 {
         text.push_str(&format!(" ... ({} more bytes)", line.omitted));
@@ -95,39 +95,39 @@ fn dated(line: &PartialLine) -> (Option<String>, String) {
 
 /// A reorder buffer that holds each line briefly so that older ones can still arrive.
 #[derive(Debug, Default)]
-pub(crate) struct Merge {
+pub(crate) struct ReorderBuffer {
     held: BTreeMap<(String, u64), Line>,
     arrived: VecDeque<(Instant, (String, u64))>,
     count: u64,
     dropped: u64,
 }
 
-impl Merge {
+impl ReorderBuffer {
     pub(crate) fn push(&mut self, line: Line, now: Instant) {
         self.count += 1;
         let key = (line.time.clone(), self.count);
         self.arrived.push_back((now, key.clone()));
         self.held.insert(key, line);
-        if self.held.len() > WAITING {
+        if self.held.len() > MAX_BUFFERED_LINES {
             self.held.pop_first();
             self.dropped += 1;
         }
         // Dropped lines leave stale entries behind. Prune them to bound the queue.
-        if self.arrived.len() > 2 * WAITING {
+        if self.arrived.len() > 2 * MAX_BUFFERED_LINES {
             self.arrived.retain(|(_, key)| self.held.contains_key(key));
         }
     }
 
     /// Returns when the next line is due.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.arrived.front().map(|(arrived, _)| *arrived + HELD)
+        self.arrived.front().map(|(arrived, _)| *arrived + REORDER_DELAY)
     }
 
     /// Takes the lines that are due, oldest first, and the number dropped before them.
     pub(crate) fn take(&mut self, now: Instant) -> (Vec<Line>, u64) {
         let mut last = None;
         while let Some((arrived, key)) = self.arrived.front()
-            && *arrived + HELD <= now
+            && *arrived + REORDER_DELAY <= now
         {
             last = last.max(Some(key.clone()));
             self.arrived.pop_front();
@@ -150,28 +150,28 @@ mod tests {
 
     #[test]
     fn lines_come_out_in_the_order_of_their_times() {
-        let (mut merge, now) = (Merge::default(), Instant::now());
+        let (mut merge, now) = (ReorderBuffer::default(), Instant::now());
         for (second, replica) in [(3, "a"), (5, "a"), (2, "b"), (4, "b")] {
             merge.push(line(second, replica), now);
         }
         assert_eq!(merge.take(now).0, [], "others may still come");
-        merge.push(line(9, "a"), now + HELD);
-        let lines = merge.take(now + HELD).0;
+        merge.push(line(9, "a"), now + REORDER_DELAY);
+        let lines = merge.take(now + REORDER_DELAY).0;
         let order: Vec<&str> = lines.iter().map(|line| &*line.replica).collect();
         assert_eq!(order, ["b", "a", "b", "a"]);
-        assert_eq!(merge.due(), Some(now + HELD + HELD));
-        assert_eq!(merge.take(now + HELD + HELD).0.len(), 1);
+        assert_eq!(merge.due(), Some(now + REORDER_DELAY + REORDER_DELAY));
+        assert_eq!(merge.take(now + REORDER_DELAY + REORDER_DELAY).0.len(), 1);
         assert_eq!(merge.due(), None);
     }
 
     #[test]
     fn a_page_that_is_too_slow_is_told_how_much_it_missed() {
-        let (mut merge, now) = (Merge::default(), Instant::now());
-        for _ in 0..WAITING + 7 {
+        let (mut merge, now) = (ReorderBuffer::default(), Instant::now());
+        for _ in 0..MAX_BUFFERED_LINES + 7 {
             merge.push(line(1, "a"), now);
         }
-        let (lines, dropped) = merge.take(now + HELD);
-        assert_eq!((lines.len(), dropped), (WAITING, 7));
+        let (lines, dropped) = merge.take(now + REORDER_DELAY);
+        assert_eq!((lines.len(), dropped), (MAX_BUFFERED_LINES, 7));
     }
 
     #[test]
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(whole, [(time.clone(), "hello".to_owned()), (time, String::new())]);
         assert_eq!(log.finish(), [(false, (None, "rest".to_owned()))]);
         assert_eq!(log.finish(), []);
-        let long = log.push(false, format!("{}\n", "x".repeat(LENGTH + 5)).as_bytes());
+        let long = log.push(false, format!("{}\n", "x".repeat(MAX_LINE_BYTES + 5)).as_bytes());
         assert!(long[0].1.ends_with("x ... (5 more bytes)"));
     }
 
@@ -192,10 +192,10 @@ mod tests {
     fn output_without_a_newline_is_not_buffered_beyond_the_limit() {
         let mut log = Splitter::default();
         for _ in 0..100 {
-            assert_eq!(log.push(false, &vec![b'x'; LENGTH]), []);
+            assert_eq!(log.push(false, &vec![b'x'; MAX_LINE_BYTES]), []);
         }
-        assert_eq!(log.rest[0].bytes.len(), LENGTH);
-        let ending = format!("x ... ({} more bytes)", 99 * LENGTH);
+        assert_eq!(log.rest[0].bytes.len(), MAX_LINE_BYTES);
+        let ending = format!("x ... ({} more bytes)", 99 * MAX_LINE_BYTES);
         assert!(log.push(false, b"\n")[0].1.ends_with(&ending));
     }
 }

@@ -18,7 +18,7 @@ impl Names {
     }
 
     /// Returns whether a host without a port matches one of the names.
-    fn have(&self, host: &str) -> bool {
+    fn matches_name(&self, host: &str) -> bool {
         let host = host.to_ascii_lowercase();
         // As in certificates, a wildcard matches exactly one label.
         let parent = host.split_once('.').filter(|(first, _)| *first != "*").map(|(_, rest)| rest);
@@ -31,7 +31,7 @@ impl Names {
     /// Returns whether a `Host` header names this node. The port is ignored, because it may belong
     /// to a proxy. `at`, the address that the client connected to, is always accepted: DNS
     /// rebinding needs a name.
-    pub(crate) fn admit(&self, header: &str, at: IpAddr) -> bool {
+    pub(crate) fn accepts_host(&self, header: &str, at: IpAddr) -> bool {
         let Some(host) = without_port(header) else { return false };
         let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         match bracketed.unwrap_or(host).parse::<IpAddr>() {
@@ -39,7 +39,7 @@ impl Names {
                 ip == at.to_canonical() || self.0.iter().any(|name| name.parse() == Ok(ip))
             }
             Ok(_) => false,
-            Err(_) => bracketed.is_none() && self.have(host),
+            Err(_) => bracketed.is_none() && self.matches_name(host),
         }
     }
 }
@@ -71,7 +71,7 @@ mod tests {
             "[2001:DB8::1]:8443",
             "10.0.0.5:8443",
         ] {
-            assert!(names.admit(host, at), "{host}");
+            assert!(names.accepts_host(host, at), "{host}");
         }
         for host in [
             "",
@@ -89,7 +89,7 @@ mod tests {
             "node-1.example.com:x",
             "kim@node-1.example.com",
         ] {
-            assert!(!names.admit(host, at), "{host}");
+            assert!(!names.accepts_host(host, at), "{host}");
         }
         assert_eq!(Names::new(["*.a.b".to_owned(), "c.d".to_owned()]).first(), Some("c.d"));
     }

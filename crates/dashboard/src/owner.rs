@@ -6,13 +6,13 @@
 use std::{fmt::Write as _, net::SocketAddr};
 
 /// Returns the uid that owns the client socket, if the kernel reports it.
-pub(crate) fn user(client: SocketAddr, server: SocketAddr) -> Option<u32> {
+pub(crate) fn client_uid(client: SocketAddr, server: SocketAddr) -> Option<u32> {
     let list = if client.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
     find(&std::fs::read_to_string(list).ok()?, client, server)
 }
 
 /// Returns the uid of this process.
-pub(crate) fn own() -> Option<u32> {
+pub(crate) fn process_uid() -> Option<u32> {
     use std::os::unix::fs::MetadataExt as _;
     std::fs::metadata("/proc/self").ok().map(|own| own.uid())
 }
@@ -20,7 +20,7 @@ pub(crate) fn own() -> Option<u32> {
 /// Finds the owner of the client's socket. Closed sockets are skipped: they have no inode and are
 /// always listed as root's.
 fn find(list: &str, client: SocketAddr, server: SocketAddr) -> Option<u32> {
-    let (client, server) = (listed(client), listed(server));
+    let (client, server) = (proc_address(client), proc_address(server));
     list.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [_, local, remote, _, _, _, _, user, _, inode, ..] = *fields.as_slice() else {
@@ -32,7 +32,7 @@ fn find(list: &str, client: SocketAddr, server: SocketAddr) -> Option<u32> {
 }
 
 /// Formats an address as in `/proc/net/tcp`: words in native byte order, then the port.
-fn listed(address: SocketAddr) -> String {
+fn proc_address(address: SocketAddr) -> String {
     let octets = match address {
         SocketAddr::V4(v4) => v4.ip().octets().to_vec(),
         SocketAddr::V6(v6) => v6.ip().octets().to_vec(),
@@ -57,8 +57,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let ends = (client.local_addr().unwrap(), client.peer_addr().unwrap());
-        assert_eq!(user(ends.0, ends.1), own());
-        assert_eq!(user(ends.0, "127.0.0.1:1".parse().unwrap()), None);
+        assert_eq!(client_uid(ends.0, ends.1), process_uid());
+        assert_eq!(client_uid(ends.0, "127.0.0.1:1".parse().unwrap()), None);
     }
 
     #[cfg(target_endian = "little")]

@@ -5,7 +5,7 @@ use futures_util::{StreamExt as _, stream};
 use smr_client::{Client, Error as ClientError, ExecOutput, LogSource};
 use smr_wire::{ApiError, Code, EventQuery, ExecQuery, LogQuery, StreamItem, WatchQuery};
 
-use crate::cluster::{Answer, Cluster, LogChunk, Request, RunOutput, Stream};
+use crate::cluster::{ApiResponse, Cluster, LogChunk, Request, RunOutput, Stream};
 
 /// A cluster reached through its control API.
 pub struct ApiCluster(pub Client);
@@ -27,11 +27,11 @@ pub fn to_api_error(error: ClientError) -> ApiError {
 
 #[async_trait]
 impl Cluster for ApiCluster {
-    async fn request(&self, request: Request) -> Result<Answer, ApiError> {
+    async fn request(&self, request: Request) -> Result<ApiResponse, ApiError> {
         let Request { method, path, content_type, body } = request;
         let response = self.0.forward(method, &path, content_type.as_deref(), body).await;
         let response = response.map_err(to_api_error)?;
-        Ok(Answer { status: response.status, content_type: response.content_type, body: response.body })
+        Ok(ApiResponse { status: response.status, content_type: response.content_type, body: response.body })
     }
 
     async fn watch(&self, query: WatchQuery, stale: bool) -> Result<Stream<StreamItem>, ApiError> {

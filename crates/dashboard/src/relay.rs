@@ -20,10 +20,10 @@ use crate::{
 };
 
 /// How long to follow the cluster for a page that is expected to open.
-const EXPECTED: Duration = Duration::from_secs(5);
+const PREFETCH_DURATION: Duration = Duration::from_secs(5);
 
 /// Number of events kept for pages.
-const EVENTS: usize = 500;
+const MAX_EVENTS: usize = 500;
 
 /// The cached state of one cluster.
 pub(crate) struct Relay {
@@ -95,7 +95,7 @@ impl Relay {
     pub(crate) fn expect_page(self: &Arc<Self>) {
         let page = self.open("", None);
         tokio::spawn(async move {
-            tokio::time::sleep(EXPECTED).await;
+            tokio::time::sleep(PREFETCH_DURATION).await;
             drop(page);
         });
     }
@@ -132,9 +132,9 @@ impl Relay {
     }
 
     /// Returns the workloads with a rollout in progress.
-    pub(crate) fn changing(&self) -> BTreeSet<(String, String)> {
+    pub(crate) fn active_rollouts(&self) -> BTreeSet<(String, String)> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        rollouts::changing(&state.generations, state.replicas.values())
+        rollouts::in_progress(&state.generations, state.replicas.values())
     }
 }
 
@@ -161,9 +161,9 @@ impl State {
         if !self.events.contains(&key) {
             self.events.push_back(key);
         }
-        while self.events.len() > EVENTS {
+        while self.events.len() > MAX_EVENTS {
             let oldest = self.events.pop_front().unwrap_or_default();
-            self.table.forget(List::Events, &oldest);
+            self.table.evict(List::Events, &oldest);
         }
     }
 
@@ -182,7 +182,7 @@ impl State {
     }
 
     /// Records a source's error, and whether it has completed its initial sync.
-    pub(crate) fn link(&mut self, source: Source, problem: Option<ApiError>, synced: bool) {
+    pub(crate) fn set_source_status(&mut self, source: Source, problem: Option<ApiError>, synced: bool) {
         self.problems[source as usize] = problem;
         self.synced[source as usize] |= synced;
         let synced = self.synced.iter().all(|done| *done);

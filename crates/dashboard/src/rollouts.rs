@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use smr_model::ReplicaStatus;
 
 /// Maximum number of rollouts polled per round.
-const MOST: usize = 20;
+const MAX_POLLED: usize = 20;
 
 /// Returns the workloads that have a replica at an older generation.
-pub(crate) fn changing<'a>(
+pub(crate) fn in_progress<'a>(
     generations: &HashMap<(String, String), u64>,
     replicas: impl Iterator<Item = &'a ReplicaStatus>,
 ) -> BTreeSet<(String, String)> {
@@ -20,7 +20,7 @@ pub(crate) fn changing<'a>(
         if old && status.generation > 0 {
             found.insert(name);
         }
-        if found.len() == MOST {
+        if found.len() == MAX_POLLED {
             break;
         }
     }
@@ -44,6 +44,6 @@ mod tests {
         let generations = HashMap::from([(name("web"), 3), (name("db"), 2), (name("new"), 1)]);
         let replicas =
             [status("web", 1, 3), status("web", 2, 2), status("db", 1, 2), status("new", 1, 0)];
-        assert_eq!(changing(&generations, replicas.iter()), BTreeSet::from([name("web")]));
+        assert_eq!(in_progress(&generations, replicas.iter()), BTreeSet::from([name("web")]));
     }
 }

@@ -43,12 +43,12 @@ use crate::{
 };
 
 /// Maximum request body size, matching what a node accepts.
-const BODY: usize = 16 << 20;
+const MAX_BODY_BYTES: usize = 16 << 20;
 /// Maximum body size of an unauthenticated sign-in request.
-const CODE: usize = 4 << 10;
+const MAX_SIGN_IN_BYTES: usize = 4 << 10;
 /// Output limit and timeout for a command.
-const OUTPUT: usize = 256 << 10;
-const COMMAND: Duration = Duration::from_mins(1);
+const MAX_OUTPUT_BYTES: usize = 256 << 10;
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Dashboard options.
 #[derive(Debug, Clone, Default)]
@@ -61,34 +61,34 @@ pub struct Options {
 
 /// A dashboard for all clusters of a user, or for the cluster of a node.
 pub struct Dashboard {
-    door: AccessMode,
+    access: AccessMode,
     gate: Arc<LoopbackAuth>,
     version: String,
     epoch: String,
     /// Number of relays started. Each has its own version sequence.
-    started: AtomicU64,
-    open: Mutex<HashMap<String, (ClusterSession, Arc<Relay>)>>,
-    answers: idempotency::Answers,
+    relays_started: AtomicU64,
+    sessions: Mutex<HashMap<String, (ClusterSession, Arc<Relay>)>>,
+    responses: idempotency::ResponseCache,
 }
 
 /// Information about a connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConnectionInfo {
     /// The local uid, if the kernel reports it.
-    pub(crate) user: Option<u32>,
+    pub(crate) uid: Option<u32>,
     /// Address of the browser.
-    pub(crate) from: IpAddr,
+    pub(crate) remote_ip: IpAddr,
     /// Address that the browser connected to.
-    pub(crate) at: IpAddr,
+    pub(crate) local_ip: IpAddr,
 }
 
 impl Connected<IncomingStream<'_, TcpListener>> for ConnectionInfo {
     fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
         let (server, from) = (stream.io().local_addr().ok(), *stream.remote_addr());
         Self {
-            user: server.and_then(|server| owner::user(from, server)),
-            from: from.ip(),
-            at: server.map_or(Ipv4Addr::LOCALHOST.into(), |server| server.ip()),
+            uid: server.and_then(|server| owner::client_uid(from, server)),
+            remote_ip: from.ip(),
+            local_ip: server.map_or(Ipv4Addr::LOCALHOST.into(), |server| server.ip()),
         }
     }
 }
@@ -98,26 +98,26 @@ impl Dashboard {
     pub fn new(contexts: impl Contexts, options: Options) -> Arc<Self> {
         let (gate, contexts) = (Arc::new(LoopbackAuth::new()), Box::new(contexts));
         let read_only = options.read_only;
-        let door = AccessMode::Own { gate: Arc::clone(&gate), contexts, read_only };
-        Self::behind(door, gate, options.version)
+        let door = AccessMode::Loopback { gate: Arc::clone(&gate), contexts, read_only };
+        Self::with_access(door, gate, options.version)
     }
 
     /// Creates the dashboard of a node, whose links are issued by the cluster.
     pub(crate) fn at_node(node: impl ServingNode, version: String) -> Arc<Self> {
         let door = AccessMode::Node { node: Box::new(node), attempts: Attempts::default() };
-        Self::behind(door, Arc::new(LoopbackAuth::new()), version)
+        Self::with_access(door, Arc::new(LoopbackAuth::new()), version)
     }
 
-    fn behind(door: AccessMode, gate: Arc<LoopbackAuth>, version: String) -> Arc<Self> {
-        let epoch = gate.code(Instant::now())[..16].to_owned();
+    fn with_access(door: AccessMode, gate: Arc<LoopbackAuth>, version: String) -> Arc<Self> {
+        let epoch = gate.issue_code(Instant::now())[..16].to_owned();
         Arc::new(Self {
-            door,
+            access: door,
             gate,
             version,
             epoch,
-            started: AtomicU64::new(0),
-            open: Mutex::default(),
-            answers: idempotency::Answers::default(),
+            relays_started: AtomicU64::new(0),
+            sessions: Mutex::default(),
+            responses: idempotency::ResponseCache::default(),
         })
     }
 
@@ -132,7 +132,7 @@ impl Dashboard {
 
     /// Creates a single-use link to a page, valid for 5 minutes. `page` begins with a context name.
     pub fn link(&self, address: SocketAddr, page: &str) -> String {
-        format!("http://{address}/{page}#in={}", self.gate.code(Instant::now()))
+        format!("http://{address}/{page}#in={}", self.gate.issue_code(Instant::now()))
     }
 
     /// Serves pages until the future is dropped.
@@ -148,41 +148,41 @@ impl Dashboard {
     pub(crate) fn router(self: Arc<Self>) -> Router {
         let idempotency_layer = middleware::from_fn_with_state(Arc::clone(&self), idempotent);
         Router::new()
-            .route("/-/sign-in", post(sign_in).layer(DefaultBodyLimit::max(CODE)))
+            .route("/-/sign-in", post(sign_in).layer(DefaultBodyLimit::max(MAX_SIGN_IN_BYTES)))
             .route("/-/session/{context}", get(session))
-            .route(guard::STREAM, get(stream))
+            .route(guard::STREAM_PATH, get(stream))
             .route("/-/api/{context}/{*path}", any(api).layer(idempotency_layer.clone()))
             .route("/-/exec/{context}/{group}/{replica}", post(exec).layer(idempotency_layer))
             .route("/-/assets/{*path}", get(asset))
             .fallback(get(page))
-            .layer(DefaultBodyLimit::max(BODY))
+            .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
             .layer(middleware::from_fn_with_state(Arc::clone(&self), guarded))
             .with_state(self)
     }
 
-    pub(crate) fn door(&self) -> &AccessMode {
-        &self.door
+    pub(crate) fn access(&self) -> &AccessMode {
+        &self.access
     }
 
     /// Returns the relay for a context.
     pub(crate) fn relay(&self, principal: &Principal, context: &str) -> Result<Arc<Relay>, ApiError> {
-        self.opened(principal, context).map(|(_, relay)| relay)
+        self.open_session(principal, context).map(|(_, relay)| relay)
     }
 
-    fn opened(
+    fn open_session(
         &self,
         principal: &Principal,
         context: &str,
     ) -> Result<(ClusterSession, Arc<Relay>), ApiError> {
-        let key = principal.view(context);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = principal.relay_key(context);
+        let mut open = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = open.get(&key) {
             return Ok(known.clone());
         }
-        let opened = self.door.open(principal, context)?;
+        let opened = self.access.open(principal, context)?;
         // Drop relays without open pages. At a node there is one per certificate and role.
         open.retain(|_, (_, relay)| Arc::strong_count(relay) > 1);
-        let started = self.started.fetch_add(1, Ordering::Relaxed);
+        let started = self.relays_started.fetch_add(1, Ordering::Relaxed);
         let epoch = format!("{}-{started}", self.epoch);
         let relay = Relay::start(Arc::clone(&opened.cluster), epoch);
         open.insert(key, (opened.clone(), Arc::clone(&relay)));
@@ -220,10 +220,10 @@ async fn guarded(
     request: HttpRequest,
     next: Next,
 ) -> Response {
-    let site = dashboard.door.site(connection.at);
+    let site = dashboard.access.site(connection.local_ip);
     let checked = guard::check(&site, request.uri(), request.headers());
-    let checked = checked.and_then(|()| match dashboard.door {
-        AccessMode::Own { .. } => check_local_user(connection.user),
+    let checked = checked.and_then(|()| match dashboard.access {
+        AccessMode::Loopback { .. } => check_local_user(connection.uid),
         AccessMode::Node { .. } => Ok(()),
     });
     let host = guard::host(request.uri(), request.headers());
@@ -232,13 +232,13 @@ async fn guarded(
         Ok(()) => next.run(request).await,
         Err(error) => ErrorResponse(error).into_response(),
     };
-    response.headers_mut().extend(guard::policies(&site, &host));
+    response.headers_mut().extend(guard::security_headers(&site, &host));
     response
 }
 
 /// Admits only the owner of this process and root, if the uid is known.
 fn check_local_user(user: Option<u32>) -> Result<(), ApiError> {
-    match (user, owner::own()) {
+    match (user, owner::process_uid()) {
         (Some(user), Some(own)) if user != own && user != 0 => {
             let message = format!("this dashboard belongs to user {own}, but you are user {user}");
             Err(ApiError::new(Code::Forbidden, message).hint("run `smrctl dashboard` yourself"))
@@ -260,7 +260,7 @@ async fn sign_in(
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
     let SignIn { code, page } = read_json(&body)?;
-    let token = dashboard.door.exchange(&code, &page, connection.from).await?;
+    let token = dashboard.access.exchange(&code, &page, connection.remote_ip).await?;
     Ok(json_response(&json!({"token": token})))
 }
 
@@ -280,7 +280,7 @@ impl FromRequestParts<Arc<Dashboard>> for SignedIn {
         dashboard: &Arc<Dashboard>,
     ) -> Result<Self, ErrorResponse> {
         let value = parts.headers.get(header::AUTHORIZATION);
-        let guest = dashboard.door.guest(value.and_then(|value| value.to_str().ok()))?;
+        let guest = dashboard.access.authenticate(value.and_then(|value| value.to_str().ok()))?;
         Ok(Self(guest))
     }
 }
@@ -293,10 +293,10 @@ async fn idempotent(
 ) -> Response {
     let value = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     // Do not read the body of an unauthenticated request; the handler rejects it.
-    if dashboard.door.guest(value).is_err() {
+    if dashboard.access.authenticate(value).is_err() {
         return next.run(request).await;
     }
-    let result = idempotency::answer(&dashboard.answers, &dashboard.epoch, BODY, request, next).await;
+    let result = idempotency::run_once(&dashboard.responses, &dashboard.epoch, MAX_BODY_BYTES, request, next).await;
     result.unwrap_or_else(|error| ErrorResponse(error).into_response())
 }
 
@@ -307,8 +307,8 @@ async fn session(
     SignedIn(principal): SignedIn,
     Path(context): Path<String>,
 ) -> Result<Response, ErrorResponse> {
-    let (context, contexts) = dashboard.door.contexts(context)?;
-    let (opened, relay) = dashboard.opened(&principal, &context)?;
+    let (context, contexts) = dashboard.access.contexts(context)?;
+    let (opened, relay) = dashboard.open_session(&principal, &context)?;
     relay.expect_page();
     // Pages with the same permissions share a cluster, but each session has its own expiry.
     let expires = match &principal {
@@ -322,7 +322,7 @@ async fn session(
         "user": opened.user,
         "role": opened.role,
         "expires": expires,
-        "readOnly": dashboard.door.read_only(&principal).is_some(),
+        "readOnly": dashboard.access.read_only(&principal).is_some(),
         "version": dashboard.version,
         "epoch": dashboard.epoch,
     })))
@@ -345,8 +345,8 @@ async fn api(
 ) -> Result<Response, ErrorResponse> {
     // Use the raw path, so that names stay percent-encoded.
     let path = uri.path().splitn(5, '/').nth(4).unwrap_or_default();
-    forward::check(&method, path, uri.query(), dashboard.door.read_only(&principal))?;
-    let (opened, _) = dashboard.opened(&principal, &context)?;
+    forward::check(&method, path, uri.query(), dashboard.access.read_only(&principal))?;
+    let (opened, _) = dashboard.open_session(&principal, &context)?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let as_yaml = text(header::ACCEPT).as_deref() == Some("application/yaml");
@@ -384,11 +384,11 @@ async fn exec(
     Path((context, group, replica)): Path<(String, String, String)>,
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
-    if let Some(why) = dashboard.door.read_only(&principal) {
+    if let Some(why) = dashboard.access.read_only(&principal) {
         return Err(ApiError::new(Code::Forbidden, why).into());
     }
     let Run { command } = read_json(&body)?;
-    let (opened, _) = dashboard.opened(&principal, &context)?;
+    let (opened, _) = dashboard.open_session(&principal, &context)?;
     let mut output = opened.cluster.exec(&group, &replica, command).await?;
     let (mut captured, mut exit, mut truncated) = (Vec::new(), None, None);
     let reading = async {
@@ -397,15 +397,15 @@ async fn exec(
                 RunOutput::Chunk(chunk) => captured.extend_from_slice(&chunk.data),
                 RunOutput::Exit(code) => exit = Some(code),
             }
-            if captured.len() > OUTPUT {
-                captured.truncate(OUTPUT);
+            if captured.len() > MAX_OUTPUT_BYTES {
+                captured.truncate(MAX_OUTPUT_BYTES);
                 truncated = Some("the output exceeds 256 KiB; use `smrctl exec`");
                 break;
             }
         }
         Ok::<_, ApiError>(())
     };
-    match tokio::time::timeout(COMMAND, reading).await {
+    match tokio::time::timeout(COMMAND_TIMEOUT, reading).await {
         Ok(result) => result?,
         Err(_) => truncated = Some("the command did not exit within a minute; use `smrctl exec`"),
     }
@@ -419,7 +419,7 @@ async fn asset(Path(path): Path<String>, headers: HeaderMap) -> Response {
 
 /// Serves the page for all other paths, which it routes on the client side.
 async fn page(uri: Uri, headers: HeaderMap) -> Response {
-    if uri.path().starts_with(guard::OWN) {
+    if uri.path().starts_with(guard::INTERNAL_PREFIX) {
         return StatusCode::NOT_FOUND.into_response();
     }
     assets::respond("index.html", &headers)

@@ -16,13 +16,13 @@ use crate::{
 };
 
 /// Interval over which changes are batched.
-const GATHER: Duration = Duration::from_millis(100);
+const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// The shorter batch interval used until the initial sync completes.
-const GATHER_FIRST: Duration = Duration::from_millis(10);
+const INITIAL_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout for a page's first message.
-const HELLO: Duration = Duration::from_secs(10);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Keepalive interval.
-const ALIVE: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The first message of a page.
 #[derive(Deserialize)]
@@ -46,9 +46,9 @@ struct PageMessage {
 /// Serves a page until it disconnects.
 pub(crate) async fn serve(mut socket: WebSocket, dashboard: Arc<Dashboard>) {
     let error = match handshake(&mut socket, &dashboard).await {
-        Ok(Some(AuthenticatedPage { hello, authorization, guest, relay })) => {
-            let ended = dashboard.door().ended(&guest, &authorization);
-            let _ = talk(socket, &hello, &relay, ended).await;
+        Ok(Some(AuthenticatedPage { hello, authorization, principal: guest, relay })) => {
+            let ended = dashboard.access().session_ended(&guest, &authorization);
+            let _ = send_updates(socket, &hello, &relay, ended).await;
             return;
         }
         Ok(None) => return,
@@ -61,7 +61,7 @@ pub(crate) async fn serve(mut socket: WebSocket, dashboard: Arc<Dashboard>) {
 struct AuthenticatedPage {
     hello: Hello,
     authorization: String,
-    guest: Principal,
+    principal: Principal,
     relay: Arc<Relay>,
 }
 
@@ -69,20 +69,20 @@ async fn handshake(
     socket: &mut WebSocket,
     dashboard: &Dashboard,
 ) -> Result<Option<AuthenticatedPage>, ApiError> {
-    let Ok(Some(Ok(Message::Text(text)))) = tokio::time::timeout(HELLO, socket.recv()).await else {
+    let Ok(Some(Ok(Message::Text(text)))) = tokio::time::timeout(HELLO_TIMEOUT, socket.recv()).await else {
         return Ok(None);
     };
     let hello: Hello = serde_json::from_str(&text).map_err(|err| {
         ApiError::new(Code::BadRequest, format!("invalid handshake message: {err}"))
     })?;
     let authorization = format!("Bearer {}", hello.token);
-    let guest = dashboard.door().guest(Some(&authorization))?;
+    let guest = dashboard.access().authenticate(Some(&authorization))?;
     let relay = dashboard.relay(&guest, &hello.context)?;
-    Ok(Some(AuthenticatedPage { hello, authorization, guest, relay }))
+    Ok(Some(AuthenticatedPage { hello, authorization, principal: guest, relay }))
 }
 
 /// Sends updates until the page disconnects or its session ends.
-async fn talk(
+async fn send_updates(
     mut socket: WebSocket,
     hello: &Hello,
     relay: &Arc<Relay>,
@@ -90,7 +90,7 @@ async fn talk(
 ) -> Result<(), axum::Error> {
     let mut session_end = std::pin::pin!(session_end);
     let mut page = relay.open(&hello.epoch, hello.version);
-    let mut keepalive = tokio::time::interval(ALIVE);
+    let mut keepalive = tokio::time::interval(KEEPALIVE_INTERVAL);
     let mut logs: Option<(u64, LogFeed)> = None;
     let (mut has_changes, mut next) = (false, Instant::now());
     loop {
@@ -101,9 +101,9 @@ async fn talk(
                 if let Some(news) = page.take_changes() {
                     socket.send(Message::text(news)).await?;
                 }
-                next = Instant::now() + if page.is_complete() { GATHER } else { GATHER_FIRST };
+                next = Instant::now() + if page.is_complete() { BATCH_INTERVAL } else { INITIAL_BATCH_INTERVAL };
             }
-            batch = lines(logs.as_ref()) => {
+            batch = next_log_batch(logs.as_ref()) => {
                 let id = logs.as_ref().map_or(0, |(id, _)| *id);
                 if batch.done {
                     logs = None;
@@ -126,7 +126,7 @@ async fn talk(
     }
 }
 
-async fn lines(logs: Option<&(u64, LogFeed)>) -> Batch {
+async fn next_log_batch(logs: Option<&(u64, LogFeed)>) -> Batch {
     match logs {
         Some((_, feed)) => feed.next().await,
         None => std::future::pending().await,

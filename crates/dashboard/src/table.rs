@@ -9,7 +9,7 @@ use std::{
 };
 
 /// Maximum number of tombstones. A page that misses more is sent the full state.
-const GONE: usize = 5000;
+const MAX_TOMBSTONES: usize = 5000;
 
 /// A list of entries that pages display.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -44,7 +44,7 @@ struct Entry {
     version: u64,
     /// `[list, key, value]` as JSON. The value is null for a deleted entry.
     line: Arc<str>,
-    gone: bool,
+    deleted: bool,
 }
 
 /// The entries of all lists.
@@ -53,7 +53,7 @@ pub(crate) struct Table {
     entries: HashMap<Key, Entry>,
     order: BTreeMap<u64, Key>,
     version: u64,
-    gone: usize,
+    tombstones: usize,
     /// Tombstones up to this version were discarded.
     floor: u64,
 }
@@ -81,27 +81,27 @@ impl Table {
 
     /// Deletes an entry, leaving a tombstone.
     pub(crate) fn remove(&mut self, list: List, key: &str) {
-        if self.entries.get(&(list, key.into())).is_none_or(|entry| entry.gone) {
+        if self.entries.get(&(list, key.into())).is_none_or(|entry| entry.deleted) {
             return;
         }
         let name = serde_json::Value::from(key);
         self.write(list, key, format!("[\"{}\",{name},null]", list.name()), true);
-        if self.gone > GONE {
-            self.forget_gone();
+        if self.tombstones > MAX_TOMBSTONES {
+            self.drop_tombstones();
         }
     }
 
     /// Evicts an old entry without notifying pages, which apply the same limit themselves.
-    pub(crate) fn forget(&mut self, list: List, key: &str) {
+    pub(crate) fn evict(&mut self, list: List, key: &str) {
         if let Some(entry) = self.entries.remove(&(list, key.into())) {
             self.order.remove(&entry.version);
-            self.gone -= usize::from(entry.gone);
+            self.tombstones -= usize::from(entry.deleted);
         }
     }
 
     /// Deletes all entries of a list except `keys`.
     pub(crate) fn retain(&mut self, list: List, keys: &HashSet<String>) {
-        let live = self.entries.iter().filter(|((entry_list, _), entry)| *entry_list == list && !entry.gone);
+        let live = self.entries.iter().filter(|((entry_list, _), entry)| *entry_list == list && !entry.deleted);
         let extra: Vec<Arc<str>> = live
             .filter(|((_, key), _)| !keys.contains(&**key))
             .map(|((_, key), _)| Arc::clone(key))
@@ -118,7 +118,7 @@ impl Table {
         let after = self.order.range(known.map_or(0, |known| known + 1)..);
         let entries = after.filter_map(|(_, key)| self.entries.get(key));
         let lines = entries
-            .filter(|entry| known.is_some() || !entry.gone)
+            .filter(|entry| known.is_some() || !entry.deleted)
             .map(|entry| Arc::clone(&entry.line))
             .collect();
         Changes { reset: known.is_none(), version: self.version, lines }
@@ -131,24 +131,24 @@ impl Table {
                 return;
             }
             self.order.remove(&old.version);
-            self.gone -= usize::from(old.gone);
+            self.tombstones -= usize::from(old.deleted);
         }
         self.version += 1;
-        self.gone += usize::from(gone);
+        self.tombstones += usize::from(gone);
         self.order.insert(self.version, key.clone());
-        self.entries.insert(key, Entry { version: self.version, line: line.into(), gone });
+        self.entries.insert(key, Entry { version: self.version, line: line.into(), deleted: gone });
     }
 
-    fn forget_gone(&mut self) {
+    fn drop_tombstones(&mut self) {
         let entries = &mut self.entries;
         self.order.retain(|_, key| {
-            let is_deleted = entries.get(key).is_some_and(|entry| entry.gone);
+            let is_deleted = entries.get(key).is_some_and(|entry| entry.deleted);
             if is_deleted {
                 entries.remove(key);
             }
             !is_deleted
         });
-        self.gone = 0;
+        self.tombstones = 0;
         self.floor = self.version;
     }
 }
@@ -207,7 +207,7 @@ mod tests {
         let mut table = Table::default();
         table.put(List::Replicas, "stays", "1");
         let early = table.version();
-        for key in 0..=GONE {
+        for key in 0..=MAX_TOMBSTONES {
             table.put(List::Replicas, &key.to_string(), "1");
             table.remove(List::Replicas, &key.to_string());
         }

@@ -17,11 +17,11 @@ use crate::{
 /// Poll interval for data that cannot be watched.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before reopening a failed stream.
-pub(crate) const RETRY: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long to keep following after the last page closes, which covers a reload.
-const LINGER: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of past events to request.
-const EVENTS: usize = 300;
+const INITIAL_EVENTS: usize = 300;
 
 /// Follows the cluster whenever pages are open. Returns when the relay is dropped.
 pub(crate) async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
@@ -47,7 +47,7 @@ async fn wait_until_idle(pages: &mut watch::Receiver<usize>) {
         if pages.wait_for(|pages| *pages == 0).await.is_err() {
             return;
         }
-        let reopened = tokio::time::timeout(LINGER, pages.wait_for(|pages| *pages > 0)).await.is_ok();
+        let reopened = tokio::time::timeout(IDLE_TIMEOUT, pages.wait_for(|pages| *pages > 0)).await.is_ok();
         if !reopened {
             return;
         }
@@ -58,11 +58,11 @@ async fn wait_until_idle(pages: &mut watch::Receiver<usize>) {
 async fn events(relay: &Relay, from: &mut Option<u64>) {
     let mut stale = false;
     loop {
-        let limit = from.is_none().then_some(EVENTS);
+        let limit = from.is_none().then_some(INITIAL_EVENTS);
         let query = EventQuery { from: *from, limit, follow: true, ..EventQuery::default() };
         let error = match relay.cluster().events(query, stale).await {
             Ok(mut stream) => {
-                relay.update(|state| state.link(Source::Events, None, true));
+                relay.update(|state| state.set_source_status(Source::Events, None, true));
                 loop {
                     match stream.next().await {
                         Some(Ok(StreamItem::Event(event))) => {
@@ -83,9 +83,9 @@ async fn events(relay: &Relay, from: &mut Option<u64>) {
             Code::Compacted if from.is_some() => *from = None,
             Code::NoQuorum | Code::NoLeader if !stale => stale = true,
             _ => {
-                relay.update(|state| state.link(Source::Events, Some(error), false));
+                relay.update(|state| state.set_source_status(Source::Events, Some(error), false));
                 stale = false;
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -97,27 +97,27 @@ async fn repositories(relay: &Relay) {
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticker.tick().await;
-        let response = ask(relay, "gitops").await;
+        let response = get_or_stale(relay, "gitops").await;
         relay.update(|state| match response {
             Ok((gitops, problem)) => {
                 state.replace(List::Gitops, &gitops, |view| {
                     let key = &view["key"];
                     Some(format!("{}/{}", key["group"].as_str()?, key["name"].as_str()?))
                 });
-                state.link(Source::Repositories, problem, true);
+                state.set_source_status(Source::Repositories, problem, true);
             }
             // A node without GitOps support has no repositories.
             Err(error) if error.code == Code::NotFound => {
-                state.link(Source::Repositories, None, true);
+                state.set_source_status(Source::Repositories, None, true);
             }
-            Err(error) => state.link(Source::Repositories, Some(error), false),
+            Err(error) => state.set_source_status(Source::Repositories, Some(error), false),
         });
     }
 }
 
 /// Queries the control API. Without a quorum, reads the node's local copy and also returns the
 /// quorum error.
-pub(crate) async fn ask(relay: &Relay, path: &str) -> Result<(Value, Option<ApiError>), ApiError> {
+pub(crate) async fn get_or_stale(relay: &Relay, path: &str) -> Result<(Value, Option<ApiError>), ApiError> {
     match get(relay, path).await {
         Err(error) if matches!(error.code, Code::NoQuorum | Code::NoLeader) => {
             Ok((get(relay, &format!("{path}?stale=true")).await?, Some(error)))

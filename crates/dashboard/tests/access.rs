@@ -360,7 +360,7 @@ impl ServingNode for Node {
         Ok("token".to_owned())
     }
 
-    fn pass(&self, token: &str) -> Result<Pass, ApiError> {
+    fn verify_token(&self, token: &str) -> Result<Pass, ApiError> {
         if token != "token" || self.revoked.load(Ordering::Relaxed) {
             return Err(ApiError::new(Code::Unauthenticated, "revoked"));
         }

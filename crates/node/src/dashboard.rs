@@ -201,7 +201,7 @@ impl ServingNode for DashboardBackend {
         Ok(pass.sign(&self.key()?))
     }
 
-    fn pass(&self, token: &str) -> Result<Pass, ApiError> {
+    fn verify_token(&self, token: &str) -> Result<Pass, ApiError> {
         let deny = |why: String| ApiError::new(Code::Unauthenticated, why).hint(SIGN_IN_HINT);
         let pass = Pass::read(token, &self.key()?);
         let pass = pass.ok_or_else(|| deny("this browser is not signed in".to_owned()))?;

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use smr_dashboard::{
-    Answer, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
+    ApiResponse, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
 };
 use smr_model::{
     EngineState, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
@@ -280,7 +280,7 @@ fn repository() -> Value {
 
 #[async_trait]
 impl Cluster for Played {
-    async fn request(&self, request: Request) -> Result<Answer, ApiError> {
+    async fn request(&self, request: Request) -> Result<ApiResponse, ApiError> {
         self.0.requests.lock().unwrap().push(format!("{} {}", request.method, request.path));
         let path = request.path.trim_start_matches("/api/v1/");
         let (status, body) = match self.answer(path) {
@@ -291,7 +291,7 @@ impl Cluster for Played {
             ),
         };
         let content_type = "application/json".to_owned();
-        Ok(Answer { status, content_type, body: body.to_string().into() })
+        Ok(ApiResponse { status, content_type, body: body.to_string().into() })
     }
 
     async fn watch(&self, query: WatchQuery, _: bool) -> Result<Stream<StreamItem>, ApiError> {
