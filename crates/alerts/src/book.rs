@@ -15,9 +15,9 @@ use crate::condition::{Condition, Evaluation};
 
 /// How long a resolved alert is remembered. Each time it fires again within this period, its quiet
 /// time doubles, so that a flapping condition causes fewer notifications.
-const REMEMBERED: SignedDuration = SignedDuration::from_hours(1);
+const FLAP_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 /// How long a resolved alert is kept for a receiver that has not been notified yet.
-const KEPT: SignedDuration = SignedDuration::from_hours(24);
+const UNNOTIFIED_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
 /// The delays before an alert fires and resolves.
 #[derive(Debug, Clone, Copy)]
@@ -42,8 +42,8 @@ pub(crate) struct AlertState {
 /// The pending notifications for one receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Notifications {
-    pub(crate) begun: Vec<Alert>,
-    pub(crate) ended: Vec<Alert>,
+    pub(crate) fired: Vec<Alert>,
+    pub(crate) resolved: Vec<Alert>,
 }
 
 /// The outcome of sending a message.
@@ -60,7 +60,7 @@ pub(crate) enum Delivery {
 impl Notifications {
     /// Returns the time of the oldest notification, or `None` if there is none.
     pub(crate) fn since(&self) -> Option<Timestamp> {
-        self.begun.iter().chain(&self.ended).map(|alert| alert.noted).min()
+        self.fired.iter().chain(&self.resolved).map(|alert| alert.noted).min()
     }
 }
 
@@ -86,27 +86,27 @@ impl AlertState {
         // Update active alerts, and fire those whose condition has lasted long enough.
         for (object, condition) in &evaluation.conditions {
             if let Some(alert) = self.alerts.get_mut(object).filter(|it| it.ended.is_none()) {
-                if renew(alert, condition) {
+                if update_alert(alert, condition) {
                     self.changed.insert(object.clone());
                 }
                 continue;
             }
-            let delay = if condition.waits { timing.waiting } else { timing.after };
-            let due = later(seen(&mut self.failing_since, object, now), delay);
+            let delay = if condition.is_waiting { timing.waiting } else { timing.after };
+            let due = saturating_add(first_seen(&mut self.failing_since, object, now), delay);
             if due > now {
                 wake.push(due);
                 continue;
             }
             self.failing_since.remove(object);
-            self.begin(object, condition, now);
+            self.fire(object, condition, now);
         }
         // Resolve alerts whose object was removed or has been healthy long enough.
         for (object, alert) in &mut self.alerts {
             if alert.ended.is_some() || !evaluation.is_healthy(object) {
                 continue;
             }
-            let since = seen(&mut self.healthy_since, object, now);
-            let due = later(since, resolve_delay(alert, timing));
+            let since = first_seen(&mut self.healthy_since, object, now);
+            let due = saturating_add(since, resolve_delay(alert, timing));
             alert.removed = evaluation.removed.contains(object);
             if due > now && !alert.removed {
                 wake.push(due);
@@ -116,7 +116,7 @@ impl AlertState {
             (alert.ended, alert.noted) = (Some(since), now);
             self.changed.insert(object.clone());
         }
-        wake.extend(self.forget(receivers, now));
+        wake.extend(self.remove_expired(receivers, now));
         wake.into_iter().min()
     }
 
@@ -134,10 +134,10 @@ impl AlertState {
                 // The problem has cleared; report it only if it returns before the alert resolves.
                 (None, _) if self.healthy_since.contains_key(&alert.object) => {}
                 (None, None | Some(ToldState::Sending | ToldState::End)) => {
-                    pending.begun.push(alert.clone());
+                    pending.fired.push(alert.clone());
                 }
                 (Some(_), Some(ToldState::Sending | ToldState::Begin)) => {
-                    pending.ended.push(alert.clone());
+                    pending.resolved.push(alert.clone());
                 }
                 _ => {}
             }
@@ -146,43 +146,43 @@ impl AlertState {
     }
 
     /// Records that a message is about to be sent. This must be persisted before sending.
-    pub(crate) fn sending(&mut self, receiver: &str, batch: &Notifications, now: Timestamp) {
-        for alert in batch.begun.iter().chain(&batch.ended) {
-            self.set_told(receiver, &alert.object, Some(ToldState::Sending), now);
+    pub(crate) fn mark_sending(&mut self, receiver: &str, batch: &Notifications, now: Timestamp) {
+        for alert in batch.fired.iter().chain(&batch.resolved) {
+            self.set_notified(receiver, &alert.object, Some(ToldState::Sending), now);
         }
     }
 
     /// Records the outcome of a message.
-    pub(crate) fn sent(
+    pub(crate) fn record_delivery(
         &mut self,
         receiver: &str,
         batch: &Notifications,
         delivery: Delivery,
         now: Timestamp,
     ) {
-        let begun = batch.begun.iter().map(|alert| (alert, ToldState::Begin));
-        for (alert, told) in begun.chain(batch.ended.iter().map(|alert| (alert, ToldState::End))) {
+        let begun = batch.fired.iter().map(|alert| (alert, ToldState::Begin));
+        for (alert, told) in begun.chain(batch.resolved.iter().map(|alert| (alert, ToldState::End))) {
             let state = match delivery {
                 Delivery::Accepted => Some(told),
                 // Restore the previous state: an earlier message may have arrived.
                 Delivery::Refused => alert.told.get(receiver).map(|told| told.state),
                 Delivery::Unknown => Some(ToldState::Sending),
             };
-            self.set_told(receiver, &alert.object, state, now);
+            self.set_notified(receiver, &alert.object, state, now);
         }
     }
 
     /// Returns the unpersisted changes: each object with its alert, or `None` for a deletion.
-    pub(crate) fn unstored(&self) -> Vec<(&str, Option<&Alert>)> {
+    pub(crate) fn unsaved_changes(&self) -> Vec<(&str, Option<&Alert>)> {
         self.changed.iter().map(|object| (object.as_str(), self.alerts.get(object))).collect()
     }
 
     /// Marks all changes as persisted.
-    pub(crate) fn stored(&mut self) {
+    pub(crate) fn mark_saved(&mut self) {
         self.changed.clear();
     }
 
-    fn begin(&mut self, object: &str, condition: &Condition, now: Timestamp) {
+    fn fire(&mut self, object: &str, condition: &Condition, now: Timestamp) {
         let mut alert = Alert {
             object: object.to_owned(),
             node: String::new(),
@@ -201,12 +201,12 @@ impl AlertState {
             alert.told = previous.told;
             alert.times = previous.times.saturating_add(1);
         }
-        renew(&mut alert, condition);
+        update_alert(&mut alert, condition);
         self.alerts.insert(object.to_owned(), alert);
         self.changed.insert(object.to_owned());
     }
 
-    fn set_told(
+    fn set_notified(
         &mut self,
         receiver: &str,
         object: &str,
@@ -222,7 +222,7 @@ impl AlertState {
     }
 
     /// Removes resolved alerts whose retention has expired. Returns when the next one expires.
-    fn forget(&mut self, receivers: &[String], now: Timestamp) -> Option<Timestamp> {
+    fn remove_expired(&mut self, receivers: &[String], now: Timestamp) -> Option<Timestamp> {
         let mut next = None;
         self.alerts.retain(|object, alert| {
             if alert.ended.is_none() {
@@ -232,7 +232,7 @@ impl AlertState {
                 alert.told.get(receiver).is_some_and(|told| told.state != ToldState::End)
             };
             let all_notified = !receivers.iter().any(is_unnotified);
-            let end = alert.noted + if all_notified { REMEMBERED } else { KEPT };
+            let end = alert.noted + if all_notified { FLAP_WINDOW } else { UNNOTIFIED_RETENTION };
             if end > now {
                 next = Some(next.map_or(end, |next: Timestamp| next.min(end)));
                 return true;
@@ -246,24 +246,24 @@ impl AlertState {
 
 /// Returns when the object was first seen in this state, capped at `now` in case the clock was set
 /// back.
-fn seen(since: &mut BTreeMap<String, Timestamp>, object: &str, now: Timestamp) -> Timestamp {
+fn first_seen(since: &mut BTreeMap<String, Timestamp>, object: &str, now: Timestamp) -> Timestamp {
     let since = since.entry(object.to_owned()).or_insert(now);
     *since = (*since).min(now);
     *since
 }
 
-fn later(time: Timestamp, delay: Duration) -> Timestamp {
+fn saturating_add(time: Timestamp, delay: Duration) -> Timestamp {
     time.checked_add(delay).unwrap_or(Timestamp::MAX)
 }
 
 /// Returns how long the object must be healthy before the alert resolves.
 fn resolve_delay(alert: &Alert, timing: &Timing) -> Duration {
-    let longest = timing.quiet.max(REMEMBERED.unsigned_abs());
+    let longest = timing.quiet.max(FLAP_WINDOW.unsigned_abs());
     timing.quiet.saturating_mul(1 << alert.times.saturating_sub(1).min(16)).min(longest)
 }
 
 /// Updates an alert from its condition. Returns whether anything changed.
-fn renew(alert: &mut Alert, condition: &Condition) -> bool {
+fn update_alert(alert: &mut Alert, condition: &Condition) -> bool {
     let fields = [
         (&mut alert.node, &condition.node),
         (&mut alert.state, &condition.state),

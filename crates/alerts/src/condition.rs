@@ -12,14 +12,14 @@ use smr_wire::{AuthorityInfo, CertificateInfo, GitopsState, GitopsStatus, Gitops
 
 /// The alert threshold for certificates: less than one in this many parts of the lifetime remains.
 /// Renewal starts at a third, so it has been failing for a long time by then.
-const PART_LEFT: i64 = 5;
+const LIFETIME_DIVISOR: i64 = 5;
 /// The remaining lifetime in seconds at which the CA should be replaced: 90 days, the lifetime of
 /// node certificates.
-const AUTHORITY_LEFT: i64 = 90 * 24 * 3600;
+const CA_WARNING_SECS: i64 = 90 * 24 * 3600;
 /// The name of the alert for the CA.
-const AUTHORITY: &str = "certificate/authority";
+const CA_ALERT: &str = "certificate/authority";
 /// The maximum number of replicas listed in a node's alert.
-const NAMED: usize = 5;
+const MAX_LISTED_REPLICAS: usize = 5;
 
 /// The cluster state that conditions are derived from.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ pub(crate) struct ClusterView {
 pub(crate) struct Condition {
     /// Whether the object is only waiting, which becomes an alert after the `waiting` delay instead
     /// of `after`.
-    pub(crate) waits: bool,
+    pub(crate) is_waiting: bool,
     pub(crate) node: String,
     pub(crate) state: String,
     pub(crate) reason: String,
@@ -67,29 +67,29 @@ impl Evaluation {
 
 impl ClusterView {
     /// Evaluates all conditions. `active` holds the objects that have an alert.
-    pub(crate) fn survey(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
+    pub(crate) fn evaluate(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
         let mut evaluation = Evaluation { removed: self.removed(active), ..Evaluation::default() };
         evaluation.conditions.extend(self.nodes.iter().filter_map(|node| self.node(node, now)));
         evaluation.conditions.extend(self.rollouts());
         evaluation.conditions.extend(self.certificates(now));
-        self.survey_replicas(&mut evaluation, active, now);
+        self.evaluate_replicas(&mut evaluation, active, now);
         for view in &self.gitops {
             // A single failed fetch is not conclusive, however long the server asks to delay the
             // next one.
             if is_outage(&view.status) && view.status.failures < 2 {
                 evaluation.unsettled.insert(view.key.to_string(), None);
             } else {
-                evaluation.conditions.extend(gitops(view));
+                evaluation.conditions.extend(gitops_condition(view));
             }
         }
         evaluation
     }
 
-    fn survey_replicas(&self, evaluation: &mut Evaluation, active: &BTreeSet<String>, now: Timestamp) {
+    fn evaluate_replicas(&self, evaluation: &mut Evaluation, active: &BTreeSet<String>, now: Timestamp) {
         let down: BTreeSet<u64> =
             self.nodes.iter().filter(|node| is_down(node)).map(|node| node.status.id).collect();
         for status in &self.replicas {
-            let condition = replica(status);
+            let condition = replica_condition(status);
             let recovery = recovery_time(status, now);
             if condition.is_none() && recovery.is_none() {
                 continue;
@@ -109,7 +109,7 @@ impl ClusterView {
             // Report a rollout's first failure, preferring the rollout's own condition to those of
             // its replicas.
             let object = rollout.unwrap_or(own);
-            if evaluation.conditions.get(&object).is_none_or(|known| known.waits && !condition.waits) {
+            if evaluation.conditions.get(&object).is_none_or(|known| known.is_waiting && !condition.is_waiting) {
                 evaluation.conditions.insert(object, condition);
             }
         }
@@ -145,7 +145,7 @@ impl ClusterView {
             .chain(nodes.flat_map(|name| [format!("node/{name}"), format!("certificate/{name}")]))
             .chain(self.rollouts.keys().map(|(group, name)| rollout_name(group, name)))
             .chain(self.gitops.iter().map(|view| view.key.to_string()))
-            .chain([AUTHORITY.to_owned()]);
+            .chain([CA_ALERT.to_owned()]);
         let mut removed = objects.clone();
         while !removed.is_empty()
             && let Some(object) = existing.next()
@@ -163,7 +163,7 @@ impl ClusterView {
             return None;
         }
         let mut condition = Condition {
-            waits: false,
+            is_waiting: false,
             node: status.name.clone(),
             state: "no engine".to_owned(),
             reason: status.engine_message.clone(),
@@ -184,9 +184,9 @@ impl ClusterView {
             if left > 0 {
                 let replicas =
                     if left == 1 { "replica is waiting" } else { "replicas are waiting" };
-                let names = stranded.take(NAMED).map(|replica| replica.key.generated_name());
+                let names = stranded.take(MAX_LISTED_REPLICAS).map(|replica| replica.key.generated_name());
                 let names = names.collect::<Vec<_>>().join(", ");
-                let more = if left > NAMED { ", ..." } else { "" };
+                let more = if left > MAX_LISTED_REPLICAS { ", ..." } else { "" };
                 condition.reason += &format!("; {left} {replicas} for it: {names}{more}");
             }
         }
@@ -202,7 +202,7 @@ impl ClusterView {
                 _ => false,
             };
             let condition = Condition {
-                waits: false,
+                is_waiting: false,
                 node: String::new(),
                 state: rollout.state.as_str().to_owned(),
                 reason: rollout.message.clone(),
@@ -226,7 +226,7 @@ impl ClusterView {
         let is_member = |id: &u64| self.nodes.iter().any(|node| node.status.id == *id);
         let seconds = |from: Timestamp, to: Timestamp| to.as_second() - from.as_second();
         let condition = |state: &str, reason: String, help: &str| Condition {
-            waits: false,
+            is_waiting: false,
             node: String::new(),
             state: state.to_owned(),
             reason,
@@ -236,9 +236,9 @@ impl ClusterView {
         let mut found = Conditions::new();
         for (_, it) in newest.into_iter().filter(|(id, _)| is_member(id)) {
             let left = seconds(now, it.not_after);
-            if left * PART_LEFT < seconds(it.issued, it.not_after) {
+            if left * LIFETIME_DIVISOR < seconds(it.issued, it.not_after) {
                 let reason =
-                    format!("it expires at {} and has not been renewed", minute(it.not_after));
+                    format!("it expires at {} and has not been renewed", format_minute(it.not_after));
                 let mut expiring = condition("ends", reason, "smrctl cert ls");
                 expiring.node.clone_from(&it.name);
                 found.insert(format!("certificate/{}", it.name), expiring);
@@ -246,10 +246,10 @@ impl ClusterView {
         }
         let signing = self.authorities.iter().filter(|authority| authority.signs);
         for not_after in signing.filter_map(|authority| authority.not_after) {
-            if seconds(now, not_after) < AUTHORITY_LEFT {
-                let reason = format!("the cluster CA expires at {}", minute(not_after));
+            if seconds(now, not_after) < CA_WARNING_SECS {
+                let reason = format!("the cluster CA expires at {}", format_minute(not_after));
                 let expiring = condition("ends", reason, "smrctl cert rotate-ca");
-                found.insert(AUTHORITY.to_owned(), expiring);
+                found.insert(CA_ALERT.to_owned(), expiring);
             }
         }
         found
@@ -257,7 +257,7 @@ impl ClusterView {
 }
 
 /// Formats a time like `2026-12-21 21:04 UTC`.
-pub(crate) fn minute(time: Timestamp) -> String {
+pub(crate) fn format_minute(time: Timestamp) -> String {
     time.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
@@ -281,7 +281,7 @@ fn recovery_time(status: &ReplicaStatus, now: Timestamp) -> Option<Timestamp> {
     started.checked_add(period).ok().filter(|time| *time > now)
 }
 
-fn replica(status: &ReplicaStatus) -> Option<Condition> {
+fn replica_condition(status: &ReplicaStatus) -> Option<Condition> {
     use ReplicaState as S;
     let waits = matches!(status.state, S::Pending | S::Transfering | S::DependsChecking);
     if !waits && !status.state.needs_attention() {
@@ -290,7 +290,7 @@ fn replica(status: &ReplicaStatus) -> Option<Condition> {
     let object = status.key.to_string();
     let has_logs = matches!(status.state, S::Backoff | S::Failed | S::ReadinessFailed);
     Some(Condition {
-        waits,
+        is_waiting: waits,
         node: status.node.clone(),
         state: status.state.as_str().to_owned(),
         reason: match (&status.reason, status.exit_code) {
@@ -308,7 +308,7 @@ fn is_outage(status: &GitopsStatus) -> bool {
     status.reason.as_ref().is_some_and(|reason| status.state.is_transient(reason))
 }
 
-fn gitops(view: &GitopsView) -> Option<(String, Condition)> {
+fn gitops_condition(view: &GitopsView) -> Option<(String, Condition)> {
     let status = &view.status;
     let is_drifted = status.state == GitopsState::Drifted;
     if !is_drifted && !status.state.needs_attention() {
@@ -316,7 +316,7 @@ fn gitops(view: &GitopsView) -> Option<(String, Condition)> {
     }
     let object = view.key.to_string();
     let condition = Condition {
-        waits: is_drifted || is_outage(status),
+        is_waiting: is_drifted || is_outage(status),
         node: String::new(),
         state: status.state.as_str().to_owned(),
         reason: match &status.reason {

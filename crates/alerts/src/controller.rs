@@ -17,22 +17,22 @@ use crate::{
 };
 
 /// The initial retry delay for a receiver; it doubles with each failure.
-const RETRY: Duration = Duration::from_secs(5);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The maximum retry delay.
-const LONGEST_RETRY: Duration = Duration::from_secs(600);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// The timeout for one mail. Servers may delay their greeting and scan the message before they
 /// reply.
-const MAIL_LIMIT: Duration = Duration::from_secs(300);
+const MAIL_TIMEOUT: Duration = Duration::from_secs(300);
 /// The timeout for a test mail, which must finish before its API request times out.
-const TEST_MAIL_LIMIT: Duration = Duration::from_secs(20);
+const TEST_MAIL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The retry delay after a failed read or write of the keyspace.
-const PAUSE: SignedDuration = SignedDuration::from_secs(1);
+const STORE_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(1);
 /// The interval between certificate checks.
-const CERTIFICATES: SignedDuration = SignedDuration::from_hours(1);
+const CERT_CHECK_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 /// The maximum sleep, in case the clock is set forward.
-const LONGEST: SignedDuration = SignedDuration::from_secs(60);
+const MAX_SLEEP: SignedDuration = SignedDuration::from_secs(60);
 /// The maximum number of operations per transaction.
-const OPS: usize = 500;
+const MAX_TXN_OPS: usize = 500;
 
 /// The alerting service. Clones share their state.
 #[derive(Debug, Clone)]
@@ -42,7 +42,7 @@ pub struct Alerting {
 }
 
 /// The result of sending: receiver name, notifications and outcome.
-type Sent = (String, Notifications, Result<String, Failure>);
+type SendResult = (String, Notifications, Result<String, Failure>);
 
 impl Alerting {
     /// Creates the service for the cluster of `control`, with this node's `[alerts]` settings.
@@ -67,14 +67,14 @@ impl Alerting {
                 Ok(driver) => break driver,
                 Err(error) => tracing::warn!(%error, "cannot read alerts, retrying"),
             }
-            tokio::time::sleep(PAUSE.unsigned_abs()).await;
+            tokio::time::sleep(STORE_RETRY_DELAY.unsigned_abs()).await;
         };
         loop {
             let wake = driver.step().await;
-            let pause = wake.min(Timestamp::now() + LONGEST).duration_since(Timestamp::now());
+            let pause = wake.min(Timestamp::now() + MAX_SLEEP).duration_since(Timestamp::now());
             tokio::select! {
                 () = changes.changed() => driver.schedule_evaluation(),
-                Some(ended) = driver.sending.join_next() => driver.done(ended),
+                Some(ended) = driver.sending.join_next() => driver.finish_send(ended),
                 () = tokio::time::sleep(pause.max(SignedDuration::ZERO).unsigned_abs()) => {}
             }
         }
@@ -87,7 +87,7 @@ impl Alerting {
         for (index, receiver) in self.config.receivers.iter().cloned().enumerate() {
             let (control, message) = (self.control.clone(), Message::test(&receiver.name, node));
             tests.spawn(async move {
-                let answer = deliver(&control, &receiver, &message, TEST_MAIL_LIMIT).await;
+                let answer = deliver(&control, &receiver, &message, TEST_MAIL_TIMEOUT).await;
                 let ok = answer.is_ok();
                 let message = answer.unwrap_or_else(|failure| failure.message);
                 let kind = receiver.kind.as_str().to_owned();
@@ -100,8 +100,8 @@ impl Alerting {
 
     /// Returns the batching window for notifications, which is also the minimum interval between
     /// evaluations.
-    fn gather(&self) -> SignedDuration {
-        SignedDuration::try_from(self.config.after / 2).unwrap_or(PAUSE)
+    fn batch_window(&self) -> SignedDuration {
+        SignedDuration::try_from(self.config.after / 2).unwrap_or(STORE_RETRY_DELAY)
     }
 }
 
@@ -119,17 +119,17 @@ struct ReceiverState {
 struct Driver {
     alerting: Alerting,
     term: u64,
-    book: AlertState,
-    lines: BTreeMap<String, ReceiverState>,
+    alerts: AlertState,
+    receivers: BTreeMap<String, ReceiverState>,
     /// The receiver states as last persisted.
     stored: Vec<AlertReceiver>,
-    sending: JoinSet<Sent>,
+    sending: JoinSet<SendResult>,
     view: ClusterView,
-    looked: Timestamp,
+    last_evaluation: Timestamp,
     /// The time of the next evaluation.
-    look: Timestamp,
+    next_evaluation: Timestamp,
     /// The time of the next certificate check.
-    certificates: Timestamp,
+    next_cert_check: Timestamp,
 }
 
 impl Driver {
@@ -144,14 +144,14 @@ impl Driver {
             (state.receiver.name.clone(), state)
         };
         Ok(Self {
-            lines: alerting.config.receivers.iter().map(state).collect(),
-            book: AlertState::open(persisted.items),
+            receivers: alerting.config.receivers.iter().map(state).collect(),
+            alerts: AlertState::open(persisted.items),
             stored: persisted.receivers,
             sending: JoinSet::new(),
             view: ClusterView::default(),
-            looked: Timestamp::MIN,
-            look: now,
-            certificates: now,
+            last_evaluation: Timestamp::MIN,
+            next_evaluation: now,
+            next_cert_check: now,
             alerting,
             term,
         })
@@ -159,8 +159,8 @@ impl Driver {
 
     /// Schedules an evaluation after a change in the keyspace.
     fn schedule_evaluation(&mut self) {
-        let next = self.looked.saturating_add(self.alerting.gather()).unwrap_or(Timestamp::MIN);
-        self.look = self.look.min(next.max(Timestamp::now()));
+        let next = self.last_evaluation.saturating_add(self.alerting.batch_window()).unwrap_or(Timestamp::MIN);
+        self.next_evaluation = self.next_evaluation.min(next.max(Timestamp::now()));
     }
 
     /// Performs the work that is due. Returns when to run next.
@@ -168,39 +168,39 @@ impl Driver {
         let now = Timestamp::now();
         // Also evaluate before sending: changes are read with a delay, and a message must not
         // report a problem that has cleared.
-        if (self.look <= now || !self.due(now).0.is_empty())
+        if (self.next_evaluation <= now || !self.due(now).0.is_empty())
             && let Err(error) = self.evaluate(now).await
         {
             tracing::warn!(%error, "cannot evaluate alert conditions, retrying");
-            self.look = now + PAUSE;
+            self.next_evaluation = now + STORE_RETRY_DELAY;
         }
         if !self.store().await {
-            return now + PAUSE;
+            return now + STORE_RETRY_DELAY;
         }
         let (due, next) = self.due(now);
         for (name, batch) in &due {
-            self.book.sending(name, batch, now);
+            self.alerts.mark_sending(name, batch, now);
         }
         // Persist before sending, so that the next leader knows that a message may have been
         // delivered.
         if !due.is_empty() && !self.store().await {
-            return now + PAUSE;
+            return now + STORE_RETRY_DELAY;
         }
         for (name, batch) in due {
             self.send(name, batch);
         }
-        next.map_or(self.look, |next| next.min(self.look))
+        next.map_or(self.next_evaluation, |next| next.min(self.next_evaluation))
     }
 
     async fn evaluate(&mut self, now: Timestamp) -> Result<(), Error> {
         let control = &self.alerting.control;
-        if self.certificates <= now {
+        if self.next_cert_check <= now {
             self.view.certificates = control.certificates(now).await?.items;
             match control.authorities_info(now).await {
                 Ok(info) => self.view.authorities = info.authorities,
                 Err(error) => tracing::warn!(%error, "cannot read the CA expiry date"),
             }
-            self.certificates = now + CERTIFICATES;
+            self.next_cert_check = now + CERT_CHECK_INTERVAL;
         }
         self.view.replicas = control.replicas(&ReplicaQuery::default()).await?.items;
         self.view.nodes = control.nodes().await?.items;
@@ -208,11 +208,11 @@ impl Driver {
         self.view.gitops = control.gitops(None).await?.items;
         let config = &self.alerting.config;
         let timing = Timing { after: config.after, waiting: config.waiting, quiet: config.quiet };
-        let receivers: Vec<String> = self.lines.keys().cloned().collect();
-        let survey = self.view.survey(&self.book.active(), now);
-        let wake = self.book.evaluate(&survey, &receivers, &timing, now);
-        self.looked = now;
-        self.look = wake.unwrap_or(Timestamp::MAX).min(self.certificates);
+        let receivers: Vec<String> = self.receivers.keys().cloned().collect();
+        let survey = self.view.evaluate(&self.alerts.active(), now);
+        let wake = self.alerts.evaluate(&survey, &receivers, &timing, now);
+        self.last_evaluation = now;
+        self.next_evaluation = wake.unwrap_or(Timestamp::MAX).min(self.next_cert_check);
         Ok(())
     }
 
@@ -220,11 +220,11 @@ impl Driver {
     fn due(&self, now: Timestamp) -> (Vec<(String, Notifications)>, Option<Timestamp>) {
         let mut due = Vec::new();
         let mut next: Option<Timestamp> = None;
-        for (name, state) in self.lines.iter().filter(|(_, state)| !state.is_busy) {
-            let batch = self.book.pending_for(name);
+        for (name, state) in self.receivers.iter().filter(|(_, state)| !state.is_busy) {
+            let batch = self.alerts.pending_for(name);
             let Some(since) = batch.since() else { continue };
             // Cap at `now`, so that a clock that was set back does not delay the message.
-            let at = state.next.max(since.min(now) + self.alerting.gather());
+            let at = state.next.max(since.min(now) + self.alerting.batch_window());
             if at <= now {
                 due.push((name.clone(), batch));
             } else {
@@ -235,29 +235,29 @@ impl Driver {
     }
 
     fn send(&mut self, name: String, batch: Notifications) {
-        let Some(state) = self.lines.get_mut(&name) else { return };
+        let Some(state) = self.receivers.get_mut(&name) else { return };
         state.is_busy = true;
         let (control, receiver) = (self.alerting.control.clone(), state.receiver.clone());
         let message = Message::new(&batch, control.node_name());
         self.sending.spawn(async move {
-            let result = deliver(&control, &receiver, &message, MAIL_LIMIT).await;
+            let result = deliver(&control, &receiver, &message, MAIL_TIMEOUT).await;
             (name, batch, result)
         });
     }
 
-    fn done(&mut self, joined: Result<Sent, JoinError>) {
+    fn finish_send(&mut self, joined: Result<SendResult, JoinError>) {
         let now = Timestamp::now();
         let (name, batch, result) = match joined {
             Ok(sent) => sent,
             Err(error) => {
                 tracing::error!(%error, "sending an alert panicked");
-                for state in self.lines.values_mut().filter(|state| state.is_busy) {
-                    (state.is_busy, state.next) = (false, after(now, LONGEST_RETRY));
+                for state in self.receivers.values_mut().filter(|state| state.is_busy) {
+                    (state.is_busy, state.next) = (false, after(now, MAX_RETRY_DELAY));
                 }
                 return;
             }
         };
-        let Some(state) = self.lines.get_mut(&name) else { return };
+        let Some(state) = self.receivers.get_mut(&name) else { return };
         state.is_busy = false;
         let outcome = match result {
             Ok(_) => {
@@ -266,7 +266,7 @@ impl Driver {
                 Delivery::Accepted
             }
             Err(Failure { message, delivery: outcome }) => {
-                let delay = RETRY.saturating_mul(1 << state.failures.min(16)).min(LONGEST_RETRY);
+                let delay = INITIAL_RETRY_DELAY.saturating_mul(1 << state.failures.min(16)).min(MAX_RETRY_DELAY);
                 state.next = after(now, delay);
                 state.failures = state.failures.saturating_add(1);
                 if state.error.as_ref() != Some(&message) {
@@ -276,26 +276,26 @@ impl Driver {
                 outcome
             }
         };
-        self.book.sent(&name, &batch, outcome, now);
+        self.alerts.record_delivery(&name, &batch, outcome, now);
     }
 
     /// Persists the pending changes. Returns whether that succeeded.
     async fn store(&mut self) -> bool {
         let value = |value: Result<Vec<u8>, _>| value.expect("an alert is plain data");
-        let unstored = self.book.unstored().into_iter();
+        let unstored = self.alerts.unsaved_changes().into_iter();
         let mut ops: Vec<Op> = unstored
             .map(|(object, alert)| match alert {
                 Some(alert) => Op::put(keyspace::alert(object), value(serde_json::to_vec(alert))),
                 None => Op::delete(keyspace::alert(object)),
             })
             .collect();
-        let receivers: Vec<AlertReceiver> = self.lines.values().map(ReceiverState::state).collect();
+        let receivers: Vec<AlertReceiver> = self.receivers.values().map(ReceiverState::state).collect();
         if receivers != self.stored {
             let key = keyspace::ALERT_RECEIVERS;
             ops.push(Op::put(key, value(serde_json::to_vec(&receivers))));
         }
         while !ops.is_empty() {
-            let rest = ops.split_off(ops.len().min(OPS));
+            let rest = ops.split_off(ops.len().min(MAX_TXN_OPS));
             let txn = ops.into_iter().fold(Txn::new(), Txn::then);
             if let Err(error) = self.alerting.control.store().txn_local(self.term, txn).await {
                 tracing::debug!(%error, "cannot store alerts, retrying");
@@ -303,7 +303,7 @@ impl Driver {
             }
             ops = rest;
         }
-        self.book.stored();
+        self.alerts.mark_saved();
         self.stored = receivers;
         true
     }

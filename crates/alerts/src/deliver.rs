@@ -10,9 +10,9 @@ use smr_model::{Kind, ObjectKey, Spec};
 use crate::{book::Delivery, form::Post, mail, message::Message};
 
 /// The timeout for a webhook request and for connecting to a mail server.
-pub(crate) const LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of characters of a response that are shown.
-const ANSWER: usize = 120;
+const MAX_RESPONSE_CHARS: usize = 120;
 
 /// A delivery error. It contains no URL, token or password.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,11 +35,11 @@ pub(crate) async fn deliver(
     message: &Message,
     mail_timeout: Duration,
 ) -> Result<String, Failure> {
-    let address = read(control, &receiver.url).await?;
+    let address = read_source(control, &receiver.url).await?;
     let url = Url::parse(&address).ok().filter(Url::has_host);
     let url = url.ok_or_else(|| Failure::refused("invalid URL; expected `https://...`"))?;
     let password = match &receiver.password {
-        Some(source) => Some(read(control, source).await?),
+        Some(source) => Some(read_source(control, source).await?),
         None => None,
     };
     let authorities = match &receiver.ca_file {
@@ -59,7 +59,7 @@ pub(crate) async fn deliver(
 
 /// Reads the value of a source. It is read for every message, so that changes take effect
 /// immediately.
-async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
+async fn read_source(control: &Control, source: &Source) -> Result<String, Failure> {
     let (origin, text) = match source {
         Source::Text(text) => return Ok(text.clone()),
         Source::File(path) => {
@@ -89,7 +89,7 @@ async fn read(control: &Control, source: &Source) -> Result<String, Failure> {
 
 async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<String, Failure> {
     let client = client(&url, authorities).map_err(|error| {
-        Failure::refused(format!("cannot load trusted certificates: {}", cause(&error)))
+        Failure::refused(format!("cannot load trusted certificates: {}", root_cause(&error)))
     })?;
     if !post.path.is_empty() && !url.path().ends_with(&format!("/{}", post.path)) {
         url.set_path(&format!("{}/{}", url.path().trim_end_matches('/'), post.path));
@@ -104,9 +104,9 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
         let maybe_sent = !(error.is_connect() || error.is_builder());
         let outcome = if maybe_sent { Delivery::Unknown } else { Delivery::Refused };
         let message = if error.is_timeout() {
-            format!("no response within {} s", LIMIT.as_secs())
+            format!("no response within {} s", REQUEST_TIMEOUT.as_secs())
         } else {
-            cause(&error)
+            root_cause(&error)
         };
         Failure { message, delivery: outcome }
     })?;
@@ -121,7 +121,7 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
 async fn first_line(mut response: reqwest::Response, url: &Url) -> String {
     let Ok(Some(chunk)) = response.chunk().await else { return String::new() };
     let text = String::from_utf8_lossy(&chunk);
-    let line: String = text.lines().next().unwrap_or_default().chars().take(ANSWER).collect();
+    let line: String = text.lines().next().unwrap_or_default().chars().take(MAX_RESPONSE_CHARS).collect();
     let mut parts = url.path_segments().into_iter().flatten().chain(url.query());
     let is_shown = !line.trim().is_empty()
         && !line.contains(char::is_control)
@@ -138,7 +138,7 @@ fn client(url: &Url, authorities: Option<&[u8]>) -> Result<reqwest::Client, reqw
     }
     let mut builder = reqwest::Client::builder()
         .tls_certs_only(roots)
-        .timeout(LIMIT)
+        .timeout(REQUEST_TIMEOUT)
         // Never follow redirects: the message must go only to the configured URL.
         .redirect(Policy::none())
         .user_agent(concat!("smr/", env!("CARGO_PKG_VERSION")));
@@ -155,7 +155,7 @@ pub(crate) fn is_loopback(url: &Url) -> bool {
 }
 
 /// Returns the message of the root cause.
-pub(crate) fn cause(error: &(dyn StdError + 'static)) -> String {
+pub(crate) fn root_cause(error: &(dyn StdError + 'static)) -> String {
     let mut last = error;
     while let Some(cause) = last.source() {
         last = cause;

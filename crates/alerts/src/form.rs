@@ -3,14 +3,14 @@
 use serde_json::json;
 use smr_config::ReceiverType;
 
-use crate::message::{Message, cut};
+use crate::message::{Message, truncate};
 
 /// Discord's content limit in characters, minus room for the surrounding markup.
-const DISCORD: usize = 1_800;
+const DISCORD_MAX_LEN: usize = 1_800;
 /// The longest block that Slack shows without truncation.
-const SLACK: usize = 3_000;
+const SLACK_MAX_LEN: usize = 3_000;
 /// The longest body that ntfy shows inline; a longer one becomes an attachment.
-const NTFY: usize = 4_000;
+const NTFY_MAX_LEN: usize = 4_000;
 
 /// An HTTP request to a webhook.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl Post {
         token: Option<&str>,
         message: &Message,
     ) -> Self {
-        let Message { title, text, is_bad, data } = message;
+        let Message { title, text, is_firing: is_bad, data } = message;
         let json = ("content-type", "application/json".to_owned());
         let bearer = token.map(|token| ("authorization", format!("Bearer {token}")));
         match kind {
@@ -37,11 +37,11 @@ impl Post {
                 // Mattermost and Rocket.Chat have their webhooks under `/hooks/`, Slack under
                 // `/services/`.
                 let escape = if path.contains("/hooks/") { without_tags } else { escaped };
-                let text = format!("*{}*\n{}", escape(title), escape(&block(text, SLACK)));
+                let text = format!("*{}*\n{}", escape(title), escape(&code_block(text, SLACK_MAX_LEN)));
                 Self { path: "", headers: vec![json], body: json!({ "text": text }).to_string() }
             }
             ReceiverType::Discord => {
-                let content = format!("**{}**\n{}", plain(title), block(text, DISCORD));
+                let content = format!("**{}**\n{}", without_backticks(title), code_block(text, DISCORD_MAX_LEN));
                 // Disable mentions, whatever the text contains.
                 let body = json!({ "content": content, "allowed_mentions": { "parse": [] } });
                 Self { path: "", headers: vec![json], body: body.to_string() }
@@ -58,7 +58,7 @@ impl Post {
                     ("tags", tag.to_owned()),
                 ];
                 headers.extend(bearer);
-                Self { path: "", headers, body: cut(text, NTFY) }
+                Self { path: "", headers, body: truncate(text, NTFY_MAX_LEN) }
             }
             ReceiverType::Gotify => {
                 let priority = if *is_bad { 8 } else { 4 };
@@ -76,12 +76,12 @@ impl Post {
 }
 
 /// Wraps text in a code block, truncated to `max_len` bytes.
-fn block(text: &str, max_len: usize) -> String {
-    format!("```\n{}\n```", plain(&cut(text, max_len)))
+fn code_block(text: &str, max_len: usize) -> String {
+    format!("```\n{}\n```", without_backticks(&truncate(text, max_len)))
 }
 
 /// Replaces backticks, so that the text cannot close a code block.
-fn plain(text: &str) -> String {
+fn without_backticks(text: &str) -> String {
     text.replace('`', "'")
 }
 

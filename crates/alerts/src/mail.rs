@@ -24,18 +24,18 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     book::Delivery,
-    deliver::{Failure, LIMIT, cause, is_loopback},
+    deliver::{Failure, REQUEST_TIMEOUT, root_cause, is_loopback},
     message::Message,
 };
 
 /// The submission port, with STARTTLS.
-const SUBMISSION: u16 = 587;
+const STARTTLS_PORT: u16 = 587;
 /// The submission port with implicit TLS.
-const SUBMISSIONS: u16 = 465;
+const IMPLICIT_TLS_PORT: u16 = 465;
 /// The port of a mail server on the local machine.
-const LOCAL: u16 = 25;
-/// The timeout for the reply to `QUIT`, which does not affect the result.
-const QUIT: Duration = Duration::from_secs(1);
+const LOCAL_SMTP_PORT: u16 = 25;
+/// The timeout for the reply to `QUIT_TIMEOUT`, which does not affect the result.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends a message to all recipients of the receiver within `limit`.
 pub(crate) async fn send(
@@ -55,12 +55,12 @@ pub(crate) async fn send(
         }
         tls.build()
     };
-    let tls = || tls().map_err(|error| Failure::refused(format!("TLS: {}", cause(&error))));
+    let tls = || tls().map_err(|error| Failure::refused(format!("TLS: {}", root_cause(&error))));
     let (tls, port) = match server.scheme() {
-        "smtps" => (Tls::Wrapper(tls()?), SUBMISSIONS),
+        "smtps" => (Tls::Wrapper(tls()?), IMPLICIT_TLS_PORT),
         // A local mail server rarely has a certificate, and the traffic stays on the machine.
-        "smtp" if is_loopback(server) && authorities.is_none() => (Tls::None, LOCAL),
-        "smtp" => (Tls::Required(tls()?), SUBMISSION),
+        "smtp" if is_loopback(server) && authorities.is_none() => (Tls::None, LOCAL_SMTP_PORT),
+        "smtp" => (Tls::Required(tls()?), STARTTLS_PORT),
         _ => return Err(Failure::refused("invalid URL; expected `smtp://...`")),
     };
     let login = receiver.user.clone().zip(password);
@@ -89,7 +89,7 @@ pub(crate) async fn send(
     let Ok(reply) = timeout_at(deadline, connection.message(&text)).await else {
         return Ok(format!("sent, but not confirmed within {seconds} s"));
     };
-    let _ = timeout(QUIT, connection.abort()).await;
+    let _ = timeout(QUIT_TIMEOUT, connection.abort()).await;
     let reply = reply.map_err(|error| {
         let outcome = if error.status().is_some() { Delivery::Refused } else { Delivery::Unknown };
         Failure { message: describe(&error), delivery: outcome }
@@ -109,7 +109,7 @@ async fn connect(
         Tls::Required(tls) | Tls::Opportunistic(tls) => (None, Some(tls)),
     };
     let mut connection =
-        AsyncSmtpConnection::connect_tokio1(server, Some(LIMIT), hello, implicit, None).await?;
+        AsyncSmtpConnection::connect_tokio1(server, Some(REQUEST_TIMEOUT), hello, implicit, None).await?;
     if let Some(tls) = starttls {
         connection.starttls(tls, hello).await?;
     }
@@ -138,8 +138,8 @@ async fn send_envelope(
 
 fn describe(error: &SmtpError) -> String {
     match error.status() {
-        Some(code) => format!("responded with {code} {}", cause(error)),
-        None => cause(error),
+        Some(code) => format!("responded with {code} {}", root_cause(error)),
+        None => root_cause(error),
     }
 }
 

@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 use smr_wire::Alert;
 
-use crate::{book::Notifications, condition::minute};
+use crate::{book::Notifications, condition::format_minute};
 
 /// The maximum number of alerts described in the text; the rest are only counted.
-const SHOWN: usize = 10;
+const MAX_TEXT_ALERTS: usize = 10;
 /// The maximum number of alerts in the JSON payload.
-const LISTED: usize = 100;
+const MAX_JSON_ALERTS: usize = 100;
 /// The maximum length of a reason, in bytes.
-const REASON: usize = 300;
+const MAX_REASON_BYTES: usize = 300;
 
 /// A notification in plain form, from which all receiver formats are derived.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) struct Message {
     /// The details and suggested commands.
     pub(crate) text: String,
     /// Whether any alert fired, as opposed to only resolved.
-    pub(crate) is_bad: bool,
+    pub(crate) is_firing: bool,
     /// The same content as JSON.
     pub(crate) data: Value,
 }
@@ -30,38 +30,38 @@ pub(crate) struct Message {
 impl Message {
     /// Builds the message for these notifications. `node` is the sender.
     pub(crate) fn new(batch: &Notifications, node: &str) -> Self {
-        let Notifications { begun, ended } = batch;
+        let Notifications { fired: begun, resolved: ended } = batch;
         let title = match (begun.as_slice(), ended.as_slice()) {
             ([single], []) => format!("{}: {}", single.object, single.state),
-            ([], [single]) => format!("{}: {}", single.object, ending(single)),
+            ([], [single]) => format!("{}: {}", single.object, resolution(single)),
             (begun, []) => format!("{} alerts", begun.len()),
             ([], ended) => format!("{} alerts resolved", ended.len()),
             (begun, ended) => format!("{} new alerts, {} resolved", begun.len(), ended.len()),
         };
         let mut text = String::new();
-        for alert in begun.iter().take(SHOWN) {
-            let since = minute(alert.since);
-            let _ = writeln!(text, "{}: {} since {since}", place(alert), alert.state);
+        for alert in begun.iter().take(MAX_TEXT_ALERTS) {
+            let since = format_minute(alert.since);
+            let _ = writeln!(text, "{}: {} since {since}", object_label(alert), alert.state);
             if !alert.reason.is_empty() {
-                let _ = writeln!(text, "  {}", short(&alert.reason));
+                let _ = writeln!(text, "  {}", short_reason(&alert.reason));
             }
             let _ = writeln!(text, "  {}", alert.help);
         }
-        more(&mut text, begun.len());
-        for alert in ended.iter().take(SHOWN) {
-            let (since, end) = (minute(alert.since), alert.ended.map(minute).unwrap_or_default());
-            let _ = writeln!(text, "{}: {}", place(alert), ending(alert));
+        write_overflow(&mut text, begun.len());
+        for alert in ended.iter().take(MAX_TEXT_ALERTS) {
+            let (since, end) = (format_minute(alert.since), alert.ended.map(format_minute).unwrap_or_default());
+            let _ = writeln!(text, "{}: {}", object_label(alert), resolution(alert));
             let _ = writeln!(text, "  state was {} from {since} to {end}", alert.state);
         }
-        more(&mut text, ended.len());
+        write_overflow(&mut text, ended.len());
         let data = json!({
             "title": title,
             "node": node,
-            "begun": begun.iter().take(LISTED).map(data).collect::<Vec<_>>(),
-            "ended": ended.iter().take(LISTED).map(data).collect::<Vec<_>>(),
+            "begun": begun.iter().take(MAX_JSON_ALERTS).map(data).collect::<Vec<_>>(),
+            "ended": ended.iter().take(MAX_JSON_ALERTS).map(data).collect::<Vec<_>>(),
             "count": { "begun": begun.len(), "ended": ended.len() },
         });
-        Self { title, text, is_bad: !begun.is_empty(), data }.signed(node)
+        Self { title, text, is_firing: !begun.is_empty(), data }.with_footer(node)
     }
 
     /// Builds a test message.
@@ -70,40 +70,40 @@ impl Message {
         let text =
             format!("This is a test of the alert receiver `{receiver}`. No action is needed.\n");
         let data = json!({ "title": title, "node": node, "test": true, "begun": [], "ended": [] });
-        Self { title, text, is_bad: false, data }.signed(node)
+        Self { title, text, is_firing: false, data }.with_footer(node)
     }
 
-    fn signed(mut self, node: &str) -> Self {
+    fn with_footer(mut self, node: &str) -> Self {
         let _ = write!(self.text, "-- smr, sent by {node}");
         self.data["text"] = json!(self.text);
         self
     }
 }
 
-fn ending(alert: &Alert) -> &'static str {
+fn resolution(alert: &Alert) -> &'static str {
     if alert.removed { "removed" } else { "resolved" }
 }
 
-fn place(alert: &Alert) -> String {
+fn object_label(alert: &Alert) -> String {
     let is_named = alert.node.is_empty() || alert.object.ends_with(&format!("/{}", alert.node));
     if is_named { alert.object.clone() } else { format!("{} on {}", alert.object, alert.node) }
 }
 
-fn more(text: &mut String, total: usize) {
-    if total > SHOWN {
+fn write_overflow(text: &mut String, total: usize) {
+    if total > MAX_TEXT_ALERTS {
         let _ =
-            writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", total - SHOWN);
+            writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", total - MAX_TEXT_ALERTS);
     }
 }
 
 /// Collapses a reason to one line and truncates it.
-fn short(reason: &str) -> String {
+fn short_reason(reason: &str) -> String {
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-    cut(&line, REASON)
+    truncate(&line, MAX_REASON_BYTES)
 }
 
 /// Truncates text to at most `max_len` bytes, on a character boundary.
-pub(crate) fn cut(text: &str, max_len: usize) -> String {
+pub(crate) fn truncate(text: &str, max_len: usize) -> String {
     const REST: &str = " ...";
     if text.len() <= max_len {
         return text.to_owned();

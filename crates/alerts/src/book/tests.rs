@@ -16,7 +16,7 @@ fn at(second: i64) -> Timestamp {
 
 fn wrong(waits: bool) -> Condition {
     Condition {
-        waits,
+        is_waiting: waits,
         node: "node-1".to_owned(),
         state: "backoff".to_owned(),
         reason: "exit code 1".to_owned(),
@@ -48,9 +48,9 @@ impl Story {
     /// Sends the pending notifications to `ops`. Returns the numbers of fired and resolved alerts.
     fn send(&mut self, second: i64) -> (usize, usize) {
         let news = self.book.pending_for("ops");
-        self.book.sending("ops", &news, at(second));
-        self.book.sent("ops", &news, Delivery::Accepted, at(second));
-        (news.begun.len(), news.ended.len())
+        self.book.mark_sending("ops", &news, at(second));
+        self.book.record_delivery("ops", &news, Delivery::Accepted, at(second));
+        (news.fired.len(), news.resolved.len())
     }
 }
 
@@ -69,7 +69,7 @@ fn trouble_is_told_once_when_it_begins_and_once_when_it_ends() {
     assert_eq!(it.send(265), (0, 1));
     assert_eq!(it.send(300), (0, 0));
     it.look(260 + 3600, &[]);
-    assert_eq!(it.book.unstored(), [("a", None)], "and forgotten");
+    assert_eq!(it.book.unsaved_changes(), [("a", None)], "and forgotten");
 }
 
 #[test]
@@ -79,14 +79,14 @@ fn what_is_short_is_never_told_and_what_waits_has_more_time() {
     it.look(9, &[]);
     it.look(20, &["a"]);
     it.look(29, &[]);
-    assert!(it.book.unstored().is_empty());
+    assert!(it.book.unsaved_changes().is_empty());
     let waits =
         Evaluation { conditions: [("w".to_owned(), wrong(true))].into(), ..Evaluation::default() };
     let mut follow = |second| it.book.evaluate(&waits, &[], &TIMING, at(second));
     follow(40);
     assert_eq!(follow(99), Some(at(100)));
     follow(100);
-    assert_eq!(it.book.pending_for("ops").begun.len(), 1);
+    assert_eq!(it.book.pending_for("ops").fired.len(), 1);
 }
 
 #[test]
@@ -109,9 +109,9 @@ fn a_message_that_was_refused_comes_again_and_no_end_without_a_begin() {
     it.look(0, &["a"]);
     it.look(10, &["a"]);
     let news = it.book.pending_for("ops");
-    it.book.sending("ops", &news, at(10));
-    it.book.sent("ops", &news, Delivery::Refused, at(11));
-    assert_eq!(it.book.pending_for("ops").begun.len(), 1);
+    it.book.mark_sending("ops", &news, at(10));
+    it.book.record_delivery("ops", &news, Delivery::Refused, at(11));
+    assert_eq!(it.book.pending_for("ops").fired.len(), 1);
     it.look(20, &[]);
     it.look(80, &[]);
     assert_eq!(it.book.pending_for("ops"), Notifications::default(), "nobody knows of it");
@@ -188,22 +188,22 @@ proptest! {
                 Step::Die(arrived) => arrives = Some((None, arrived)),
             }
             let mut save = |book: &mut AlertState| {
-                for (object, alert) in book.unstored() {
+                for (object, alert) in book.unsaved_changes() {
                     match alert {
                         Some(alert) => drop(stored.insert(object.to_owned(), alert.clone())),
                         None => drop(stored.remove(object)),
                     }
                 }
-                book.stored();
+                book.mark_saved();
             };
             save(&mut it.book);
             if let Some((became, arrived)) = arrives {
                 let news = it.book.pending_for("ops");
-                it.book.sending("ops", &news, at(now));
+                it.book.mark_sending("ops", &news, at(now));
                 save(&mut it.book);
                 if arrived {
-                    let begun = news.begun.iter().map(|alert| (&alert.object, true));
-                    for (object, on) in begun.chain(news.ended.iter().map(|it| (&it.object, false))) {
+                    let begun = news.fired.iter().map(|alert| (&alert.object, true));
+                    for (object, on) in begun.chain(news.resolved.iter().map(|it| (&it.object, false))) {
                         if believed.insert(object.clone(), on) == Some(on) {
                             repeated += 1;
                         }
@@ -211,13 +211,13 @@ proptest! {
                 }
                 match became {
                     Some(became) => {
-                        it.book.sent("ops", &news, became, at(now));
+                        it.book.record_delivery("ops", &news, became, at(now));
                         save(&mut it.book);
                     }
                     None => it.book = AlertState::open(stored.values().cloned().collect()),
                 }
                 if became.is_none_or(|became| became == Delivery::Unknown) {
-                    excused += news.begun.len() + news.ended.len();
+                    excused += news.fired.len() + news.resolved.len();
                 }
             }
         }

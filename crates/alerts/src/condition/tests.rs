@@ -60,7 +60,7 @@ fn repository(name: &str, state: GitopsState) -> GitopsView {
 }
 
 fn objects(view: &ClusterView) -> Vec<String> {
-    let found = view.survey(&BTreeSet::new(), now()).conditions;
+    let found = view.evaluate(&BTreeSet::new(), now()).conditions;
     found.iter().map(|(object, it)| format!("{object} {}", it.state)).collect()
 }
 
@@ -72,13 +72,13 @@ fn replicas_in_trouble_and_those_that_wait_are_found() {
         (1..).zip(states).map(|(index, state)| status(index, 1, state)).collect();
     replicas[1].reason = Some(Reason::new("CrashLoop", "exit code 137, six times in a row"));
     let view = ClusterView { replicas, nodes: vec![node(1, |_| ())], ..ClusterView::default() };
-    let found = view.survey(&BTreeSet::new(), now()).conditions;
+    let found = view.evaluate(&BTreeSet::new(), now()).conditions;
     let shown = ["backoff", "pending", "failed"];
     assert_eq!(found.values().map(|it| it.state.as_str()).collect::<Vec<_>>(), shown);
     let crashed = &found["containers/shop/shop-web-2"];
     assert_eq!(crashed.help, "smrctl logs containers/shop/shop-web-2");
     assert_eq!(crashed.reason, "exit code 137, six times in a row");
-    assert!(found["containers/shop/shop-web-3"].waits && !crashed.waits);
+    assert!(found["containers/shop/shop-web-3"].is_waiting && !crashed.is_waiting);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
         nodes: vec![node(1, |_| ()), node(2, down)],
         ..ClusterView::default()
     };
-    let found = view.survey(&BTreeSet::new(), now()).conditions;
+    let found = view.evaluate(&BTreeSet::new(), now()).conditions;
     assert_eq!(found.len(), 1);
     assert_eq!(
         found["node/node-2"].reason,
@@ -135,7 +135,7 @@ fn repositories_that_fail_or_stay_different_are_found() {
     ];
     let view = ClusterView { gitops, ..ClusterView::default() };
     assert_eq!(objects(&view), ["gitops/shop/b drifted", "gitops/shop/c git_invalid"]);
-    assert!(view.survey(&BTreeSet::new(), now()).conditions["gitops/shop/b"].waits);
+    assert!(view.evaluate(&BTreeSet::new(), now()).conditions["gitops/shop/b"].is_waiting);
 }
 
 #[test]
@@ -186,15 +186,15 @@ fn messages(cluster: impl Fn(i64) -> ClusterView) -> Vec<String> {
     let (mut book, mut sent) = (AlertState::default(), Vec::new());
     for second in 0..1200 {
         book.evaluate(
-            &cluster(second).survey(&book.active(), at(second)),
+            &cluster(second).evaluate(&book.active(), at(second)),
             &[],
             &timing,
             at(second),
         );
         let news = book.pending_for("ops");
-        book.sent("ops", &news, Delivery::Accepted, at(second));
-        sent.extend(news.begun.iter().map(|it| format!("{second} begun {}", it.object)));
-        sent.extend(news.ended.iter().map(|it| format!("{second} ended {}", it.object)));
+        book.record_delivery("ops", &news, Delivery::Accepted, at(second));
+        sent.extend(news.fired.iter().map(|it| format!("{second} begun {}", it.object)));
+        sent.extend(news.resolved.iter().map(|it| format!("{second} ended {}", it.object)));
     }
     sent
 }

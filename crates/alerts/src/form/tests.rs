@@ -8,7 +8,7 @@ fn message(text: &str) -> Message {
     Message {
         title: "web: <b>".to_owned(),
         text: text.to_owned(),
-        is_bad: true,
+        is_firing: true,
         data: json!({"a": 1}),
     }
 }

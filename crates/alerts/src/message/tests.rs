@@ -23,7 +23,7 @@ pub(crate) fn alert(index: usize) -> Alert {
 
 #[test]
 fn a_message_says_what_why_since_when_and_what_helps() {
-    let news = Notifications { begun: vec![alert(7)], ended: Vec::new() };
+    let news = Notifications { fired: vec![alert(7)], resolved: Vec::new() };
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "containers/shop/shop-web-7: backoff");
     let expected = "\
@@ -34,7 +34,7 @@ containers/shop/shop-web-7 on node-1: backoff since 2026-12-21 21:04 UTC
     assert_eq!(message.text, expected);
     assert_eq!(message.data["begun"][0]["help"], "smrctl logs containers/shop/shop-web-7");
     let ended = Some("2026-12-21T21:30:00Z".parse().unwrap());
-    let news = Notifications { begun: Vec::new(), ended: vec![Alert { ended, ..alert(7) }] };
+    let news = Notifications { fired: Vec::new(), resolved: vec![Alert { ended, ..alert(7) }] };
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "containers/shop/shop-web-7: resolved");
     assert!(
@@ -42,12 +42,12 @@ containers/shop/shop-web-7 on node-1: backoff since 2026-12-21 21:04 UTC
             .text
             .contains("state was backoff from 2026-12-21 21:04 UTC to 2026-12-21 21:30 UTC")
     );
-    assert!(!message.is_bad);
+    assert!(!message.is_firing);
 }
 
 #[test]
 fn many_alerts_are_one_message_that_stays_readable() {
-    let news = Notifications { begun: (0..1000).map(alert).collect(), ended: Vec::new() };
+    let news = Notifications { fired: (0..1000).map(alert).collect(), resolved: Vec::new() };
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "1000 alerts");
     assert!(message.text.contains("and 990 more"));
@@ -58,6 +58,6 @@ fn many_alerts_are_one_message_that_stays_readable() {
 
 #[test]
 fn cuts_fall_between_characters() {
-    assert_eq!(cut("short", 10), "short");
-    assert_eq!(cut("ääääääää", 10), "äää ...");
+    assert_eq!(truncate("short", 10), "short");
+    assert_eq!(truncate("ääääääää", 10), "äää ...");
 }
