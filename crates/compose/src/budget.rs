@@ -46,9 +46,9 @@ impl LimitExceeded {
 /// The remaining part of a [`Budget`].
 #[derive(Debug, Clone)]
 pub(crate) struct BudgetMeter {
-    given: Budget,
-    left: Budget,
-    is_over: bool,
+    limits: Budget,
+    remaining: Budget,
+    is_exceeded: bool,
 }
 
 impl Default for BudgetMeter {
@@ -59,28 +59,28 @@ impl Default for BudgetMeter {
 
 impl BudgetMeter {
     pub(crate) fn new(limits: Budget) -> Self {
-        Self { given: limits, left: limits, is_over: false }
+        Self { limits, remaining: limits, is_exceeded: false }
     }
 
     /// Returns whether a limit was exceeded. All later charges then fail.
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.is_exceeded
     }
 
     /// Charges one Compose file of `text` bytes.
     pub(crate) fn charge_file(&mut self, text: usize) -> Result<(), LimitExceeded> {
         let hint = "a file counts each time it is included or extended; split the project";
-        match (self.left.files.checked_sub(1), self.left.text.checked_sub(text)) {
-            _ if self.is_over => Err(self.excess()),
+        match (self.remaining.files.checked_sub(1), self.remaining.text.checked_sub(text)) {
+            _ if self.is_exceeded => Err(self.limit_error()),
             (Some(files), Some(text)) => {
-                (self.left.files, self.left.text) = (files, text);
+                (self.remaining.files, self.remaining.text) = (files, text);
                 Ok(())
             }
             (files, _) => {
-                self.is_over = true;
+                self.is_exceeded = true;
                 let limit = match files {
-                    None => format!("exceed the limit of {} files", self.given.files),
-                    Some(_) => format!("exceed {} in total", size(self.given.text)),
+                    None => format!("exceed the limit of {} files", self.limits.files),
+                    Some(_) => format!("exceed {} in total", format_size(self.limits.text)),
                 };
                 Err(LimitExceeded::new(format!("the project's Compose files {limit}"), hint))
             }
@@ -89,32 +89,32 @@ impl BudgetMeter {
 
     /// Charges `bytes` of produced data.
     pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), LimitExceeded> {
-        match self.left.produced_bytes.checked_sub(bytes) {
-            Some(left) if !self.is_over => {
-                self.left.produced_bytes = left;
+        match self.remaining.produced_bytes.checked_sub(bytes) {
+            Some(left) if !self.is_exceeded => {
+                self.remaining.produced_bytes = left;
                 Ok(())
             }
             _ => {
-                self.is_over = true;
-                Err(self.excess())
+                self.is_exceeded = true;
+                Err(self.limit_error())
             }
         }
     }
 
     /// Returns the number of bytes produced so far.
     pub(crate) fn produced_bytes(&self) -> usize {
-        self.given.produced_bytes - self.left.produced_bytes
+        self.limits.produced_bytes - self.remaining.produced_bytes
     }
 
-    fn excess(&self) -> LimitExceeded {
+    fn limit_error(&self) -> LimitExceeded {
         let message =
-            format!("the expanded project exceeds {} here", size(self.given.produced_bytes));
+            format!("the expanded project exceeds {} here", format_size(self.limits.produced_bytes));
         let hint = "variables, anchors, `extends`, port ranges and files multiply its size; split the project";
         LimitExceeded::new(message, hint)
     }
 }
 
-fn size(bytes: usize) -> String {
+fn format_size(bytes: usize) -> String {
     match bytes >> 20 {
         0 => format!("{bytes} bytes"),
         size => format!("{size} MiB"),
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(meter.produced_bytes(), 99);
         let refused = meter.charge_file(7).unwrap_err().message;
         assert_eq!(refused, "the project's Compose files exceed 10 bytes in total");
-        assert!(meter.is_over() && meter.charge(0).is_err() && meter.charge_file(0).is_err());
+        assert!(meter.is_exceeded() && meter.charge(0).is_err() && meter.charge_file(0).is_err());
         let mut meter = BudgetMeter::new(Budget { files: 0, ..Budget::default() });
         let refused = meter.charge_file(0).unwrap_err().message;
         assert_eq!(refused, "the project's Compose files exceed the limit of 0 files");

@@ -9,7 +9,7 @@ use crate::{
     model::Project,
     normal::did_you_mean,
     place::{Located, SourceLocation},
-    port::range,
+    port::parse_range,
     report::Report,
     service::{Grants, Service},
 };
@@ -21,13 +21,13 @@ pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Rep
             Some(_) => "all services require a profile that is not active",
             None => "the project has no services",
         };
-        let at = inactive.entries.first().map(|(_, service)| service.place.clone());
+        let at = inactive.entries.first().map(|(_, service)| service.location.clone());
         if let Some(at) = at {
             report.error(&at, "services", message, "activate a profile with `--profile NAME`");
         }
     }
     for (name, service) in &project.services.entries {
-        if report.is_done() {
+        if report.should_stop() {
             return;
         }
         let path = field_path("services", name);
@@ -42,8 +42,8 @@ pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Rep
         checker.limits();
         checker.ports();
     }
-    shared_ports(project, report);
-    cycles(project, report);
+    check_shared_ports(project, report);
+    check_cycles(project, report);
     for (name, secret) in &project.secrets.entries {
         let is_external = secret.external.as_ref().is_some_and(|it| it.is);
         let has_source =
@@ -51,7 +51,7 @@ pub(crate) fn all(project: &Project, inactive: &Table<Service>, report: &mut Rep
         if !is_external && !has_source {
             let path = field_path("secrets", name);
             let hint = "write `file: ./secret.txt`, `environment: VARIABLE` or `external: true`";
-            report.error(&secret.place, &path, "has no value", hint);
+            report.error(&secret.location, &path, "has no value", hint);
         }
     }
 }
@@ -75,7 +75,7 @@ impl ServiceChecker<'_> {
         if service.image.is_none() && service.build.is_none() && service.provider.is_none() {
             let path = self.path.clone();
             let message = "has neither `image` nor `build`";
-            self.report.error(&service.place, &path, message, "write `image: NAME:TAG`");
+            self.report.error(&service.location, &path, message, "write `image: NAME:TAG`");
         }
     }
 
@@ -85,13 +85,13 @@ impl ServiceChecker<'_> {
             let hint = "remove one of the two";
             let message =
                 format!("`network_mode: {}` cannot be combined with `networks`", mode.value);
-            self.error(&networks.place, "network_mode", &message, hint);
+            self.error(&networks.location, "network_mode", &message, hint);
         }
         for (name, at) in service.networks.iter().flat_map(|it| &it.entries) {
-            if self.project.networks.get(name).is_none() && !self.report.is_done() {
+            if self.project.networks.get(name).is_none() && !self.report.should_stop() {
                 let message = format!("network `{name}` is not declared");
-                let hint = undeclared(name, "networks", &self.project.networks);
-                self.error(&at.place, "networks", &message, &hint);
+                let hint = undeclared_hint(name, "networks", &self.project.networks);
+                self.error(&at.location, "networks", &message, &hint);
             }
         }
     }
@@ -100,23 +100,23 @@ impl ServiceChecker<'_> {
         let service = self.service;
         let mut points: BTreeMap<&str, &SourceLocation> = BTreeMap::new();
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
-            points.insert(mount.target(), &mount.place);
+            points.insert(mount.target(), &mount.location);
             let Some(name) = mount.volume_name() else { continue };
-            if self.project.volumes.get(name).is_none() && !self.report.is_done() {
+            if self.project.volumes.get(name).is_none() && !self.report.should_stop() {
                 let message = format!("volume `{name}` is not declared");
                 let hint = if name.contains('/') {
                     format!("use `./{name}` for a path relative to the Compose file")
                 } else {
-                    undeclared(name, "volumes", &self.project.volumes)
+                    undeclared_hint(name, "volumes", &self.project.volumes)
                 };
-                self.error(&mount.place, "volumes", &message, &hint);
+                self.error(&mount.location, "volumes", &message, &hint);
             }
         }
         for tmpfs in service.tmpfs.iter().flat_map(|it| &it.0) {
             let target = tmpfs.split_once(':').map_or(tmpfs.as_str(), |(path, _)| path);
             if points.contains_key(target) {
                 let message = format!("`{target}` is also mounted in `volumes`");
-                self.error(&tmpfs.place, "tmpfs", &message, "keep one of the two");
+                self.error(&tmpfs.location, "tmpfs", &message, "keep one of the two");
             }
         }
     }
@@ -125,18 +125,18 @@ impl ServiceChecker<'_> {
         let declared =
             if field == "configs" { &self.project.configs } else { &self.project.secrets };
         for source in grants.iter().flat_map(|it| &it.0).filter_map(|it| it.source.as_ref()) {
-            if declared.get(source).is_none() && !self.report.is_done() {
+            if declared.get(source).is_none() && !self.report.should_stop() {
                 let kind = field.trim_end_matches('s');
                 let message = format!("{kind} `{}` is not declared", source.value);
-                let hint = undeclared(source, field, declared);
-                self.error(&source.place, field, &message, &hint);
+                let hint = undeclared_hint(source, field, declared);
+                self.error(&source.location, field, &message, &hint);
             }
         }
     }
 
     fn dependencies(&mut self) {
         for (other, at) in self.service.depends_on.iter().flat_map(|it| &it.entries) {
-            if self.project.services.get(other).is_some() || self.report.is_done() {
+            if self.project.services.get(other).is_some() || self.report.should_stop() {
                 continue;
             }
             if let Some(inactive) = self.inactive.get(other) {
@@ -144,14 +144,14 @@ impl ServiceChecker<'_> {
                 let profile = profile.map_or("", |it| it.value.as_str());
                 let message = format!("`{other}` requires a profile that is not active");
                 let hint = format!("use `--profile {profile}`, or write `required: false`");
-                self.error(&at.place, "depends_on", &message, &hint);
+                self.error(&at.location, "depends_on", &message, &hint);
             } else {
                 let message = format!("service `{other}` is not defined");
                 let hint = did_you_mean(
                     other,
                     self.project.services.names().filter(|it| *it != self.name),
                 );
-                self.error(&at.place, "depends_on", &message, &hint);
+                self.error(&at.location, "depends_on", &message, &hint);
             }
         }
     }
@@ -166,7 +166,7 @@ impl ServiceChecker<'_> {
                 "`{}` conflicts with `deploy.replicas`, which is `{}`",
                 scale.value.0, replicas.value.0
             );
-            self.error(&scale.place, "scale", &message, "remove one of the two");
+            self.error(&scale.location, "scale", &message, "remove one of the two");
         }
         let multiple = service.scale.as_ref().or(replicas).filter(|it| it.value.0 > 1);
         if let (Some(name), Some(multiple)) = (&service.container_name, multiple) {
@@ -175,7 +175,7 @@ impl ServiceChecker<'_> {
                 name.value, multiple.value.0
             );
             let hint = "remove it; services reach each other by service name";
-            self.error(&name.place, "container_name", &message, hint);
+            self.error(&name.location, "container_name", &message, hint);
         }
     }
 
@@ -193,23 +193,23 @@ impl ServiceChecker<'_> {
         if let (Some(own), Some(limit)) = (&service.mem_limit, memory(limits))
             && own.0 != limit
         {
-            report_conflict(&own.place, "mem_limit", "limits.memory");
+            report_conflict(&own.location, "mem_limit", "limits.memory");
         }
         if let (Some(own), Some(kept)) = (&service.mem_reservation, memory(reserved))
             && own.0 != kept
         {
-            report_conflict(&own.place, "mem_reservation", "reservations.memory");
+            report_conflict(&own.location, "mem_reservation", "reservations.memory");
         }
         if let (Some(own), Some(limit)) = (&service.cpus, limits.and_then(|it| it.cpus.as_ref()))
             && own.value != limit.value
         {
-            report_conflict(&own.place, "cpus", "limits.cpus");
+            report_conflict(&own.location, "cpus", "limits.cpus");
         }
         if let (Some(own), Some(limit)) =
             (&service.pids_limit, limits.and_then(|it| it.pids.as_ref()))
             && own.value != limit.value
         {
-            report_conflict(&own.place, "pids_limit", "limits.pids");
+            report_conflict(&own.location, "pids_limit", "limits.pids");
         }
     }
 
@@ -217,10 +217,10 @@ impl ServiceChecker<'_> {
     fn ports(&mut self) {
         let mut bound: BTreeMap<(u16, String, String), i64> = BTreeMap::new();
         for port in self.service.ports.iter().flat_map(|it| &it.0) {
-            let Ok((first, last)) = range(port.host()) else {
+            let Ok((first, last)) = parse_range(port.host()) else {
                 if !port.host().is_empty() {
                     let message = format!("invalid host port `{}`", port.host());
-                    self.error(&port.place, "ports", &message, "write a number from 1 to 65535");
+                    self.error(&port.location, "ports", &message, "write a number from 1 to 65535");
                 }
                 continue;
             };
@@ -233,13 +233,13 @@ impl ServiceChecker<'_> {
                     "host port {first} is published twice, for {other} and for {}",
                     port.container()
                 );
-                self.error(&port.place, "ports", &message, "give one of them another port");
+                self.error(&port.location, "ports", &message, "give one of them another port");
             }
         }
     }
 }
 
-fn undeclared<T>(name: &str, field: &str, declared: &Table<T>) -> String {
+fn undeclared_hint<T>(name: &str, field: &str, declared: &Table<T>) -> String {
     match smr_model::tree::nearest(name, declared.names()) {
         Some(suggestion) => format!("did you mean `{suggestion}`?"),
         None => format!("add `{name}:` to `{field}:` at the end of the file"),
@@ -248,7 +248,7 @@ fn undeclared<T>(name: &str, field: &str, declared: &Table<T>) -> String {
 
 /// Warns about services that publish the same host port. They need different nodes, so on a single
 /// node one of them stays pending.
-fn shared_ports(project: &Project, report: &mut Report) {
+fn check_shared_ports(project: &Project, report: &mut Report) {
     let mut publishers: BTreeMap<(&str, &str, &str), &str> = BTreeMap::new();
     for (name, service) in &project.services.entries {
         for port in service.ports.iter().flat_map(|it| &it.0).filter(|it| !it.host().is_empty()) {
@@ -259,14 +259,14 @@ fn shared_ports(project: &Project, report: &mut Report) {
                 let path = field_path(&field_path("services", name), "ports");
                 let hint =
                     "the two services cannot run on the same node; give one of them another port";
-                report.warning(&port.place, &path, &message, hint);
+                report.warning(&port.location, &path, &message, hint);
             }
         }
     }
 }
 
 /// Reports dependency cycles. The depth-first search visits each service once.
-fn cycles(project: &Project, report: &mut Report) {
+fn check_cycles(project: &Project, report: &mut Report) {
     let services = &project.services.entries;
     // For each visited service, whether it is on the current search path.
     let mut is_on_stack: BTreeMap<&str, bool> = BTreeMap::new();
@@ -297,8 +297,8 @@ fn cycles(project: &Project, report: &mut Report) {
                     let names: Vec<&str> = names.chain([next.as_str()]).collect();
                     let path = field_path(&field_path("services", name), "depends_on");
                     let message = format!("dependency cycle: {}", names.join(" -> "));
-                    report.error(&at.place, &path, &message, "remove one of these dependencies");
-                    if report.is_done() {
+                    report.error(&at.location, &path, &message, "remove one of these dependencies");
+                    if report.should_stop() {
                         return;
                     }
                 }

@@ -54,24 +54,24 @@ impl<T> Default for List<T> {
 /// A list builder in which an item replaces an earlier one with the same key.
 struct ListBuilder<T> {
     items: Vec<Located<T>>,
-    places: BTreeMap<String, usize>,
+    indexes: BTreeMap<String, usize>,
 }
 
 impl<T: Item> ListBuilder<T> {
-    fn to(items: Vec<Located<T>>) -> Self {
+    fn from_items(items: Vec<Located<T>>) -> Self {
         let indexes = (0..).zip(&items).map(|(index, item)| (item.key(), index)).collect();
-        Self { items, places: indexes }
+        Self { items, indexes }
     }
 
     /// Adds an item and returns whether it replaced another.
     fn put(&mut self, item: Located<T>) -> bool {
-        match self.places.get(&item.key()) {
+        match self.indexes.get(&item.key()) {
             Some(index) => {
                 self.items[*index] = item;
                 true
             }
             None => {
-                self.places.insert(item.key(), self.items.len());
+                self.indexes.insert(item.key(), self.items.len());
                 self.items.push(item);
                 false
             }
@@ -89,9 +89,9 @@ impl<T: Item> Read for List<T> {
                 return None;
             }
         };
-        let mut list = ListBuilder::to(Vec::new());
+        let mut list = ListBuilder::from_items(Vec::new());
         for (index, item) in items.iter().enumerate() {
-            if reader.report.is_done() {
+            if reader.report.should_stop() {
                 break;
             }
             reader.within(&format!("[{index}]"), |reader| {
@@ -100,12 +100,12 @@ impl<T: Item> Read for List<T> {
                     return;
                 }
                 for value in T::read_item(item, reader) {
-                    if !reader.make::<T>(item) {
+                    if !reader.charge::<T>(item) {
                         return;
                     }
                     let duplicate_warning = value.duplicate_warning();
-                    let location = reader.place(item.position);
-                    if list.put(Located { place: location, value })
+                    let location = reader.location(item.position);
+                    if list.put(Located { location, value })
                         && let Some(message) = duplicate_warning
                     {
                         reader.warning(item, &message, "the last one is used; remove the other");
@@ -120,7 +120,7 @@ impl<T: Item> Read for List<T> {
         if self.0.is_empty() || overlay.0.is_empty() {
             return if overlay.0.is_empty() { self } else { overlay };
         }
-        let mut list = ListBuilder::to(self.0);
+        let mut list = ListBuilder::from_items(self.0);
         for item in overlay.0 {
             list.put(item);
         }
@@ -143,7 +143,7 @@ impl<T: Serialize> Serialize for List<T> {
 }
 
 /// Maximum name length of a service, network, volume and so on. The engine's limit is lower.
-pub(crate) const LONGEST: usize = 255;
+pub(crate) const MAX_NAME_LEN: usize = 255;
 
 /// Values keyed by name, in file order.
 #[derive(Clone)]
@@ -181,11 +181,11 @@ impl<T: Read> Read for Table<T> {
         if let (Content::List(items), Some(_)) = (&node.content, T::from_bare_name()) {
             for item in items {
                 let Some(name) = reader.text(item).map(str::to_owned) else { continue };
-                if reader.report.is_done() || !reader.make::<T>(item) {
+                if reader.report.should_stop() || !reader.charge::<T>(item) {
                     break;
                 }
                 if let Some(value) = T::from_bare_name() {
-                    table.add(&name, Located { place: reader.place(item.position), value });
+                    table.add(&name, Located { location: reader.location(item.position), value });
                 }
             }
             return Some(table);
@@ -203,12 +203,12 @@ impl<T: Read> Read for Table<T> {
                 }
                 continue;
             }
-            if reader.report.is_done() {
+            if reader.report.should_stop() {
                 break;
             }
-            if entry.key.len() > LONGEST {
+            if entry.key.len() > MAX_NAME_LEN {
                 let key = Node::text(entry.position, "");
-                let message = format!("the name is longer than {LONGEST} characters");
+                let message = format!("the name is longer than {MAX_NAME_LEN} characters");
                 reader.error(&key, &message, "use a shorter name");
                 continue;
             }
@@ -219,7 +219,7 @@ impl<T: Read> Read for Table<T> {
                 continue;
             }
             if let Some(mut value) = reader.field(entry, &mut table.marks) {
-                value.place = reader.place(entry.position);
+                value.location = reader.location(entry.position);
                 table.entries.insert(entry.key.clone(), value);
             }
         }
@@ -235,7 +235,7 @@ impl<T: Read> Read for Table<T> {
                 self.entries.insert(name, value);
                 continue;
             };
-            let merged = Located { place: base.place, value: base.value.merge(value.value) };
+            let merged = Located { location: base.location, value: base.value.merge(value.value) };
             let (last, _) = self.entries.insert_full(name, merged);
             self.entries.swap_indices(index, last);
         }
@@ -274,7 +274,7 @@ impl Pairs {
     }
 
     /// Returns the pairs that have a value.
-    pub fn given(&self) -> impl Iterator<Item = (&str, Located<&str>)> {
+    pub fn with_values(&self) -> impl Iterator<Item = (&str, Located<&str>)> {
         self.0.iter().filter_map(|(key, value)| {
             value.value.as_deref().map(|text| (key.as_str(), value.with(text)))
         })
@@ -287,7 +287,7 @@ impl Read for Pairs {
         match &node.content {
             Content::List(items) => {
                 for (index, item) in items.iter().enumerate() {
-                    if reader.report.is_done() || !reader.make::<(String, String)>(item) {
+                    if reader.report.should_stop() || !reader.charge::<(String, String)>(item) {
                         break;
                     }
                     if let Content::Map(_) = item.content {
@@ -303,12 +303,12 @@ impl Read for Pairs {
                         None => (text, None),
                     };
                     pairs
-                        .put(key.to_owned(), Located { place: reader.place(item.position), value });
+                        .put(key.to_owned(), Located { location: reader.location(item.position), value });
                 }
             }
             Content::Map(entries) => {
                 for entry in entries {
-                    if reader.report.is_done() || !reader.make::<(String, String)>(&entry.value) {
+                    if reader.report.should_stop() || !reader.charge::<(String, String)>(&entry.value) {
                         break;
                     }
                     if entry.value.tag() == Some("!reset") {
@@ -340,7 +340,7 @@ impl Read for Pairs {
                     };
                     pairs.put(
                         entry.key.clone(),
-                        Located { place: reader.place(entry.position), value },
+                        Located { location: reader.location(entry.position), value },
                     );
                 }
             }
@@ -409,7 +409,7 @@ impl Read for Labels {
 impl Serialize for Labels {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        for (key, value) in self.0.given() {
+        for (key, value) in self.0.with_values() {
             map.serialize_entry(key, value.value)?;
         }
         map.end()
@@ -422,7 +422,7 @@ pub struct RawValue(pub Value);
 
 impl Read for RawValue {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        reader.make_bytes(node, node.weight()).then(|| Self(node.to_json()))
+        reader.charge_bytes(node, node.weight()).then(|| Self(node.to_json()))
     }
 
     fn weight(&self) -> usize {

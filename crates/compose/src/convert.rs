@@ -57,31 +57,31 @@ pub fn convert(
     report: &mut Report,
 ) -> Vec<Definition> {
     let mut directories = Directories::default();
-    directories.set_written(mounts::written(project, target.local, files, &directories));
+    directories.set_written(mounts::written_paths(project, target.local, files, &directories));
     let neighbours = Colocation::from_project(project, target.local, files, &directories);
-    if directories.are_too_many()
+    if directories.is_over_limit()
         && let Some((_, first)) = project.services.entries.first()
     {
-        let max_lookups = Directories::MOST;
+        let max_lookups = Directories::MAX_LOOKUPS;
         let message = format!("the project mounts directories with more than {max_lookups} files");
         let excess = LimitExceeded::new(message, "put them into images or volumes");
-        report.report_limit(&first.place, "services", &excess);
+        report.report_limit(&first.location, "services", &excess);
         return Vec::new();
     }
     let converter = Converter {
         project,
         group: object_name(&project.name),
-        target,
+        convert_options: target,
         files,
-        waited: DependencyConditions::from_project(project),
-        neighbours,
+        conditions: DependencyConditions::from_project(project),
+        colocation: neighbours,
         report,
         names: Names::from_project(project),
         directories,
         contents: Contents::default(),
-        shared: BTreeMap::new(),
+        directory_volumes: BTreeMap::new(),
     };
-    converter.all()
+    converter.convert_all()
 }
 
 /// The services that others depend on, by `depends_on` condition.
@@ -110,35 +110,35 @@ impl DependencyConditions {
 struct Converter<'a> {
     project: &'a Project,
     group: String,
-    target: ConvertOptions,
+    convert_options: ConvertOptions,
     files: &'a dyn Files,
-    waited: DependencyConditions,
-    neighbours: Colocation,
+    conditions: DependencyConditions,
+    colocation: Colocation,
     names: Names,
     directories: Directories,
     report: &'a mut Report,
     /// Project files embedded in the definitions.
     contents: Contents,
     /// Names of the volumes created for directories, by path.
-    shared: BTreeMap<String, String>,
+    directory_volumes: BTreeMap<String, String>,
 }
 
 /// An object before it is rendered as YAML.
 struct Object {
     kind: &'static str,
     name: String,
-    place: SourceLocation,
+    location: SourceLocation,
     spec: Map,
 }
 
 impl Converter<'_> {
-    fn all(mut self) -> Vec<Definition> {
+    fn convert_all(mut self) -> Vec<Definition> {
         let mut names: BTreeMap<String, &str> = BTreeMap::new();
         let mut objects = self.networks();
         objects.extend(self.volumes());
         let mut containers = Vec::new();
         for (name, service) in &self.project.services.entries {
-            if self.report.is_done() {
+            if self.report.should_stop() {
                 break;
             }
             let object = service_object_name(&self.group, name);
@@ -146,24 +146,24 @@ impl Converter<'_> {
                 let message =
                     format!("`{other}` and `{name}` both map to the object name `{object}`");
                 let path = format!("services.{name}");
-                self.report.error(&service.place, &path, &message, "rename one of them");
+                self.report.error(&service.location, &path, &message, "rename one of them");
             }
             if object != object_name(name) {
                 let message =
                     format!("is too long for a host name, so its object is named `{object}`");
-                self.report.note(&service.place, &format!("services.{name}"), &message, "");
+                self.report.note(&service.location, &format!("services.{name}"), &message, "");
             }
             let spec = self.service(name, service);
-            let location = service.place.clone();
-            containers.push(Object { kind: "containers", name: object, place: location, spec });
+            let location = service.location.clone();
+            containers.push(Object { kind: "containers", name: object, location, spec });
         }
         self.check_fixed_addresses();
         objects.extend(std::mem::take(&mut self.contents.objects));
         objects.extend(containers);
-        if self.report.is_done() {
+        if self.report.should_stop() {
             return Vec::new();
         }
-        let mut writer = Writer::new(self.target.comments);
+        let mut writer = Writer::new(self.convert_options.comments);
         let write = |object: Object| {
             let meta = Map::default()
                 .with("group", self.group.as_str())
@@ -172,7 +172,7 @@ impl Converter<'_> {
             if !object.spec.is_empty() {
                 document = document.with("spec", object.spec);
             }
-            let lines = writer.document(&document, &object.place);
+            let lines = writer.document(&document, &object.location);
             Definition { kind: object.kind, name: object.name, lines }
         };
         objects.into_iter().map(write).collect()
@@ -247,7 +247,7 @@ fn shortened(name: String, max_len: usize) -> String {
 }
 
 /// Converts a Compose name to the name of an object of a kind that allows `.` and `_`.
-pub(crate) fn loose_name(name: &str) -> String {
+pub(crate) fn sanitized_name(name: &str) -> String {
     let allowed = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
     let name: String = name.to_lowercase().chars().map(allowed).collect();
     name.trim_matches(['-', '.', '_']).to_owned()
@@ -270,8 +270,8 @@ pub(crate) fn escape_template(text: &str) -> String {
 }
 
 /// Converts strings to a YAML list, keeping their source locations.
-fn texts(items: &[Located<String>]) -> Yaml {
-    Yaml::List(items.iter().map(|it| (it.as_str().into(), Some(it.place.clone()))).collect())
+fn string_list(items: &[Located<String>]) -> Yaml {
+    Yaml::List(items.iter().map(|it| (it.as_str().into(), Some(it.location.clone()))).collect())
 }
 
 #[cfg(test)]
@@ -282,7 +282,7 @@ mod tests {
     fn names_are_those_that_the_cluster_takes() {
         assert_eq!(object_name("My_App.web"), "my-app-web");
         assert_eq!(object_name("_x_"), "x");
-        assert_eq!(loose_name("./Nginx/site.conf"), "nginx-site.conf");
+        assert_eq!(sanitized_name("./Nginx/site.conf"), "nginx-site.conf");
     }
 
     #[test]

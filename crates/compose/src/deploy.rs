@@ -125,20 +125,20 @@ pub struct Devices(pub Vec<Located<DeviceRequest>>);
 
 impl Read for Devices {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        let location = reader.place(node.position);
+        let location = reader.location(node.position);
         match &node.content {
             Content::List(items) => {
                 let read = |item: &Node| {
-                    reader.make::<DeviceRequest>(item).then_some(())?;
-                    let location = reader.place(item.position);
-                    DeviceRequest::read(item, reader).map(|value| Located { place: location, value })
+                    reader.charge::<DeviceRequest>(item).then_some(())?;
+                    let location = reader.location(item.position);
+                    DeviceRequest::read(item, reader).map(|value| Located { location, value })
                 };
                 Some(Self(items.iter().filter_map(read).collect()))
             }
             Content::Scalar { text, .. } if text == "all" => {
-                let count = Some(Located { place: location.clone(), value: DeviceCount(-1) });
+                let count = Some(Located { location: location.clone(), value: DeviceCount(-1) });
                 Some(Self(vec![Located {
-                    place: location,
+                    location: location,
                     value: DeviceRequest { count, ..Default::default() },
                 }]))
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::place::SourceLocation;
 
 /// Maximum width of a mapping or list written on one line.
-const WIDTH: usize = 96;
+const MAX_FLOW_WIDTH: usize = 96;
 
 /// A YAML value.
 #[derive(Clone)]
@@ -13,7 +13,7 @@ pub(crate) enum Yaml {
     /// A string, quoted if necessary.
     Text(String),
     /// A number or boolean.
-    Word(String),
+    Literal(String),
     List(Vec<(Yaml, Option<SourceLocation>)>),
     Map(Map),
 }
@@ -53,19 +53,19 @@ impl From<String> for Yaml {
 
 impl From<bool> for Yaml {
     fn from(value: bool) -> Self {
-        Self::Word(value.to_string())
+        Self::Literal(value.to_string())
     }
 }
 
 impl From<i64> for Yaml {
     fn from(value: i64) -> Self {
-        Self::Word(value.to_string())
+        Self::Literal(value.to_string())
     }
 }
 
 impl From<u32> for Yaml {
     fn from(value: u32) -> Self {
-        Self::Word(value.to_string())
+        Self::Literal(value.to_string())
     }
 }
 
@@ -134,16 +134,16 @@ impl Writer {
         for (key, value, location) in &map.0 {
             let location = location.as_ref().or(parent);
             let start = first.take();
-            let start = start.unwrap_or_else(|| self.begin(indent, location));
+            let start = start.unwrap_or_else(|| self.begin_line(indent, location));
             self.value(format!("{start}{}:", scalar(key, false)), value, indent, location);
         }
     }
 
     /// Writes the comments that belong above a line and returns the line's indentation.
-    fn begin(&mut self, indent: usize, location: Option<&SourceLocation>) -> String {
+    fn begin_line(&mut self, indent: usize, location: Option<&SourceLocation>) -> String {
         let spaces = " ".repeat(indent);
         if let Some(location) = location.filter(|_| self.with_comments) {
-            for (line, comment) in above(location) {
+            for (line, comment) in comments_above(location) {
                 if self.seen.insert((location.source.name.clone(), line)) {
                     let text = format!("{spaces}{comment}");
                     self.lines.push(Line { text, place: Some(location.clone()) });
@@ -161,10 +161,10 @@ impl Writer {
         indent: usize,
         location: Option<&SourceLocation>,
     ) {
-        let at = |it: &Yaml| on_one_line(it, location).filter(|it| start.len() + it.len() < WIDTH);
+        let at = |it: &Yaml| flow_style(it, location).filter(|it| start.len() + it.len() < MAX_FLOW_WIDTH);
         match value {
             Yaml::Text(text) if is_block(text) => {
-                self.push(format!("{start} |{}", header(text)), location);
+                self.push(format!("{start} |{}", block_header(text)), location);
                 let spaces = " ".repeat(indent + 2);
                 let body = text.strip_suffix('\n').unwrap_or(text);
                 for line in body.split('\n') {
@@ -174,18 +174,18 @@ impl Writer {
                 }
             }
             Yaml::Text(text) => self.push(format!("{start} {}", scalar(text, false)), location),
-            Yaml::Word(word) => self.push(format!("{start} {word}"), location),
+            Yaml::Literal(word) => self.push(format!("{start} {word}"), location),
             Yaml::List(items) => match at(value) {
                 Some(text) => self.push(format!("{start} {text}"), location),
                 None => {
                     self.push(start, location);
                     for (item, own) in items {
                         let own = own.as_ref().or(location);
-                        let dash = format!("{}-", self.begin(indent + 2, own));
-                        let fits = |it: &String| dash.len() + it.len() < WIDTH;
+                        let dash = format!("{}-", self.begin_line(indent + 2, own));
+                        let fits = |it: &String| dash.len() + it.len() < MAX_FLOW_WIDTH;
                         match item {
                             Yaml::Map(map)
-                                if !on_one_line(item, own).is_some_and(|it| fits(&it)) =>
+                                if !flow_style(item, own).is_some_and(|it| fits(&it)) =>
                             {
                                 self.map(map, indent + 4, own, Some(format!("{dash} ")));
                             }
@@ -194,7 +194,7 @@ impl Writer {
                     }
                 }
             },
-            Yaml::Map(map) => match at(value).filter(|_| !is_long(&start)) {
+            Yaml::Map(map) => match at(value).filter(|_| !is_always_block(&start)) {
                 Some(text) => self.push(format!("{start} {text}"), location),
                 None => {
                     self.push(start, location);
@@ -206,7 +206,7 @@ impl Writer {
 
     fn push(&mut self, mut text: String, location: Option<&SourceLocation>) {
         if let Some(location) = location.filter(|_| self.with_comments)
-            && let Some(comment) = behind(location)
+            && let Some(comment) = trailing_comment(location)
             && self.seen.insert((location.source.name.clone(), location.line))
         {
             text = format!("{text}  {comment}");
@@ -216,13 +216,13 @@ impl Writer {
 }
 
 /// Returns whether the mapping under this key is always written in block style.
-fn is_long(start: &str) -> bool {
+fn is_always_block(start: &str) -> bool {
     matches!(start.trim_start(), "spec:" | "data:" | "binaryData:")
 }
 
 /// Renders a list or mapping in flow style if it comes from one source line, is short, and has no
 /// mapping inside a list.
-fn on_one_line(value: &Yaml, parent: Option<&SourceLocation>) -> Option<String> {
+fn flow_style(value: &Yaml, parent: Option<&SourceLocation>) -> Option<String> {
     let is_same_line = |location: &Option<SourceLocation>| match (location, parent) {
         (Some(location), Some(parent)) => location.line == parent.line,
         _ => true,
@@ -230,23 +230,23 @@ fn on_one_line(value: &Yaml, parent: Option<&SourceLocation>) -> Option<String> 
     let text = match value {
         Yaml::Text(text) if text.contains('\n') => return None,
         Yaml::Text(text) => scalar(text, true),
-        Yaml::Word(word) => word.clone(),
+        Yaml::Literal(word) => word.clone(),
         Yaml::List(items) => {
             let items = items.iter().map(|(item, location)| {
-                on_one_line(item, parent)
+                flow_style(item, parent)
                     .filter(|_| is_same_line(location) && !matches!(item, Yaml::Map(_)))
             });
             format!("[{}]", items.collect::<Option<Vec<_>>>()?.join(", "))
         }
         Yaml::Map(map) => {
             let entries = map.0.iter().map(|(key, value, location)| {
-                let value = on_one_line(value, parent).filter(|_| is_same_line(location))?;
+                let value = flow_style(value, parent).filter(|_| is_same_line(location))?;
                 Some(format!("{}: {value}", scalar(key, true)))
             });
             format!("{{{}}}", entries.collect::<Option<Vec<_>>>()?.join(", "))
         }
     };
-    (text.len() < WIDTH || !matches!(value, Yaml::List(_) | Yaml::Map(_))).then_some(text)
+    (text.len() < MAX_FLOW_WIDTH || !matches!(value, Yaml::List(_) | Yaml::Map(_))).then_some(text)
 }
 
 /// Returns whether a string should be written as a block scalar.
@@ -259,7 +259,7 @@ fn is_block(text: &str) -> bool {
 }
 
 /// Returns the indentation and chomping indicators of a block scalar.
-fn header(text: &str) -> String {
+fn block_header(text: &str) -> String {
     let first = text.split('\n').find(|line| !line.is_empty()).unwrap_or_default();
     let indent = if first.starts_with(' ') { "2" } else { "" };
     let end = match text.strip_suffix('\n') {
@@ -330,7 +330,7 @@ fn is_plain(text: &str, in_braces: bool) -> bool {
 }
 
 /// Returns the full-line comments directly above a location, with their line numbers.
-fn above(location: &SourceLocation) -> Vec<(usize, &str)> {
+fn comments_above(location: &SourceLocation) -> Vec<(usize, &str)> {
     let mut comments = Vec::new();
     for number in (1..location.line).rev() {
         let line = location.source.line(number).unwrap_or_default();
@@ -346,7 +346,7 @@ fn above(location: &SourceLocation) -> Vec<(usize, &str)> {
 }
 
 /// Returns the trailing comment of a line.
-fn behind(location: &SourceLocation) -> Option<&str> {
+fn trailing_comment(location: &SourceLocation) -> Option<&str> {
     let line = location.source.line(location.line)?;
     let mut quote = None;
     let mut before = ' ';
@@ -460,9 +460,9 @@ mod tests {
     #[test]
     fn comments_belong_to_the_line_below_and_to_their_own() {
         let text = "a:\n  # one\n  # two\n  b: 'x # y' # three\n  c: |\n    # text\n  d: e#f\n";
-        assert_eq!(above(&place(text, 4, 6)), [(2, "# one"), (3, "# two")]);
-        assert_eq!(behind(&place(text, 4, 6)), Some("# three"));
-        assert_eq!(above(&place(text, 7, 3)), []);
-        assert_eq!(behind(&place(text, 7, 6)), None);
+        assert_eq!(comments_above(&place(text, 4, 6)), [(2, "# one"), (3, "# two")]);
+        assert_eq!(trailing_comment(&place(text, 4, 6)), Some("# three"));
+        assert_eq!(comments_above(&place(text, 7, 3)), []);
+        assert_eq!(trailing_comment(&place(text, 7, 6)), None);
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct DotenvError {
 pub(crate) type Assignments = Vec<(String, String)>;
 
 /// A reference to an unset variable.
-pub(crate) struct Unset {
+pub(crate) struct UnsetVariable {
     pub(crate) line: usize,
     /// The variable name, only if it is in braces: text after a bare `$` may be part of a password.
     pub(crate) name: Option<String>,
@@ -33,26 +33,26 @@ pub(crate) fn parse(
     raw: bool,
     outer_lookup: &dyn Fn(&str) -> Option<String>,
     meter: &mut BudgetMeter,
-) -> Result<(Assignments, Vec<Unset>), DotenvError> {
+) -> Result<(Assignments, Vec<UnsetVariable>), DotenvError> {
     let (done, last) = (Vec::new(), BTreeMap::new());
-    let mut parser = Parser { rest: text, line: 1, done, last, unset: Vec::new(), outside: outer_lookup, meter };
+    let mut parser = Parser { rest: text, line: 1, assignments: done, latest: last, unset: Vec::new(), outside: outer_lookup, meter };
     // Parsing takes time even without variables, and many services may reference the file.
     if let Err(excess) = parser.meter.charge(text.len()) {
-        return Err(parser.mistake(excess.message, excess.hint));
+        return Err(parser.error(excess.message, excess.hint));
     }
     while parser.skip_to_key() {
         parser.assignment(raw)?;
     }
-    Ok((parser.done, parser.unset))
+    Ok((parser.assignments, parser.unset))
 }
 
 struct Parser<'a> {
     rest: &'a str,
     line: usize,
-    done: Assignments,
+    assignments: Assignments,
     /// The index in `done` of each variable's latest value.
-    last: BTreeMap<String, usize>,
-    unset: Vec<Unset>,
+    latest: BTreeMap<String, usize>,
+    unset: Vec<UnsetVariable>,
     outside: &'a dyn Fn(&str) -> Option<String>,
     meter: &'a mut BudgetMeter,
 }
@@ -71,7 +71,7 @@ impl Parser<'_> {
         }
     }
 
-    fn mistake(&self, message: String, hint: &'static str) -> DotenvError {
+    fn error(&self, message: String, hint: &'static str) -> DotenvError {
         DotenvError { line: self.line, message, hint }
     }
 
@@ -87,7 +87,7 @@ impl Parser<'_> {
         if key.is_empty() || !key.chars().all(is_name) {
             // Do not quote the line: it may contain a secret.
             let message = "does not start with a variable name".to_owned();
-            return Err(self.mistake(message, "use `KEY=VALUE`, and start comments with `#`"));
+            return Err(self.error(message, "use `KEY=VALUE`, and start comments with `#`"));
         }
         let separator = self.rest[end..].chars().next();
         if !matches!(separator, Some('=' | ':')) {
@@ -106,12 +106,12 @@ impl Parser<'_> {
         let value = match self.rest.chars().next() {
             Some(quote @ ('"' | '\'')) => {
                 let text = self.quoted(quote)?;
-                if quote == '"' { self.filled(&unescape(&text))? } else { text }
+                if quote == '"' { self.interpolate(&unescape(&text))? } else { text }
             }
             _ => {
                 let line = self.rest_of_line();
                 let value = line.split(" #").next().unwrap_or_default().trim_end().to_owned();
-                self.filled(&value)?
+                self.interpolate(&value)?
             }
         };
         self.add(key, value)
@@ -121,10 +121,10 @@ impl Parser<'_> {
         // Stored twice: in the service's environment, and in the variables for later files.
         let size = 2 * (size_of::<(String, String)>() + key.len() + value.len());
         if let Err(excess) = self.meter.charge(size) {
-            return Err(self.mistake(excess.message, excess.hint));
+            return Err(self.error(excess.message, excess.hint));
         }
-        self.last.insert(key.clone(), self.done.len());
-        self.done.push((key, value));
+        self.latest.insert(key.clone(), self.assignments.len());
+        self.assignments.push((key, value));
         Ok(())
     }
 
@@ -154,12 +154,12 @@ impl Parser<'_> {
             escaped = false;
             text.push(c);
         }
-        Err(self.mistake("unterminated quote".to_owned(), "add the closing quote"))
+        Err(self.error("unterminated quote".to_owned(), "add the closing quote"))
     }
 
     /// Interpolates variables from `outside`, falling back to earlier lines.
-    fn filled(&mut self, text: &str) -> Result<String, DotenvError> {
-        let (outer_lookup, done, last) = (self.outside, &self.done, &self.last);
+    fn interpolate(&mut self, text: &str) -> Result<String, DotenvError> {
+        let (outer_lookup, done, last) = (self.outside, &self.assignments, &self.latest);
         let get = |name: &str| {
             outside(name).or_else(|| last.get(name).map(|index| done[*index].1.clone()))
         };
@@ -167,13 +167,13 @@ impl Parser<'_> {
         let filled = expand(text, &mut lookup);
         if let Some(name) = lookup.missing.into_iter().next() {
             let name = text.contains(&format!("${{{name}}}")).then_some(name);
-            self.unset.push(Unset { line: self.line, name });
+            self.unset.push(UnsetVariable { line: self.line, name });
         }
         filled.map_err(|fault| match fault {
-            InterpolationError::Excess(excess) => self.mistake(excess.message, excess.hint),
+            InterpolationError::Limit(excess) => self.error(excess.message, excess.hint),
             fault => {
                 let hint = "put the value in single quotes if the `$` is literal";
-                self.mistake(fault.message_and_hint().0, hint)
+                self.error(fault.message_and_hint().0, hint)
             }
         })
     }

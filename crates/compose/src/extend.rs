@@ -11,7 +11,7 @@ use smr_model::{field_path, tree::nearest};
 use crate::{
     budget::{LimitExceeded, MAX_DEPTH},
     collection::Table,
-    load::{Loader, directory},
+    load::{Loader, parent_dir},
     place::Located,
     reader::Read as _,
     service::{Extends, Service},
@@ -45,7 +45,7 @@ pub(crate) struct ExtendsResolver<'l, 'f, 'm> {
     loader: &'l mut Loader<'f>,
     variables: &'l Variables,
     files: Vec<File<'m>>,
-    whole: BTreeMap<Id, ResolvedService>,
+    resolved: BTreeMap<Id, ResolvedService>,
 }
 
 impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
@@ -59,14 +59,14 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
         included: Option<&'m Table<Service>>,
     ) -> Self {
         let file = File { path: path.to_owned(), services: Cow::Borrowed(services), included };
-        Self { loader, variables, files: vec![file], whole: BTreeMap::new() }
+        Self { loader, variables, files: vec![file], resolved: BTreeMap::new() }
     }
 
     /// Returns a service of the file merged with its ancestors.
     pub(crate) fn service(&mut self, name: &str) -> Service {
         let (chain, mut base) = self.chain((0, name.to_owned()));
         for id in chain.into_iter().rev() {
-            let (depth, below) = match base.as_ref().and_then(|base| self.whole.get(base)) {
+            let (depth, below) = match base.as_ref().and_then(|base| self.resolved.get(base)) {
                 Some(base) => (base.depth + 1, Some(base)),
                 None => (0, None),
             };
@@ -78,9 +78,9 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
                 let message = format!("the `extends` chain is longer than {MAX_DEPTH} services");
                 let excess =
                     LimitExceeded::new(message, "move the shared settings into one service");
-                self.loader.report.report_limit(&own.place, &at, &excess);
+                self.loader.report.report_limit(&own.location, &at, &excess);
             }
-            if self.loader.report.is_done() || !self.loader.report.charge(&own.place, size) {
+            if self.loader.report.should_stop() || !self.loader.report.charge(&own.location, size) {
                 break;
             }
             let mut service = own.value.clone();
@@ -88,10 +88,10 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
             if let Some(below) = below {
                 service = below.service.clone().merge(service);
             }
-            self.whole.insert(id.clone(), ResolvedService { service, depth });
+            self.resolved.insert(id.clone(), ResolvedService { service, depth });
             base = Some(id);
         }
-        self.whole.get(&(0, name.to_owned())).map(|it| it.service.clone()).unwrap_or_default()
+        self.resolved.get(&(0, name.to_owned())).map(|it| it.service.clone()).unwrap_or_default()
     }
 
     /// Returns the unresolved services in the `extends` chain that starts at `first`, and the
@@ -100,7 +100,7 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
         let mut chain: Vec<Id> = Vec::new();
         let mut next = Some(first);
         while let Some(id) = next {
-            if self.whole.contains_key(&id) {
+            if self.resolved.contains_key(&id) {
                 return (chain, Some(id));
             }
             let Some(extends) = self.files[id.0].get(&id.1).map(|it| it.extends.clone()) else {
@@ -113,7 +113,7 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
             {
                 let at = field_path(&field_path("services", &id.1), "extends");
                 let message = format!("`{}` extends itself", id.1);
-                self.loader.report.error(&extends.place, &at, &message, "");
+                self.loader.report.error(&extends.location, &at, &message, "");
                 break;
             }
             chain.push(id.clone());
@@ -134,14 +134,14 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
                 Some(index) => index + 1,
                 None => {
                     if let Ok(None) = self.loader.text(&other.path) {
-                        let name = self.loader.name_of(&other.path);
+                        let name = self.loader.display_name(&other.path);
                         let message = format!("`{name}` does not exist");
-                        self.loader.report.error(&other.place, &at, &message, "");
+                        self.loader.report.error(&other.location, &at, &message, "");
                         return None;
                     }
-                    let dir = directory(&other.path);
+                    let dir = parent_dir(&other.path);
                     let (source, documents) =
-                        self.loader.tree(&other.path, &dir, Some(&other.place))?;
+                        self.loader.parse_yaml(&other.path, &dir, Some(&other.location))?;
                     let model = self.loader.read(&source, documents, self.variables);
                     let services =
                         Cow::Owned(model.services.map(|it| it.value).unwrap_or_default());
@@ -155,14 +155,14 @@ impl<'l, 'f, 'm> ExtendsResolver<'l, 'f, 'm> {
         }
         let message = match &extends.file {
             Some(_) => {
-                let name = self.loader.name_of(&self.files[file].path);
+                let name = self.loader.display_name(&self.files[file].path);
                 format!("`{name}` has no service `{}`", wanted.value)
             }
             None => format!("service `{}` is not defined", wanted.value),
         };
         let hint = nearest(wanted, self.files[file].services.names());
         let hint = hint.map(|it| format!("did you mean `{it}`?")).unwrap_or_default();
-        self.loader.report.error(&wanted.place, &at, &message, &hint);
+        self.loader.report.error(&wanted.location, &at, &message, &hint);
         None
     }
 }

@@ -39,7 +39,7 @@ pub use command::Command;
 pub use convert::{ConvertOptions, Definition, convert};
 pub use document::Line;
 pub use files::{Entry, Files, MemoryFiles, PrivatePermissions, resolve};
-pub use load::{FILES, Options, load, load_env, project_files};
+pub use load::{DEFAULT_FILE_NAMES, Options, load, load_env, project_files};
 pub use model::{External, FileObject, Ipam, Network, Pool, Pools, Project, Volume};
 pub use mount::{Bind, ImageOptions, Mount, MountSource, TmpfsOptions, VolumeOptions};
 pub use outline::Outline;

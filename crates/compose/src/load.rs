@@ -14,7 +14,7 @@ use smr_model::{
 
 use crate::{
     budget::{Budget, BudgetMeter, LOOKUP_COST, LimitExceeded, MAX_DEPTH, MAX_SERVICES},
-    collection::LONGEST,
+    collection::MAX_NAME_LEN,
     dotenv,
     extend::ExtendsResolver,
     files::{Entry, Files, resolve},
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Minimum charge in bytes for invalid YAML: the tree built before the error may have been large.
-const BROKEN: usize = 1 << 20;
+const INVALID_YAML_COST: usize = 1 << 20;
 
 /// Inputs other than the files.
 #[derive(Debug, Clone, Default)]
@@ -45,13 +45,13 @@ pub struct Options {
 }
 
 /// Default Compose file names, in order of preference.
-pub const FILES: [&str; 4] =
+pub const DEFAULT_FILE_NAMES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// Selects the Compose file and its override file from the entry names of a directory.
 pub fn project_files(names: &[String]) -> Vec<String> {
     let has = |name: &&str| names.iter().any(|it| it == name);
-    let Some(file) = FILES.iter().find(|name| has(name)) else { return Vec::new() };
+    let Some(file) = DEFAULT_FILE_NAMES.iter().find(|name| has(name)) else { return Vec::new() };
     let overrides = [
         "compose.override.yml",
         "compose.override.yaml",
@@ -66,13 +66,13 @@ pub fn project_files(names: &[String]) -> Vec<String> {
 /// Problems go into the report; if it has errors, the project may be incomplete.
 pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project, Report) {
     let (mut loader, mut variables) = Loader::new(options, files);
-    let directory = directory(paths.first().map_or(Path::new(""), PathBuf::as_path));
+    let directory = parent_dir(paths.first().map_or(Path::new(""), PathBuf::as_path));
     let env = loader.env_files(&[directory.join(".env")], &variables, None);
     variables = variables.with(env);
 
-    let tree = |path: &PathBuf| loader.tree(path, &directory, None);
+    let tree = |path: &PathBuf| loader.parse_yaml(path, &directory, None);
     let trees: Vec<_> = paths.iter().filter_map(tree).collect();
-    let name = loader.name(&trees, options, &variables);
+    let name = loader.project_name(&trees, options, &variables);
     variables = variables.with([("COMPOSE_PROJECT_NAME".to_owned(), name.clone())].into());
     let mut model = Model::default();
     for (path, (source, documents)) in paths.iter().zip(trees) {
@@ -81,9 +81,9 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     }
     let services = model.services.iter().flat_map(|it| &it.entries);
     if let Some((_, first)) = services.clone().nth(MAX_SERVICES) {
-        loader.report.report_limit(&first.place, "services", &too_many_services());
+        loader.report.report_limit(&first.location, "services", &too_many_services());
     }
-    if loader.report.is_done() {
+    if loader.report.should_stop() {
         return (Project { name, ..Project::default() }, loader.report);
     }
     let mut profiles = options.profiles.clone();
@@ -123,7 +123,7 @@ fn too_many_services() -> LimitExceeded {
 }
 
 /// Returns the parent directory of a file.
-pub(crate) fn directory(path: &Path) -> PathBuf {
+pub(crate) fn parent_dir(path: &Path) -> PathBuf {
     path.parent().map(Path::to_owned).unwrap_or_default()
 }
 
@@ -167,18 +167,18 @@ impl<'a> Loader<'a> {
     }
 
     /// Formats a path for messages.
-    pub(crate) fn name_of(&self, path: &Path) -> String {
+    pub(crate) fn display_name(&self, path: &Path) -> String {
         self.files.name(path)
     }
 
     /// Parses the YAML of a required file. `referenced_at` is the location of the reference to it, if any.
-    pub(crate) fn tree(
+    pub(crate) fn parse_yaml(
         &mut self,
         path: &Path,
         dir: &Path,
         referenced_at: Option<&SourceLocation>,
     ) -> Option<(Arc<SourceFile>, Vec<Node>)> {
-        if self.report.is_done() {
+        if self.report.should_stop() {
             return None;
         }
         let name = self.files.name(path);
@@ -202,14 +202,14 @@ impl<'a> Loader<'a> {
         // The tree holds a copy for each use of an alias. Invalid YAML leaves no tree to measure.
         let is_broken = issues.iter().any(Issue::is_error);
         let size: usize = documents.iter().map(Node::weight).sum();
-        let size = if is_broken { size.max(BROKEN) } else { size };
+        let size = if is_broken { size.max(INVALID_YAML_COST) } else { size };
         self.report.extend(issues);
         self.report.charge(&top, size).then_some((source, documents))
     }
 
     /// Returns the project name from the options, the environment, a file or the directory, in that
     /// order.
-    fn name(
+    fn project_name(
         &mut self,
         trees: &[(Arc<SourceFile>, Vec<Node>)],
         options: &Options,
@@ -217,7 +217,7 @@ impl<'a> Loader<'a> {
     ) -> String {
         let explicit = options.project_name.as_deref().or(variables.get("COMPOSE_PROJECT_NAME"));
         let is_name =
-            |name: &str| (1..=LONGEST).contains(&name.len()) && normalized_name(name) == name;
+            |name: &str| (1..=MAX_NAME_LEN).contains(&name.len()) && normalized_name(name) == name;
         let hint =
             "allowed: lower-case letters, digits, `-` and `_`, beginning with a letter or digit";
         let message = |name: &str| format!("invalid project name `{name}`");
@@ -281,15 +281,15 @@ impl<'a> Loader<'a> {
         let mut model = Model::default();
         for mut document in documents {
             // A service takes far more memory than its name in the file, so count before parsing.
-            if let Some(position) = one_too_many(&document) {
+            if let Some(position) = first_excess_service(&document) {
                 let Position { line, column } = position;
                 let location = SourceLocation { source: Arc::clone(source), line, column };
                 self.report.report_limit(&location, "services", &too_many_services());
             }
-            if self.report.is_done() {
+            if self.report.should_stop() {
                 break;
             }
-            self.fill(&mut document, source, variables);
+            self.interpolate(&mut document, source, variables);
             let mut reader = Reader::new(source, self.home.as_deref(), &mut self.report);
             if let Some(more) = Model::read(&document, &mut reader) {
                 model = model.merge(more);
@@ -299,7 +299,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Interpolates variables and warns about unset ones.
-    fn fill(&mut self, document: &mut Node, source: &Arc<SourceFile>, variables: &Variables) {
+    fn interpolate(&mut self, document: &mut Node, source: &Arc<SourceFile>, variables: &Variables) {
         let get = |name: &str| variables.get(name).map(str::to_owned);
         let mut meter = mem::take(&mut self.report.meter);
         let mut lookup = Lookup::new(&get, &mut meter);
@@ -308,7 +308,7 @@ impl<'a> Loader<'a> {
             let Position { line, column } = node.position;
             let location = SourceLocation { source: Arc::clone(source), line, column };
             match found {
-                Err(InterpolationError::Excess(excess)) => report.report_limit(&location, "", excess),
+                Err(InterpolationError::Limit(excess)) => report.report_limit(&location, "", excess),
                 Err(fault) => {
                     let (message, hint) = fault.message_and_hint();
                     report.error(&location, "", &message, &hint);
@@ -373,7 +373,7 @@ impl<'a> Loader<'a> {
         let paths: Vec<PathBuf> = paths.map(|path| resolve(&source.dir, path)).collect();
         let Some(first) = paths.first() else {
             self.report.error(
-                &include.place,
+                &include.location,
                 "include",
                 "`path` is missing",
                 "specify a Compose file",
@@ -382,35 +382,35 @@ impl<'a> Loader<'a> {
         };
         if chain.contains(first) {
             let message = format!("`{}` includes itself", self.files.name(first));
-            self.report.error(&include.place, "include", &message, "");
+            self.report.error(&include.location, "include", &message, "");
             return Model::default();
         }
         if chain.len() > MAX_DEPTH {
             let message = format!("includes are nested more than {MAX_DEPTH} levels deep");
             let excess = LimitExceeded::new(message, "include the files from the top-level file");
-            self.report.report_limit(&include.place, "include", &excess);
+            self.report.report_limit(&include.location, "include", &excess);
         }
-        if self.report.is_done() {
+        if self.report.should_stop() {
             return Model::default();
         }
         let dir = match &include.project_directory {
             Some(dir) => resolve(&source.dir, dir),
-            None => directory(first),
+            None => parent_dir(first),
         };
         let env: Vec<PathBuf> = match &include.env_file {
             Some(files) => files.0.iter().map(|file| resolve(&source.dir, file)).collect(),
             None => vec![dir.join(".env")],
         };
-        let at = include.env_file.as_ref().map(|it| &it.place);
+        let at = include.env_file.as_ref().map(|it| &it.location);
         let variables = variables.with(self.env_files(&env, variables, at));
         let mut model = Model::default();
         for path in &paths {
             if let Ok(None) = self.text(path) {
                 let message = format!("`{}` does not exist", self.files.name(path));
-                self.report.error(&include.place, "include", &message, "");
+                self.report.error(&include.location, "include", &message, "");
                 continue;
             }
-            if let Some((source, documents)) = self.tree(path, &dir, Some(&include.place)) {
+            if let Some((source, documents)) = self.parse_yaml(path, &dir, Some(&include.location)) {
                 chain.push(path.clone());
                 model = model.merge(self.model(path, &source, documents, &variables, chain));
                 chain.pop();
@@ -445,7 +445,7 @@ impl<'a> Loader<'a> {
         previous: &BTreeMap<String, String>,
         required_at: Option<&SourceLocation>,
     ) -> Vec<(String, String)> {
-        if self.report.is_done() {
+        if self.report.should_stop() {
             return Vec::new();
         }
         let name = self.files.name(path);
@@ -483,8 +483,8 @@ impl<'a> Loader<'a> {
         };
         match dotenv::parse(&text, raw, &outside, &mut self.report.meter) {
             Ok((pairs, unset)) => {
-                let source = Arc::new(SourceFile::new(name, directory(path), text));
-                for dotenv::Unset { line, name } in unset {
+                let source = Arc::new(SourceFile::new(name, parent_dir(path), text));
+                for dotenv::UnsetVariable { line, name } in unset {
                     let location = SourceLocation { source: Arc::clone(&source), line, column: 1 };
                     if !self.report.charge(&location, LOOKUP_COST) {
                         break;
@@ -510,7 +510,7 @@ impl<'a> Loader<'a> {
 }
 
 /// Returns the position of the first service that exceeds the limit.
-fn one_too_many(document: &Node) -> Option<Position> {
+fn first_excess_service(document: &Node) -> Option<Position> {
     let entries = |node: &Node| match &node.content {
         Content::Map(entries) => entries.get(MAX_SERVICES).map(|it| it.position),
         _ => None,

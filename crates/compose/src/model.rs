@@ -107,9 +107,9 @@ impl Read for Pools {
             return None;
         };
         let read = |item: &Node| {
-            reader.make::<Pool>(item).then_some(())?;
-            let location = reader.place(item.position);
-            Pool::read(item, reader).map(|value| Located { place: location, value })
+            reader.charge::<Pool>(item).then_some(())?;
+            let location = reader.location(item.position);
+            Pool::read(item, reader).map(|value| Located { location, value })
         };
         Some(Self(items.iter().filter_map(read).collect()))
     }
@@ -195,19 +195,19 @@ impl Read for Includes {
         };
         let mut includes = Self::default();
         for item in items {
-            if !reader.make::<Include>(item) {
+            if !reader.charge::<Include>(item) {
                 break;
             }
-            let location = reader.place(item.position);
+            let location = reader.location(item.position);
             let include = match item.content {
                 Content::Map(_) => Include::read_fields(item, reader, &[]),
                 _ => List::read(item, reader).map(|path| {
-                    let path = Some(Located { place: location.clone(), value: path });
+                    let path = Some(Located { location: location.clone(), value: path });
                     Include { path, ..Include::default() }
                 }),
             };
             if let Some(value) = include {
-                includes.0.push(Located { place: location, value });
+                includes.0.push(Located { location, value });
             }
         }
         Some(includes)

@@ -77,7 +77,7 @@ impl Serialize for MountSource {
     }
 }
 
-const HINT: &str = "write `NAME:/path`, `./path:/path` or `./path:/path:ro`";
+const SYNTAX_HINT: &str = "write `NAME:/path`, `./path:/path` or `./path:/path:ro`";
 
 impl Mount {
     /// Returns the mount type, such as `bind`, `volume` or `tmpfs`.
@@ -111,9 +111,9 @@ impl Mount {
         }
     }
 
-    fn short(node: &Node, text: &str, reader: &mut Reader<'_>) -> Option<Self> {
-        let location = reader.place(node.position);
-        let at = |text: &str| Located { place: location.clone(), value: text.to_owned() };
+    fn parse_short(node: &Node, text: &str, reader: &mut Reader<'_>) -> Option<Self> {
+        let location = reader.location(node.position);
+        let at = |text: &str| Located { location: location.clone(), value: text.to_owned() };
         // Skip the colon of a Windows drive letter.
         let drive = text.as_bytes();
         let skip =
@@ -127,7 +127,7 @@ impl Mount {
         };
         if parts.iter().any(|part| part.is_empty()) || parts.len() > 3 {
             let fault = if parts.len() > 3 { "too many colons" } else { "empty section" };
-            reader.error(node, &format!("invalid mount `{text}`: {fault}"), HINT);
+            reader.error(node, &format!("invalid mount `{text}`: {fault}"), SYNTAX_HINT);
             return None;
         }
         let (source, target) = match parts.as_slice() {
@@ -135,12 +135,12 @@ impl Mount {
             [source, target, ..] => (Some(*source), *target),
             [] => return None,
         };
-        let mut mount = Self { target: Some(at(&clean(target))), ..Self::default() };
+        let mut mount = Self { target: Some(at(&clean_path(target))), ..Self::default() };
         let is_path = source.is_some_and(|source| {
             source.starts_with(['.', '/', '~', '\\']) || source.get(1..2) == Some(":")
         });
         mount.kind = Some(at(if is_path { "bind" } else { "volume" }));
-        let located = |value| Located { place: location.clone(), value };
+        let located = |value| Located { location: location.clone(), value };
         mount.source = source.map(|source| {
             if is_path {
                 located(MountSource::Path(FilePath::new(source, reader)))
@@ -150,7 +150,7 @@ impl Mount {
         });
         let mut bind = Bind::default();
         let mut volume = VolumeOptions::default();
-        let on = || Some(Located { place: location.clone(), value: true });
+        let on = || Some(Located { location: location.clone(), value: true });
         for option in parts.get(2).into_iter().flat_map(|options| options.split(',')) {
             match option {
                 "ro" => mount.read_only = on(),
@@ -170,14 +170,14 @@ impl Mount {
         }
         if is_path {
             bind.create_host_path = on();
-            mount.bind = Some(Located { place: location.clone(), value: bind });
+            mount.bind = Some(Located { location: location.clone(), value: bind });
         } else {
-            mount.volume = Some(Located { place: location.clone(), value: volume });
+            mount.volume = Some(Located { location: location.clone(), value: volume });
         }
         Some(mount)
     }
 
-    fn long(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+    fn parse_long(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut mount = Self::read_fields(node, reader, &[])?;
         let kinds = ["bind", "volume", "tmpfs", "image", "cluster", "npipe"];
         let Some(kind) = mount.kind.clone() else {
@@ -194,15 +194,15 @@ impl Mount {
             return None;
         }
         if let Some(target) = &mut mount.target {
-            target.value = clean(target);
+            target.value = clean_path(target);
         }
         if kind.value == "bind" {
-            let Some(Located { place: location, value: MountSource::Name(source) }) = mount.source else {
+            let Some(Located { location, value: MountSource::Name(source) }) = mount.source else {
                 reader.error(node, "`source` is missing", "specify a host path");
                 return None;
             };
             let path = MountSource::Path(FilePath::new(&source, reader));
-            mount.source = Some(Located { place: location, value: path });
+            mount.source = Some(Located { location, value: path });
         }
         Some(mount)
     }
@@ -211,8 +211,8 @@ impl Mount {
 impl Item for Mount {
     fn read_item(node: &Node, reader: &mut Reader<'_>) -> Vec<Self> {
         let mount = match node.content {
-            Content::Map(_) => Self::long(node, reader),
-            _ => reader.text(node).and_then(|text| Self::short(node, text, reader)),
+            Content::Map(_) => Self::parse_long(node, reader),
+            _ => reader.text(node).and_then(|text| Self::parse_short(node, text, reader)),
         };
         mount.into_iter().collect()
     }
@@ -231,7 +231,7 @@ impl Item for Mount {
 }
 
 /// Removes repeated slashes, trailing slashes and `.` components from a container path.
-fn clean(path: &str) -> String {
+fn clean_path(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let start = if path.starts_with('/') { "/" } else { "" };
     format!("{start}{}", parts.join("/"))

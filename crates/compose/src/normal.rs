@@ -7,7 +7,7 @@ use smr_model::{field_path, tree::nearest};
 use crate::{
     budget::LOOKUP_COST,
     check,
-    collection::{LONGEST, Pairs, Table},
+    collection::{MAX_NAME_LEN, Pairs, Table},
     convert::{object_name, service_object_name},
     files::resolve,
     load::Loader,
@@ -43,13 +43,13 @@ pub(crate) fn project(
             project.variables.insert(variable.value.clone(), value.to_owned());
         }
     }
-    let inactive = inactive(&mut project.services, profiles);
+    let inactive = take_inactive(&mut project.services, profiles);
     let group = object_name(&project.name);
     project.inactive = inactive.names().map(|name| service_object_name(&group, name)).collect();
     for (name, service) in &mut project.services.entries {
-        environment(name, service, variables, loader);
+        resolve_environment(name, service, variables, loader);
         implied_dependencies(service);
-        defaults(service);
+        apply_defaults(service);
         // Drop optional dependencies on inactive services.
         if let Some(depends_on) = &mut service.depends_on {
             depends_on.value.entries.retain(|other, it| {
@@ -58,7 +58,7 @@ pub(crate) fn project(
         }
     }
     let name = project.name.clone();
-    names(&name, &mut project, &mut loader.report);
+    assign_names(&name, &mut project, &mut loader.report);
     if project.networks.get("default").is_none()
         && let Some((_, service)) = project.services.entries.iter().find(|(_, service)| {
             service.networks.as_ref().is_some_and(|it| it.get("default").is_some())
@@ -71,12 +71,12 @@ pub(crate) fn project(
             .add("default", service.with(Network { name: network_name, ipam, ..Network::default() }));
     }
     check::all(&project, &inactive, &mut loader.report);
-    unused(&mut project);
+    remove_unused(&mut project);
     project
 }
 
 /// Removes and returns the services whose profiles are all inactive.
-fn inactive(services: &mut Table<Service>, active: &[String]) -> Table<Service> {
+fn take_inactive(services: &mut Table<Service>, active: &[String]) -> Table<Service> {
     let active: BTreeSet<&str> = active.iter().map(String::as_str).collect();
     let mut inactive = Table::default();
     let all = std::mem::take(&mut services.entries);
@@ -92,7 +92,7 @@ fn inactive(services: &mut Table<Service>, active: &[String]) -> Table<Service> 
 
 /// Resolves the environment and labels. Files are applied first, then the service's own entries,
 /// which may take their values from the project's variables.
-fn environment(
+fn resolve_environment(
     name: &str,
     service: &mut Located<Service>,
     variables: &Variables,
@@ -102,46 +102,46 @@ fn environment(
     let mut before = std::collections::BTreeMap::new();
     // Values in the files may reference `environment`; project variables take precedence.
     let own =
-        service.environment.iter().filter(|_| service.env_file.is_some()).flat_map(|it| it.given());
+        service.environment.iter().filter(|_| service.env_file.is_some()).flat_map(|it| it.with_values());
     let visible =
         variables.with(own.map(|(key, it)| (key.to_owned(), it.value.to_owned())).collect());
     for file in service.env_file.take().map(|it| it.value.0).unwrap_or_default() {
         let Some(path) = &file.path else { continue };
-        if !loader.report.charge(&file.place, LOOKUP_COST) {
+        if !loader.report.charge(&file.location, LOOKUP_COST) {
             break;
         }
         let raw = file.format.as_ref().is_some_and(|format| format.value == "raw");
         let is_needed = file.required.as_ref().is_none_or(|it| it.0);
-        let needed = is_needed.then_some(&file.place);
+        let needed = is_needed.then_some(&file.location);
         for (key, value) in loader.env_file(&path.path, raw, &visible, &before, needed) {
             before.insert(key.clone(), value.clone());
             pairs.put(key, file.with(Some(value)));
         }
     }
     let own = service.environment.take();
-    let location = own.as_ref().map_or_else(|| service.place.clone(), |own| own.place.clone());
+    let location = own.as_ref().map_or_else(|| service.location.clone(), |own| own.location.clone());
     for (key, mut value) in own.map(|own| own.value.0).unwrap_or_default() {
         if key.is_empty() {
             let path = field_path(&field_path("services", name), "environment");
-            loader.report.error(&value.place, &path, "a variable has no name", "write `KEY=VALUE`");
+            loader.report.error(&value.location, &path, "a variable has no name", "write `KEY=VALUE`");
             continue;
         }
         if value.value.is_none() {
             let inherited = variables.get(&key);
-            let fits_budget = loader.report.charge(&value.place, inherited.map_or(0, str::len));
+            let fits_budget = loader.report.charge(&value.location, inherited.map_or(0, str::len));
             value.value = inherited.filter(|_| fits_budget).map(str::to_owned);
         }
         pairs.put(key, value);
     }
     if !pairs.0.is_empty() {
-        service.environment = Some(Located { place: location, value: pairs });
+        service.environment = Some(Located { location, value: pairs });
     }
     let files = service.label_file.take().map(|it| it.value.0).unwrap_or_default();
     if !files.is_empty() {
         let own = service.labels.take();
         let mut labels = crate::collection::Labels::default();
         for file in &files {
-            let read = loader.env_file(&file.0.path, false, variables, &before, Some(&file.place));
+            let read = loader.env_file(&file.0.path, false, variables, &before, Some(&file.location));
             for (key, value) in read {
                 labels.0.put(key, file.with(Some(value)));
             }
@@ -173,9 +173,9 @@ fn implied_dependencies(service: &mut Located<Service>) {
         }
     }
     if !others.is_empty() {
-        let location = service.place.clone();
+        let location = service.location.clone();
         let depends_on =
-            service.depends_on.get_or_insert_with(|| Located { place: location, value: Table::default() });
+            service.depends_on.get_or_insert_with(|| Located { location, value: Table::default() });
         for (name, restart) in others {
             let restart = restart.then(|| name.with(true));
             let dependency = Dependency { restart, ..Dependency::default() };
@@ -183,18 +183,18 @@ fn implied_dependencies(service: &mut Located<Service>) {
         }
     }
     for (_, it) in service.depends_on.iter_mut().flat_map(|it| &mut it.value.entries) {
-        let location = it.place.clone();
-        let at = |value: &str| Located { place: location.clone(), value: value.to_owned() };
+        let location = it.location.clone();
+        let at = |value: &str| Located { location: location.clone(), value: value.to_owned() };
         it.value.condition.get_or_insert_with(|| at("service_started"));
         it.value
             .required
-            .get_or_insert_with(|| Located { place: location.clone(), value: Flag(true) });
+            .get_or_insert_with(|| Located { location: location.clone(), value: Flag(true) });
     }
 }
 
 /// Fills in the default values of a service.
-fn defaults(service: &mut Located<Service>) {
-    let location = service.place.clone();
+fn apply_defaults(service: &mut Located<Service>) {
+    let location = service.location.clone();
     // Unset variables leave empty strings behind.
     service.network_mode.take_if(|mode| mode.is_empty());
     if let Some(servers) = &mut service.dns {
@@ -203,16 +203,16 @@ fn defaults(service: &mut Located<Service>) {
     if service.network_mode.is_some() {
         service.networks.take_if(|networks| networks.entries.is_empty());
     } else {
-        let networks = service.networks.get_or_insert_with(|| place_table(&location));
+        let networks = service.networks.get_or_insert_with(|| empty_table(&location));
         if networks.entries.is_empty() {
             networks
                 .value
-                .add("default", Located { place: location.clone(), value: Default::default() });
+                .add("default", Located { location: location.clone(), value: Default::default() });
         }
     }
     for port in service.ports.iter_mut().flat_map(|it| &mut it.value.0) {
-        let location = port.place.clone();
-        let at = |value: &str| Located { place: location.clone(), value: value.to_owned() };
+        let location = port.location.clone();
+        let at = |value: &str| Located { location: location.clone(), value: value.to_owned() };
         port.value.mode.get_or_insert_with(|| at("ingress"));
         port.value.protocol.get_or_insert_with(|| at("tcp"));
     }
@@ -223,21 +223,21 @@ fn defaults(service: &mut Located<Service>) {
     }
     let scale = service.scale.clone();
     if let Some(deploy) = &mut service.value.deploy {
-        let location = deploy.place.clone();
+        let location = deploy.location.clone();
         if deploy.replicas.is_none() {
             deploy.value.replicas = scale;
         }
         deploy
             .value
             .resources
-            .get_or_insert_with(|| Located { place: location.clone(), value: Default::default() });
+            .get_or_insert_with(|| Located { location: location.clone(), value: Default::default() });
         deploy
             .value
             .placement
-            .get_or_insert_with(|| Located { place: location.clone(), value: Default::default() });
+            .get_or_insert_with(|| Located { location: location.clone(), value: Default::default() });
     }
     if let Some(build) = &mut service.value.build {
-        let location = build.place.clone();
+        let location = build.location.clone();
         build_defaults(&location, &mut build.value);
     }
     if let Some(policy) = &mut service.value.pull_policy
@@ -247,19 +247,19 @@ fn defaults(service: &mut Located<Service>) {
     }
 }
 
-fn place_table<T>(location: &crate::place::SourceLocation) -> Located<Table<T>> {
-    Located { place: location.clone(), value: Table::default() }
+fn empty_table<T>(location: &crate::place::SourceLocation) -> Located<Table<T>> {
+    Located { location: location.clone(), value: Table::default() }
 }
 
 fn build_defaults(location: &crate::place::SourceLocation, build: &mut Build) {
     build.context.get_or_insert_with(|| {
         let path: PathBuf = resolve(&location.source.dir, ".");
         let value = FilePath { path, written: ".".to_owned(), relative: true };
-        Located { place: location.clone(), value }
+        Located { location: location.clone(), value }
     });
     if build.dockerfile_inline.is_none() {
         build.dockerfile.get_or_insert_with(|| Located {
-            place: location.clone(),
+            location: location.clone(),
             value: "Dockerfile".to_owned(),
         });
     }
@@ -287,7 +287,7 @@ macro_rules! named {
 named!(Network, Volume, FileObject);
 
 /// Assigns each resource its name on the engine.
-fn names(project_name: &str, project: &mut Project, report: &mut Report) {
+fn assign_names(project_name: &str, project: &mut Project, report: &mut Report) {
     fn all<T: Named>(project: &str, table: &mut Table<T>, report: &mut Report) {
         for (key, value) in &mut table.entries {
             let name = match value.value.is_external() {
@@ -295,12 +295,12 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
                 Some(None) => key.clone(),
                 None => format!("{project}_{key}"),
             };
-            let location = value.place.clone();
-            let name = value.value.name().get_or_insert_with(|| Located { place: location, value: name });
+            let location = value.location.clone();
+            let name = value.value.name().get_or_insert_with(|| Located { location, value: name });
             // Limit the length, because each service that uses the resource repeats the name.
-            if name.len() > 2 * LONGEST {
-                let message = format!("the name is longer than {} characters", 2 * LONGEST);
-                report.error(&name.place, key, &message, "use a shorter name");
+            if name.len() > 2 * MAX_NAME_LEN {
+                let message = format!("the name is longer than {} characters", 2 * MAX_NAME_LEN);
+                report.error(&name.location, key, &message, "use a shorter name");
             }
         }
     }
@@ -309,13 +309,13 @@ fn names(project_name: &str, project: &mut Project, report: &mut Report) {
     all(project_name, &mut project.configs, report);
     all(project_name, &mut project.secrets, report);
     for (_, network) in &mut project.networks.entries {
-        let location = network.place.clone();
-        network.value.ipam.get_or_insert_with(|| Located { place: location, value: Default::default() });
+        let location = network.location.clone();
+        network.value.ipam.get_or_insert_with(|| Located { location, value: Default::default() });
     }
 }
 
 /// Removes the resources that no service uses.
-fn unused(project: &mut Project) {
+fn remove_unused(project: &mut Project) {
     let mut networks = BTreeSet::new();
     let mut volumes = BTreeSet::new();
     let mut configs = BTreeSet::new();

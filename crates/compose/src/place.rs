@@ -18,17 +18,17 @@ pub struct SourceFile {
     /// The contents.
     pub text: Arc<str>,
     /// Byte offsets of the line starts, computed on first use.
-    lines: OnceLock<Vec<usize>>,
+    line_starts: OnceLock<Vec<usize>>,
 }
 
 impl SourceFile {
     pub(crate) fn new(name: String, dir: PathBuf, text: Arc<str>) -> Self {
-        Self { name, dir, text, lines: OnceLock::new() }
+        Self { name, dir, text, line_starts: OnceLock::new() }
     }
 
     /// Returns a line by its 1-based number, without the line ending.
     pub(crate) fn line(&self, number: usize) -> Option<&str> {
-        let lines = self.lines.get_or_init(|| {
+        let lines = self.line_starts.get_or_init(|| {
             let next_starts = self.text.match_indices('\n').map(|(at, _)| at + 1);
             std::iter::once(0).chain(next_starts).collect()
         });
@@ -58,7 +58,7 @@ impl fmt::Debug for SourceLocation {
 #[derive(Clone)]
 pub struct Located<T> {
     /// The source location.
-    pub place: SourceLocation,
+    pub location: SourceLocation,
     /// The value.
     pub value: T,
 }
@@ -66,7 +66,7 @@ pub struct Located<T> {
 impl<T> Located<T> {
     /// Wraps another value with the same location.
     pub fn with<U>(&self, value: U) -> Located<U> {
-        Located { place: self.place.clone(), value }
+        Located { location: self.location.clone(), value }
     }
 }
 

@@ -23,7 +23,7 @@ fields! {
 }
 plain_fields!(Port);
 
-const HINT: &str = "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or `\"53:53/udp\"`";
+const SYNTAX_HINT: &str = "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or `\"53:53/udp\"`";
 
 impl Port {
     /// Returns the value of a field, or the empty string.
@@ -69,13 +69,13 @@ impl Item for Port {
             return port.into_iter().collect();
         }
         let Some(text) = reader.text(node) else { return Vec::new() };
-        match short(text) {
+        match parse_short(text) {
             Ok(ports) => {
-                let location = reader.place(node.position);
-                let at = |text: String| Located { place: location.clone(), value: text };
+                let location = reader.location(node.position);
+                let at = |text: String| Located { location: location.clone(), value: text };
                 let non_empty = |text: String| (!text.is_empty()).then(|| at(text));
-                let port = |short: Short| Self {
-                    target: Some(Located { place: location.clone(), value: Int(short.target.into()) }),
+                let port = |short: ShortPort| Self {
+                    target: Some(Located { location: location.clone(), value: Int(short.target.into()) }),
                     published: non_empty(short.published),
                     host_ip: non_empty(short.address),
                     protocol: Some(at(short.protocol)),
@@ -84,7 +84,7 @@ impl Item for Port {
                 ports.into_iter().map(port).collect()
             }
             Err(why) => {
-                reader.error(node, &why, HINT);
+                reader.error(node, &why, SYNTAX_HINT);
                 Vec::new()
             }
         }
@@ -105,7 +105,7 @@ impl Item for Port {
     }
 }
 
-struct Short {
+struct ShortPort {
     address: String,
     published: String,
     target: u16,
@@ -113,7 +113,7 @@ struct Short {
 }
 
 /// Parses `[[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]`, where both ports may be ranges.
-fn short(text: &str) -> Result<Vec<Short>, String> {
+fn parse_short(text: &str) -> Result<Vec<ShortPort>, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = if protocol.is_empty() { "tcp" } else { protocol }.to_ascii_lowercase();
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
@@ -129,9 +129,9 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
     if !address.is_empty() && address.parse::<std::net::IpAddr>().is_err() {
         return Err(format!("invalid IP address `{address}`"));
     }
-    let (first, last) = range(container)?;
+    let (first, last) = parse_range(container)?;
     let count = last - first + 1;
-    let hosts = if matches!(host, "" | "0") { None } else { Some(range(host)?) };
+    let hosts = if matches!(host, "" | "0") { None } else { Some(parse_range(host)?) };
     if let Some((low, high)) = hosts
         && high - low + 1 != count
         && count != 1
@@ -144,7 +144,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
         Some((low, high)) if count == 1 && low != high => host.to_owned(),
         Some((low, _)) => (low + offset).to_string(),
     };
-    let at_offset = |offset: u16| Short {
+    let at_offset = |offset: u16| ShortPort {
         address: address.to_owned(),
         published: published(offset),
         target: first + offset,
@@ -154,7 +154,7 @@ fn short(text: &str) -> Result<Vec<Short>, String> {
 }
 
 /// Parses `80` or `8000-8010`.
-pub(crate) fn range(text: &str) -> Result<(u16, u16), String> {
+pub(crate) fn parse_range(text: &str) -> Result<(u16, u16), String> {
     let port = |text: &str| {
         let port = text.trim().parse::<u16>().ok().filter(|port| *port > 0);
         port.ok_or_else(|| format!("invalid port `{text}`"))
@@ -174,10 +174,10 @@ mod tests {
     use super::*;
 
     fn shown(text: &str) -> String {
-        match short(text) {
+        match parse_short(text) {
             Err(why) => why,
             Ok(ports) => {
-                let one = |it: &Short| {
+                let one = |it: &ShortPort| {
                     format!("{}|{}|{}/{}", it.address, it.published, it.target, it.protocol)
                 };
                 ports.iter().map(one).collect::<Vec<_>>().join(" ")

@@ -77,7 +77,7 @@ impl MergeTags {
         let base = base.filter(|_| !self.reset.contains(name) && !self.replaced.contains(name));
         match (base, overlay) {
             (Some(base), Some(overlay)) => {
-                Some(Located { place: overlay.place, value: base.value.merge(overlay.value) })
+                Some(Located { location: overlay.location, value: base.value.merge(overlay.value) })
             }
             (base, overlay) => overlay.or(base),
         }
@@ -107,15 +107,15 @@ impl<'a> Reader<'a> {
         Self { source, report, home, path: String::new() }
     }
 
-    pub(crate) fn place(&self, at: Position) -> SourceLocation {
+    pub(crate) fn location(&self, at: Position) -> SourceLocation {
         SourceLocation { source: Arc::clone(self.source), line: at.line, column: at.column }
     }
 
     /// Returns the location of the value if it is on the same line as its key, otherwise that of
     /// the key.
-    fn place_of(&self, entry: &Entry) -> SourceLocation {
+    fn entry_location(&self, entry: &Entry) -> SourceLocation {
         let value = entry.value.position;
-        self.place(if value.line == entry.position.line { value } else { entry.position })
+        self.location(if value.line == entry.position.line { value } else { entry.position })
     }
 
     /// Runs `read` with `name` appended to the field path. A name in brackets is a list index.
@@ -132,25 +132,25 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn error(&mut self, node: &Node, message: &str, hint: &str) {
-        let location = self.place(node.position);
+        let location = self.location(node.position);
         self.report.error(&location, &self.path, message, hint);
     }
 
     pub(crate) fn warning(&mut self, node: &Node, message: &str, hint: &str) {
-        let location = self.place(node.position);
+        let location = self.location(node.position);
         self.report.warning(&location, &self.path, message, hint);
     }
 
     /// Charges one `T` to the budget and returns whether it fits. A few bytes of input can expand
     /// to a large value.
-    pub(crate) fn make<T>(&mut self, node: &Node) -> bool {
-        self.make_bytes(node, size_of::<Located<T>>())
+    pub(crate) fn charge<T>(&mut self, node: &Node) -> bool {
+        self.charge_bytes(node, size_of::<Located<T>>())
     }
 
-    pub(crate) fn make_bytes(&mut self, node: &Node, bytes: usize) -> bool {
+    pub(crate) fn charge_bytes(&mut self, node: &Node, bytes: usize) -> bool {
         let charged = self.report.meter.charge(bytes);
         if let Err(excess) = &charged {
-            let location = self.place(node.position);
+            let location = self.location(node.position);
             self.report.report_limit(&location, &self.path, excess);
         }
         charged.is_ok()
@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
             self.error(node, &message, hint);
         }
         if let Some((severity, message, hint)) = node.anomaly_issue() {
-            let location = self.place(node.position);
+            let location = self.location(node.position);
             self.report.add(severity, &location, &self.path, &message, &hint);
         }
     }
@@ -215,21 +215,21 @@ impl<'a> Reader<'a> {
             }
             _ => {}
         }
-        if self.report.is_done() || !self.make::<T>(&entry.value) {
+        if self.report.should_stop() || !self.charge::<T>(&entry.value) {
             return None;
         }
         let value = self.within(&entry.key, |reader| {
             if entry.value.is_null() { T::from_null() } else { T::read(&entry.value, reader) }
         })?;
-        Some(Located { place: self.place_of(entry), value })
+        Some(Located { location: self.entry_location(entry), value })
     }
 
     /// Reports a field that is not in the Compose Specification.
     pub(crate) fn unknown(&mut self, entry: &Entry, known: &[&str], misplaced: &[(&str, &[&str])]) {
-        if entry.key.starts_with("x-") || self.report.is_done() {
+        if entry.key.starts_with("x-") || self.report.should_stop() {
             return;
         }
-        let location = self.place(entry.position);
+        let location = self.location(entry.position);
         let path = field_path(&self.path, &entry.key);
         if self.path.is_empty() && is_service(&entry.value) {
             let hint = "write `services:` above it, and indent the services below that";
@@ -248,7 +248,7 @@ impl<'a> Reader<'a> {
 
     /// Resolves a host path against the file's directory or `~`, and returns whether it was
     /// relative.
-    pub(crate) fn file(&self, text: &str) -> (PathBuf, bool) {
+    pub(crate) fn resolve_path(&self, text: &str) -> (PathBuf, bool) {
         if let Some(rest) = text.strip_prefix('~')
             && let Some(home) = self.home
             && (rest.is_empty() || rest.starts_with('/'))

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Maximum number of errors, of warnings and of notes that are listed.
-const MOST: usize = 1_000;
+const MAX_ISSUES: usize = 1_000;
 
 /// The diagnostics and the remaining budget of a project.
 #[derive(Default)]
@@ -22,11 +22,11 @@ pub struct Report {
     pub issues: Vec<Issue>,
     /// Intentional differences from the behavior of `docker compose`.
     pub notes: Vec<Issue>,
-    said: BTreeSet<String>,
+    reported: BTreeSet<String>,
     errors: usize,
     warnings: usize,
     pub(crate) meter: BudgetMeter,
-    is_refused: bool,
+    is_limit_reported: bool,
 }
 
 impl Report {
@@ -45,8 +45,8 @@ impl Report {
     }
 
     /// Returns whether to stop loading, because a limit was exceeded or there are too many errors.
-    pub(crate) fn is_done(&self) -> bool {
-        self.is_refused || self.meter.is_over() || self.errors > MOST
+    pub(crate) fn should_stop(&self) -> bool {
+        self.is_limit_reported || self.meter.is_exceeded() || self.errors > MAX_ISSUES
     }
 
     /// Charges `bytes` to the budget and returns whether they fit. If not, reports an error at
@@ -59,7 +59,7 @@ impl Report {
     /// Reports an exceeded limit and stops loading. Only the first is reported, since later ones
     /// follow from it.
     pub(crate) fn report_limit(&mut self, at: &SourceLocation, path: &str, excess: &LimitExceeded) {
-        if !std::mem::replace(&mut self.is_refused, true) {
+        if !std::mem::replace(&mut self.is_limit_reported, true) {
             self.error(at, path, &excess.message, excess.hint);
         }
     }
@@ -89,22 +89,22 @@ impl Report {
         hint: &str,
     ) {
         let count = if severity == Severity::Error { self.errors } else { self.warnings };
-        if count > MOST {
+        if count > MAX_ISSUES {
             return;
         }
         let issue = issue(severity, at, path, message, hint);
-        if self.said.insert(issue.to_string()) {
+        if self.reported.insert(issue.to_string()) {
             self.extend(vec![issue]);
         }
     }
 
     pub(crate) fn note(&mut self, at: &SourceLocation, path: &str, message: &str, hint: &str) {
         let mut count = self.notes.len();
-        if count > MOST {
+        if count > MAX_ISSUES {
             return;
         }
         let issue = issue(Severity::Warning, at, path, message, hint);
-        if self.said.insert(issue.to_string()) {
+        if self.reported.insert(issue.to_string()) {
             list(&mut self.notes, &mut count, issue);
         }
     }
@@ -113,12 +113,12 @@ impl Report {
 /// Appends an issue or, once the list is full, a single notice that there are more.
 fn list(issues: &mut Vec<Issue>, count: &mut usize, mut issue: Issue) {
     *count += 1;
-    if *count == MOST + 1 {
+    if *count == MAX_ISSUES + 1 {
         issue.path = String::new();
-        issue.message = format!("only the first {MOST} messages of this severity are shown");
+        issue.message = format!("only the first {MAX_ISSUES} messages of this severity are shown");
         issue.hint = String::new();
     }
-    if *count <= MOST + 1 {
+    if *count <= MAX_ISSUES + 1 {
         issues.push(issue);
     }
 }
@@ -144,16 +144,16 @@ mod tests {
             column: 1,
         };
         let mut report = Report::default();
-        for line in 0..3 * MOST {
+        for line in 0..3 * MAX_ISSUES {
             report.warning(&location(line), "", "x", "");
             report.note(&location(line), "", "x", "");
         }
-        assert!(!report.is_done() && !report.has_errors(), "warnings end nothing");
-        assert_eq!((report.issues.len(), report.notes.len()), (MOST + 1, MOST + 1));
-        assert!(report.notes[MOST].message.starts_with("only the first"));
+        assert!(!report.should_stop() && !report.has_errors(), "warnings end nothing");
+        assert_eq!((report.issues.len(), report.notes.len()), (MAX_ISSUES + 1, MAX_ISSUES + 1));
+        assert!(report.notes[MAX_ISSUES].message.starts_with("only the first"));
         report.error(&location(1), "", &"\u{e4}".repeat(2_000), "");
-        assert!(report.issues[MOST + 1].message.chars().count() < 1_000);
-        (0..MOST).for_each(|line| report.error(&location(line), "", "y", ""));
-        assert!(report.is_done());
+        assert!(report.issues[MAX_ISSUES + 1].message.chars().count() < 1_000);
+        (0..MAX_ISSUES).for_each(|line| report.error(&location(line), "", "y", ""));
+        assert!(report.should_stop());
     }
 }

@@ -21,7 +21,7 @@ impl Read for String {
     }
 }
 
-fn truth(node: &Node, reader: &mut Reader<'_>) -> Option<bool> {
+fn parse_bool(node: &Node, reader: &mut Reader<'_>) -> Option<bool> {
     let text = reader.text(node)?;
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" | "1" => Some(true),
@@ -35,7 +35,7 @@ fn truth(node: &Node, reader: &mut Reader<'_>) -> Option<bool> {
 
 impl Read for bool {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        truth(node, reader)
+        parse_bool(node, reader)
     }
 
     fn is_default(&self) -> bool {
@@ -49,11 +49,11 @@ pub struct Flag(pub bool);
 
 impl Read for Flag {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        truth(node, reader).map(Self)
+        parse_bool(node, reader).map(Self)
     }
 }
 
-fn number(node: &Node, reader: &mut Reader<'_>) -> Option<f64> {
+fn parse_float(node: &Node, reader: &mut Reader<'_>) -> Option<f64> {
     let text = reader.text(node)?;
     let number = text.trim().replace('_', "").parse().ok().filter(|it: &f64| it.is_finite());
     if number.is_none() {
@@ -62,8 +62,8 @@ fn number(node: &Node, reader: &mut Reader<'_>) -> Option<f64> {
     number
 }
 
-fn whole(node: &Node, reader: &mut Reader<'_>) -> Option<i64> {
-    let number = number(node, reader)?;
+fn parse_integer(node: &Node, reader: &mut Reader<'_>) -> Option<i64> {
+    let number = parse_float(node, reader)?;
     if number.fract() != 0.0 || number.abs() > 9e15 {
         reader.error(node, &format!("`{number}` is not a whole number"), "");
         return None;
@@ -77,7 +77,7 @@ pub struct Int(pub i64);
 
 impl Read for Int {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        whole(node, reader).map(Self)
+        parse_integer(node, reader).map(Self)
     }
 
     fn is_default(&self) -> bool {
@@ -91,7 +91,7 @@ pub struct Count(pub u32);
 
 impl Read for Count {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        let number = whole(node, reader)?;
+        let number = parse_integer(node, reader)?;
         let count = u32::try_from(number).ok();
         if count.is_none() {
             reader.error(node, &format!("invalid count `{number}`"), "use a non-negative integer");
@@ -106,7 +106,7 @@ pub struct Number(pub f64);
 
 impl Read for Number {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        number(node, reader).map(Self)
+        parse_float(node, reader).map(Self)
     }
 
     fn is_default(&self) -> bool {
@@ -237,7 +237,7 @@ pub struct FilePath {
 
 impl FilePath {
     pub(crate) fn new(text: &str, reader: &Reader<'_>) -> Self {
-        let (path, relative) = reader.file(text);
+        let (path, relative) = reader.resolve_path(text);
         Self { path, written: text.to_owned(), relative }
     }
 

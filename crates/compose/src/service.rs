@@ -175,9 +175,9 @@ impl Read for Build {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut build = match &node.content {
             Content::Scalar { .. } => {
-                let location = reader.place(node.position);
+                let location = reader.location(node.position);
                 let context = FilePath::read(node, reader)?;
-                Self { context: Some(Located { place: location, value: context }), ..Self::default() }
+                Self { context: Some(Located { location, value: context }), ..Self::default() }
             }
             _ => Self::read_fields(node, reader, &[])?,
         };
@@ -222,7 +222,7 @@ impl Item for Grant {
             return grant.into_iter().collect();
         }
         let Some(name) = reader.text(node).map(str::to_owned) else { return Vec::new() };
-        let source = Some(Located { place: reader.place(node.position), value: name });
+        let source = Some(Located { location: reader.location(node.position), value: name });
         vec![Self { source, ..Self::default() }]
     }
 
@@ -387,9 +387,9 @@ impl Read for Extends {
             }
             return Some(extends);
         }
-        let location = reader.place(node.position);
+        let location = reader.location(node.position);
         let name = String::read(node, reader)?;
-        Some(Self { service: Some(Located { place: location, value: name }), ..Self::default() })
+        Some(Self { service: Some(Located { location, value: name }), ..Self::default() })
     }
 }
 
@@ -409,8 +409,8 @@ impl Item for EnvFile {
             }
             return file.into_iter().collect();
         }
-        let location = reader.place(node.position);
-        let path = FilePath::read(node, reader).map(|value| Located { place: location, value });
+        let location = reader.location(node.position);
+        let path = FilePath::read(node, reader).map(|value| Located { location, value });
         path.map(|path| Self { path: Some(path), ..Self::default() }).into_iter().collect()
     }
 
@@ -466,8 +466,8 @@ impl Item for Device {
                 return Vec::new();
             }
         };
-        let location = reader.place(node.position);
-        let at = |text: &str| Some(Located { place: location.clone(), value: text.to_owned() });
+        let location = reader.location(node.position);
+        let at = |text: &str| Some(Located { location: location.clone(), value: text.to_owned() });
         vec![Self {
             source: at(source),
             target: at(target),
@@ -550,13 +550,13 @@ impl Read for Hosts {
                         _ => std::slice::from_ref(&entry.value),
                     };
                     for address in addresses {
-                        if !reader.make::<(String, String)>(address) {
+                        if !reader.charge::<(String, String)>(address) {
                             break;
                         }
-                        let location = reader.place(entry.position);
+                        let location = reader.location(entry.position);
                         let Some(address) = reader.text(address) else { continue };
                         hosts.0.push(Located {
-                            place: location,
+                            location,
                             value: (entry.key.clone(), bare_address(address)),
                         });
                     }
@@ -574,12 +574,12 @@ impl Read for Hosts {
                     };
                     for address in address.split(',') {
                         if !reader
-                            .make_bytes(item, size_of::<Located<(String, String)>>() + name.len())
+                            .charge_bytes(item, size_of::<Located<(String, String)>>() + name.len())
                         {
                             return None;
                         }
                         let value = (name.trim().to_owned(), bare_address(address));
-                        hosts.0.push(Located { place: reader.place(item.position), value });
+                        hosts.0.push(Located { location: reader.location(item.position), value });
                     }
                 }
             }

@@ -33,7 +33,7 @@ pub(crate) enum InterpolationError {
     /// A malformed variable reference.
     Syntax(String),
     /// An exceeded limit.
-    Excess(LimitExceeded),
+    Limit(LimitExceeded),
 }
 
 impl InterpolationError {
@@ -50,7 +50,7 @@ impl InterpolationError {
                 let hint = "use `${NAME}` or `${NAME:-default}`; write `$$` for a literal `$`";
                 (format!("invalid variable reference `{text}`"), hint.to_owned())
             }
-            Self::Excess(LimitExceeded { message, hint }) => (message.clone(), (*hint).to_owned()),
+            Self::Limit(LimitExceeded { message, hint }) => (message.clone(), (*hint).to_owned()),
         }
     }
 }
@@ -72,8 +72,8 @@ impl<'a> Lookup<'a> {
         Self { get, missing: Vec::new(), meter, depth: 0 }
     }
 
-    fn make(&mut self, bytes: usize) -> Result<(), InterpolationError> {
-        self.meter.charge(bytes).map_err(InterpolationError::Excess)
+    fn charge(&mut self, bytes: usize) -> Result<(), InterpolationError> {
+        self.meter.charge(bytes).map_err(InterpolationError::Limit)
     }
 
     /// Interpolates text nested inside a variable reference.
@@ -81,7 +81,7 @@ impl<'a> Lookup<'a> {
         if self.depth == MAX_DEPTH {
             let hint = "define the inner variables in `.env` and reference them here";
             let message = format!("variables are nested deeper than {MAX_DEPTH} levels");
-            return Err(InterpolationError::Excess(LimitExceeded::new(message, hint)));
+            return Err(InterpolationError::Limit(LimitExceeded::new(message, hint)));
         }
         self.depth += 1;
         let filled = expand(text, self);
@@ -92,7 +92,7 @@ impl<'a> Lookup<'a> {
 
 /// Interpolates the variables in `text`.
 pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationError> {
-    lookup.make(text.len())?;
+    lookup.charge(text.len())?;
     let mut filled = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -103,9 +103,9 @@ pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Inte
             rest = after;
         } else if rest.starts_with('{') {
             let end =
-                closing(rest).ok_or_else(|| InterpolationError::Syntax(format!("${rest}")))?;
-            let value = braced(&rest[1..end], lookup)?;
-            lookup.make(value.len())?;
+                closing_brace(rest).ok_or_else(|| InterpolationError::Syntax(format!("${rest}")))?;
+            let value = expand_braced(&rest[1..end], lookup)?;
+            lookup.charge(value.len())?;
             filled.push_str(&value);
             rest = &rest[end + 1..];
         } else {
@@ -114,7 +114,7 @@ pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Inte
                 filled.push('$');
             } else {
                 let value = value(name, lookup);
-                lookup.make(value.len())?;
+                lookup.charge(value.len())?;
                 filled.push_str(&value);
             }
             rest = &rest[name.len()..];
@@ -134,7 +134,7 @@ fn name_length(text: &str) -> usize {
 
 /// Returns the index of the brace that closes the one at the start of `text`. If a default value
 /// has unbalanced braces, returns the last closing brace.
-fn closing(text: &str) -> Option<usize> {
+fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in text.char_indices() {
         match c {
@@ -155,7 +155,7 @@ fn value(name: &str, lookup: &mut Lookup<'_>) -> String {
 }
 
 /// Evaluates the text between the braces: a name and an optional operator.
-fn braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationError> {
+fn expand_braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, InterpolationError> {
     let (name, rest) = text.split_at(name_length(text));
     let syntax_error = || InterpolationError::Syntax(format!("${{{text}}}"));
     if name.is_empty() {
@@ -189,7 +189,7 @@ pub(crate) fn interpolate_tree(
     lookup: &mut Lookup<'_>,
     on_problem: &mut dyn FnMut(&Node, Result<&str, &InterpolationError>),
 ) {
-    if lookup.meter.is_over() {
+    if lookup.meter.is_exceeded() {
         return;
     }
     match &mut node.content {

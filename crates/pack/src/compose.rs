@@ -52,7 +52,7 @@ pub fn is_compose(text: &str) -> bool {
 pub fn is_compose_file(path: &Path) -> bool {
     let name = file::name(path);
     let is_named =
-        smr_compose::FILES.contains(&name.as_str()) || name.contains("compose.override.");
+        smr_compose::DEFAULT_FILE_NAMES.contains(&name.as_str()) || name.contains("compose.override.");
     path.is_file() && (is_named || file::read_text(path).is_ok_and(|text| is_compose(&text)))
 }
 

@@ -31,4 +31,4 @@ pub use file::{piece as read_file, read_stdin, read_text};
 pub use piece::{SourceText, origin};
 pub use plain::read_plain_files;
 pub use project_files::continues_project;
-pub use smr_compose::{Budget, FILES as COMPOSE_FILES};
+pub use smr_compose::{Budget, DEFAULT_FILE_NAMES as COMPOSE_FILES};

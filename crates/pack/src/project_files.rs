@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_compose::{FILES, Outline, load_env, project_files, resolve};
+use smr_compose::{DEFAULT_FILE_NAMES, Outline, load_env, project_files, resolve};
 use smr_model::{
     Severity, SourceName, decode_text,
     tree::{Position, issue},
@@ -164,7 +164,7 @@ pub fn continues_project(earlier: &[&Path], path: &Path) -> bool {
     let own = outline(path);
     let outlines: Vec<Outline> = earlier.iter().map(|it| outline(it)).collect();
     let name = file::name(path);
-    let is_main_file = FILES.contains(&name.as_str())
+    let is_main_file = DEFAULT_FILE_NAMES.contains(&name.as_str())
         || name == file::name(first)
         || (own.name.is_some() && outlines.iter().all(|it| it.name != own.name));
     let is_subordinate = !is_main_file && dir.starts_with(directory(first));

@@ -42,19 +42,19 @@ impl Converter<'_> {
             let servers = service.dns.iter().flat_map(|it| &it.0);
             let has_no_other = servers.clone().all(|it| owners.contains_key(it.as_str()));
             for server in servers {
-                check("dns", server, &server.place, has_no_other);
+                check("dns", server, &server.location, has_no_other);
             }
             for host in service.extra_hosts.iter().flat_map(|it| &it.0) {
-                check("extra_hosts", &host.1, &host.place, false);
+                check("extra_hosts", &host.1, &host.location, false);
             }
-            for (_, value) in service.environment.iter().flat_map(|it| it.given()) {
-                check("environment", value.value, &value.place, false);
+            for (_, value) in service.environment.iter().flat_map(|it| it.with_values()) {
+                check("environment", value.value, &value.location, false);
             }
             for (field, command) in
                 [("command", &service.command), ("entrypoint", &service.entrypoint)]
             {
                 if let Some(command) = command {
-                    check(field, &command.0.join(" "), &command.place, false);
+                    check(field, &command.0.join(" "), &command.location, false);
                 }
             }
         }

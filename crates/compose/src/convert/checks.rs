@@ -10,12 +10,12 @@ use crate::{
 
 /// Sets the replica count of a service.
 pub(super) fn replicas(service: &Located<Service>, spec: &mut Map) {
-    if let Some(count) = written_count(service).filter(|it| it.0 != 1) {
-        spec.put("replicas", count.0, &count.place);
+    if let Some(count) = explicit_replicas(service).filter(|it| it.0 != 1) {
+        spec.put("replicas", count.0, &count.location);
     }
 }
 
-pub(super) fn written_count(service: &Located<Service>) -> Option<&Located<Count>> {
+pub(super) fn explicit_replicas(service: &Located<Service>) -> Option<&Located<Count>> {
     let replicas = service.deploy.as_ref().and_then(|it| it.replicas.as_ref());
     replicas.or(service.scale.as_ref())
 }
@@ -26,7 +26,7 @@ pub(super) fn may_be_on_one_node(service: &Located<Service>) -> bool {
     let deploy = service.deploy.as_ref();
     let is_placed = deploy.is_some_and(|it| it.placement.is_some() || it.mode.is_some());
     let publishes = service.ports.as_ref().is_some_and(|it| !it.0.is_empty());
-    written_count(service).is_some_and(|it| it.0 > 1) && !is_placed && !publishes
+    explicit_replicas(service).is_some_and(|it| it.0 > 1) && !is_placed && !publishes
 }
 
 /// Returns whether nothing marks a service as a server: it has no port and no health check.
@@ -46,11 +46,11 @@ impl Converter<'_> {
         let written = condition.or(service.restart.as_ref());
         let Some(written) = written else {
             if let Some(mode) = mode.filter(|it| it.ends_with("-job")) {
-                spec.put("restart", "never", &mode.place);
-            } else if self.waited.completed.contains(name) {
-                spec.put("restart", "never", &service.place);
+                spec.put("restart", "never", &mode.location);
+            } else if self.conditions.completed.contains(name) {
+                spec.put("restart", "never", &service.location);
             } else if may_be_one_off(service) {
-                spec.put("completeOnSuccess", true, &service.place);
+                spec.put("completeOnSuccess", true, &service.location);
             }
             return;
         };
@@ -65,15 +65,15 @@ impl Converter<'_> {
             other => {
                 let message = format!("unknown restart policy `{other}`");
                 let hint = "allowed: `always`, `unless-stopped`, `on-failure`, `\"no\"`";
-                return self.error(name, "restart", &written.place, &message, hint);
+                return self.error(name, "restart", &written.location, &message, hint);
             }
         };
         if tries.is_some() || policy.is_some_and(|it| it.max_attempts.is_some()) {
             let message = "the retry limit is ignored: the container is restarted indefinitely";
             let hint = "the delay between restarts grows to at most five minutes";
-            self.note(name, "restart", &written.place, message, hint);
+            self.note(name, "restart", &written.location, message, hint);
         }
-        spec.put("restart", word, &written.place);
+        spec.put("restart", word, &written.location);
     }
 
     pub(super) fn dependencies(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
@@ -95,16 +95,16 @@ impl Converter<'_> {
             // Dependencies derived from `links` set `restart` implicitly: do not warn about those.
             let at = |location: &SourceLocation| (location.line, location.column);
             let is_written =
-                |it: &&Located<bool>| it.value && at(&it.place) != at(&dependency.place);
+                |it: &&Located<bool>| it.value && at(&it.location) != at(&dependency.location);
             if let Some(restart) = dependency.restart.as_ref().filter(is_written) {
                 let message = format!("changes to `{other}` do not restart `{name}`");
                 let hint = "make the service reconnect, or restart it with `smrctl restart`";
-                self.warning(name, "depends_on", &restart.place, &message, hint);
+                self.warning(name, "depends_on", &restart.location, &message, hint);
             }
-            items.push((Yaml::Map(map), Some(dependency.place.clone())));
+            items.push((Yaml::Map(map), Some(dependency.location.clone())));
         }
         if !items.is_empty() {
-            spec.put("dependencies", items, &depends_on.place);
+            spec.put("dependencies", items, &depends_on.location);
         }
     }
 
@@ -115,29 +115,29 @@ impl Converter<'_> {
             let is_off = check.disable.as_ref().is_some_and(|it| it.value)
                 || test.first().is_some_and(|word| word == "NONE");
             if is_off {
-                spec.put("healthcheck", Map::default(), &check.place);
+                spec.put("healthcheck", Map::default(), &check.location);
             } else if test.len() > 1 {
-                spec.put("healthcheck", healthcheck(check, test), &check.place);
-                checked = Some(check.place.clone());
+                spec.put("healthcheck", healthcheck(check, test), &check.location);
+                checked = Some(check.location.clone());
             } else {
                 let message = "cannot override the image's health check without a `test` command";
                 let hint =
                     "add `test: [CMD, ...]`; otherwise the image's health check is used unchanged";
-                self.warning(name, "healthcheck", &check.place, message, hint);
+                self.warning(name, "healthcheck", &check.location, message, hint);
             }
-            if is_off && self.waited.healthy.contains(name) {
+            if is_off && self.conditions.healthy.contains(name) {
                 let message = "is disabled, but another service waits for this one to be healthy";
                 let hint = "add a `test`, or use `condition: service_started`";
-                self.error(name, "healthcheck", &check.place, message, hint);
+                self.error(name, "healthcheck", &check.location, message, hint);
                 return;
             }
         }
         // The image may define a health check.
-        if checked.is_none() && self.waited.healthy.contains(name) {
-            checked = Some(service.place.clone());
+        if checked.is_none() && self.conditions.healthy.contains(name) {
+            checked = Some(service.location.clone());
         }
         // A service that runs to completion gets no readiness check.
-        if let Some(location) = checked.filter(|_| !self.waited.completed.contains(name)) {
+        if let Some(location) = checked.filter(|_| !self.conditions.completed.contains(name)) {
             let check = Map::default().with("name", "healthy").with("healthcheck", true);
             spec.put("readiness", vec![(Yaml::Map(check), None)], &location);
         }
@@ -145,9 +145,9 @@ impl Converter<'_> {
 }
 
 fn healthcheck(check: &Located<Healthcheck>, test: &[String]) -> Map {
-    let location = |at: Option<&SourceLocation>| at.unwrap_or(&check.place).clone();
+    let location = |at: Option<&SourceLocation>| at.unwrap_or(&check.location).clone();
     let mut map = Map::default();
-    let at = location(check.test.as_ref().map(|it| &it.place));
+    let at = location(check.test.as_ref().map(|it| &it.location));
     match test {
         [first, line] if first == "CMD-SHELL" => map.put("command", line.as_str(), &at),
         // The engine prepends the shell: the first word is the script, the rest its arguments.
@@ -166,11 +166,11 @@ fn healthcheck(check: &Located<Healthcheck>, test: &[String]) -> Map {
     ];
     for (field, period) in periods {
         if let Some(period) = period.as_ref().filter(|it| !it.0.0.is_zero()) {
-            map.put(field, period.0.to_string(), &period.place);
+            map.put(field, period.0.to_string(), &period.location);
         }
     }
     if let Some(retries) = check.retries.as_ref().filter(|it| it.0 > 0) {
-        map.put("retries", retries.0, &retries.place);
+        map.put("retries", retries.0, &retries.location);
     }
     map
 }

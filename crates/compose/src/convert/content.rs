@@ -9,7 +9,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::{Converter, Object, fit_object_name, loose_name};
+use super::{Converter, Object, fit_object_name, sanitized_name};
 use crate::{
     budget::LOOKUP_COST,
     document::Map,
@@ -19,12 +19,12 @@ use crate::{
 };
 
 /// Maximum size of an embedded file.
-pub(super) const LARGEST_FILE: u64 = 1 << 20;
+pub(super) const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Maximum total size of an embedded directory.
 pub(super) const LARGEST_DIRECTORY: u64 = 8 << 20;
-/// Maximum number of files in a directory. `DEEPEST` limits its nesting depth.
-const MOST_FILES: usize = 4096;
-const DEEPEST: usize = 24;
+/// Maximum number of files in a directory. `MAX_DEPTH` limits its nesting depth.
+const MAX_FILES: usize = 4096;
+const MAX_DEPTH: usize = 24;
 
 /// The objects that hold files, one per source.
 #[derive(Default)]
@@ -32,9 +32,9 @@ pub(super) struct Contents {
     pub(super) objects: Vec<Object>,
     /// Object names by source.
     names: BTreeMap<String, String>,
-    taken: BTreeSet<String>,
+    used_names: BTreeSet<String>,
     /// The last numeric suffix used for each name, to resolve collisions.
-    numbers: BTreeMap<String, usize>,
+    last_suffixes: BTreeMap<String, usize>,
 }
 
 impl Contents {
@@ -43,11 +43,11 @@ impl Contents {
         if let Some(name) = self.names.get(source) {
             return (name.clone(), false);
         }
-        let preferred = loose_name(preferred);
+        let preferred = sanitized_name(preferred);
         let preferred = if preferred.is_empty() { "files".to_owned() } else { preferred };
         let mut name = fit_object_name(preferred.clone());
-        let number = self.numbers.entry(preferred.clone()).or_insert(1);
-        while !self.taken.insert(name.clone()) {
+        let number = self.last_suffixes.entry(preferred.clone()).or_insert(1);
+        while !self.used_names.insert(name.clone()) {
             *number += 1;
             name = fit_object_name(format!("{preferred}-{number}"));
         }
@@ -86,11 +86,11 @@ impl Contents {
         spec.put("data", Map::default().with(key, text), location);
         self.push("secret", name, location, spec);
         let looked_up = format!("secret/{group}/{name}:{key}");
-        self.placed_secret(name, key, &looked_up, is_text, location);
+        self.secret_resource(name, key, &looked_up, is_text, location);
     }
 
     /// Adds the `resource` object that exposes the value of a `secret` object as a file.
-    fn placed_secret(
+    fn secret_resource(
         &mut self,
         name: &str,
         key: &str,
@@ -106,7 +106,7 @@ impl Contents {
     }
 
     fn push(&mut self, kind: &'static str, name: &str, location: &SourceLocation, spec: Map) {
-        self.objects.push(Object { kind, name: name.to_owned(), place: location.clone(), spec });
+        self.objects.push(Object { kind, name: name.to_owned(), location: location.clone(), spec });
     }
 }
 
@@ -132,8 +132,8 @@ pub(super) struct DirectoryFile {
 pub(super) struct Directories {
     /// Files and directories of the project that a service writes to.
     written: BTreeSet<PathBuf>,
-    below: RefCell<BTreeMap<PathBuf, DirectoryListing>>,
-    looks: Cell<usize>,
+    listings: RefCell<BTreeMap<PathBuf, DirectoryListing>>,
+    lookups: Cell<usize>,
 }
 
 /// The files under a directory, or the reason they cannot be embedded.
@@ -141,7 +141,7 @@ pub(super) type DirectoryListing = Rc<Result<Vec<DirectoryFile>, String>>;
 
 impl Directories {
     /// Maximum number of path lookups.
-    pub(super) const MOST: usize = 100_000;
+    pub(super) const MAX_LOOKUPS: usize = 100_000;
 
     pub(super) fn set_written(&mut self, written: BTreeSet<PathBuf>) {
         self.written = written;
@@ -159,48 +159,48 @@ impl Directories {
 
     /// Looks up a path, counting the lookup against the limit.
     pub(super) fn entry(&self, path: &Path, files: &dyn Files) -> Entry {
-        self.looks.set(self.looks.get() + 1);
-        if self.are_too_many() { Entry::Other } else { files.entry(path) }
+        self.lookups.set(self.lookups.get() + 1);
+        if self.is_over_limit() { Entry::Other } else { files.entry(path) }
     }
 
     /// Returns whether the lookup limit was exceeded, which makes the results invalid.
-    pub(super) fn are_too_many(&self) -> bool {
-        self.looks.get() > Self::MOST
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.lookups.get() > Self::MAX_LOOKUPS
     }
 
-    pub(super) fn below(&self, dir: &Path, files: &dyn Files) -> DirectoryListing {
-        let mut known = self.below.borrow_mut();
-        let list = || Rc::new(below(dir, &|path| self.entry(path, files)));
+    pub(super) fn list_files(&self, dir: &Path, files: &dyn Files) -> DirectoryListing {
+        let mut known = self.listings.borrow_mut();
+        let list = || Rc::new(list_recursively(dir, &|path| self.entry(path, files)));
         Rc::clone(known.entry(dir.to_owned()).or_insert_with(list))
     }
 }
 
 /// Lists the files under a directory recursively, or returns which limit they exceed.
-fn below(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<DirectoryFile>, String> {
+fn list_recursively(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<DirectoryFile>, String> {
     let mut found = Vec::new();
     let mut open = vec![(String::new(), 0)];
     while let Some((inner, depth)) = open.pop() {
         let path = if inner.is_empty() { dir.to_owned() } else { dir.join(&inner) };
         match entry(&path) {
-            Entry::Directory(names) if depth < DEEPEST => {
+            Entry::Directory(names) if depth < MAX_DEPTH => {
                 let name = |name: &String| {
                     if inner.is_empty() { name.clone() } else { format!("{inner}/{name}") }
                 };
                 open.extend(names.iter().rev().map(|it| (name(it), depth + 1)));
             }
             Entry::Directory(_) => {
-                return Err(format!("has more than {DEEPEST} levels of nested directories"));
+                return Err(format!("has more than {MAX_DEPTH} levels of nested directories"));
             }
             Entry::File { size, executable, private } => {
                 found.push(DirectoryFile { path: inner, size, executable, private });
             }
             Entry::Missing | Entry::Other => {}
         }
-        if found.len() > MOST_FILES {
-            return Err(format!("has more than {MOST_FILES} files"));
+        if found.len() > MAX_FILES {
+            return Err(format!("has more than {MAX_FILES} files"));
         }
     }
-    if let Some(large) = found.iter().find(|file| file.size > LARGEST_FILE) {
+    if let Some(large) = found.iter().find(|file| file.size > MAX_FILE_BYTES) {
         return Err(format!(
             "contains `{}`, which is {} MiB",
             large.path,
@@ -259,7 +259,7 @@ impl Converter<'_> {
     ) -> String {
         let (name, is_new) = self.contents.name(&format!("directory {}", path.display()), written);
         if is_new {
-            let found = self.directories.below(path, self.files);
+            let found = self.directories.list_files(path, self.files);
             let read = |file: &DirectoryFile| {
                 let bytes = self.bytes(&path.join(&file.path), location)?;
                 Some((file.path.clone(), bytes))
@@ -277,11 +277,11 @@ impl Converter<'_> {
     }
 
     fn bytes(&mut self, path: &Path, location: &SourceLocation) -> Option<Vec<u8>> {
-        if self.report.is_done() || !self.report.charge(location, LOOKUP_COST) {
+        if self.report.should_stop() || !self.report.charge(location, LOOKUP_COST) {
             return None;
         }
         match self.files.read(path) {
-            Ok(Some(bytes)) if bytes.len() as u64 > LARGEST_FILE => {
+            Ok(Some(bytes)) if bytes.len() as u64 > MAX_FILE_BYTES => {
                 let size = bytes.len().div_ceil(1 << 20);
                 let message = format!("`{}` is {size} MiB", self.files.name(path));
                 let hint = "files uploaded with a project are limited to 1 MiB; put it in the image or a volume";
@@ -302,7 +302,7 @@ impl Converter<'_> {
     /// Returns the content of a config or secret.
     fn value(&mut self, path: &str, object: &Located<FileObject>) -> Option<Vec<u8>> {
         if let Some(content) = &object.content {
-            let is_made = self.report.charge(&content.place, 2 * content.len());
+            let is_made = self.report.charge(&content.location, 2 * content.len());
             return is_made.then(|| content.value.clone().into_bytes());
         }
         if let Some(variable) = &object.environment {
@@ -311,14 +311,14 @@ impl Converter<'_> {
                 let message = format!("variable `{}` is not set", variable.value);
                 let hint =
                     format!("set it in the environment, or with `--set {}=...`", variable.value);
-                self.report.error(&variable.place, path, &message, &hint);
+                self.report.error(&variable.location, path, &message, &hint);
             }
             let size = 2 * value.map_or(0, String::len);
-            let value = value.filter(|_| self.report.charge(&variable.place, size));
+            let value = value.filter(|_| self.report.charge(&variable.location, size));
             return value.map(|value| value.clone().into_bytes());
         }
         let file = object.file.as_ref()?;
-        self.bytes(&file.path, &file.place)
+        self.bytes(&file.path, &file.location)
     }
 
     /// Returns the name of the `resource` object of a config, and its key.
@@ -331,7 +331,7 @@ impl Converter<'_> {
         let (resource, is_new) = self.contents.name(&format!("config {name}"), name);
         if is_new {
             let bytes = self.value(&format!("configs.{name}"), object)?;
-            self.contents.resource(&resource, vec![(name.to_owned(), bytes)], &object.place);
+            self.contents.resource(&resource, vec![(name.to_owned(), bytes)], &object.location);
         }
         Some((resource, name.to_owned()))
     }
@@ -348,10 +348,10 @@ impl Converter<'_> {
         }
         if is_external {
             let secret = format!("secret/{}/{object_name}:{object_name}", self.group);
-            self.contents.placed_secret(&resource, name, &secret, true, &object.place);
+            self.contents.secret_resource(&resource, name, &secret, true, &object.location);
         } else {
             let bytes = self.value(&format!("secrets.{name}"), object)?;
-            self.contents.secret((&self.group, &resource), name, bytes, &object.place);
+            self.contents.secret((&self.group, &resource), name, bytes, &object.location);
         }
         Some((resource, name.to_owned()))
     }

@@ -8,9 +8,9 @@ use std::{
 use super::{
     Converter, Object, checks, content,
     content::Directories,
-    escape_template, fit_object_name, loose_name, object_name,
-    objects::is_on_one_node,
-    placement::{is_absolute, is_of_every_machine},
+    escape_template, fit_object_name, sanitized_name, object_name,
+    objects::is_node_local,
+    placement::{is_absolute, is_common_host_path},
 };
 use crate::{
     collection::Item as _,
@@ -49,7 +49,7 @@ pub(super) fn destination(
 ) -> Destination {
     let Some(path) = mount.path() else { return Destination::Host { is_data: false } };
     if is_absolute(mount) {
-        return Destination::Host { is_data: !is_of_every_machine(&path.path) };
+        return Destination::Host { is_data: !is_common_host_path(&path.path) };
     }
     let host_or_refused = |why: String, hint| {
         if local { Destination::Host { is_data: true } } else { Destination::Refused(why, hint) }
@@ -57,7 +57,7 @@ pub(super) fn destination(
     let name = files.name(&path.path);
     match directories.entry(&path.path, files) {
         Entry::File { size, executable, private } => {
-            if size > content::LARGEST_FILE {
+            if size > content::MAX_FILE_BYTES {
                 let why = format!("`{name}` is {} MiB", size.div_ceil(1 << 20));
                 return host_or_refused(
                     why,
@@ -80,7 +80,7 @@ pub(super) fn destination(
             }
             Destination::File { executable, private }
         }
-        Entry::Directory(_) => match &*directories.below(&path.path, files) {
+        Entry::Directory(_) => match &*directories.list_files(&path.path, files) {
             Ok(found) => {
                 let executable = found.iter().any(|file| file.executable);
                 let private = found.iter().filter_map(|it| Some((it.path.clone(), it.private?)));
@@ -134,7 +134,7 @@ pub(super) fn destination(
 
 /// Returns the project files and directories that services write to. Services that only read them
 /// must share the original instead of getting a copy.
-pub(super) fn written(
+pub(super) fn written_paths(
     project: &Project,
     local: bool,
     files: &dyn Files,
@@ -171,54 +171,54 @@ impl Converter<'_> {
             self.mount(name, mount, &mut fields);
         }
         for from in service.volumes_from.iter().flat_map(|it| &it.0) {
-            self.volumes_of(name, from, &mut fields);
+            self.volumes_from(name, from, &mut fields);
         }
         for tmpfs in service.tmpfs.iter().flat_map(|it| &it.0) {
             let (path, options) = tmpfs.split_once(':').unwrap_or((tmpfs, ""));
-            fields.tmpfs.put(path, options, &tmpfs.place);
+            fields.tmpfs.put(path, options, &tmpfs.location);
         }
         for grant in service.configs.iter().flat_map(|it| &it.0) {
             let source = grant.source.as_ref().map_or("", |it| it.as_str());
             if let Some(object) = self.config(source) {
-                let target = absolute(grant, "/", source);
-                let item = self.placed(name, "configs", grant, object, target, true);
+                let target = absolute_target(grant, "/", source);
+                let item = self.grant_mount(name, "configs", grant, object, target, true);
                 fields.resources.push(item);
             }
         }
         for grant in service.secrets.iter().flat_map(|it| &it.0) {
             let source = grant.source.as_ref().map_or("", |it| it.as_str());
             if let Some(object) = self.secret(source) {
-                let target = absolute(grant, "/run/secrets/", source);
-                let item = self.placed(name, "secrets", grant, object, target, false);
+                let target = absolute_target(grant, "/run/secrets/", source);
+                let item = self.grant_mount(name, "secrets", grant, object, target, false);
                 fields.resources.push(item);
             }
         }
         for (field, items) in [("volumes", fields.volumes), ("resources", fields.resources)] {
             if let Some((_, location)) = items.first() {
-                let location = location.clone().unwrap_or_else(|| service.place.clone());
+                let location = location.clone().unwrap_or_else(|| service.location.clone());
                 spec.put(field, items, &location);
             }
         }
         if !fields.tmpfs.is_empty() {
-            let location = service.tmpfs.as_ref().map_or(&service.place, |it| &it.place);
+            let location = service.tmpfs.as_ref().map_or(&service.location, |it| &it.location);
             spec.put("tmpfs", fields.tmpfs, location);
         }
     }
 
     /// Adds the mounts of another service, for `volumes_from`.
-    fn volumes_of(&mut self, name: &str, from: &Located<String>, fields: &mut Fields) {
+    fn volumes_from(&mut self, name: &str, from: &Located<String>, fields: &mut Fields) {
         let (other, access) = from.split_once(':').unwrap_or((from, ""));
         let Some(service) = self.project.services.get(other) else {
             let message = format!("service `{other}` is not defined");
             let hint = "list the volumes in `volumes` instead";
-            return self.error(name, "volumes_from", &from.place, &message, hint);
+            return self.error(name, "volumes_from", &from.location, &message, hint);
         };
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
-            if !self.report.charge(&from.place, 2 * (size_of::<Located<Mount>>() + mount.size())) {
+            if !self.report.charge(&from.location, 2 * (size_of::<Located<Mount>>() + mount.size())) {
                 return;
             }
             let mut mount = mount.clone();
-            mount.place = from.place.clone();
+            mount.location = from.location.clone();
             if access == "ro" {
                 mount.value.read_only = Some(from.with(true));
             }
@@ -237,14 +237,14 @@ impl Converter<'_> {
                 let mode =
                     options.and_then(|it| it.mode.as_ref()).map(|it| format!("mode={:o}", it.0));
                 let options: Vec<String> = size.into_iter().chain(mode).collect();
-                return fields.tmpfs.put(target, options.join(","), &mount.place);
+                return fields.tmpfs.put(target, options.join(","), &mount.location);
             }
             "volume" => {
                 map = self.volume(name, mount, map);
             }
             "bind" => {
                 let Some(path) = mount.path().cloned() else { return };
-                match destination(mount, self.target.local, self.files, &self.directories) {
+                match destination(mount, self.convert_options.local, self.files, &self.directories) {
                     Destination::Host { is_data } => {
                         let host = escape_template(&path.path.display().to_string());
                         map = map
@@ -262,32 +262,32 @@ impl Converter<'_> {
                         let file =
                             ProjectFile { path: &path.path, written: &path.written, private };
                         let map = self.project_file(&file, target, executable, mount);
-                        return fields.resources.push((map.into(), Some(mount.place.clone())));
+                        return fields.resources.push((map.into(), Some(mount.location.clone())));
                     }
                     Destination::Files { executable, private } => {
-                        let resource = self.directory(&path.path, &path.written, &mount.place);
+                        let resource = self.directory(&path.path, &path.written, &mount.location);
                         map = map.with("type", "files").with("name", resource);
-                        if self.target.local {
+                        if self.convert_options.local {
                             map = map.with(
                                 "hostPath",
                                 escape_template(&path.path.display().to_string()),
                             );
                         }
-                        map = runnable(map.with("mountPoint", target), executable);
-                        if !self.target.local && self.directories.is_written_within(&path.path) {
+                        map = with_executable_mode(map.with("mountPoint", target), executable);
+                        if !self.convert_options.local && self.directories.is_written_within(&path.path) {
                             let message = format!(
                                 "`{}` is a copy, so changes that other services make there are not visible",
                                 path.written
                             );
                             let hint = "mount the same directory as those services";
-                            self.warning(name, "volumes", &mount.place, &message, hint);
+                            self.warning(name, "volumes", &mount.location, &message, hint);
                         }
-                        if self.target.local && !self.neighbours.is_at_home(name) {
+                        if self.convert_options.local && !self.colocation.is_pinned(name) {
                             let message = format!(
                                 "on other nodes, `{}` is a copy that is updated on the next apply",
                                 path.written
                             );
-                            self.note(name, "volumes", &mount.place, &message, "");
+                            self.note(name, "volumes", &mount.location, &message, "");
                         }
                         for (inner, private) in private {
                             let written = format!("{}/{inner}", path.written);
@@ -295,37 +295,37 @@ impl Converter<'_> {
                             let file = ProjectFile { path: &path, written: &written, private };
                             let target = format!("{}/{inner}", target.trim_end_matches('/'));
                             let map = self.project_file(&file, &target, false, mount);
-                            fields.resources.push((map.into(), Some(mount.place.clone())));
+                            fields.resources.push((map.into(), Some(mount.location.clone())));
                         }
                     }
                     Destination::Volume { is_empty, executable } => {
-                        let volume = self.volume_of(name, &path.path, &path.written, &mount.place);
+                        let volume = self.directory_volume(name, &path.path, &path.written, &mount.location);
                         map = map.with("type", "volume").with("name", volume.as_str());
                         map = map.with("mountPoint", target);
                         if mount.is_read_only() {
                             map = map.with("readOnly", true);
                         }
                         if !is_empty {
-                            let seed = self.directory(&path.path, &path.written, &mount.place);
+                            let seed = self.directory(&path.path, &path.written, &mount.location);
                             map = map.with("seed", seed).with("syncSeed", true);
-                            map = runnable(map, executable);
+                            map = with_executable_mode(map, executable);
                             let message = format!(
                                 "`{}` is copied into the volume `{volume}`; later local changes are applied only to \
                                  files that the service has not modified",
                                 path.written
                             );
-                            self.note(name, "volumes", &mount.place, &message, "");
+                            self.note(name, "volumes", &mount.location, &message, "");
                         }
                     }
                     Destination::Refused(why, hint) => {
-                        return self.error(name, "volumes", &mount.place, &why, hint);
+                        return self.error(name, "volumes", &mount.location, &why, hint);
                     }
                 }
             }
             other => {
                 let message = format!("mount `type: {other}` is not supported");
                 let hint = "use `volume`, `bind` or `tmpfs`; copy files from another image into the service's image";
-                return self.error(name, "volumes", &mount.place, &message, hint);
+                return self.error(name, "volumes", &mount.location, &message, hint);
             }
         }
         if let Some(bind) = &mount.bind {
@@ -337,10 +337,10 @@ impl Converter<'_> {
             {
                 let message = format!("`{}` has no effect", propagation.value);
                 let hint = "later mounts on the host are not visible in the container";
-                self.warning(name, "volumes", &propagation.place, &message, hint);
+                self.warning(name, "volumes", &propagation.location, &message, hint);
             }
         }
-        fields.volumes.push((map.into(), Some(mount.place.clone())));
+        fields.volumes.push((map.into(), Some(mount.location.clone())));
     }
 
     /// Mounts a project file: the original on the node that has the project, a copy elsewhere.
@@ -353,18 +353,18 @@ impl Converter<'_> {
     ) -> Map {
         let ProjectFile { path, written, private } = file;
         let (resource, key) = match private {
-            Some(_) => self.private_file(path, written, &mount.place),
-            None => self.file(path, written, &mount.place),
+            Some(_) => self.private_file(path, written, &mount.location),
+            None => self.file(path, written, &mount.location),
         };
         let mut map = self.resource(&resource, &key, target, private.is_none());
-        let mode = |mode: u32| Yaml::Word(format!("0{mode:o}"));
+        let mode = |mode: u32| Yaml::Literal(format!("0{mode:o}"));
         if let Some(PrivatePermissions { owner, group, mode: bits }) = private {
             let permissions = Map::default().with("owner", *owner).with("group", *group);
             map = map.with("permissions", permissions.with("permissions", mode(*bits)));
         } else if executable {
             map = map.with("permissions", Map::default().with("permissions", mode(0o755)));
         }
-        if self.target.local {
+        if self.convert_options.local {
             map = map.with("hostPath", escape_template(&path.display().to_string()));
             if mount.is_read_only() {
                 map = map.with("readOnly", true);
@@ -381,20 +381,20 @@ impl Converter<'_> {
         if let Some(path) = mount.volume.as_ref().and_then(|it| it.subpath.as_ref()) {
             let message = format!("mounting the volume subpath `{}` is not supported", path.value);
             let hint = "use a separate volume";
-            self.error(name, "volumes", &path.place, &message, hint);
+            self.error(name, "volumes", &path.location, &message, hint);
         }
         if let Some(nocopy) = mount.volume.as_ref().and_then(|it| it.nocopy.as_ref())
             && nocopy.value
         {
             let message = "`nocopy` has no effect: a new volume is populated from the image";
-            self.warning(name, "volumes", &nocopy.place, message, "");
+            self.warning(name, "volumes", &nocopy.location, message, "");
         }
         let mut map = map.with("type", "volume");
         match mount.volume_name() {
             None => {
                 let path = target.trim_matches('/').replace('/', "-");
                 let own = format!("{}-{}-{path}", self.group, object_name(name));
-                map = map.with("name", format!("{}-(( .index ))", loose_name(&own)));
+                map = map.with("name", format!("{}-(( .index ))", sanitized_name(&own)));
             }
             Some(key) => {
                 let volume = self.project.volumes.get(key);
@@ -402,10 +402,10 @@ impl Converter<'_> {
                 let engine = external.and_then(|it| it.name.as_ref());
                 map = map.with(
                     "name",
-                    engine.map_or_else(|| fit_object_name(loose_name(key)), |it| it.value.clone()),
+                    engine.map_or_else(|| fit_object_name(sanitized_name(key)), |it| it.value.clone()),
                 );
                 let service = self.project.services.get(name);
-                if volume.is_some_and(|it| !is_on_one_node(it)) {
+                if volume.is_some_and(|it| !is_node_local(it)) {
                     map = map.with("movable", true);
                 } else {
                     if external.is_some() {
@@ -422,7 +422,7 @@ impl Converter<'_> {
     }
 
     /// Returns the name of the volume for a directory, adding the object on first use.
-    fn volume_of(
+    fn directory_volume(
         &mut self,
         name: &str,
         path: &Path,
@@ -430,19 +430,19 @@ impl Converter<'_> {
         location: &SourceLocation,
     ) -> String {
         let path = path.display().to_string();
-        if let Some(volume) = self.shared.get(&path) {
+        if let Some(volume) = self.directory_volumes.get(&path) {
             return volume.clone();
         }
         let volume =
-            fit_object_name(loose_name(&format!("{}-{}", object_name(name), loose_name(written))));
+            fit_object_name(sanitized_name(&format!("{}-{}", object_name(name), sanitized_name(written))));
         let object = Object {
             kind: "volume",
             name: volume.clone(),
-            place: location.clone(),
+            location: location.clone(),
             spec: Map::default(),
         };
         self.contents.objects.push(object);
-        self.shared.insert(path, volume.clone());
+        self.directory_volumes.insert(path, volume.clone());
         volume
     }
 
@@ -453,7 +453,7 @@ impl Converter<'_> {
     }
 
     /// Builds the mount entry for a config or secret.
-    fn placed(
+    fn grant_mount(
         &mut self,
         name: &str,
         field: &str,
@@ -473,7 +473,7 @@ impl Converter<'_> {
                     self.error(
                         name,
                         field,
-                        &id.place,
+                        &id.location,
                         &message,
                         "use the numeric ID, not the name",
                     );
@@ -481,22 +481,22 @@ impl Converter<'_> {
             }
         }
         if let Some(mode) = &grant.mode {
-            permissions = permissions.with("permissions", Yaml::Word(format!("0{:o}", mode.0)));
+            permissions = permissions.with("permissions", Yaml::Literal(format!("0{:o}", mode.0)));
         }
         if !permissions.is_empty() {
             map = map.with("permissions", permissions);
         }
-        (map.into(), Some(grant.place.clone()))
+        (map.into(), Some(grant.location.clone()))
     }
 }
 
 /// Returns the target path of a config or secret. Relative paths are resolved against `base`.
-fn absolute(grant: &Grant, base: &str, source: &str) -> String {
+fn absolute_target(grant: &Grant, base: &str, source: &str) -> String {
     let target = grant.target.as_ref().map_or(source, |it| it.as_str());
     if target.starts_with('/') { target.to_owned() } else { format!("{base}{target}") }
 }
 
-fn runnable(map: Map, executable: bool) -> Map {
-    let mode = || Map::default().with("permissions", Yaml::Word("0755".to_owned()));
+fn with_executable_mode(map: Map, executable: bool) -> Map {
+    let mode = || Map::default().with("permissions", Yaml::Literal("0755".to_owned()));
     if executable { map.with("fileInfo", mode()) } else { map }
 }

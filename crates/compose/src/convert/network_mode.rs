@@ -3,7 +3,7 @@
 //! That other service is often a VPN client. Nothing here falls back to the project's network, and
 //! no hint suggests removing the field, because traffic would then bypass the tunnel.
 
-use super::{Converter, checks::written_count, service_object_name, unsupported::at};
+use super::{Converter, checks::explicit_replicas, service_object_name, unsupported::location_of};
 use crate::{document::Map, place::Located, service::Service};
 
 /// Returns the service whose network stack this one uses.
@@ -17,24 +17,24 @@ impl Converter<'_> {
         if let Some(owner) = network_owner(service) {
             self.check_shared_network(name, service, &mode.with(owner));
             let owner = service_object_name(&self.group, owner);
-            spec.put("network_mode", format!("container:{}-{owner}-1", self.group), &mode.place);
+            spec.put("network_mode", format!("container:{}-{owner}-1", self.group), &mode.location);
         } else if let Some(container) = mode.strip_prefix("container:") {
             let message = format!("cannot determine which node runs container `{container}`");
             let hint = "run it as a service of this project and use `service:NAME`; without `network_mode`, traffic \
                 would bypass it";
-            self.error(name, "network_mode", &mode.place, &message, hint);
+            self.error(name, "network_mode", &mode.location, &message, hint);
         } else {
             let network = if mode.value == "default" { "bridge" } else { mode.as_str() };
-            spec.put("network_mode", network, &mode.place);
+            spec.put("network_mode", network, &mode.location);
         }
     }
 
     fn check_shared_network(&mut self, name: &str, service: &Service, owner: &Located<&str>) {
-        let (location, owner) = (&owner.place, owner.value);
+        let (location, owner) = (&owner.location, owner.value);
         let is_single = self.project.services.get(owner).is_some_and(|it| {
             let mode = it.deploy.as_ref().and_then(|it| it.mode.as_ref());
             mode.is_none_or(|it| !it.starts_with("global"))
-                && written_count(it).is_none_or(|it| it.0 <= 1)
+                && explicit_replicas(it).is_none_or(|it| it.0 <= 1)
         });
         if !is_single {
             let message = format!("`{owner}` must run as a single container to share its network");
@@ -43,10 +43,10 @@ impl Converter<'_> {
         }
         // The engine refuses to create the container if any of these is set.
         let conflicts = [
-            ("ports", at(service.ports.as_ref().filter(|it| !it.0.is_empty()))),
-            ("expose", at(service.expose.as_ref().filter(|it| !it.0.is_empty()))),
-            ("dns", at(service.dns.as_ref().filter(|it| !it.0.is_empty()))),
-            ("extra_hosts", at(service.extra_hosts.as_ref().filter(|it| !it.0.is_empty()))),
+            ("ports", location_of(service.ports.as_ref().filter(|it| !it.0.is_empty()))),
+            ("expose", location_of(service.expose.as_ref().filter(|it| !it.0.is_empty()))),
+            ("dns", location_of(service.dns.as_ref().filter(|it| !it.0.is_empty()))),
+            ("extra_hosts", location_of(service.extra_hosts.as_ref().filter(|it| !it.0.is_empty()))),
         ];
         for (field, location) in conflicts {
             if let Some(location) = location {

@@ -51,16 +51,16 @@ impl Converter<'_> {
                     map = map.with("group", self.group.as_str());
                 }
                 map = map.with("name", self.network_name(key));
-                items.push((Yaml::Map(map), Some(attachment.place.clone())));
+                items.push((Yaml::Map(map), Some(attachment.location.clone())));
                 let fixed = [
-                    ("ipv4_address", attachment.ipv4_address.as_ref().map(|it| &it.place)),
-                    ("ipv6_address", attachment.ipv6_address.as_ref().map(|it| &it.place)),
-                    ("link_local_ips", attachment.link_local_ips.as_ref().map(|it| &it.place)),
-                    ("mac_address", attachment.mac_address.as_ref().map(|it| &it.place)),
-                    ("interface_name", attachment.interface_name.as_ref().map(|it| &it.place)),
-                    ("priority", attachment.priority.as_ref().map(|it| &it.place)),
-                    ("gw_priority", attachment.gw_priority.as_ref().map(|it| &it.place)),
-                    ("driver_opts", attachment.driver_opts.as_ref().map(|it| &it.place)),
+                    ("ipv4_address", attachment.ipv4_address.as_ref().map(|it| &it.location)),
+                    ("ipv6_address", attachment.ipv6_address.as_ref().map(|it| &it.location)),
+                    ("link_local_ips", attachment.link_local_ips.as_ref().map(|it| &it.location)),
+                    ("mac_address", attachment.mac_address.as_ref().map(|it| &it.location)),
+                    ("interface_name", attachment.interface_name.as_ref().map(|it| &it.location)),
+                    ("priority", attachment.priority.as_ref().map(|it| &it.location)),
+                    ("gw_priority", attachment.gw_priority.as_ref().map(|it| &it.location)),
+                    ("driver_opts", attachment.driver_opts.as_ref().map(|it| &it.location)),
                 ];
                 for (field, location) in fixed {
                     if let Some(location) = location.cloned() {
@@ -70,7 +70,7 @@ impl Converter<'_> {
                     }
                 }
             }
-            spec.put("networks", items, &networks.place);
+            spec.put("networks", items, &networks.location);
         }
         self.endpoint(name, service, spec);
         let aliases = self.aliases(name, service);
@@ -80,7 +80,7 @@ impl Converter<'_> {
             spec.put("aliases", items.collect::<Vec<_>>(), &location);
         }
         if let Some(hostname) = &service.hostname {
-            spec.put("hostname", hostname.as_str(), &hostname.place);
+            spec.put("hostname", hostname.as_str(), &hostname.location);
         }
     }
 
@@ -94,12 +94,12 @@ impl Converter<'_> {
             .as_ref()
             .is_none_or(|it| matches!(it.as_str(), "bridge" | "default"));
         let (message, hint) = match mode.as_str() {
-            "vip" if has_addresses => return spec.put("endpoint", "vip", &mode.place),
-            "dnsrr" if has_addresses => return spec.put("endpoint", "dns", &mode.place),
+            "vip" if has_addresses => return spec.put("endpoint", "vip", &mode.location),
+            "dnsrr" if has_addresses => return spec.put("endpoint", "dns", &mode.location),
             "vip" | "dnsrr" => ("has no effect with this `network_mode`", ""),
             _ => ("is unknown and has no effect", "write `vip` or `dnsrr`"),
         };
-        self.warning(name, "deploy.endpoint_mode", &mode.place, message, hint);
+        self.warning(name, "deploy.endpoint_mode", &mode.location, message, hint);
     }
 
     /// Returns the DNS names of a service other than its object name.
@@ -118,18 +118,18 @@ impl Converter<'_> {
             return Vec::new();
         }
         if name.len() <= LONGEST_NAME {
-            add(name, &service.place);
+            add(name, &service.location);
         }
         for (_, attachment) in service.networks.iter().flat_map(|it| &it.entries) {
             for alias in attachment.aliases.iter().flat_map(|it| &it.0) {
-                add(alias, &alias.place);
+                add(alias, &alias.location);
             }
         }
         for explicit in [&service.container_name, &service.hostname].into_iter().flatten() {
-            add(explicit, &explicit.place);
+            add(explicit, &explicit.location);
         }
         for alias in self.names.links.get(name).into_iter().flatten() {
-            add(alias, &alias.place);
+            add(alias, &alias.location);
         }
         aliases
     }
@@ -139,7 +139,7 @@ impl Converter<'_> {
         let ports = service.ports.iter().flat_map(|it| &it.0).collect::<Vec<_>>();
         let mut rest = ports.as_slice();
         while let [first, others @ ..] = rest {
-            let more = others.iter().zip(1..).take_while(|(port, offset)| follows(first, port, *offset));
+            let more = others.iter().zip(1..).take_while(|(port, offset)| is_at_offset(first, port, *offset));
             let more = more.count();
             rest = &others[more..];
             let more = more as i64;
@@ -170,25 +170,25 @@ impl Converter<'_> {
             }
             if is_host_range {
                 let message = format!("only the first port of `{}` is used", first.host());
-                self.warning(name, "ports", &first.place, &message, "specify a single host port");
+                self.warning(name, "ports", &first.location, &message, "specify a single host port");
             } else if host.is_empty() {
                 let port = first.container();
                 let message = format!("port {port} is not published on the host");
                 let hint = format!("use `{port}:{port}` to reach it from outside the cluster");
-                self.note(name, "ports", &first.place, &message, &hint);
+                self.note(name, "ports", &first.location, &message, &hint);
             }
-            items.push((map.into(), Some(first.place.clone())));
+            items.push((map.into(), Some(first.location.clone())));
         }
         let published: BTreeSet<String> =
             ports.iter().map(|it| it.container().to_string()).collect();
         for port in service.expose.iter().flat_map(|it| &it.0) {
             if !published.contains(&port.value) {
                 let map = Map::default().with("container", port.as_str());
-                items.push((map.into(), Some(port.place.clone())));
+                items.push((map.into(), Some(port.location.clone())));
             }
         }
-        let location = service.ports.as_ref().map(|it| &it.place);
-        let location = location.or(service.expose.as_ref().map(|it| &it.place));
+        let location = service.ports.as_ref().map(|it| &it.location);
+        let location = location.or(service.expose.as_ref().map(|it| &it.location));
         if let Some(location) = location.filter(|_| !items.is_empty()) {
             spec.put("ports", items, location);
         }
@@ -196,14 +196,14 @@ impl Converter<'_> {
 }
 
 /// Returns whether `port` is at offset `offset` in the range that starts with `first`.
-fn follows(first: &Located<Port>, port: &Located<Port>, offset: i64) -> bool {
+fn is_at_offset(first: &Located<Port>, port: &Located<Port>, offset: i64) -> bool {
     let number = |port: &Port| port.host().parse::<i64>().ok();
     let published = match (number(first), number(port)) {
         (Some(first_host), Some(other)) => other == first_host + offset,
         (None, None) => first.host().is_empty() && port.host().is_empty(),
         _ => false,
     };
-    let same_line = (first.place.line, first.place.column) == (port.place.line, port.place.column);
+    let same_line = (first.location.line, first.location.column) == (port.location.line, port.location.column);
     same_line && published && port.container() == first.container() + offset
 }
 

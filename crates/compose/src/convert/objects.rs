@@ -1,6 +1,6 @@
 //! Networks and volumes.
 
-use super::{Converter, Object, escape_template, fit_object_name, loose_name};
+use super::{Converter, Object, escape_template, fit_object_name, sanitized_name};
 use crate::{
     collection::Labels,
     document::{Map, Yaml},
@@ -15,41 +15,41 @@ impl Converter<'_> {
             let path = format!("networks.{key}");
             if network.external.as_ref().is_some_and(|it| it.is) {
                 if let Some(written) = &network.name
-                    && let name = fit_object_name(loose_name(written))
+                    && let name = fit_object_name(sanitized_name(written))
                     && name != written.value
                 {
                     let message = format!("`{}` must be an existing Docker network", written.value);
                     let hint = format!(
                         "if another project in the cluster declares it, use `name: {name}`"
                     );
-                    self.report.note(&written.place, &path, &message, &hint);
+                    self.report.note(&written.location, &path, &message, &hint);
                 }
                 continue;
             }
             let mut spec = Map::default();
             let driver = network.driver.as_ref().map_or("", |it| it.as_str());
             if !matches!(driver, "" | "bridge" | "overlay" | "default") {
-                let at = &network.driver.as_ref().map_or(&network.place, |it| &it.place);
+                let at = &network.driver.as_ref().map_or(&network.location, |it| &it.location);
                 let message = format!("driver `{driver}` is limited to a single node");
                 let hint = "the services use a cluster network instead; to use an existing Docker network, set \
                     `external: true`";
                 self.report.warning(at, &path, &message, hint);
             }
-            spec.put("driver", "overlay", &network.place);
+            spec.put("driver", "overlay", &network.location);
             if let Some(internal) = network.internal.as_ref().filter(|it| it.value) {
-                spec.put("internal", true, &internal.place);
+                spec.put("internal", true, &internal.location);
             }
             let ipam = network.ipam.as_ref();
             if let Some(pool) = ipam.and_then(|it| it.config.as_ref()).and_then(|it| it.0.first()) {
                 let message = "the cluster assigns addresses";
                 let hint = "services reach each other by name; to set a range, use `ipv4AddressPool` in a `network` \
                     object";
-                self.report.warning(&pool.place, &format!("{path}.ipam"), message, hint);
+                self.report.warning(&pool.location, &format!("{path}.ipam"), message, hint);
             }
             if let Some(ipv6) = network.enable_ipv6.as_ref().filter(|it| it.value) {
                 let path = format!("{path}.enable_ipv6");
                 self.report.warning(
-                    &ipv6.place,
+                    &ipv6.location,
                     &path,
                     "has no effect: the network is IPv4-only",
                     "",
@@ -57,14 +57,14 @@ impl Converter<'_> {
             }
             if let Some(options) = &network.driver_opts {
                 let mtu = "com.docker.network.driver.mtu";
-                let driver_options: Vec<_> = options.0.given().collect();
+                let driver_options: Vec<_> = options.0.with_values().collect();
                 if let Some((_, mtu_value)) = driver_options.iter().find(|(key, _)| *key == mtu) {
                     let value = Map::default().with(mtu, mtu_value.value);
-                    spec.put("options", value, &mtu_value.place);
+                    spec.put("options", value, &mtu_value.location);
                 }
                 if let Some((key, value)) = driver_options.iter().find(|(key, _)| *key != mtu) {
                     let message = format!("`{key}` has no effect on a cluster network");
-                    self.report.warning(&value.place, &format!("{path}.driver_opts"), &message, "");
+                    self.report.warning(&value.location, &format!("{path}.driver_opts"), &message, "");
                 }
             }
             let name = self.network_name(key);
@@ -74,9 +74,9 @@ impl Converter<'_> {
             {
                 let message = format!("`{}` is named `{name}` in the cluster", written.value);
                 let hint = format!("write `name: {name}` here and in the projects that use it");
-                self.report.warning(&written.place, &path, &message, &hint);
+                self.report.warning(&written.location, &path, &message, &hint);
             }
-            objects.push(Object { kind: "network", name, place: network.place.clone(), spec });
+            objects.push(Object { kind: "network", name, location: network.location.clone(), spec });
         }
         objects
     }
@@ -86,7 +86,7 @@ impl Converter<'_> {
         let network = self.project.networks.get(key);
         let name = network.and_then(|it| it.name.as_ref()).map_or(key, |it| it.as_str());
         let is_external = network.is_some_and(|it| it.external.as_ref().is_some_and(|it| it.is));
-        if is_external { name.to_owned() } else { fit_object_name(loose_name(name)) }
+        if is_external { name.to_owned() } else { fit_object_name(sanitized_name(name)) }
     }
 
     pub(super) fn volumes(&mut self) -> Vec<Object> {
@@ -97,26 +97,26 @@ impl Converter<'_> {
             }
             let mut spec = Map::default();
             if let Some(name) = &volume.name {
-                spec.put("engineName", name.as_str(), &name.place);
+                spec.put("engineName", name.as_str(), &name.location);
             }
             if let Some(driver) = &volume.driver {
-                spec.put("driver", driver.as_str(), &driver.place);
+                spec.put("driver", driver.as_str(), &driver.location);
             }
             if let Some(options) = &volume.driver_opts {
-                spec.put("driver_opts", pairs(options, str::to_owned), &options.place);
+                spec.put("driver_opts", pairs(options, str::to_owned), &options.location);
             }
-            let name = fit_object_name(loose_name(key));
-            objects.push(Object { kind: "volume", name, place: volume.place.clone(), spec });
+            let name = fit_object_name(sanitized_name(key));
+            objects.push(Object { kind: "volume", name, location: volume.location.clone(), spec });
         }
         objects
     }
 }
 
 /// Returns whether a volume is node-local: it uses the `local` driver and no network file system.
-pub(super) fn is_on_one_node(volume: &Located<Volume>) -> bool {
+pub(super) fn is_node_local(volume: &Located<Volume>) -> bool {
     let driver = volume.driver.as_ref().map_or("local", |it| it.as_str());
     let options = volume.driver_opts.as_ref();
-    let kind = options.and_then(|it| it.0.given().find(|(key, _)| *key == "type"));
+    let kind = options.and_then(|it| it.0.with_values().find(|(key, _)| *key == "type"));
     let is_remote = kind.is_some_and(|(_, kind)| {
         ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"].contains(&kind.value)
     });
@@ -126,8 +126,8 @@ pub(super) fn is_on_one_node(volume: &Located<Volume>) -> bool {
 /// Converts labels or options to a mapping, applying `change` to each value.
 pub(super) fn pairs(labels: &Labels, change: impl Fn(&str) -> String) -> Yaml {
     let mut map = Map::default();
-    for (key, value) in labels.0.given() {
-        map.put(key, change(value.value), &value.place);
+    for (key, value) in labels.0.with_values() {
+        map.put(key, change(value.value), &value.location);
     }
     map.into()
 }

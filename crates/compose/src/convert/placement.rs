@@ -10,8 +10,8 @@ use super::{
     content::Directories,
     mounts::{Destination, destination},
     network_mode::network_owner,
-    objects::is_on_one_node,
-    service_object_name, texts,
+    objects::is_node_local,
+    service_object_name, string_list,
 };
 use crate::{
     document::{Map, Yaml},
@@ -29,7 +29,7 @@ pub(super) struct Colocation {
     leaders: BTreeMap<String, String>,
     /// Services with data on the machine that receives the definitions, and those grouped with
     /// them.
-    at_home: BTreeSet<String>,
+    pinned: BTreeSet<String>,
 }
 
 impl Colocation {
@@ -51,7 +51,7 @@ impl Colocation {
             for mount in service.volumes.iter().flat_map(|it| &it.0) {
                 let writes = !mount.is_read_only();
                 if let Some(volume) = mount.volume_name() {
-                    if project.volumes.get(volume).is_none_or(is_on_one_node) {
+                    if project.volumes.get(volume).is_none_or(is_node_local) {
                         share(format!("volume {volume}"), writes);
                     }
                 } else if let Some(path) = mount.path() {
@@ -97,14 +97,14 @@ impl Colocation {
                 leaders.insert(name.to_owned(), leader.to_owned());
             }
         }
-        Self { leaders, at_home: pinned.into_iter().map(str::to_owned).collect() }
+        Self { leaders, pinned: pinned.into_iter().map(str::to_owned).collect() }
     }
 }
 
 impl Colocation {
     /// Returns whether a service is pinned to the machine that receives the definitions.
-    pub(super) fn is_at_home(&self, name: &str) -> bool {
-        self.at_home.contains(name)
+    pub(super) fn is_pinned(&self, name: &str) -> bool {
+        self.pinned.contains(name)
     }
 }
 
@@ -134,7 +134,7 @@ impl<'p> Groups<'p> {
 }
 
 /// Returns whether a path exists on every machine and therefore does not pin a service.
-pub(super) fn is_of_every_machine(path: &Path) -> bool {
+pub(super) fn is_common_host_path(path: &Path) -> bool {
     const EVERYWHERE: [&str; 16] = [
         "/dev",
         "/etc/group",
@@ -170,42 +170,42 @@ impl Converter<'_> {
         {
             let message = format!("unknown mode `{}`", mode.value);
             let hint = "allowed: `replicated`, `global`, `replicated-job`, `global-job`";
-            self.error(name, "deploy.mode", &mode.place, &message, hint);
+            self.error(name, "deploy.mode", &mode.location, &message, hint);
         }
         let constraints = rules.and_then(|it| it.constraints.as_ref());
         let preferences = rules.and_then(|it| it.preferences.as_ref());
         let max_per_node = rules.and_then(|it| it.max_replicas_per_node.as_ref()).filter(|it| it.0 > 0);
         let has_rules =
             is_global || constraints.is_some() || preferences.is_some() || max_per_node.is_some();
-        if self.neighbours.is_at_home(name) && !has_rules {
+        if self.colocation.is_pinned(name) && !has_rules {
             let message = "runs on the node where the definitions are applied, because its directories are there";
-            self.note(name, "volumes", &service.place, message, "");
+            self.note(name, "volumes", &service.location, message, "");
             return;
         }
         match mode.filter(|_| is_global) {
-            Some(mode) => map.put("strategy", "global", &mode.place),
+            Some(mode) => map.put("strategy", "global", &mode.location),
             None => map = map.with("strategy", "spread"),
         }
         if let Some(constraints) = constraints {
-            map.put("constraints", texts(&constraints.0), &constraints.place);
+            map.put("constraints", string_list(&constraints.0), &constraints.location);
         }
         if let Some(preferences) = preferences {
             let spread_keys = preferences.0.iter().filter_map(|it| it.spread.as_ref());
-            let spread_keys = spread_keys.map(|it| (it.as_str().into(), Some(it.place.clone())));
-            map.put("spreadOver", spread_keys.collect::<Vec<(Yaml, _)>>(), &preferences.place);
+            let spread_keys = spread_keys.map(|it| (it.as_str().into(), Some(it.location.clone())));
+            map.put("spreadOver", spread_keys.collect::<Vec<(Yaml, _)>>(), &preferences.location);
         }
         if let Some(max_per_node) = max_per_node {
-            map.put("maxPerNode", max_per_node.0, &max_per_node.place);
+            map.put("maxPerNode", max_per_node.0, &max_per_node.location);
         }
         if let Some(platform) = &service.platform {
-            map.put("platforms", std::slice::from_ref(&platform.value), &platform.place);
+            map.put("platforms", std::slice::from_ref(&platform.value), &platform.location);
         }
-        if let Some(leader) = self.neighbours.leaders.get(name) {
+        if let Some(leader) = self.colocation.leaders.get(name) {
             let other =
                 format!("containers/{}/{}", self.group, service_object_name(&self.group, leader));
             map = map.with("affinity", [other].as_slice());
         }
-        let location = rules.filter(|_| has_rules).map_or(&service.place, |it| &it.place);
+        let location = rules.filter(|_| has_rules).map_or(&service.location, |it| &it.location);
         spec.put("placement", map, location);
     }
 
@@ -213,28 +213,28 @@ impl Converter<'_> {
         let deploy = service.deploy.as_ref();
         if let Some(rollback) = deploy.and_then(|it| it.rollback_config.as_ref()) {
             let message = "has no effect: rollbacks use `update_config`";
-            self.warning(name, "deploy.rollback_config", &rollback.place, message, "");
+            self.warning(name, "deploy.rollback_config", &rollback.location, message, "");
         }
         let Some(update) = deploy.and_then(|it| it.update_config.as_ref()) else { return };
         let mut map = Map::default();
         if let Some(parallelism) = &update.parallelism {
-            map.put("parallelism", parallelism.0, &parallelism.place);
+            map.put("parallelism", parallelism.0, &parallelism.location);
         }
         for (field, period) in [("delay", &update.delay), ("monitor", &update.monitor)] {
             if let Some(period) = period.as_ref().filter(|it| !it.0.0.is_zero()) {
-                map.put(field, period.0.to_string(), &period.place);
+                map.put(field, period.0.to_string(), &period.location);
             }
         }
         for (field, text) in [("order", &update.order), ("onFailure", &update.failure_action)] {
             if let Some(text) = text {
-                map.put(field, text.as_str(), &text.place);
+                map.put(field, text.as_str(), &text.location);
             }
         }
         if let Some(ratio) = &update.max_failure_ratio {
-            map.put("maxFailureRatio", Yaml::Word(ratio.0.to_string()), &ratio.place);
+            map.put("maxFailureRatio", Yaml::Literal(ratio.0.to_string()), &ratio.location);
         }
         if !map.is_empty() {
-            spec.put("update", map, &update.place);
+            spec.put("update", map, &update.location);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use smr_model::Bytes;
 
-use super::{Converter, escape_template, objects, service_object_name, texts};
+use super::{Converter, escape_template, objects, service_object_name, string_list};
 use crate::{
     document::{Map, Yaml},
     place::{Located, SourceLocation},
@@ -13,21 +13,21 @@ use crate::{
 /// Converts the entrypoint, command, working directory, user and environment.
 pub(super) fn process(service: &Located<Service>, spec: &mut Map) {
     if let Some(entrypoint) = &service.entrypoint {
-        spec.put("entrypoint", entrypoint.0.as_slice(), &entrypoint.place);
+        spec.put("entrypoint", entrypoint.0.as_slice(), &entrypoint.location);
     }
     if let Some(command) = &service.command {
-        spec.put("args", command.0.as_slice(), &command.place);
+        spec.put("args", command.0.as_slice(), &command.location);
     }
-    text(spec, "workingDir", service.working_dir.as_ref());
-    text(spec, "user", service.user.as_ref());
+    put_text(spec, "workingDir", service.working_dir.as_ref());
+    put_text(spec, "user", service.user.as_ref());
     if let Some(environment) = &service.environment {
-        let assigned = environment.given();
+        let assigned = environment.with_values();
         let lines = assigned.map(|(key, value)| {
-            (Yaml::Text(escape_template(&format!("{key}={}", value.value))), Some(value.place))
+            (Yaml::Text(escape_template(&format!("{key}={}", value.value))), Some(value.location))
         });
         let lines: Vec<_> = lines.collect();
         if !lines.is_empty() {
-            spec.put("envs", lines, &environment.place);
+            spec.put("envs", lines, &environment.location);
         }
     }
 }
@@ -36,18 +36,18 @@ impl Converter<'_> {
     pub(super) fn image(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let built = service.build.as_ref();
         let own = format!("{}-{}", self.project.name, name.to_lowercase());
-        let location = service.image.as_ref().map(|it| &it.place).or(built.map(|it| &it.place));
-        let location = location.unwrap_or(&service.place);
+        let location = service.image.as_ref().map(|it| &it.location).or(built.map(|it| &it.location));
+        let location = location.unwrap_or(&service.location);
         let image = service.image.as_ref().map_or(own.as_str(), |image| image.as_str());
-        let (repository, tag) = reference(image);
+        let (repository, tag) = split_reference(image);
         spec.put("image", repository, location);
         spec.put("tag", tag, location);
         if let Some(build) = built {
             let message =
                 format!("is built on one machine, but the nodes need the image `{image}`");
             let hint = format!("build it with `docker compose build {name}`");
-            self.note(name, "build", &build.place, &message, &hint);
-            spec.put("pullPolicy", "IfNotPresent", &build.place);
+            self.note(name, "build", &build.location, &message, &hint);
+            spec.put("pullPolicy", "IfNotPresent", &build.location);
             return;
         }
         let Some(policy) = &service.pull_policy else { return };
@@ -62,17 +62,17 @@ impl Converter<'_> {
                 let hint = "`smrctl restart --pull` checks for a newer image";
                 let message =
                     format!("`{other}` has no effect: the image is pulled only if it is missing");
-                self.warning(name, "pull_policy", &policy.place, &message, hint);
+                self.warning(name, "pull_policy", &policy.location, &message, hint);
                 "IfNotPresent"
             }
             other => {
                 let message = format!("unknown pull policy `{other}`");
                 let hint = "allowed: `always`, `missing`, `never`, `build`";
-                self.error(name, "pull_policy", &policy.place, &message, hint);
+                self.error(name, "pull_policy", &policy.location, &message, hint);
                 return;
             }
         };
-        spec.put("pullPolicy", word, &policy.place);
+        spec.put("pullPolicy", word, &policy.location);
     }
 
     pub(super) fn limits(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
@@ -81,40 +81,40 @@ impl Converter<'_> {
         let reserved = resources.and_then(|it| it.reservations.as_ref());
         let cpus = limits.and_then(|it| it.cpus.as_ref()).or(service.cpus.as_ref());
         match (cpus, &service.cpu_quota) {
-            (Some(cpus), _) => spec.put("cpus", Yaml::Word(cpus.0.to_string()), &cpus.place),
+            (Some(cpus), _) => spec.put("cpus", Yaml::Literal(cpus.0.to_string()), &cpus.location),
             (None, Some(quota)) if quota.0 > 0 => {
                 let period = service.cpu_period.as_ref().map_or(100_000, |it| it.0).max(1);
                 let cpus = quota.0 as f64 / period as f64;
-                spec.put("cpus", Yaml::Word(cpus.to_string()), &quota.place);
+                spec.put("cpus", Yaml::Literal(cpus.to_string()), &quota.location);
             }
             _ => {}
         }
         let memory = limits.and_then(|it| it.memory.as_ref()).or(service.mem_limit.as_ref());
-        size(spec, "memory", memory);
+        put_size(spec, "memory", memory);
         if let Some(cpus) = reserved.and_then(|it| it.cpus.as_ref()) {
-            spec.put("cpuReservation", Yaml::Word(cpus.0.to_string()), &cpus.place);
+            spec.put("cpuReservation", Yaml::Literal(cpus.0.to_string()), &cpus.location);
         }
         let kept = reserved.and_then(|it| it.memory.as_ref()).or(service.mem_reservation.as_ref());
-        size(spec, "memoryReservation", kept);
-        size(spec, "memorySwap", service.memswap_limit.as_ref());
+        put_size(spec, "memoryReservation", kept);
+        put_size(spec, "memorySwap", service.memswap_limit.as_ref());
         if let Some(swap) = service.memswap_limit.as_ref().filter(|it| it.0 < 0)
             && memory.is_some()
         {
             let message =
                 "unlimited swap is not supported: swap is limited to the size of the memory limit";
-            self.warning(name, "memswap_limit", &swap.place, message, "specify a size");
+            self.warning(name, "memswap_limit", &swap.location, message, "specify a size");
         }
-        size(spec, "shmSize", service.shm_size.as_ref());
+        put_size(spec, "shmSize", service.shm_size.as_ref());
         let pids = limits.and_then(|it| it.pids.as_ref()).or(service.pids_limit.as_ref());
         if let Some(pids) = pids.filter(|it| it.0 > 0) {
-            spec.put("pidsLimit", pids.0, &pids.place);
+            spec.put("pidsLimit", pids.0, &pids.location);
         }
         if let Some(shares) = service.cpu_shares.as_ref().filter(|it| it.0 > 0) {
-            spec.put("cpuShares", shares.0, &shares.place);
+            spec.put("cpuShares", shares.0, &shares.location);
         }
-        text(spec, "cpuset", service.cpuset.as_ref());
+        put_text(spec, "cpuset", service.cpuset.as_ref());
         if let Some(score) = service.oom_score_adj.as_ref().filter(|it| it.0 != 0) {
-            spec.put("oomScoreAdj", score.0.to_string(), &score.place);
+            spec.put("oomScoreAdj", score.0.to_string(), &score.location);
         }
         let devices = service.gpus.as_ref().or(reserved.and_then(|it| it.devices.as_ref()));
         for request in devices.iter().flat_map(|it| &it.0) {
@@ -128,20 +128,20 @@ impl Converter<'_> {
                 self.warning(
                     name,
                     "deploy",
-                    &request.place,
+                    &request.location,
                     message,
                     "list other devices in `devices`",
                 );
             } else if !ids.is_empty() {
-                spec.put("gpus", ids, &request.place);
+                spec.put("gpus", ids, &request.location);
             } else if count < 0 {
-                spec.put("gpus", "all", &request.place);
+                spec.put("gpus", "all", &request.location);
             } else {
-                spec.put("gpus", count.to_string(), &request.place);
+                spec.put("gpus", count.to_string(), &request.location);
             }
             if devices.is_some_and(|it| it.0.len() > 1) {
                 let message = "only the first device request is used";
-                self.warning(name, "gpus", &request.place, message, "");
+                self.warning(name, "gpus", &request.location, message, "");
                 break;
             }
         }
@@ -160,7 +160,7 @@ impl Converter<'_> {
         ];
         for (field, list) in lists {
             if let Some(list) = list.as_ref().filter(|it| !it.0.is_empty()) {
-                spec.put(field, texts(&list.0), &list.place);
+                spec.put(field, string_list(&list.0), &list.location);
             }
         }
         let flags = [
@@ -171,15 +171,15 @@ impl Converter<'_> {
         ];
         for (field, flag) in flags {
             if let Some(flag) = flag.as_ref().filter(|it| it.value) {
-                spec.put(field, true, &flag.place);
+                spec.put(field, true, &flag.location);
             }
         }
         if let Some(init) = service.init.as_ref().filter(|it| it.0) {
-            spec.put("init", true, &init.place);
+            spec.put("init", true, &init.location);
         }
-        text(spec, "domainname", service.domainname.as_ref());
-        text(spec, "runtime", service.runtime.as_ref());
-        text(spec, "cgroupParent", service.cgroup_parent.as_ref());
+        put_text(spec, "domainname", service.domainname.as_ref());
+        put_text(spec, "runtime", service.runtime.as_ref());
+        put_text(spec, "cgroupParent", service.cgroup_parent.as_ref());
         let modes = [
             ("pidMode", "pid", &service.pid),
             ("ipcMode", "ipc", &service.ipc),
@@ -196,13 +196,13 @@ impl Converter<'_> {
                         self.group,
                         service_object_name(&self.group, other)
                     );
-                    spec.put(field, replica, &mode.place);
+                    spec.put(field, replica, &mode.location);
                 }
                 Some(_) => {
                     let message = "cannot be shared with another service";
-                    self.error(name, written, &mode.place, message, "remove it, or write `host`");
+                    self.error(name, written, &mode.location, message, "remove it, or write `host`");
                 }
-                None => spec.put(field, mode.as_str(), &mode.place),
+                None => spec.put(field, mode.as_str(), &mode.location),
             }
         }
         self.tables(name, service, spec);
@@ -210,7 +210,7 @@ impl Converter<'_> {
 
     fn tables(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         if let Some(sysctls) = &service.sysctls {
-            spec.put("sysctls", objects::pairs(sysctls, str::to_owned), &sysctls.place);
+            spec.put("sysctls", objects::pairs(sysctls, str::to_owned), &sysctls.location);
         }
         if let Some(ulimits) = &service.ulimits {
             let mut map = Map::default();
@@ -220,9 +220,9 @@ impl Converter<'_> {
                 } else {
                     format!("{}:{}", value.soft, value.hard)
                 };
-                map.put(limit, text, &value.place);
+                map.put(limit, text, &value.location);
             }
-            spec.put("ulimits", map, &ulimits.place);
+            spec.put("ulimits", map, &ulimits.location);
         }
         if let Some(devices) = &service.devices {
             let mut items = Vec::new();
@@ -234,7 +234,7 @@ impl Converter<'_> {
                 if !source.starts_with('/') {
                     let message = format!("invalid device path `{source}`");
                     let hint = "use `/dev/NAME`; request GPUs with `gpus`";
-                    self.error(name, "devices", &device.place, &message, hint);
+                    self.error(name, "devices", &device.location, &message, hint);
                     continue;
                 }
                 let mut map = Map::default().with("host", source.as_str());
@@ -245,31 +245,31 @@ impl Converter<'_> {
                 if !matches!(access.as_str(), "" | "rwm") {
                     map = map.with("permissions", access);
                 }
-                items.push((map.into(), Some(device.place.clone())));
+                items.push((map.into(), Some(device.location.clone())));
             }
-            spec.put("devices", items, &devices.place);
+            spec.put("devices", items, &devices.location);
         }
         if let Some(hosts) = &service.extra_hosts {
             let mut map = Map::default();
             let mut seen = std::collections::BTreeSet::new();
             for host in &hosts.0 {
                 if seen.insert(host.0.as_str()) {
-                    map.put(&host.0, host.1.as_str(), &host.place);
+                    map.put(&host.0, host.1.as_str(), &host.location);
                 } else {
                     let message =
                         format!("`{}` can have only one address; the first one is used", host.0);
-                    self.warning(name, "extra_hosts", &host.place, &message, "");
+                    self.warning(name, "extra_hosts", &host.location, &message, "");
                 }
             }
-            spec.put("extraHosts", map, &hosts.place);
+            spec.put("extraHosts", map, &hosts.location);
         }
-        text(spec, "stopSignal", service.stop_signal.as_ref());
+        put_text(spec, "stopSignal", service.stop_signal.as_ref());
         if let Some(period) = &service.stop_grace_period {
-            spec.put("stopTimeout", period.0.to_string(), &period.place);
+            spec.put("stopTimeout", period.0.to_string(), &period.location);
         }
         let own = service.labels.as_ref();
         let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
-        if let Some(location) = own.or(deployed).map(|it| it.place.clone()) {
+        if let Some(location) = own.or(deployed).map(|it| it.location.clone()) {
             let mut all = deployed.map(|it| it.value.clone()).unwrap_or_default();
             for (key, value) in own.iter().flat_map(|it| &it.0.0) {
                 all.0.put(key.clone(), value.clone());
@@ -280,15 +280,15 @@ impl Converter<'_> {
             let driver = logging.driver.as_ref().map_or("json-file", |it| it.as_str());
             let mut map = Map::default().with("driver", driver);
             if let Some(options) = &logging.options {
-                map.put("options", objects::pairs(options, str::to_owned), &options.place);
+                map.put("options", objects::pairs(options, str::to_owned), &options.location);
             }
-            spec.put("logging", map, &logging.place);
+            spec.put("logging", map, &logging.location);
         }
     }
 }
 
 /// Splits an image reference into repository and tag or digest.
-fn reference(image: &str) -> (&str, &str) {
+fn split_reference(image: &str) -> (&str, &str) {
     let (name, digest) = match image.split_once('@') {
         Some((name, digest)) => (name, Some(digest)),
         None => (image, None),
@@ -300,18 +300,18 @@ fn reference(image: &str) -> (&str, &str) {
     (repository, digest.unwrap_or(tag))
 }
 
-fn text(spec: &mut Map, field: &str, value: Option<&Located<String>>) {
+fn put_text(spec: &mut Map, field: &str, value: Option<&Located<String>>) {
     if let Some(value) = value.filter(|it| !it.is_empty()) {
-        spec.put(field, value.as_str(), &value.place);
+        spec.put(field, value.as_str(), &value.location);
     }
 }
 
-fn size(spec: &mut Map, field: &str, value: Option<&Located<Size>>) {
+fn put_size(spec: &mut Map, field: &str, value: Option<&Located<Size>>) {
     if let Some(value) = value
         && let Ok(bytes) = u64::try_from(value.0)
         && bytes > 0
     {
-        let location: &SourceLocation = &value.place;
+        let location: &SourceLocation = &value.location;
         spec.put(field, Bytes(bytes).to_string(), location);
     }
 }
@@ -329,7 +329,7 @@ mod tests {
             ("localhost:5000/a:1", ("localhost:5000/a", "1")),
             ("a:1@sha256:0f", ("a", "sha256:0f")),
         ] {
-            assert_eq!(reference(image), expected, "{image}");
+            assert_eq!(split_reference(image), expected, "{image}");
         }
     }
 }

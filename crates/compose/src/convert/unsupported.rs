@@ -10,8 +10,8 @@ use crate::{
 /// A field name with its location, message and hint.
 type UnsupportedField<'a> = (&'static str, Option<&'a SourceLocation>, &'static str, &'static str);
 
-pub(super) fn at<T>(field: Option<&Located<T>>) -> Option<&SourceLocation> {
-    field.map(|it| &it.place)
+pub(super) fn location_of<T>(field: Option<&Located<T>>) -> Option<&SourceLocation> {
+    field.map(|it| &it.location)
 }
 
 impl Converter<'_> {
@@ -20,74 +20,74 @@ impl Converter<'_> {
         let warnings: [UnsupportedField<'_>; 18] = [
             (
                 "annotations",
-                at(service.annotations.as_ref()),
+                location_of(service.annotations.as_ref()),
                 "annotations are not supported",
                 "use `labels`",
             ),
             (
                 "blkio_config",
-                at(service.blkio_config.as_ref()),
+                location_of(service.blkio_config.as_ref()),
                 "block I/O limits are not supported",
                 "",
             ),
-            ("cpu_count", at(service.cpu_count.as_ref()), "applies only to Windows", "use `cpus`"),
+            ("cpu_count", location_of(service.cpu_count.as_ref()), "applies only to Windows", "use `cpus`"),
             (
                 "cpu_percent",
-                at(service.cpu_percent.as_ref()),
+                location_of(service.cpu_percent.as_ref()),
                 "applies only to Windows",
                 "use `cpus`",
             ),
-            ("cpu_rt_period", at(service.cpu_rt_period.as_ref()), real_time, ""),
-            ("cpu_rt_runtime", at(service.cpu_rt_runtime.as_ref()), real_time, ""),
+            ("cpu_rt_period", location_of(service.cpu_rt_period.as_ref()), real_time, ""),
+            ("cpu_rt_runtime", location_of(service.cpu_rt_runtime.as_ref()), real_time, ""),
             (
                 "credential_spec",
-                at(service.credential_spec.as_ref()),
+                location_of(service.credential_spec.as_ref()),
                 "applies only to Windows",
                 "",
             ),
             (
                 "develop",
-                at(service.develop.as_ref()),
+                location_of(service.develop.as_ref()),
                 "applies only to `docker compose watch`",
                 "apply again after a change",
             ),
             (
                 "external_links",
-                at(service.external_links.as_ref()),
+                location_of(service.external_links.as_ref()),
                 "links to external containers are not supported",
                 "connect both to the same network and use the container name",
             ),
-            ("isolation", at(service.isolation.as_ref()), "applies only to Windows", ""),
-            ("mac_address", at(service.mac_address.as_ref()), "the cluster assigns addresses", ""),
-            ("mem_swappiness", at(service.mem_swappiness.as_ref()), "is not supported", ""),
+            ("isolation", location_of(service.isolation.as_ref()), "applies only to Windows", ""),
+            ("mac_address", location_of(service.mac_address.as_ref()), "the cluster assigns addresses", ""),
+            ("mem_swappiness", location_of(service.mem_swappiness.as_ref()), "is not supported", ""),
             (
                 "oom_kill_disable",
-                at(service.oom_kill_disable.as_ref()),
+                location_of(service.oom_kill_disable.as_ref()),
                 "is not supported",
                 "use `oom_score_adj`",
             ),
             (
                 "post_start",
-                at(service.post_start.as_ref()),
+                location_of(service.post_start.as_ref()),
                 "is not supported",
                 "run it at the start of the service's command",
             ),
             (
                 "pre_stop",
-                at(service.pre_stop.as_ref()),
+                location_of(service.pre_stop.as_ref()),
                 "is not supported",
                 "handle the stop signal instead",
             ),
             (
                 "pull_refresh_after",
-                at(service.pull_refresh_after.as_ref()),
+                location_of(service.pull_refresh_after.as_ref()),
                 "has no effect",
                 "`smrctl restart --pull` checks for a newer image",
             ),
-            ("storage_opt", at(service.storage_opt.as_ref()), "is not supported", ""),
+            ("storage_opt", location_of(service.storage_opt.as_ref()), "is not supported", ""),
             (
                 "use_api_socket",
-                at(service.use_api_socket.as_ref()),
+                location_of(service.use_api_socket.as_ref()),
                 "is not supported",
                 "mount `/var/run/docker.sock`",
             ),
@@ -99,16 +99,16 @@ impl Converter<'_> {
         }
         let job_hint = "run it as a separate service and wait for it with `condition: service_completed_successfully`";
         let errors: [UnsupportedField<'_>; 3] = [
-            ("pre_start", at(service.pre_start.as_ref()), "is not supported", job_hint),
+            ("pre_start", location_of(service.pre_start.as_ref()), "is not supported", job_hint),
             (
                 "provider",
-                at(service.provider.as_ref()),
+                location_of(service.provider.as_ref()),
                 "external providers are not supported",
                 "specify an `image`",
             ),
             (
                 "models",
-                at(service.models.as_ref()),
+                location_of(service.models.as_ref()),
                 "models are not supported",
                 "run the model as a separate service",
             ),
