@@ -49,7 +49,7 @@ use self::{
     failure::{OperationContext, classify},
     file_volume::FileVolumes,
     transfer::LayerCache,
-    volumes::is_of_image,
+    volumes::is_image_declared,
 };
 use crate::{
     engine::{ContainerEngine, ExecSession},
@@ -68,20 +68,20 @@ pub struct DockerEngine {
     connection: Connection,
     owner: Owner,
     /// Cached inspection results of running containers, by id.
-    known: Mutex<HashMap<String, CachedInspection>>,
+    inspections: Mutex<HashMap<String, CachedInspection>>,
     /// Ids of containers whose ownership labels have been verified.
-    owned: Mutex<HashSet<String>>,
+    owned_ids: Mutex<HashSet<String>>,
     /// The volumes that hold files mounted into containers.
     file_volumes: Mutex<FileVolumes>,
     /// Warnings from container creation, by id, kept until taken.
     warnings: Mutex<HashMap<String, Vec<String>>>,
     /// Cached layer lists of images.
-    contents: LayerCache,
+    layer_cache: LayerCache,
     /// Whether the engine's default log configuration has no size limit, once determined.
     has_unlimited_logs: tokio::sync::Mutex<Option<bool>>,
     /// Serializes network creation, because concurrent requests can create two networks with one
     /// name.
-    networks: tokio::sync::Mutex<()>,
+    network_lock: tokio::sync::Mutex<()>,
 }
 
 impl DockerEngine {
@@ -91,20 +91,20 @@ impl DockerEngine {
         Self {
             connection: Connection::new(Endpoint::parse(endpoint)),
             owner,
-            known: Mutex::default(),
-            owned: Mutex::default(),
+            inspections: Mutex::default(),
+            owned_ids: Mutex::default(),
             file_volumes: Mutex::default(),
             warnings: Mutex::default(),
-            contents: LayerCache::default(),
+            layer_cache: LayerCache::default(),
             has_unlimited_logs: tokio::sync::Mutex::default(),
-            networks: tokio::sync::Mutex::default(),
+            network_lock: tokio::sync::Mutex::default(),
         }
     }
 
     /// Sets the timeouts of read-only and mutating calls. Requested waits, such as a stop's grace
     /// period, are added to them.
     pub fn with_limits(mut self, read: Duration, change: Duration) -> Self {
-        self.connection.limits = Limits { read, change, ..self.connection.limits };
+        self.connection.limits = Limits { read, write: change, ..self.connection.limits };
         self
     }
 
@@ -113,7 +113,7 @@ impl DockerEngine {
     }
 
     /// Returns the error for a stream that ended prematurely.
-    fn broke_off(&self) -> Error {
+    fn stream_ended_error(&self) -> Error {
         let source = std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
         Error::Unavailable {
             endpoint: self.connection.endpoint.to_string(),
@@ -126,16 +126,16 @@ impl DockerEngine {
         HashMap::from([("label", labels.iter().map(|(k, v)| format!("{k}={v}")).collect())])
     }
 
-    fn with_known<T>(&self, f: impl FnOnce(&mut HashMap<String, CachedInspection>) -> T) -> T {
-        f(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_inspections<T>(&self, f: impl FnOnce(&mut HashMap<String, CachedInspection>) -> T) -> T {
+        f(&mut self.inspections.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn with_file_volumes<T>(&self, f: impl FnOnce(&mut FileVolumes) -> T) -> T {
         f(&mut self.file_volumes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn with_owned<T>(&self, f: impl FnOnce(&mut HashSet<String>) -> T) -> T {
-        f(&mut self.owned.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_owned_ids<T>(&self, f: impl FnOnce(&mut HashSet<String>) -> T) -> T {
+        f(&mut self.owned_ids.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -207,7 +207,7 @@ impl ContainerEngine for DockerEngine {
         reference: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<String, Error> {
-        self.ask_registry(reference, auth).await
+        self.resolve_digest(reference, auth).await
     }
 
     async fn create(&self, spec: &EngineSpec, ownership: &Ownership) -> Result<String, Error> {
@@ -297,7 +297,7 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn ensure_network(&self, request: &NetworkRequest) -> Result<NetworkOutcome, Error> {
-        self.make_network(request).await
+        self.find_or_create_network(request).await
     }
 
     async fn network_exists(&self, name: &str) -> Result<bool, Error> {
@@ -317,15 +317,15 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn list_networks(&self) -> Result<Vec<Network>, Error> {
-        self.our_networks().await
+        self.owned_networks().await
     }
 
     async fn external_networks(&self) -> Result<Vec<Network>, Error> {
-        self.other_networks().await
+        self.foreign_networks().await
     }
 
     async fn ensure_volume(&self, request: &VolumeRequest) -> Result<VolumeOutcome, Error> {
-        self.make_volume(request).await
+        self.find_or_create_volume(request).await
     }
 
     async fn volume_exists(&self, name: &str) -> Result<bool, Error> {
@@ -368,7 +368,7 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn remove_image_volume(&self, name: &str) -> Result<(), Error> {
-        self.delete_volume(name, is_of_image).await
+        self.delete_volume(name, is_image_declared).await
     }
 
     async fn remove_volume(&self, name: &str) -> Result<(), Error> {
@@ -376,7 +376,7 @@ impl ContainerEngine for DockerEngine {
     }
 
     async fn list_volumes(&self) -> Result<Vec<Volume>, Error> {
-        self.our_volumes().await
+        self.owned_volumes().await
     }
 
     async fn events(

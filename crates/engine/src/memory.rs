@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// The call timeout, the same as with a real engine.
-const LIMIT: Duration = Duration::from_mins(2);
+const CALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A call that can be recorded, delayed or made to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -136,7 +136,7 @@ impl MemoryEngine {
     }
 
     /// Records a call and applies any injected latency or failure.
-    async fn enter(&self, operation: Operation, target: &str) -> Result<(), Error> {
+    async fn begin_call(&self, operation: Operation, target: &str) -> Result<(), Error> {
         let what = format!("{operation:?} `{target}`");
         let latency = {
             let mut world = self.world();
@@ -144,9 +144,9 @@ impl MemoryEngine {
             world.latency.get(&operation).copied()
         };
         if let Some(latency) = latency {
-            tokio::time::sleep(latency.min(LIMIT)).await;
-            if latency > LIMIT {
-                return Err(Error::Timeout { operation: what, limit: LIMIT });
+            tokio::time::sleep(latency.min(CALL_TIMEOUT)).await;
+            if latency > CALL_TIMEOUT {
+                return Err(Error::Timeout { operation: what, limit: CALL_TIMEOUT });
             }
         }
         let mut world = self.world();
@@ -195,7 +195,7 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn info(&self) -> Result<EngineInfo, Error> {
-        self.enter(Operation::Info, "").await?;
+        self.begin_call(Operation::Info, "").await?;
         Ok(EngineInfo {
             name: "memory".into(),
             version: "1.0.0".into(),
@@ -212,7 +212,7 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn list(&self) -> Result<Vec<Container>, Error> {
-        self.enter(Operation::List, "").await?;
+        self.begin_call(Operation::List, "").await?;
         let world = self.world();
         let owned = world.containers.values().map(|simulated| &simulated.container);
         let mut owned: Vec<Container> =
@@ -222,12 +222,12 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn inspect(&self, id_or_name: &str) -> Result<Option<Container>, Error> {
-        self.enter(Operation::Inspect, id_or_name).await?;
+        self.begin_call(Operation::Inspect, id_or_name).await?;
         Ok(self.container(id_or_name))
     }
 
     async fn images(&self) -> Result<Vec<Image>, Error> {
-        self.enter(Operation::Images, "").await?;
+        self.begin_call(Operation::Images, "").await?;
         let world = self.world();
         let image = |reference: &String| Image {
             id: world.image_id(reference),
@@ -238,12 +238,12 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn image_present(&self, reference: &str) -> Result<bool, Error> {
-        self.enter(Operation::ImagePresent, reference).await?;
+        self.begin_call(Operation::ImagePresent, reference).await?;
         Ok(self.world().images.contains(reference))
     }
 
     async fn image_volumes(&self, reference: &str) -> Result<Vec<String>, Error> {
-        self.enter(Operation::ImageVolumes, reference).await?;
+        self.begin_call(Operation::ImageVolumes, reference).await?;
         let world = self.world();
         if !world.images.contains(reference) {
             return Err(Error::ImageMissing { image: reference.to_owned(), source: None });
@@ -259,7 +259,7 @@ impl ContainerEngine for MemoryEngine {
     ) -> Result<(), Error> {
         let half = PullProgress { layers_done: 0, layers_total: 1, bytes_done: 1, bytes_total: 2 };
         progress(half);
-        self.enter(Operation::Pull, reference).await?;
+        self.begin_call(Operation::Pull, reference).await?;
         let answer = self.world().registry.get(reference).copied();
         match answer.unwrap_or(Err(PullFailure::NotFound)) {
             Ok(()) => {
@@ -281,7 +281,7 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn create(&self, spec: &EngineSpec, ownership: &Ownership) -> Result<String, Error> {
-        self.enter(Operation::Create, &spec.name).await?;
+        self.begin_call(Operation::Create, &spec.name).await?;
         self.create_container(spec, ownership)
     }
 
@@ -291,23 +291,23 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn start(&self, id: &str) -> Result<(), Error> {
-        self.enter(Operation::Start, id).await?;
+        self.begin_call(Operation::Start, id).await?;
         self.start_container(id)
     }
 
     async fn stop(&self, id: &str, signal: Option<&str>, timeout: Duration) -> Result<(), Error> {
-        self.enter(Operation::Stop, id).await?;
+        self.begin_call(Operation::Stop, id).await?;
         self.stop_container(id, signal, timeout).await
     }
 
     async fn rename(&self, id: &str, name: &str) -> Result<(), Error> {
-        self.enter(Operation::Rename, id).await?;
+        self.begin_call(Operation::Rename, id).await?;
         self.rename_container(id, name)
     }
 
     async fn remove(&self, id: &str) -> Result<(), Error> {
-        self.enter(Operation::Remove, id).await?;
-        let Some(id) = self.our_id(id)? else { return Ok(()) };
+        self.begin_call(Operation::Remove, id).await?;
+        let Some(id) = self.owned_id(id)? else { return Ok(()) };
         self.world().discard(&id);
         Ok(())
     }
@@ -318,7 +318,7 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn join(&self, id: &str, _spec: &EngineSpec, network: &str) -> Result<(), Error> {
-        self.enter(Operation::Join, id).await?;
+        self.begin_call(Operation::Join, id).await?;
         self.world().join(id, network);
         Ok(())
     }
@@ -329,12 +329,12 @@ impl ContainerEngine for MemoryEngine {
         command: &[String],
         timeout: Duration,
     ) -> Result<ExecOutcome, Error> {
-        self.enter(Operation::ExecCheck, id).await?;
+        self.begin_call(Operation::ExecCheck, id).await?;
         self.run_check(id, command, timeout).await
     }
 
     async fn exec(&self, id: &str, request: ExecRequest) -> Result<ExecSession, Error> {
-        self.enter(Operation::Exec, id).await?;
+        self.begin_call(Operation::Exec, id).await?;
         self.run_interactively(id, request)
     }
 
@@ -343,17 +343,17 @@ impl ContainerEngine for MemoryEngine {
         id: &str,
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<Chunk, Error>>, Error> {
-        self.enter(Operation::Logs, id).await?;
+        self.begin_call(Operation::Logs, id).await?;
         self.read_logs(id, request)
     }
 
     async fn wait(&self, id: &str) -> Result<i64, Error> {
-        self.enter(Operation::Wait, id).await?;
+        self.begin_call(Operation::Wait, id).await?;
         self.wait_for(id).await
     }
 
     async fn ensure_network(&self, request: &NetworkRequest) -> Result<NetworkOutcome, Error> {
-        self.enter(Operation::EnsureNetwork, &request.name).await?;
+        self.begin_call(Operation::EnsureNetwork, &request.name).await?;
         let mut world = self.world();
         if let Some(network) = world.networks.get(&request.name) {
             return Ok(NetworkOutcome {
@@ -382,17 +382,17 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn network_exists(&self, name: &str) -> Result<bool, Error> {
-        self.enter(Operation::NetworkExists, name).await?;
+        self.begin_call(Operation::NetworkExists, name).await?;
         Ok(self.world().networks.contains_key(name))
     }
 
     async fn network(&self, name: &str) -> Result<Option<Network>, Error> {
-        self.enter(Operation::NetworkExists, name).await?;
+        self.begin_call(Operation::NetworkExists, name).await?;
         Ok(self.world().networks.get(name).cloned())
     }
 
     async fn remove_network(&self, name: &str) -> Result<(), Error> {
-        self.enter(Operation::RemoveNetwork, name).await?;
+        self.begin_call(Operation::RemoveNetwork, name).await?;
         let mut world = self.world();
         let Some(network) = world.networks.get(name) else { return Ok(()) };
         let what = format!("network `{name}`");
@@ -411,20 +411,20 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn remove_foreign_network(&self, name: &str) -> Result<Vec<String>, Error> {
-        self.enter(Operation::RemoveNetwork, name).await?;
+        self.begin_call(Operation::RemoveNetwork, name).await?;
         let mut world = self.world();
         let containers = world.containers.values().map(|simulated| &simulated.container);
         let users = containers.filter(|it| it.addresses.contains_key(name));
         let users: Vec<String> = users.map(|it| it.name.clone()).collect();
         if users.is_empty() {
             world.networks.remove(name);
-            world.touch();
+            world.notify_change();
         }
         Ok(users)
     }
 
     async fn list_networks(&self) -> Result<Vec<Network>, Error> {
-        self.enter(Operation::ListNetworks, "").await?;
+        self.begin_call(Operation::ListNetworks, "").await?;
         let world = self.world();
         let owned = world.networks.values().filter(|network| self.owner.owns(&network.labels));
         Ok(owned.cloned().collect())
@@ -437,7 +437,7 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn ensure_volume(&self, request: &VolumeRequest) -> Result<VolumeOutcome, Error> {
-        self.enter(Operation::EnsureVolume, &request.name).await?;
+        self.begin_call(Operation::EnsureVolume, &request.name).await?;
         let mut world = self.world();
         if let Some(volume) = world.volumes.get(&request.name) {
             return Ok(VolumeOutcome {
@@ -460,18 +460,18 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn volume_exists(&self, name: &str) -> Result<bool, Error> {
-        self.enter(Operation::VolumeExists, name).await?;
+        self.begin_call(Operation::VolumeExists, name).await?;
         Ok(self.world().volumes.contains_key(name))
     }
 
     async fn named_volumes(&self) -> Result<Vec<Volume>, Error> {
-        self.enter(Operation::ListVolumes, "").await?;
+        self.begin_call(Operation::ListVolumes, "").await?;
         let world = self.world();
         Ok(world.volumes.values().filter(|volume| !volume.name.contains('.')).cloned().collect())
     }
 
     async fn volume_is_empty(&self, name: &str) -> Result<bool, Error> {
-        self.enter(Operation::VolumeIsEmpty, name).await?;
+        self.begin_call(Operation::VolumeIsEmpty, name).await?;
         let world = self.world();
         if !world.volumes.contains_key(name) {
             return Err(Error::NotFound { what: format!("volume `{name}`"), source: None });
@@ -485,7 +485,7 @@ impl ContainerEngine for MemoryEngine {
         _image: &str,
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
-        self.enter(Operation::VolumeFiles, volume).await?;
+        self.begin_call(Operation::VolumeFiles, volume).await?;
         let mut world = self.world();
         let files = world.files_of(volume)?;
         let found = paths.iter().filter_map(|path| Some((path, files.get(path)?)));
@@ -498,11 +498,11 @@ impl ContainerEngine for MemoryEngine {
         _image: &str,
         files: &[ContainerFile],
     ) -> Result<(), Error> {
-        self.enter(Operation::PutVolumeFiles, volume).await?;
+        self.begin_call(Operation::PutVolumeFiles, volume).await?;
         let written = files.iter().map(|file| (file.path.clone(), file.bytes().into_owned()));
         let mut world = self.world();
         world.files_of(volume)?.extend(written);
-        world.touch();
+        world.notify_change();
         Ok(())
     }
 
@@ -512,25 +512,25 @@ impl ContainerEngine for MemoryEngine {
         _image: &str,
         paths: &[String],
     ) -> Result<(), Error> {
-        self.enter(Operation::DeleteVolumeFiles, volume).await?;
+        self.begin_call(Operation::DeleteVolumeFiles, volume).await?;
         let mut world = self.world();
         world.files_of(volume)?.retain(|path, _| !paths.contains(path));
-        world.touch();
+        world.notify_change();
         Ok(())
     }
 
     async fn remove_image_volume(&self, name: &str) -> Result<(), Error> {
-        self.enter(Operation::RemoveVolume, name).await?;
+        self.begin_call(Operation::RemoveVolume, name).await?;
         self.discard_volume(name, |_| name.contains('.'))
     }
 
     async fn remove_volume(&self, name: &str) -> Result<(), Error> {
-        self.enter(Operation::RemoveVolume, name).await?;
+        self.begin_call(Operation::RemoveVolume, name).await?;
         self.discard_volume(name, |volume| self.owner.owns(&volume.labels))
     }
 
     async fn list_volumes(&self) -> Result<Vec<Volume>, Error> {
-        self.enter(Operation::ListVolumes, "").await?;
+        self.begin_call(Operation::ListVolumes, "").await?;
         let world = self.world();
         let owned = world.volumes.values().filter(|volume| self.owner.owns(&volume.labels));
         Ok(owned.cloned().collect())
@@ -540,7 +540,7 @@ impl ContainerEngine for MemoryEngine {
         &self,
         _since: Option<Timestamp>,
     ) -> Result<BoxStream<'static, Result<EngineEvent, Error>>, Error> {
-        self.enter(Operation::Events, "").await?;
+        self.begin_call(Operation::Events, "").await?;
         Ok(self.subscribe())
     }
 }

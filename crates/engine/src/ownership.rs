@@ -7,17 +7,17 @@ use jiff::Timestamp;
 use smr_model::ReplicaKey;
 
 /// Label and value on everything that smr creates.
-pub(crate) const MANAGED: (&str, &str) = ("managed", "smr");
+pub(crate) const MANAGED_LABEL: (&str, &str) = ("managed", "smr");
 /// Label with the cluster's id.
-pub(crate) const CLUSTER: &str = "smr.cluster";
+pub(crate) const CLUSTER_LABEL: &str = "smr.cluster";
 /// Label with the node's id.
-pub(crate) const NODE: &str = "smr.node";
-const GROUP: &str = "smr.group";
-const NAME: &str = "smr.name";
-const INDEX: &str = "smr.index";
-const ROLE: &str = "smr.role";
-const SPEC: &str = "smr.spec";
-const GENERATION: &str = "smr.generation";
+pub(crate) const NODE_LABEL: &str = "smr.node";
+const GROUP_LABEL: &str = "smr.group";
+const NAME_LABEL: &str = "smr.name";
+const INDEX_LABEL: &str = "smr.index";
+const ROLE_LABEL: &str = "smr.role";
+const SPEC_LABEL: &str = "smr.spec";
+const GENERATION_LABEL: &str = "smr.generation";
 
 /// Label of an image-declared volume. The value is the name of the container it was created for.
 pub(crate) const IMAGE_VOLUME: &str = "smr.image-volume-of";
@@ -59,13 +59,13 @@ impl Owner {
     /// Returns whether the labels identify this cluster and node as the creator.
     pub fn owns(&self, labels: &BTreeMap<String, String>) -> bool {
         let has_label = |key: &str, value: &str| labels.get(key).is_some_and(|actual| actual == value);
-        has_label(MANAGED.0, MANAGED.1) && has_label(CLUSTER, &self.cluster) && has_label(NODE, &self.node)
+        has_label(MANAGED_LABEL.0, MANAGED_LABEL.1) && has_label(CLUSTER_LABEL, &self.cluster) && has_label(NODE_LABEL, &self.node)
     }
 
     /// Returns the labels for every resource of this node.
     pub fn labels(&self) -> BTreeMap<String, String> {
         let pairs =
-            [(MANAGED.0, MANAGED.1), (CLUSTER, self.cluster.as_str()), (NODE, self.node.as_str())];
+            [(MANAGED_LABEL.0, MANAGED_LABEL.1), (CLUSTER_LABEL, self.cluster.as_str()), (NODE_LABEL, self.node.as_str())];
         pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 }
@@ -100,12 +100,12 @@ impl Ownership {
             ("group", self.replica.group.clone()),
             ("name", self.replica.generated_name()),
             ("created", created.as_second().to_string()),
-            (GROUP, self.replica.group.clone()),
-            (NAME, self.replica.name.clone()),
-            (INDEX, self.replica.index.to_string()),
-            (ROLE, self.role.as_str().to_owned()),
-            (SPEC, self.spec_hash.clone()),
-            (GENERATION, self.generation.to_string()),
+            (GROUP_LABEL, self.replica.group.clone()),
+            (NAME_LABEL, self.replica.name.clone()),
+            (INDEX_LABEL, self.replica.index.to_string()),
+            (ROLE_LABEL, self.role.as_str().to_owned()),
+            (SPEC_LABEL, self.spec_hash.clone()),
+            (GENERATION_LABEL, self.generation.to_string()),
         ];
         labels.extend(own.map(|(key, value)| (key.to_owned(), value)));
         labels
@@ -113,22 +113,22 @@ impl Ownership {
 
     /// Parses the ownership labels. Returns `None` if any is missing or invalid.
     pub fn from_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
-        if labels.get(MANAGED.0).map(String::as_str) != Some(MANAGED.1) {
+        if labels.get(MANAGED_LABEL.0).map(String::as_str) != Some(MANAGED_LABEL.1) {
             return None;
         }
         let text = |key: &str| labels.get(key).cloned();
         Some(Self {
-            cluster: text(CLUSTER)?,
-            node: text(NODE)?,
-            replica: ReplicaKey::new(text(GROUP)?, text(NAME)?, text(INDEX)?.parse().ok()?),
-            role: match text(ROLE)?.as_str() {
+            cluster: text(CLUSTER_LABEL)?,
+            node: text(NODE_LABEL)?,
+            replica: ReplicaKey::new(text(GROUP_LABEL)?, text(NAME_LABEL)?, text(INDEX_LABEL)?.parse().ok()?),
+            role: match text(ROLE_LABEL)?.as_str() {
                 "main" => Role::Main,
                 "init" => Role::Init,
                 "one-off" => Role::OneOff,
                 _ => return None,
             },
-            spec_hash: text(SPEC)?,
-            generation: text(GENERATION)?.parse().ok()?,
+            spec_hash: text(SPEC_LABEL)?,
+            generation: text(GENERATION_LABEL)?.parse().ok()?,
         })
     }
 }
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn another_node_or_cluster_or_an_unmarked_container_is_not_ours() {
         let own = ownership();
-        for key in [MANAGED.0, CLUSTER, NODE] {
+        for key in [MANAGED_LABEL.0, CLUSTER_LABEL, NODE_LABEL] {
             let mut labels = own.labels(Timestamp::UNIX_EPOCH);
             labels.insert(key.into(), "other".into());
             assert!(!own.owner().owns(&labels), "{key}");

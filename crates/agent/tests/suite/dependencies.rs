@@ -91,7 +91,7 @@ async fn a_running_dependent_stays_when_its_dependency_dies() {
 async fn the_end_of_a_job_is_waited_for_and_a_failed_one_is_named() {
     let node = Node::start().await;
     let soon = Duration::from_millis(300);
-    node.engine.set_program("data-job-1", Program::ends(soon, 1));
+    node.engine.set_program("data-job-1", Program::exits_after(soon, 1));
     let job = |variable| {
         let spec = format!("restart: never\nenvs: [V={variable}]");
         containers_in("data", "job", "1", 1, &spec)
@@ -106,7 +106,7 @@ async fn the_end_of_a_job_is_waited_for_and_a_failed_one_is_named() {
     let all = node.until("the job has failed", |all| names_job(all, "DependencyFailed")).await;
     assert_eq!(all["shop-web-1"].state, ReplicaState::DependsFailed);
     assert!(node.engine.container("shop-web-1").is_none());
-    node.engine.set_program("data-job-1", Program::ends(soon, 0));
+    node.engine.set_program("data-job-1", Program::exits_after(soon, 0));
     node.apply(&job(2)).await;
     let is_up = |all: &Statuses| all["shop-web-1"].state == ReplicaState::Running;
     node.until("it starts after the job", is_up).await;

@@ -43,7 +43,7 @@ async fn containers_of_earlier_versions_are_known_by_their_digests() {
     node.engine.add_image("web:latest");
     node.engine.add_image("registry.example.com/web:8.0");
     node.engine.add_image(&format!("registry.example.com:5000/team/web@sha256:{sha}"));
-    node.engine.set_program("pin-prepared-1-init", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("pin-prepared-1-init", Program::exits_after(Duration::ZERO, 0));
     node.start_agent().await;
     node.apply(DEFINITIONS).await;
     let pinned = pinned();

@@ -127,7 +127,7 @@ fn revisions(store: &Store) -> Vec<(String, u64)> {
 #[tokio::test]
 async fn an_agent_after_a_crash_adopts_what_runs() {
     let mut node = Node::start().await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     let spec = "readiness: [{name: up, command: [check]}]";
     node.apply(&containers("web", "1", 5, spec)).await;
     node.until("five run, addresses known", |all| {

@@ -11,7 +11,7 @@ use crate::support::{CHANGING, Node, calls_of, containers};
 #[tokio::test]
 async fn a_crash_loop_backs_off_and_a_restart_revives_it() {
     let node = Node::start().await;
-    node.engine.set_program("web:1", Program::ends(Duration::ZERO, 7));
+    node.engine.set_program("web:1", Program::exits_after(Duration::ZERO, 7));
     node.apply(&containers("web", "1", 1, "")).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::Backoff).await;
     let status = &statuses["shop-web-1"];
@@ -144,14 +144,14 @@ async fn a_container_made_by_a_call_that_seemed_to_fail_is_found() {
 #[tokio::test]
 async fn a_container_that_never_gets_ready_is_killed_and_tried_again() {
     let node = Node::start().await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 1));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
     let spec = "readiness: [{name: up, command: [check], timeout: 300ms}]";
     node.apply(&containers("web", "1", 1, spec)).await;
     node.until("it was tried more than once", |all| {
         all.get("shop-web-1").is_some_and(|s| s.restarts >= 1 && !s.ready)
     })
     .await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     let statuses = node.until_running(&["shop-web-1"]).await;
     assert!(statuses["shop-web-1"].ready);
 }
@@ -159,14 +159,14 @@ async fn a_container_that_never_gets_ready_is_killed_and_tried_again() {
 #[tokio::test]
 async fn a_container_that_stops_being_alive_is_replaced() {
     let node = Node::start().await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     let spec = "liveness: [{name: alive, command: [check], interval: 50ms, failures: 2}]";
     node.apply(&containers("web", "1", 1, spec)).await;
     node.until_running(&["shop-web-1"]).await;
     let old = node.id("shop-web-1");
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 1));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
     node.until("it was killed", |all| all["shop-web-1"].restarts >= 1).await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     node.until_running(&["shop-web-1"]).await;
     assert_ne!(node.id("shop-web-1"), old);
 }
@@ -225,13 +225,13 @@ async fn what_the_engine_has_to_say_about_a_container_is_in_status_and_events() 
 #[tokio::test]
 async fn a_paused_container_is_left_alone() {
     let node = Node::start().await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     let check = "liveness: [{name: up, command: [check], interval: 50ms, failures: 1}]";
     node.apply(&containers("web", "1", 1, check)).await;
     node.until_running(&["shop-web-1"]).await;
     let id = node.id("shop-web-1");
     node.engine.pause("shop-web-1", true);
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 1));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
     let is = |code: &'static str| {
         move |all: &crate::support::Statuses| {
             let reason = all["shop-web-1"].reason.as_ref();
@@ -239,7 +239,7 @@ async fn a_paused_container_is_left_alone() {
         }
     };
     node.until("it says so", is("Paused")).await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     node.engine.pause("shop-web-1", false);
     node.until("it goes on", is("")).await;
     assert_eq!(node.id("shop-web-1"), id);

@@ -108,8 +108,8 @@ async fn a_restart_replaces_once() {
 #[tokio::test]
 async fn run_once_replicas_complete_or_fail_and_rest() {
     let node = Node::start().await;
-    node.engine.set_program("shop-good-1", Program::ends(Duration::ZERO, 0));
-    node.engine.set_program("shop-bad-1", Program::ends(Duration::ZERO, 3));
+    node.engine.set_program("shop-good-1", Program::exits_after(Duration::ZERO, 0));
+    node.engine.set_program("shop-bad-1", Program::exits_after(Duration::ZERO, 3));
     node.apply(&containers("good", "1", 1, "restart: never")).await;
     node.apply(&containers("bad", "1", 1, "restart: never")).await;
     let statuses = node
@@ -129,7 +129,7 @@ async fn run_once_replicas_complete_or_fail_and_rest() {
 #[tokio::test]
 async fn an_init_container_ends_before_the_main_one_starts() {
     let node = Node::start().await;
-    node.engine.set_program("shop-web-1-init", Program::ends(Duration::from_millis(50), 0));
+    node.engine.set_program("shop-web-1-init", Program::exits_after(Duration::from_millis(50), 0));
     let text = containers("web", "1", 1, "").replace("---\n", "")
         + "initContainer: {image: web, tag: \"2\"}\n";
     node.apply(&text).await;
@@ -147,7 +147,7 @@ async fn an_init_container_ends_before_the_main_one_starts() {
 #[tokio::test]
 async fn another_init_container_runs_before_another_main_one() {
     let node = Node::start().await;
-    node.engine.set_program("shop-web-1-init", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("shop-web-1-init", Program::exits_after(Duration::ZERO, 0));
     let with_init = |tag: &str| {
         containers("web", "1", 1, "").replace("---\n", "")
             + &format!("initContainer: {{image: web, tag: \"{tag}\"}}\n")
@@ -168,14 +168,14 @@ async fn another_init_container_runs_before_another_main_one() {
 #[tokio::test]
 async fn a_failing_init_container_is_tried_again() {
     let node = Node::start().await;
-    node.engine.set_program("shop-web-1-init", Program::ends(Duration::ZERO, 4));
+    node.engine.set_program("shop-web-1-init", Program::exits_after(Duration::ZERO, 4));
     let text = containers("web", "1", 1, "").replace("---\n", "")
         + "initContainer: {image: web, tag: \"2\"}\n";
     node.apply(&text).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::InitFailed).await;
     let reason = statuses["shop-web-1"].reason.clone().unwrap();
     assert!(reason.message.contains("exit code 4"), "{reason:?}");
-    node.engine.set_program("shop-web-1-init", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("shop-web-1-init", Program::exits_after(Duration::ZERO, 0));
     node.until_running(&["shop-web-1"]).await;
 }
 

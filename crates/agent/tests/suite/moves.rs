@@ -119,12 +119,12 @@ async fn stop_first_never_runs_on_both_nodes() {
 async fn start_first_always_runs_somewhere() {
     let pair = Pair::start().await;
     for node in [&pair.one, &pair.two] {
-        node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+        node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     }
     pair.apply(&containers("web", "1", 1, CHECKED), |_| 1).await;
     pair.until_only_on(&web(), 1).await;
     let id = pair.one.id("shop-web-1");
-    pair.two.engine.set_program("check", Program::ends(Duration::ZERO, 1));
+    pair.two.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
     let died = death(&pair.one).await;
     pair.assign(|_| 2).await;
     pair.two.until_engine("it is tried there", |e| !e.names().is_empty()).await;
@@ -138,7 +138,7 @@ async fn start_first_always_runs_somewhere() {
         })
         .await;
     assert_eq!(pair.one.id("shop-web-1"), id);
-    pair.two.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    pair.two.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     pair.until_only_on(&web(), 2).await;
     let started = pair.two.engine.container("shop-web-1").unwrap().started_at.unwrap();
     assert!(started < died.await, "it started before the other one ended");
@@ -222,7 +222,7 @@ async fn definitions_reach_replicas_one_by_one() {
 #[tokio::test]
 async fn dependencies_are_seen_across_nodes() {
     let pair = Pair::start().await;
-    pair.one.engine.set_program("check", Program::ends(Duration::ZERO, 1));
+    pair.one.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
     let db = containers_in("back", "db", "1", 1, CHECKED);
     let web = containers("web", "1", 1, "dependencies: [{group: back, name: db, timeout: 60s}]");
     pair.apply(&(db + &web), |key| if key.group == "back" { 1 } else { 2 }).await;
@@ -233,7 +233,7 @@ async fn dependencies_are_seen_across_nodes() {
             })
         })
         .await;
-    pair.one.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    pair.one.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     pair.until_only_on(&self::web(), 2).await;
 }
 

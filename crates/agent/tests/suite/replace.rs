@@ -13,10 +13,10 @@ const BOTH: [&str; 2] = ["shop-web-1", "shop-web-1.previous"];
 /// Returns a node with a running replica whose further probes exit with `code`.
 async fn running(code: i64) -> (Node, String) {
     let node = Node::start().await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     node.apply(&containers("web", "1", 1, CHECKED)).await;
     node.until_running(&["shop-web-1"]).await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, code));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, code));
     let old = node.id("shop-web-1");
     (node, old)
 }
@@ -51,7 +51,7 @@ async fn the_former_container_runs_until_the_new_one_is_ready() {
     assert_eq!(node.engine.names(), BOTH);
     let former = node.engine.container("shop-web-1.previous").unwrap();
     assert!(former.is_running() && former.id == old);
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     until_replaced(&node, &old).await;
 }
 
@@ -63,7 +63,7 @@ async fn the_former_container_is_taken_back_when_the_change_is() {
         engine.names() == BOTH && engine.container("shop-web-1").is_some_and(|c| c.is_running())
     })
     .await;
-    node.engine.set_program("check", Program::ends(Duration::ZERO, 0));
+    node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     node.engine.set_latency(Operation::ExecCheck, Duration::from_millis(200));
     node.apply(&containers("web", "1", 1, CHECKED)).await;
     node.until("it is as it was", |all| {

@@ -85,7 +85,7 @@ async fn make_image(settings: &Settings, engine: &NodeContainer, name: &str) -> 
     settings.printer.note(format_args!("building the image {name} from {}", path.display()));
     let file_system =
         file_system(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
-    Ok(engine.make_image(name, file_system).await?)
+    Ok(engine.import_image(name, file_system).await?)
 }
 
 /// Builds a root file system with the binary under its three names.
@@ -156,9 +156,9 @@ pub(super) async fn run(
         .exec_check(engine.name(), &wait, timeout + Duration::from_secs(5))
         .await;
     let state = engine.find().await?;
-    let is_running = state.as_ref().is_some_and(|state| state.process.is_some());
+    let is_running = state.as_ref().is_some_and(|state| state.pid.is_some());
     if !is_running {
-        let log = engine.last_log().await.unwrap_or_default();
+        let log = engine.log_tail().await.unwrap_or_default();
         engine.remove().await?;
         let code = state.map(|state| state.exit_code).unwrap_or_default();
         return Err(Error::ContainerExited { code, log });
@@ -176,7 +176,7 @@ pub(super) async fn run(
 /// Refuses to replace a container that `smrmgr` did not create, because its mounts and settings are
 /// unknown.
 fn reject_foreign_container(existing: &NodeContainerState) -> Result<(), Error> {
-    if existing.is_made_here {
+    if existing.is_managed {
         return Ok(());
     }
     Err(Error::usage(
@@ -223,7 +223,7 @@ pub(crate) async fn running(config: &Config) -> Option<NodeContainer> {
     let state = engine.find().await.ok()??;
     let dir = config.data.dir.display().to_string();
     let is_here = state.binds.iter().any(|bind| bind.split(':').nth(1) == Some(dir.as_str()));
-    (is_here && state.process.is_some()).then_some(engine)
+    (is_here && state.pid.is_some()).then_some(engine)
 }
 
 /// Returns the container that was created to run this node process. A node may also be started by

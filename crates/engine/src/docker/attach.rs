@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::{
     DockerEngine,
     client::{Api, Endpoint},
-    exec::{chunk, feed},
+    exec::{chunk, forward_stdin},
     failure::{OperationContext, classify},
 };
 use crate::{
@@ -40,15 +40,15 @@ impl DockerEngine {
         let attached = attached.map_err(|error| self.classify(&context, error))?;
         let (input, receiver) = mpsc::channel(16);
         if stdin {
-            tokio::spawn(feed(receiver, attached.input));
+            tokio::spawn(forward_stdin(receiver, attached.input));
         }
         let endpoint = self.connection.endpoint.clone();
         let control = Control {
             api,
             id: id.to_owned(),
-            task: context.clone(),
+            context: context.clone(),
             endpoint: endpoint.clone(),
-            limit,
+            timeout: limit,
         };
         let output = attached
             .output
@@ -60,9 +60,9 @@ impl DockerEngine {
 struct Control {
     api: Arc<Api>,
     id: String,
-    task: OperationContext,
+    context: OperationContext,
     endpoint: Endpoint,
-    limit: Duration,
+    timeout: Duration,
 }
 
 impl ExecControl for Control {
@@ -71,9 +71,9 @@ impl ExecControl for Control {
             let options = ResizeContainerTTYOptionsBuilder::new();
             let options = options.w(size.columns.into()).h(size.rows.into()).build();
             let resize = self.api.docker.resize_container_tty(&self.id, options);
-            let resized = tokio::time::timeout(self.limit, resize).await;
-            let resized = resized.map_err(|_| self.task.timeout(self.limit))?;
-            resized.map_err(|error| classify(&self.endpoint, &self.task, error))
+            let resized = tokio::time::timeout(self.timeout, resize).await;
+            let resized = resized.map_err(|_| self.context.timeout(self.timeout))?;
+            resized.map_err(|error| classify(&self.endpoint, &self.context, error))
         }
         .boxed()
     }
@@ -85,8 +85,8 @@ impl ExecControl for Control {
             match responses.next().await {
                 Some(Ok(answer)) => Ok(answer.status_code),
                 Some(Err(ApiError::DockerContainerWaitError { code, .. })) => Ok(code),
-                Some(Err(error)) => Err(classify(&self.endpoint, &self.task, error)),
-                None => Err(self.task.other("the engine did not send the exit code")),
+                Some(Err(error)) => Err(classify(&self.endpoint, &self.context, error)),
+                None => Err(self.context.other("the engine did not send the exit code")),
             }
         }
         .boxed()

@@ -97,17 +97,17 @@ pub(super) struct Limits {
     /// Timeout of read-only calls.
     pub(super) read: Duration,
     /// Timeout of mutating calls, in addition to any requested wait.
-    pub(super) change: Duration,
+    pub(super) write: Duration,
     /// Maximum time without progress during a pull.
-    pub(super) pull_silence: Duration,
+    pub(super) pull_stall: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
             read: Duration::from_secs(30),
-            change: Duration::from_mins(2),
-            pull_silence: Duration::from_mins(5),
+            write: Duration::from_mins(2),
+            pull_stall: Duration::from_mins(5),
         }
     }
 }
@@ -118,13 +118,13 @@ pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     pub(super) limits: Limits,
     api: RwLock<Option<Arc<Api>>>,
-    watchman: Arc<SocketActivationGuard>,
+    activation_guard: Arc<SocketActivationGuard>,
 }
 
 impl Connection {
     pub(super) fn new(endpoint: Endpoint) -> Self {
         let (limits, guard) = (Limits::default(), Arc::default());
-        Self { endpoint, limits, api: RwLock::new(None), watchman: guard }
+        Self { endpoint, limits, api: RwLock::new(None), activation_guard: guard }
     }
 
     /// Returns the pool, negotiating one if needed. Callers negotiate concurrently, because
@@ -135,7 +135,7 @@ impl Connection {
             return Ok(api);
         }
         let context = OperationContext::engine("report its version");
-        let negotiation = negotiate(&self.endpoint, &self.watchman);
+        let negotiation = negotiate(&self.endpoint, &self.activation_guard);
         let api = match tokio::time::timeout(self.limits.read, negotiation).await {
             Ok(result) => Arc::new(result.map_err(|e| classify(&self.endpoint, &context, e))?),
             Err(_) => return Err(context.timeout(self.limits.read)),
@@ -146,7 +146,7 @@ impl Connection {
     }
 
     /// Drops the pool, so that the next call negotiates again.
-    pub(super) fn forget(&self, api: &Arc<Api>) {
+    pub(super) fn invalidate(&self, api: &Arc<Api>) {
         let mut known = self.api.write().unwrap_or_else(PoisonError::into_inner);
         if known.as_ref().is_some_and(|current| Arc::ptr_eq(current, api)) {
             *known = None;
@@ -170,13 +170,13 @@ impl Connection {
             let outcome = tokio::time::timeout(limit, call(Arc::clone(&api))).await;
             return match outcome {
                 Ok(Err(error)) if is_version_mismatch(&error) && !negotiated_again => {
-                    self.forget(&api);
+                    self.invalidate(&api);
                     negotiated_again = true;
                     continue;
                 }
                 Ok(Err(error)) => {
                     if super::failure::is_connection_error(&error) {
-                        self.forget(&api);
+                        self.invalidate(&api);
                     }
                     Ok(Err(error))
                 }
@@ -231,7 +231,7 @@ async fn negotiate(
     let offered = offered.as_deref().and_then(ApiVersion::parse);
     let version = offered.ok_or(ApiError::APIVersionParseError {})?.min(newest);
     let _ = prefix.set(format!("/v{version}"));
-    guard.answered();
+    guard.record_response();
     Ok(Api { docker, version })
 }
 

@@ -20,20 +20,20 @@ impl DockerEngine {
         context: &OperationContext,
         spec: &EngineSpec,
     ) -> Result<(), Error> {
-        if !spec.mounts.iter().any(is_new) {
+        if !spec.mounts.iter().any(is_first_use) {
             return Ok(());
         }
-        let running = self.of_compose(context, false).await?;
-        match running.iter().find_map(|summary| shared(summary, spec)) {
+        let running = self.compose_containers(context, false).await?;
+        match running.iter().find_map(|summary| mount_conflict(summary, spec)) {
             Some(conflict) => Err(context.conflict(conflict)),
             None => Ok(()),
         }
     }
 
     /// Adds the Compose project to a name conflict error if a Compose container holds the name.
-    pub(super) async fn name_of_compose(&self, context: &OperationContext, error: Error) -> Error {
+    pub(super) async fn explain_name_conflict(&self, context: &OperationContext, error: Error) -> Error {
         let Error::Conflict { conflict: Conflict::Name(name), .. } = &error else { return error };
-        let Ok(all) = self.of_compose(context, true).await else { return error };
+        let Ok(all) = self.compose_containers(context, true).await else { return error };
         let holder = all.iter().find(|summary| container_name(summary) == *name);
         match holder.and_then(project) {
             Some(project) => context.conflict(Conflict::Compose {
@@ -45,7 +45,7 @@ impl DockerEngine {
         }
     }
 
-    async fn of_compose(
+    async fn compose_containers(
         &self,
         context: &OperationContext,
         all: bool,
@@ -62,17 +62,17 @@ impl DockerEngine {
 
 /// Returns whether this is the first use of a writable mount, which may hold another container's
 /// data.
-fn is_new(mount: &Mount) -> bool {
+fn is_first_use(mount: &Mount) -> bool {
     !mount.is_known && !mount.read_only && mount.kind != MountKind::Tmpfs
 }
 
 /// Returns a conflict if the container and `spec` would write to the same mount.
-fn shared(summary: &ContainerSummary, spec: &EngineSpec) -> Option<Conflict> {
+fn mount_conflict(summary: &ContainerSummary, spec: &EngineSpec) -> Option<Conflict> {
     let points = summary.mounts.iter().flatten().filter(|point| point.rw != Some(false));
     let mut sources = points.filter_map(|point| point.name.as_deref().or(point.source.as_deref()));
     let source = sources.find(|source| {
         let source = source.trim_end_matches('/');
-        spec.mounts.iter().any(|it| is_new(it) && it.source.trim_end_matches('/') == source)
+        spec.mounts.iter().any(|it| is_first_use(it) && it.source.trim_end_matches('/') == source)
     })?;
     Some(Conflict::Compose {
         what: format!("`{source}`"),
@@ -121,7 +121,7 @@ mod tests {
             ..Mount::default()
         };
         let found = |summary: &ContainerSummary, mount: Mount| {
-            shared(summary, &EngineSpec { mounts: vec![mount], ..Default::default() })
+            mount_conflict(summary, &EngineSpec { mounts: vec![mount], ..Default::default() })
         };
         let volume = summary(Some("shop_data"), "/var/lib/docker/volumes/shop_data/_data", true);
         let conflict = found(&volume, mount(MountKind::Volume, "shop_data", false)).unwrap();

@@ -23,9 +23,9 @@ use smr_model::{ContainerFile, EngineSpec, EngineState, Mount};
 use super::{
     DockerEngine,
     client::{Api, ApiVersion},
-    convert::{create_body, from_inspect, from_summary, network_plan, start_mark, user_networks},
+    convert::{create_body, from_inspect, from_summary, network_plan, start_fingerprint, user_networks},
     failure::{OperationContext, is_status},
-    file_volume::{FILES, is_helper},
+    file_volume::{FILES_LABEL, is_helper},
     files,
     mounts::is_seeded,
     sysctls::move_sysctls_to_endpoint,
@@ -38,14 +38,14 @@ use crate::{
 };
 
 /// Number of archive bytes that suffices to tell whether a directory is empty.
-const BEGINNING: usize = 16 << 10;
+const ARCHIVE_PROBE_BYTES: usize = 16 << 10;
 /// Maximum number of concurrent inspections while listing.
-const PARALLEL: usize = 16;
+const MAX_CONCURRENT_INSPECTS: usize = 16;
 
 /// A cached inspection result, valid while the container's start mark is unchanged.
 #[derive(Debug, Clone)]
 pub(super) struct CachedInspection {
-    mark: Vec<String>,
+    fingerprint: Vec<String>,
     container: Container,
 }
 
@@ -67,36 +67,36 @@ impl DockerEngine {
         self.collect_file_volumes(&summaries).await;
         summaries.retain(|summary| !is_helper(summary));
         // Collected first: the compiler cannot prove a lazy stream of these futures `Send`.
-        let inspections: Vec<_> = summaries.iter().map(|summary| self.complete(summary)).collect();
+        let inspections: Vec<_> = summaries.iter().map(|summary| self.complete_summary(summary)).collect();
         let containers: Vec<Option<Container>> =
-            stream::iter(inspections).buffer_unordered(PARALLEL).try_collect().await?;
+            stream::iter(inspections).buffer_unordered(MAX_CONCURRENT_INSPECTS).try_collect().await?;
         let mut containers: Vec<Container> = containers.into_iter().flatten().collect();
         containers.sort_by(|a, b| a.name.cmp(&b.name));
         let is_listed = |id: &String| summaries.iter().any(|s| s.id.as_ref() == Some(id));
-        self.with_known(|cache| cache.retain(|id, _| is_listed(id)));
+        self.with_inspections(|cache| cache.retain(|id, _| is_listed(id)));
         Ok(containers)
     }
 
     /// Adds the fields that the list call omits. Only containers that have exited, or were started
     /// since the last inspection, need an extra call.
-    async fn complete(&self, summary: &ContainerSummary) -> Result<Option<Container>, Error> {
+    async fn complete_summary(&self, summary: &ContainerSummary) -> Result<Option<Container>, Error> {
         let listed = from_summary(summary);
         if listed.state == EngineState::Created {
-            self.with_owned(|owned| owned.insert(listed.id.clone()));
+            self.with_owned_ids(|owned| owned.insert(listed.id.clone()));
             return Ok(Some(listed));
         }
-        let fingerprint = start_mark(summary);
+        let fingerprint = start_fingerprint(summary);
         if listed.state == EngineState::Running && !fingerprint.is_empty() {
-            let cache = self.with_known(|cache| cache.get(&listed.id).cloned());
-            if let Some(cache) = cache.filter(|cache| cache.mark == fingerprint) {
+            let cache = self.with_inspections(|cache| cache.get(&listed.id).cloned());
+            if let Some(cache) = cache.filter(|cache| cache.fingerprint == fingerprint) {
                 let Container { name, health, .. } = listed;
                 return Ok(Some(Container { name, health, ..cache.container }));
             }
         }
         let Some(container) = self.inspect_container(&listed.id).await? else { return Ok(None) };
         if container.state == EngineState::Running {
-            let entry = CachedInspection { mark: fingerprint, container: container.clone() };
-            self.with_known(|cache| cache.insert(listed.id.clone(), entry));
+            let entry = CachedInspection { fingerprint, container: container.clone() };
+            self.with_inspections(|cache| cache.insert(listed.id.clone(), entry));
         }
         Ok(Some(container))
     }
@@ -116,8 +116,8 @@ impl DockerEngine {
             Ok(response) => {
                 let container = from_inspect(response);
                 if self.owner.owns(&container.labels) {
-                    self.record_file_volume(&container.id, container.labels.get(FILES));
-                    self.with_owned(|owned| owned.insert(container.id.clone()));
+                    self.record_file_volume(&container.id, container.labels.get(FILES_LABEL));
+                    self.with_owned_ids(|owned| owned.insert(container.id.clone()));
                 }
                 Ok(Some(container))
             }
@@ -128,8 +128,8 @@ impl DockerEngine {
 
     /// Returns the container's id if it exists, or an error if it has another owner. Labels are
     /// immutable, so verified ids are cached.
-    async fn our_id(&self, context: &OperationContext, id: &str) -> Result<Option<String>, Error> {
-        if self.with_owned(|owned| owned.contains(id)) {
+    async fn owned_id(&self, context: &OperationContext, id: &str) -> Result<Option<String>, Error> {
+        if self.with_owned_ids(|owned| owned.contains(id)) {
             return Ok(Some(id.to_owned()));
         }
         match self.inspect_container(id).await? {
@@ -187,12 +187,12 @@ impl DockerEngine {
         spec: &EngineSpec,
         ownership: &Ownership,
     ) -> Result<String, Error> {
-        self.find_directories(context, spec).await?;
+        self.check_bind_directories(context, spec).await?;
         let Some((spec, file_volume)) = self.create_file_volume(context, spec).await? else {
             return self.create_from(context, spec, ownership.labels(Timestamp::now())).await;
         };
         let mut labels = ownership.labels(Timestamp::now());
-        labels.insert(FILES.to_owned(), file_volume.clone());
+        labels.insert(FILES_LABEL.to_owned(), file_volume.clone());
         let created = self.create_from(context, &spec, labels).await;
         match &created {
             Ok(id) => self.record_file_volume(id, Some(&file_volume)),
@@ -216,7 +216,7 @@ impl DockerEngine {
         };
         let created = self
             .connection
-            .call(context, self.connection.limits.change, |api| {
+            .call(context, self.connection.limits.write, |api| {
                 let plan = network_plan(spec, api.version);
                 let mut body = create_body(spec, labels.clone(), plan.mode, plan.at_creation);
                 if let Some(entrypoint) = &entrypoint {
@@ -229,15 +229,15 @@ impl DockerEngine {
                 let options = options.clone();
                 async move {
                     let response = api.docker.create_container(Some(options), body).await?;
-                    Ok((response.id, response.warnings, plan.afterwards))
+                    Ok((response.id, response.warnings, plan.after_creation))
                 }
             })
             .await;
         let (id, warnings, deferred_networks) = match created {
             Ok(created) => created,
-            Err(error) => return Err(self.name_of_compose(context, error).await),
+            Err(error) => return Err(self.explain_name_conflict(context, error).await),
         };
-        self.with_owned(|owned| owned.insert(id.clone()));
+        self.with_owned_ids(|owned| owned.insert(id.clone()));
         let finished = self.finish_creation(context, &id, spec, deferred_networks).await;
         if let Err(error) = finished {
             if let Err(left) = self.remove_container(&id, false).await {
@@ -280,7 +280,7 @@ impl DockerEngine {
         spec: &EngineSpec,
         networks: Vec<(String, EndpointSettings)>,
     ) -> Result<(), Error> {
-        let limit = self.connection.limits.change;
+        let limit = self.connection.limits.write;
         for (network, settings) in networks {
             let network = network.as_str();
             let request =
@@ -331,12 +331,12 @@ impl DockerEngine {
     ) -> Result<bool, Error> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         self.connection
-            .call(context, self.connection.limits.change, |api| {
+            .call(context, self.connection.limits.write, |api| {
                 let options = options.clone();
                 async move {
                     let mut archive = api.docker.download_from_container(id, Some(options));
                     let mut beginning = Vec::new();
-                    while beginning.len() < BEGINNING
+                    while beginning.len() < ARCHIVE_PROBE_BYTES
                         && let Some(bytes) = archive.try_next().await?
                     {
                         beginning.extend_from_slice(&bytes);
@@ -352,9 +352,9 @@ impl DockerEngine {
         if !is_name(id) {
             return Err(context.refused("invalid container name"));
         }
-        self.forget_start(id);
+        self.evict_inspection(id);
         self.connection
-            .call(&context, self.connection.limits.change, |api| async move {
+            .call(&context, self.connection.limits.write, |api| async move {
                 api.docker.start_container(id, None).await
             })
             .await
@@ -367,9 +367,9 @@ impl DockerEngine {
         timeout: Duration,
     ) -> Result<(), Error> {
         let context = OperationContext::container("stop", id);
-        let Some(id) = self.our_id(&context, id).await? else { return Ok(()) };
+        let Some(id) = self.owned_id(&context, id).await? else { return Ok(()) };
         let id = id.as_str();
-        self.forget_start(id);
+        self.evict_inspection(id);
         let api = self.connection.api().await?;
         let native = signal.is_none() || api.version >= ApiVersion::STOP_SIGNAL;
         let mut seconds = timeout.as_secs_f64().ceil() as i32;
@@ -384,7 +384,7 @@ impl DockerEngine {
             options = options.signal(signal);
         }
         let options = options.build();
-        let limit = timeout + self.connection.limits.change;
+        let limit = timeout + self.connection.limits.write;
         let result = self
             .connection
             .try_call(&context, limit, |api| {
@@ -411,7 +411,7 @@ impl DockerEngine {
         let options = KillContainerOptionsBuilder::new().signal(signal).build();
         let result = self
             .connection
-            .try_call(context, self.connection.limits.change, |api| {
+            .try_call(context, self.connection.limits.write, |api| {
                 let options = options.clone();
                 async move { api.docker.kill_container(id, Some(options)).await }
             })
@@ -434,12 +434,12 @@ impl DockerEngine {
         if !is_name(name) {
             return Err(context.refused(format!("invalid container name `{name}`")));
         }
-        let Some(id) = self.our_id(&context, id).await? else { return Err(context.not_found()) };
+        let Some(id) = self.owned_id(&context, id).await? else { return Err(context.not_found()) };
         let id = id.as_str();
         let options = RenameContainerOptionsBuilder::new().name(name).build();
         let result = self
             .connection
-            .try_call(&context, self.connection.limits.change, |api| {
+            .try_call(&context, self.connection.limits.write, |api| {
                 let options = options.clone();
                 async move { api.docker.rename_container(id, options).await }
             })
@@ -453,9 +453,9 @@ impl DockerEngine {
 
     pub(super) async fn remove_container(&self, id: &str, with_volumes: bool) -> Result<(), Error> {
         let context = OperationContext::container("remove", id);
-        let Some(id) = self.our_id(&context, id).await? else { return Ok(()) };
+        let Some(id) = self.owned_id(&context, id).await? else { return Ok(()) };
         let id = id.as_str();
-        let limit = self.connection.limits.change;
+        let limit = self.connection.limits.write;
         let options = RemoveContainerOptionsBuilder::new().force(true).v(with_volumes).build();
         let result = self
             .connection
@@ -482,8 +482,8 @@ impl DockerEngine {
             Err(error) => Err(self.classify(&context, error)),
         };
         if removed.is_ok() {
-            self.with_owned(|owned| owned.remove(id));
-            self.forget_start(id);
+            self.with_owned_ids(|owned| owned.remove(id));
+            self.evict_inspection(id);
             self.remove_file_volume_of(id).await;
         }
         removed
@@ -505,14 +505,14 @@ impl DockerEngine {
             }
             Some(Err(ApiError::DockerContainerWaitError { error, .. })) => Err(context.other(error)),
             Some(Err(error)) => {
-                self.connection.forget(&api);
+                self.connection.invalidate(&api);
                 Err(self.classify(&context, error))
             }
-            None => Err(self.broke_off()),
+            None => Err(self.stream_ended_error()),
         }
     }
 
-    fn forget_start(&self, id: &str) {
-        self.with_known(|cache| cache.remove(id));
+    fn evict_inspection(&self, id: &str) {
+        self.with_inspections(|cache| cache.remove(id));
     }
 }

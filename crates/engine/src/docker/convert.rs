@@ -22,7 +22,7 @@ use crate::{
 pub(super) struct NetworkPlan {
     pub(super) mode: Option<String>,
     pub(super) at_creation: HashMap<String, EndpointSettings>,
-    pub(super) afterwards: Vec<(String, EndpointSettings)>,
+    pub(super) after_creation: Vec<(String, EndpointSettings)>,
 }
 
 /// Plans the network attachments for this API version.
@@ -33,7 +33,7 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
         return NetworkPlan {
             mode: Some(mode.to_owned()),
             at_creation: HashMap::new(),
-            afterwards: Vec::new(),
+            after_creation: Vec::new(),
         };
     }
     let first = if matches!(mode, "" | "default") { "bridge" } else { mode };
@@ -60,7 +60,7 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
     NetworkPlan {
         mode: (!mode.is_empty() || now.len() > 1).then(|| first.to_owned()),
         at_creation: if plain { HashMap::new() } else { now.into_iter().collect() },
-        afterwards: after_creation,
+        after_creation,
     }
 }
 
@@ -70,7 +70,7 @@ pub(super) fn user_networks(spec: &EngineSpec) -> Vec<String> {
     let builtin = |name: &str| {
         matches!(name, "bridge" | "host" | "none" | "default") || name.starts_with("container:")
     };
-    let after_creation = plan.afterwards.into_iter().map(|(name, _)| name);
+    let after_creation = plan.after_creation.into_iter().map(|(name, _)| name);
     plan.mode.into_iter().chain(after_creation).filter(|name| !builtin(name)).collect()
 }
 
@@ -104,20 +104,20 @@ pub(super) fn create_body(
                 options.hostname.clone()
             }
         }),
-        domainname: text(&options.domainname),
+        domainname: non_empty_text(&options.domainname),
         tty: options.tty.then_some(true),
         open_stdin: options.stdin_open.then_some(true),
         // Close the command's stdin when the user's input ends.
         stdin_once: (is_one_off && options.stdin_open).then_some(true),
         image: Some(spec.image.clone()),
-        env: list(&spec.env),
+        env: non_empty_list(&spec.env),
         entrypoint,
         cmd,
-        working_dir: text(&spec.working_dir),
-        user: text(&spec.user),
+        working_dir: non_empty_text(&spec.working_dir),
+        user: non_empty_text(&spec.user),
         labels: Some(all_labels),
-        exposed_ports: list(&exposed),
-        stop_signal: text(&spec.stop_signal),
+        exposed_ports: non_empty_list(&exposed),
+        stop_signal: non_empty_text(&spec.stop_signal),
         stop_timeout: spec.stop_timeout.map(|t| t.as_secs_f64().ceil() as i64),
         healthcheck: spec.healthcheck.as_ref().map(health_config),
         host_config: Some(host_config(spec, mode)),
@@ -133,7 +133,7 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
         let Some(host) = port.host else { continue };
         let key = format!("{}/{}", port.container, port.protocol.as_str());
         let binding = ApiPortBinding {
-            host_ip: text(&port.host_ip),
+            host_ip: non_empty_text(&port.host_ip),
             host_port: Some(if host == 0 { String::new() } else { host.to_string() }),
         };
         bindings.entry(key).or_default().get_or_insert_default().push(binding);
@@ -144,22 +144,22 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
         port_bindings: (!bindings.is_empty()).then_some(bindings),
         binds: mounts::binds(spec),
         mounts: mounts::mounts(spec),
-        dns: list(&spec.dns),
-        dns_search: list(&spec.dns_search),
+        dns: non_empty_list(&spec.dns),
+        dns_search: non_empty_list(&spec.dns_search),
         // May contain `ndots`, which makes single-label names try the search domains first. The
         // engine's default does not.
-        dns_options: list(&spec.options.dns_options),
-        extra_hosts: list(&spec.extra_hosts),
-        group_add: list(&spec.groups),
-        cap_add: list(&spec.capabilities),
-        cap_drop: list(&options.cap_drop),
-        security_opt: list(&options.security_opt),
+        dns_options: non_empty_list(&spec.options.dns_options),
+        extra_hosts: non_empty_list(&spec.extra_hosts),
+        group_add: non_empty_list(&spec.groups),
+        cap_add: non_empty_list(&spec.capabilities),
+        cap_drop: non_empty_list(&options.cap_drop),
+        security_opt: non_empty_list(&options.security_opt),
         shm_size: options.shm_size.map(|bytes| bytes.0 as i64),
-        pid_mode: text(&options.pid_mode),
-        ipc_mode: text(&options.ipc_mode),
-        uts_mode: text(&options.uts_mode),
-        userns_mode: text(&options.userns_mode),
-        cgroup_parent: text(&options.cgroup_parent),
+        pid_mode: non_empty_text(&options.pid_mode),
+        ipc_mode: non_empty_text(&options.ipc_mode),
+        uts_mode: non_empty_text(&options.uts_mode),
+        userns_mode: non_empty_text(&options.userns_mode),
+        cgroup_parent: non_empty_text(&options.cgroup_parent),
         cgroupns_mode: match options.cgroupns_mode.as_str() {
             "private" => Some(HostConfigCgroupnsModeEnum::PRIVATE),
             "host" => Some(HostConfigCgroupnsModeEnum::HOST),
@@ -169,15 +169,15 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
         oom_score_adj: options.oom_score_adj.parse().ok(),
         memory_swap: options.memory_swap.map(|bytes| bytes.0 as i64),
         cpu_shares: options.cpu_shares.map(i64::from),
-        cpuset_cpus: text(&options.cpuset),
-        runtime: text(&options.runtime),
+        cpuset_cpus: non_empty_text(&options.cpuset),
+        runtime: non_empty_text(&options.runtime),
         device_requests: gpus(&options.gpus).map(|request| vec![request]),
-        device_cgroup_rules: list(&options.device_cgroup_rules),
+        device_cgroup_rules: non_empty_list(&options.device_cgroup_rules),
         privileged: spec.privileged.then_some(true),
         nano_cpus: spec.cpus.map(|cpus| (cpus.0 as i64).saturating_mul(1_000_000)),
         memory: spec.memory.map(|bytes| bytes.0 as i64),
         memory_reservation: spec.memory_reservation.map(|bytes| bytes.0 as i64),
-        sysctls: map(&spec.sysctls),
+        sysctls: non_empty_map(&spec.sysctls),
         ulimits: collect(&spec.ulimits, |u| ResourcesUlimits {
             name: Some(u.name.clone()),
             soft: Some(u.soft),
@@ -193,11 +193,11 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
             ),
         }),
         readonly_rootfs: spec.read_only.then_some(true),
-        tmpfs: map(&spec.tmpfs),
+        tmpfs: non_empty_map(&spec.tmpfs),
         init: spec.init.then_some(true),
         log_config: spec.logging.as_ref().map(|log| HostConfigLogConfig {
             typ: Some(log.driver.clone()),
-            config: map(&log.options),
+            config: non_empty_map(&log.options),
         }),
         ..Default::default()
     }
@@ -242,15 +242,15 @@ fn host_name(name: &str) -> String {
     name.get(..end).unwrap_or(name).trim_end_matches(['-', '.', '_']).to_owned()
 }
 
-fn text(value: &str) -> Option<String> {
+fn non_empty_text(value: &str) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-fn list(values: &[String]) -> Option<Vec<String>> {
+fn non_empty_list(values: &[String]) -> Option<Vec<String>> {
     (!values.is_empty()).then(|| values.to_vec())
 }
 
-fn map(values: &BTreeMap<String, String>) -> Option<HashMap<String, String>> {
+fn non_empty_map(values: &BTreeMap<String, String>) -> Option<HashMap<String, String>> {
     (!values.is_empty()).then(|| values.clone().into_iter().collect())
 }
 
@@ -302,7 +302,7 @@ pub(super) fn from_summary(summary: &ContainerSummary) -> Container {
 
 /// Returns a value that changes with every start. While it is unchanged, a running container's
 /// cached inspection is valid.
-pub(super) fn start_mark(summary: &ContainerSummary) -> Vec<String> {
+pub(super) fn start_fingerprint(summary: &ContainerSummary) -> Vec<String> {
     let networks =
         summary.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
     let mut fingerprint: Vec<String> = networks
@@ -346,9 +346,9 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         exit_code: if has_exited || failed_start { state.exit_code } else { None },
         oom_killed: state.oom_killed.unwrap_or(false),
         error: state.error.unwrap_or_default(),
-        started_at: time(state.started_at.as_deref()),
-        finished_at: time(state.finished_at.as_deref()),
-        created_at: time(response.created.as_deref()),
+        started_at: parse_time(state.started_at.as_deref()),
+        finished_at: parse_time(state.finished_at.as_deref()),
+        created_at: parse_time(response.created.as_deref()),
         image: config.image.unwrap_or_default(),
         image_id: response.image.unwrap_or_default(),
         ownership: Ownership::from_labels(&labels),
@@ -372,7 +372,7 @@ fn health(status: Option<HealthStatusEnum>) -> Health {
 }
 
 /// Parses a timestamp. The engine uses the year 1 for "never".
-pub(super) fn time(text: Option<&str>) -> Option<Timestamp> {
+pub(super) fn parse_time(text: Option<&str>) -> Option<Timestamp> {
     let time: Timestamp = text?.parse().ok()?;
     (time > Timestamp::UNIX_EPOCH).then_some(time)
 }
@@ -390,17 +390,17 @@ pub(super) fn sorted(labels: Option<HashMap<String, String>>) -> BTreeMap<String
 fn addresses(
     networks: Option<&HashMap<String, EndpointSettings>>,
 ) -> BTreeMap<String, std::net::IpAddr> {
-    first_of(networks, |e| [&e.ip_address, &e.global_ipv6_address])
+    first_addresses(networks, |e| [&e.ip_address, &e.global_ipv6_address])
 }
 
 fn gateways(
     networks: Option<&HashMap<String, EndpointSettings>>,
 ) -> BTreeMap<String, std::net::IpAddr> {
-    first_of(networks, |e| [&e.gateway, &e.ipv6_gateway])
+    first_addresses(networks, |e| [&e.gateway, &e.ipv6_gateway])
 }
 
 /// Returns, for each network, the first of two fields that holds an address.
-fn first_of(
+fn first_addresses(
     networks: Option<&HashMap<String, EndpointSettings>>,
     texts: impl Fn(&EndpointSettings) -> [&Option<String>; 2],
 ) -> BTreeMap<String, std::net::IpAddr> {
@@ -506,7 +506,7 @@ mod tests {
         };
         let plan = network_plan(&spec, ApiVersion::OLDEST);
         assert!(plan.mode.is_none() && plan.at_creation.is_empty());
-        let names: Vec<_> = plan.afterwards.iter().map(|(name, _)| name.as_str()).collect();
+        let names: Vec<_> = plan.after_creation.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["shop"]);
         assert_eq!(user_networks(&spec), ["shop"]);
 
@@ -517,7 +517,7 @@ mod tests {
         spec.gateway = "shop".into();
         let priority = |version| -> Vec<(String, i64)> {
             let plan = network_plan(&spec, version);
-            let all = plan.at_creation.into_iter().chain(plan.afterwards);
+            let all = plan.at_creation.into_iter().chain(plan.after_creation);
             all.filter_map(|(name, settings)| Some((name, settings.gw_priority?))).collect()
         };
         let chosen = priority(ApiVersion::GATEWAY_PRIORITY);
@@ -526,7 +526,7 @@ mod tests {
 
         spec.network_mode = "host".into();
         let plan = network_plan(&spec, ApiVersion::MANY_NETWORKS);
-        assert!(plan.at_creation.is_empty() && plan.afterwards.is_empty());
+        assert!(plan.at_creation.is_empty() && plan.after_creation.is_empty());
     }
 
     #[test]

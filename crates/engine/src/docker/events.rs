@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use super::{
     DockerEngine,
-    convert::time,
+    convert::parse_time,
     failure::{OperationContext, classify},
 };
 use crate::{
@@ -51,12 +51,12 @@ impl DockerEngine {
                         api.docker.info().await
                     })
                     .await?;
-                time(info.system_time.as_deref())
+                parse_time(info.system_time.as_deref())
             }
         };
         let mut filter = Filter {
             owner: self.owner.clone(),
-            ours: self.summaries().await?.into_iter().filter_map(|s| s.id).collect(),
+            owned_ids: self.summaries().await?.into_iter().filter_map(|s| s.id).collect(),
         };
         let filters = HashMap::from([
             ("type", ["container", "network", "volume"].map(str::to_owned).to_vec()),
@@ -90,7 +90,7 @@ impl DockerEngine {
 /// network events carry only the container id.
 struct Filter {
     owner: Owner,
-    ours: HashSet<String>,
+    owned_ids: HashSet<String>,
 }
 
 impl Filter {
@@ -125,8 +125,8 @@ impl Filter {
                     _ => return None,
                 };
                 match kind {
-                    EngineEventKind::Removed => self.ours.remove(&id),
-                    _ => self.ours.insert(id.clone()),
+                    EngineEventKind::Removed => self.owned_ids.remove(&id),
+                    _ => self.owned_ids.insert(id.clone()),
                 };
                 let ownership = Ownership::from_labels(&attributes);
                 // The `name` label shadows the `name` attribute. They are equal for main
@@ -144,7 +144,7 @@ impl Filter {
             }
             EventMessageTypeEnum::NETWORK => {
                 let id = text("container");
-                if !self.ours.contains(&id) {
+                if !self.owned_ids.contains(&id) {
                     return None;
                 }
                 let kind = match action.as_str() {

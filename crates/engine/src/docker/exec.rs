@@ -121,7 +121,7 @@ impl DockerEngine {
             output.map(move |item| item.map(chunk).map_err(|e| classify(&endpoint, &context, e)));
         let (sender, receiver) = mpsc::channel(16);
         if request.stdin {
-            tokio::spawn(feed(receiver, input));
+            tokio::spawn(forward_stdin(receiver, input));
         }
         Ok(ExecSession { input: sender, output: output.boxed(), control: Box::new(control) })
     }
@@ -162,7 +162,7 @@ impl DockerEngine {
 }
 
 /// Forwards input to the command until the channel closes, then closes its stdin.
-pub(super) async fn feed(
+pub(super) async fn forward_stdin(
     mut receiver: mpsc::Receiver<bytes::Bytes>,
     mut input: std::pin::Pin<Box<dyn tokio::io::AsyncWrite + Send>>,
 ) {

@@ -13,7 +13,7 @@ pub(super) struct OperationContext {
     /// For example `create container `a-b-1``.
     pub(super) operation: String,
     /// For example `container `a-b-1``.
-    pub(super) what: String,
+    pub(super) subject: String,
     /// Name of the resource.
     pub(super) name: String,
     /// The image reference, for operations that can fail on a missing image.
@@ -23,7 +23,7 @@ pub(super) struct OperationContext {
 impl OperationContext {
     fn new(verb: &str, kind: &str, name: &str) -> Self {
         let what = format!("{kind} `{name}`");
-        Self { operation: format!("{verb} {what}"), what, name: name.to_owned(), image: None }
+        Self { operation: format!("{verb} {what}"), subject: what, name: name.to_owned(), image: None }
     }
 
     pub(super) fn container(verb: &str, id_or_name: &str) -> Self {
@@ -47,7 +47,7 @@ impl OperationContext {
     pub(super) fn engine(verb: &str) -> Self {
         Self {
             operation: verb.to_owned(),
-            what: "the engine".to_owned(),
+            subject: "the engine".to_owned(),
             name: String::new(),
             image: None,
         }
@@ -63,15 +63,15 @@ impl OperationContext {
     }
 
     pub(super) fn refused(&self, reason: impl Into<String>) -> Error {
-        Error::Refused { operation: self.operation.clone(), source: words(reason) }
+        Error::Refused { operation: self.operation.clone(), source: message_source(reason) }
     }
 
     pub(super) fn other(&self, reason: impl Into<String>) -> Error {
-        Error::Other { operation: self.operation.clone(), source: words(reason) }
+        Error::Other { operation: self.operation.clone(), source: message_source(reason) }
     }
 
     pub(super) fn not_found(&self) -> Error {
-        Error::NotFound { what: self.what.clone(), source: None }
+        Error::NotFound { what: self.subject.clone(), source: None }
     }
 
     pub(super) fn conflict(&self, conflict: Conflict) -> Error {
@@ -79,7 +79,7 @@ impl OperationContext {
     }
 
     pub(super) fn not_ours(&self) -> Error {
-        Error::NotOurs { what: self.what.clone() }
+        Error::NotOurs { what: self.subject.clone() }
     }
 }
 
@@ -88,7 +88,7 @@ impl OperationContext {
 #[error("{0}")]
 struct EngineMessage(String);
 
-fn words(text: impl Into<String>) -> Box<dyn std::error::Error + Send + Sync> {
+fn message_source(text: impl Into<String>) -> Box<dyn std::error::Error + Send + Sync> {
     let text = text.into();
     // The engine echoes a malformed variable in full, and its value may be secret.
     if text.contains("environment variable") {
@@ -141,32 +141,32 @@ pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: A
     let conflict = |conflict| Error::Conflict {
         operation: context.operation.clone(),
         conflict,
-        source: Some(words(message.clone())),
+        source: Some(message_source(message.clone())),
     };
     if let Some(port) = port_in_use(&lower) {
         return conflict(Conflict::Port(port));
     }
     if let Some((_, path)) = message.split_once("bind source path does not exist: ") {
-        return Error::NoDirectory { path: path.trim().to_owned(), source: words(message) };
+        return Error::NoDirectory { path: path.trim().to_owned(), source: message_source(message) };
     }
     if let Some(image) = context.image.as_ref().filter(|_| contains_any(&lower, &WRONG_PLATFORM)) {
-        return Error::WrongPlatform { image: image.clone(), source: words(message) };
+        return Error::WrongPlatform { image: image.clone(), source: message_source(message) };
     }
     match status {
         404 => match &context.image {
             Some(image) if lower.contains("no such image") => {
-                Error::ImageMissing { image: image.clone(), source: Some(words(message)) }
+                Error::ImageMissing { image: image.clone(), source: Some(message_source(message)) }
             }
             _ => {
                 let what = missing_network(&message)
                     .map(|n| format!("network `{n}`"))
-                    .unwrap_or_else(|| context.what.clone());
-                Error::NotFound { what, source: Some(words(message)) }
+                    .unwrap_or_else(|| context.subject.clone());
+                Error::NotFound { what, source: Some(message_source(message)) }
             }
         },
         409 if lower.contains("is paused") => conflict(Conflict::Paused),
         403 | 409 if lower.contains("active endpoints") || lower.contains("is in use") => {
-            conflict(Conflict::InUse(context.what.clone()))
+            conflict(Conflict::InUse(context.subject.clone()))
         }
         _ if lower.contains("pool overlaps") => {
             conflict(Conflict::InUse("the address range".to_owned()))
@@ -178,8 +178,8 @@ pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: A
             conflict(Conflict::Name(context.name.clone()))
         }
         400 | 403 => context.refused(message),
-        503 => Error::Unavailable { endpoint: endpoint.to_string(), source: words(message) },
-        _ if cannot_ever_work(&lower) => context.refused(message),
+        503 => Error::Unavailable { endpoint: endpoint.to_string(), source: message_source(message) },
+        _ if is_permanent(&lower) => context.refused(message),
         _ => context.other(message),
     }
 }
@@ -200,7 +200,7 @@ fn task_exists(lower: &str) -> bool {
 }
 
 /// Returns whether this is a bad request that Docker reports as an internal error.
-fn cannot_ever_work(lower: &str) -> bool {
+fn is_permanent(lower: &str) -> bool {
     const SIGNS: [&str; 12] = [
         "executable file not found",
         "oci runtime create failed",
@@ -296,21 +296,21 @@ pub(super) fn pull_error(endpoint: &Endpoint, image: &str, error: ApiError) -> E
         return OperationContext::image("pull", image).refused(message);
     }
     if contains_any(&message, &WRONG_PLATFORM) {
-        return Error::WrongPlatform { image: image.to_owned(), source: words(message) };
+        return Error::WrongPlatform { image: image.to_owned(), source: message_source(message) };
     }
     let failure = PULL_FAILURES
         .iter()
         .find(|(_, patterns)| contains_any(&message, patterns))
         .map_or(PullFailure::Network, |(failure, _)| *failure);
-    Error::PullFailed { image: image.to_owned(), failure, source: words(message) }
+    Error::PullFailed { image: image.to_owned(), failure, source: message_source(message) }
 }
 
 /// Returns the error for a stalled pull.
-pub(super) fn pull_silence(image: &str, limit: Duration) -> Error {
+pub(super) fn pull_stalled(image: &str, limit: Duration) -> Error {
     Error::PullFailed {
         image: image.to_owned(),
         failure: PullFailure::Network,
-        source: words(format!("no progress for {} s", limit.as_secs())),
+        source: message_source(format!("no progress for {} s", limit.as_secs())),
     }
 }
 

@@ -34,20 +34,20 @@ use crate::{error::Error, types::Volume};
 
 /// On a container, the label that names its file volume. On a file volume, it holds the volume's
 /// own name.
-pub(super) const FILES: &str = "smr.files";
+pub(super) const FILES_LABEL: &str = "smr.files";
 /// Label of a helper container, which exists only to give access to a mount.
-const HELPER: &str = "smr.helper";
+const HELPER_LABEL: &str = "smr.helper";
 /// Name prefix of file volumes. The creation time in seconds follows it.
-const PREFIX: &str = "smr-files-";
+const VOLUME_PREFIX: &str = "smr-files-";
 /// Mount point of the volume in a helper container.
-pub(super) const POINT: &str = "/smr-files";
+pub(super) const MOUNT_POINT: &str = "/smr-files";
 /// Files that the engine generates and mounts over any copied version.
-const OWN: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
+const ENGINE_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 /// Age in seconds after which an unused file volume counts as a leftover of an interrupted
 /// creation.
-const UNUSED: i64 = 300;
+const LEFTOVER_AGE_SECS: i64 = 300;
 /// Interval between sweeps for such leftovers.
-const SWEEP: Duration = Duration::from_mins(5);
+const SWEEP_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Distinguishes volumes created in the same nanosecond.
 static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -63,11 +63,11 @@ enum FileDelivery {
 #[derive(Debug, Default)]
 pub(super) struct FileVolumes {
     by_container: HashMap<String, String>,
-    swept: Option<Instant>,
+    last_sweep: Option<Instant>,
 }
 
 /// Chooses the delivery method based on the innermost mount that contains the file.
-fn way(spec: &EngineSpec, path: &str) -> FileDelivery {
+fn delivery_for(spec: &EngineSpec, path: &str) -> FileDelivery {
     let mounts = spec.mounts.iter().map(|it| (it.target.as_str(), it.kind, it.read_only));
     let memory = spec.tmpfs.keys().map(String::as_str).chain(["/dev"]);
     let directories = spec.directories.iter().map(|it| (it.target.as_str(), MountKind::Bind, true));
@@ -80,7 +80,7 @@ fn way(spec: &EngineSpec, path: &str) -> FileDelivery {
     match above {
         Some((_, MountKind::Tmpfs, _)) => FileDelivery::Mounted { read_only: false },
         Some((.., read_only)) if read_only || spec.read_only => FileDelivery::Mounted { read_only },
-        None if spec.read_only || OWN.contains(&path) => {
+        None if spec.read_only || ENGINE_FILES.contains(&path) => {
             FileDelivery::Mounted { read_only: spec.read_only }
         }
         _ => FileDelivery::Copied,
@@ -89,20 +89,20 @@ fn way(spec: &EngineSpec, path: &str) -> FileDelivery {
 
 /// Returns whether this is a helper container.
 pub(super) fn is_helper(summary: &ContainerSummary) -> bool {
-    summary.labels.as_ref().is_some_and(|labels| labels.contains_key(HELPER))
+    summary.labels.as_ref().is_some_and(|labels| labels.contains_key(HELPER_LABEL))
 }
 
 /// Returns whether a mount source is inside a file volume.
 pub(super) fn is_in_file_volume(source: &str) -> bool {
-    source.split('/').any(|part| part.starts_with(PREFIX))
+    source.split('/').any(|part| part.starts_with(VOLUME_PREFIX))
 }
 
-/// Returns a mount of the volume at [`POINT`] that does not copy image content into it.
+/// Returns a mount of the volume at [`MOUNT_POINT`] that does not copy image content into it.
 pub(super) fn volume_mount(volume: &str) -> ApiMount {
     ApiMount {
         typ: Some(MountType::VOLUME),
         source: Some(volume.to_owned()),
-        target: Some(POINT.to_owned()),
+        target: Some(MOUNT_POINT.to_owned()),
         volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
         ..Default::default()
     }
@@ -111,13 +111,13 @@ pub(super) fn volume_mount(volume: &str) -> ApiMount {
 pub(super) fn new_name() -> String {
     let now = Timestamp::now();
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
-    format!("{PREFIX}{}-{:x}-{count:x}", now.as_second(), now.subsec_nanosecond())
+    format!("{VOLUME_PREFIX}{}-{:x}-{count:x}", now.as_second(), now.subsec_nanosecond())
 }
 
 /// Returns whether the name's timestamp is old enough for an unused volume to be a leftover.
 fn is_old(name: &str, now: Timestamp) -> bool {
-    let created = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
-    created.is_some_and(|created: i64| now.as_second() - created > UNUSED)
+    let created = name.strip_prefix(VOLUME_PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
+    created.is_some_and(|created: i64| now.as_second() - created > LEFTOVER_AGE_SECS)
 }
 
 impl DockerEngine {
@@ -131,7 +131,7 @@ impl DockerEngine {
         let mut shelved = EngineSpec { files: Vec::new(), directories: Vec::new(), ..spec.clone() };
         let mut files = Vec::new();
         for file in &spec.files {
-            match way(spec, &file.path) {
+            match delivery_for(spec, &file.path) {
                 FileDelivery::Copied => shelved.files.push(file.clone()),
                 FileDelivery::Mounted { read_only } => files.push((file, read_only)),
             }
@@ -139,10 +139,10 @@ impl DockerEngine {
         if files.is_empty() && spec.directories.is_empty() {
             return Ok(None);
         }
-        let limit = self.connection.limits.change;
+        let limit = self.connection.limits.write;
         let name = new_name();
         let mut labels: HashMap<String, String> = self.owner.labels().into_iter().collect();
-        labels.insert(FILES.to_owned(), name.clone());
+        labels.insert(FILES_LABEL.to_owned(), name.clone());
         let body = VolumeCreateRequest {
             name: Some(name.clone()),
             labels: Some(labels),
@@ -169,14 +169,14 @@ impl DockerEngine {
             numbered.extend(it.files.iter().map(relocate));
         }
         let directories: Vec<String> = (0..spec.directories.len()).map(directory).collect();
-        if let Err(error) = self.fill(context, &name, &spec.image, &directories, &numbered).await {
+        if let Err(error) = self.fill_volume(context, &name, &spec.image, &directories, &numbered).await {
             self.clear_file_volume(&name).await;
             return Err(error);
         }
         for (index, (file, read_only)) in files.into_iter().enumerate() {
             shelved.mounts.push(Mount {
                 kind: MountKind::Bind,
-                source: format!("{}/{}/{index}", volume.mountpoint, files::PRIVATE),
+                source: format!("{}/{}/{index}", volume.mountpoint, files::PRIVATE_DIR),
                 target: file.path.clone(),
                 read_only,
                 is_known: true,
@@ -186,7 +186,7 @@ impl DockerEngine {
         for (directory, it) in directories.iter().zip(&spec.directories) {
             shelved.mounts.push(Mount {
                 kind: MountKind::Bind,
-                source: format!("{}/{}/{directory}", volume.mountpoint, files::PRIVATE),
+                source: format!("{}/{}/{directory}", volume.mountpoint, files::PRIVATE_DIR),
                 target: it.target.clone(),
                 read_only: true,
                 is_known: true,
@@ -205,11 +205,11 @@ impl DockerEngine {
         mounts: Vec<ApiMount>,
     ) -> Result<String, Error> {
         // The command never runs, but one is required and the image may have none.
-        self.make_helper(context, name, image, mounts, vec!["none".to_owned()]).await
+        self.create_helper(context, name, image, mounts, vec!["none".to_owned()]).await
     }
 
     /// Creates a helper container with these mounts that runs `command` as root.
-    pub(super) async fn make_helper(
+    pub(super) async fn create_helper(
         &self,
         context: &OperationContext,
         name: &str,
@@ -218,7 +218,7 @@ impl DockerEngine {
         command: Vec<String>,
     ) -> Result<String, Error> {
         let mut labels: HashMap<String, String> = self.owner.labels().into_iter().collect();
-        labels.insert(HELPER.to_owned(), name.to_owned());
+        labels.insert(HELPER_LABEL.to_owned(), name.to_owned());
         let body = ContainerCreateBody {
             image: Some(image.to_owned()),
             user: Some("0".to_owned()),
@@ -232,7 +232,7 @@ impl DockerEngine {
             ..Default::default()
         };
         let options = CreateContainerOptionsBuilder::new().name(name).build();
-        let created = self.connection.call(context, self.connection.limits.change, |api| {
+        let created = self.connection.call(context, self.connection.limits.write, |api| {
             let (options, body) = (options.clone(), body.clone());
             async move { api.docker.create_container(Some(options), body).await }
         });
@@ -241,7 +241,7 @@ impl DockerEngine {
 
     /// Fails if a previously used bind directory is missing and the engine would silently create
     /// it.
-    pub(super) async fn find_directories(
+    pub(super) async fn check_bind_directories(
         &self,
         context: &OperationContext,
         spec: &EngineSpec,
@@ -267,12 +267,12 @@ impl DockerEngine {
             return Err(context.refused("no image is available for a helper container"));
         };
         let helper = self.create_volume_helper(&context, name, &image.id).await?;
-        let is_empty = self.is_empty(&context, &helper, POINT).await;
+        let is_empty = self.is_empty(&context, &helper, MOUNT_POINT).await;
         self.remove_helper(&helper).await;
         is_empty
     }
 
-    /// Creates a never-started helper container with the volume at [`POINT`].
+    /// Creates a never-started helper container with the volume at [`MOUNT_POINT`].
     pub(super) async fn create_volume_helper(
         &self,
         context: &OperationContext,
@@ -283,7 +283,7 @@ impl DockerEngine {
     }
 
     /// Uploads files into a volume through a helper container.
-    async fn fill(
+    async fn fill_volume(
         &self,
         context: &OperationContext,
         volume: &str,
@@ -294,14 +294,14 @@ impl DockerEngine {
         let mount = ApiMount {
             typ: Some(MountType::VOLUME),
             source: Some(volume.to_owned()),
-            target: Some(POINT.to_owned()),
+            target: Some(MOUNT_POINT.to_owned()),
             ..Default::default()
         };
         let helper = self.create_mount_helper(context, volume, image, vec![mount]).await?;
         let helper = helper.as_str();
         let archive =
             files::private_archive(directories, files).map_err(|e| context.refused(e.to_string()))?;
-        let filled = self.upload(context, helper, POINT, archive).await;
+        let filled = self.upload(context, helper, MOUNT_POINT, archive).await;
         self.remove_helper(helper).await;
         filled
     }
@@ -320,14 +320,14 @@ impl DockerEngine {
             let (options, body) = (options.clone(), body_full(archive.clone()));
             async move { api.docker.upload_to_container(container, Some(options), body).await }
         };
-        self.connection.call(context, self.connection.limits.change, upload).await
+        self.connection.call(context, self.connection.limits.write, upload).await
     }
 
     /// Removes a helper container. On failure, a later sweep removes it.
     pub(super) async fn remove_helper(&self, helper: &str) {
         let context = OperationContext::container("remove", helper);
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-        let limit = self.connection.limits.change;
+        let limit = self.connection.limits.write;
         let removed = self.connection.call(&context, limit, |api| {
             let options = options.clone();
             async move { api.docker.remove_container(helper, Some(options)).await }
@@ -366,7 +366,7 @@ impl DockerEngine {
     /// of interrupted creations. `all` holds this node's containers.
     pub(super) async fn collect_file_volumes(&self, all: &[ContainerSummary]) {
         for summary in all {
-            let volume = summary.labels.as_ref().and_then(|labels| labels.get(FILES));
+            let volume = summary.labels.as_ref().and_then(|labels| labels.get(FILES_LABEL));
             self.record_file_volume(summary.id.as_deref().unwrap_or_default(), volume);
         }
         let existing: BTreeSet<&str> = all.iter().filter_map(|it| it.id.as_deref()).collect();
@@ -375,9 +375,9 @@ impl DockerEngine {
             let removed: Vec<String> =
                 ids.filter(|id| !existing.contains(id.as_str())).cloned().collect();
             let used: BTreeSet<String> = file_volumes.by_container.values().cloned().collect();
-            let is_sweep_due = file_volumes.swept.is_none_or(|at| at.elapsed() >= SWEEP);
+            let is_sweep_due = file_volumes.last_sweep.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL);
             if is_sweep_due {
-                file_volumes.swept = Some(Instant::now());
+                file_volumes.last_sweep = Some(Instant::now());
             }
             (removed, used, is_sweep_due)
         });
@@ -392,12 +392,12 @@ impl DockerEngine {
         }
         let now = Timestamp::now();
         for helper in all.iter().filter(|it| is_helper(it)) {
-            let volume = helper.labels.as_ref().and_then(|labels| labels.get(HELPER));
+            let volume = helper.labels.as_ref().and_then(|labels| labels.get(HELPER_LABEL));
             if let (Some(id), true) = (&helper.id, volume.is_some_and(|it| is_old(it, now))) {
                 self.remove_helper(id).await;
             }
         }
-        let Ok(volumes) = self.volumes_with_label(FILES).await else { return };
+        let Ok(volumes) = self.volumes_with_label(FILES_LABEL).await else { return };
         for volume in volumes {
             if is_old(&volume.name, now) && !used.contains(&volume.name) {
                 self.clear_file_volume(&volume.name).await;
@@ -437,9 +437,9 @@ mod tests {
             ("/etc/hosts", mounted(false), mounted(true)),
         ] {
             spec.read_only = false;
-            assert_eq!(way(&spec, path), expected, "{path}");
+            assert_eq!(delivery_for(&spec, path), expected, "{path}");
             spec.read_only = true;
-            assert_eq!(way(&spec, path), with_read_only_root, "{path} with a read-only root");
+            assert_eq!(delivery_for(&spec, path), with_read_only_root, "{path} with a read-only root");
         }
     }
 
@@ -449,7 +449,7 @@ mod tests {
         assert_ne!(name, new_name());
         let now = Timestamp::now();
         assert!(!is_old(&name, now));
-        assert!(is_old(&name, now + jiff::SignedDuration::from_secs(UNUSED + 2)));
+        assert!(is_old(&name, now + jiff::SignedDuration::from_secs(LEFTOVER_AGE_SECS + 2)));
         assert!(!is_old("shop-data", now));
     }
 }

@@ -16,16 +16,16 @@ pub(super) fn archive(files: &[ContainerFile]) -> io::Result<Vec<u8>> {
 
 /// A root-only directory inside a file volume, because other users of the host may know the
 /// volume's name.
-pub(super) const PRIVATE: &str = "private";
+pub(super) const PRIVATE_DIR: &str = "private";
 
-/// Builds an archive with the files and the possibly empty `directories` under [`PRIVATE`].
+/// Builds an archive with the files and the possibly empty `directories` under [`PRIVATE_DIR`].
 pub(super) fn private_archive(
     directories: &[String],
     files: &[ContainerFile],
 ) -> io::Result<Vec<u8>> {
     let mut builder = tar::Builder::new(Vec::new());
-    let inner = directories.iter().map(|name| (format!("{PRIVATE}/{name}"), 0o755));
-    for (name, mode) in iter::once((PRIVATE.to_owned(), 0o700)).chain(inner) {
+    let inner = directories.iter().map(|name| (format!("{PRIVATE_DIR}/{name}"), 0o755));
+    for (name, mode) in iter::once((PRIVATE_DIR.to_owned(), 0o700)).chain(inner) {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Directory);
         header.set_size(0);
@@ -36,7 +36,7 @@ pub(super) fn private_archive(
         builder.append_data(&mut header, name, io::empty())?;
     }
     let relocate = |file: &ContainerFile| ContainerFile {
-        path: format!("{PRIVATE}/{}", file.path),
+        path: format!("{PRIVATE_DIR}/{}", file.path),
         ..file.clone()
     };
     append(builder, &files.iter().map(relocate).collect::<Vec<_>>())

@@ -13,7 +13,7 @@ use smr_model::RegistryAuth;
 
 use super::{
     DockerEngine,
-    failure::{OperationContext, is_connection_error, is_status, pull_error, pull_silence},
+    failure::{OperationContext, is_connection_error, is_status, pull_error, pull_stalled},
 };
 use crate::{
     error::Error,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Factor by which the stall timeout grows while the engine unpacks layers.
-pub(super) const UNPACKING: u32 = 12;
+pub(super) const UNPACK_TIMEOUT_FACTOR: u32 = 12;
 
 impl DockerEngine {
     pub(super) async fn list_images(&self) -> Result<Vec<Image>, Error> {
@@ -39,8 +39,8 @@ impl DockerEngine {
             .into_iter()
             .map(|summary| Image {
                 id: summary.id,
-                references: named(summary.repo_tags),
-                digests: named(summary.repo_digests),
+                references: without_placeholders(summary.repo_tags),
+                digests: without_placeholders(summary.repo_digests),
                 size: u64::try_from(summary.size).unwrap_or(0),
                 created_at: Timestamp::from_second(summary.created).ok(),
             })
@@ -69,7 +69,7 @@ impl DockerEngine {
 
     /// Resolves a digest through the engine, so that its mirrors, proxies and CAs apply as in a
     /// pull.
-    pub(super) async fn ask_registry(
+    pub(super) async fn resolve_digest(
         &self,
         reference: &str,
         auth: Option<&RegistryAuth>,
@@ -109,23 +109,23 @@ impl DockerEngine {
             .build();
         let api = self.connection.api().await?;
         let endpoint = &self.connection.endpoint;
-        let stall_timeout = self.connection.limits.pull_silence;
+        let stall_timeout = self.connection.limits.pull_stall;
         let mut steps = Box::pin(api.docker.create_image(Some(options), None, credentials));
         let mut layers = Layers::default();
         loop {
             // Unpacking a large layer reports no progress until it is done.
-            let timeout = if layers.are_loaded() { stall_timeout * UNPACKING } else { stall_timeout };
+            let timeout = if layers.are_downloaded() { stall_timeout * UNPACK_TIMEOUT_FACTOR } else { stall_timeout };
             match tokio::time::timeout(timeout, steps.next()).await {
-                Err(_) => return Err(pull_silence(reference, timeout)),
+                Err(_) => return Err(pull_stalled(reference, timeout)),
                 Ok(None) => return Ok(()),
                 Ok(Some(Ok(step))) => {
-                    if layers.note(step) {
+                    if layers.update(step) {
                         progress(layers.progress());
                     }
                 }
                 Ok(Some(Err(error))) => {
                     if is_connection_error(&error) {
-                        self.connection.forget(&api);
+                        self.connection.invalidate(&api);
                     }
                     return Err(pull_error(endpoint, reference, error));
                 }
@@ -144,7 +144,7 @@ fn credentials(parsed: &ImageReference<'_>, auth: &RegistryAuth) -> DockerCreden
 }
 
 /// Drops the engine's `<none>` placeholders.
-fn named(references: Vec<String>) -> Vec<String> {
+fn without_placeholders(references: Vec<String>) -> Vec<String> {
     references.into_iter().filter(|reference| !reference.starts_with("<none>")).collect()
 }
 
@@ -161,7 +161,7 @@ struct Layer {
 
 impl Layers {
     /// Returns whether all layers are downloaded.
-    fn are_loaded(&self) -> bool {
+    fn are_downloaded(&self) -> bool {
         let loaded = |layer: &Layer| {
             layer.done || (layer.bytes_total > 0 && layer.bytes_done >= layer.bytes_total)
         };
@@ -169,7 +169,7 @@ impl Layers {
     }
 
     /// Applies a progress message and returns whether it concerned a layer.
-    fn note(&mut self, step: CreateImageInfo) -> bool {
+    fn update(&mut self, step: CreateImageInfo) -> bool {
         let (Some(id), Some(status)) = (step.id, step.status) else { return false };
         let count = |value: Option<i64>| value.and_then(|v| u64::try_from(v).ok());
         let detail = step.progress_detail.unwrap_or_default();
@@ -225,16 +225,16 @@ mod tests {
     #[test]
     fn progress_counts_layers_and_bytes_and_ignores_the_tag_line() {
         let mut layers = Layers::default();
-        assert!(!layers.note(step("latest", "Pulling from app", None)));
-        layers.note(step("a", "Already exists", None));
-        layers.note(step("b", "Pulling fs layer", None));
-        layers.note(step("b", "Downloading", Some((5, 10))));
+        assert!(!layers.update(step("latest", "Pulling from app", None)));
+        layers.update(step("a", "Already exists", None));
+        layers.update(step("b", "Pulling fs layer", None));
+        layers.update(step("b", "Downloading", Some((5, 10))));
         let half = PullProgress { layers_done: 1, layers_total: 2, bytes_done: 5, bytes_total: 10 };
         assert_eq!(layers.progress(), half);
-        assert!(!layers.are_loaded());
-        layers.note(step("b", "Download complete", None));
-        assert!(layers.are_loaded(), "what is left is unpacking");
-        layers.note(step("b", "Pull complete", None));
+        assert!(!layers.are_downloaded());
+        layers.update(step("b", "Download complete", None));
+        assert!(layers.are_downloaded(), "what is left is unpacking");
+        layers.update(step("b", "Pull complete", None));
         assert_eq!((layers.progress().layers_done, layers.progress().bytes_done), (2, 10));
     }
 }

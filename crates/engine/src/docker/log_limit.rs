@@ -11,8 +11,8 @@ use bollard::{models::HostConfigLogConfig, query_parameters::InspectContainerOpt
 use super::{DockerEngine, client::Api, failure::OperationContext, file_volume::new_name};
 use crate::error::Error;
 
-const DRIVER: &str = "json-file";
-const OPTIONS: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
+const LOG_DRIVER: &str = "json-file";
+const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
 
 impl DockerEngine {
     /// Returns the log configuration for a container without one, or `None` to use the engine's.
@@ -27,9 +27,9 @@ impl DockerEngine {
             Some(known) => known,
             None => *cached.insert(is_unlimited(self.engine_log_config(context, image).await?)),
         };
-        let options = OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let options = LOG_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let limited = HostConfigLogConfig {
-            typ: Some(DRIVER.to_owned()),
+            typ: Some(LOG_DRIVER.to_owned()),
             config: Some(HashMap::from(options)),
         };
         Ok(is_unlimited.then_some(limited))
@@ -52,7 +52,7 @@ impl DockerEngine {
 }
 
 fn is_unlimited(config: HostConfigLogConfig) -> bool {
-    config.typ.as_deref() == Some(DRIVER)
+    config.typ.as_deref() == Some(LOG_DRIVER)
         && !config.config.unwrap_or_default().contains_key("max-size")
 }
 

@@ -42,11 +42,11 @@ impl DockerEngine {
         Ok(networks)
     }
 
-    pub(super) async fn our_networks(&self) -> Result<Vec<Network>, Error> {
+    pub(super) async fn owned_networks(&self) -> Result<Vec<Network>, Error> {
         self.networks_where(&OperationContext::engine("list networks"), self.owner_filter()).await
     }
 
-    pub(super) async fn other_networks(&self) -> Result<Vec<Network>, Error> {
+    pub(super) async fn foreign_networks(&self) -> Result<Vec<Network>, Error> {
         let user_defined = HashMap::from([("type", vec!["custom".to_owned()])]);
         let mut networks =
             self.networks_where(&OperationContext::engine("list networks"), user_defined).await?;
@@ -69,7 +69,7 @@ impl DockerEngine {
         Ok(found.into_iter().filter(|network| names.contains(&network.name)).collect())
     }
 
-    pub(super) async fn make_network(
+    pub(super) async fn find_or_create_network(
         &self,
         request: &NetworkRequest,
     ) -> Result<NetworkOutcome, Error> {
@@ -79,9 +79,9 @@ impl DockerEngine {
                 context.refused("a network name may contain only letters, digits, `.`, `_` and `-`")
             );
         }
-        let limit = self.connection.limits.change;
+        let limit = self.connection.limits.write;
         let work = async {
-            let _one_at_a_time = self.networks.lock().await;
+            let _one_at_a_time = self.network_lock.lock().await;
             if let Some(network) = self.find_network(&request.name).await? {
                 let differences = differences(request, &network);
                 return Ok(NetworkOutcome {
@@ -133,7 +133,7 @@ impl DockerEngine {
         let id = network.id.as_str();
         let result = self
             .connection
-            .try_call(&context, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.write, |api| async move {
                 api.docker.remove_network(id).await
             })
             .await?;
@@ -166,7 +166,7 @@ impl DockerEngine {
         let id = network.id.as_str();
         let result = self
             .connection
-            .try_call(&context, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.write, |api| async move {
                 api.docker.remove_network(id).await
             })
             .await?;
@@ -199,7 +199,7 @@ impl DockerEngine {
         let request =
             NetworkConnectRequest { container: id.to_owned(), endpoint_config: Some(settings) };
         self.connection
-            .call(&context, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.write, |api| {
                 let request = request.clone();
                 async move { api.docker.connect_network(network, request).await }
             })

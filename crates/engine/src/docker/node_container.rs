@@ -25,29 +25,29 @@ use super::{
 use crate::{error::Error, reference::is_image_reference};
 
 /// Default name of the node container.
-const NAME: &str = "smr";
+const DEFAULT_NAME: &str = "smr";
 /// Label and value that identify smr images.
-const TITLE: (&str, &str) = ("org.opencontainers.image.title", "smr");
+const TITLE_LABEL: (&str, &str) = ("org.opencontainers.image.title", "smr");
 /// Label and value of containers that this module creates.
 const MADE_HERE: (&str, &str) = ("smr.made-by", "smrmgr");
 /// Capabilities needed to configure the host's network and the routes inside containers.
-const RIGHTS: [&str; 3] = ["NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"];
+const CAPABILITIES: [&str; 3] = ["NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"];
 /// The TUN device that the overlay uses.
-const TUN: &str = "/dev/net/tun";
+const TUN_DEVICE: &str = "/dev/net/tun";
 /// Number of log lines shown to explain an exit.
 const LAST_LINES: &str = "12";
 /// Time allowed for the engine's response in addition to the container's stop timeout.
-const GRACE: Duration = Duration::from_secs(20);
+const RESPONSE_GRACE: Duration = Duration::from_secs(20);
 
 /// Returns the id of the container that a process runs in, if any. Reads `/proc/<pid>/mountinfo`;
 /// only the main process can be queried by every user.
 pub fn container_of(process: i32) -> Option<String> {
-    id_in(&fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?)
+    id_from_mountinfo(&fs::read_to_string(format!("/proc/{process}/mountinfo")).ok()?)
 }
 
 /// Extracts the container id from `mountinfo`. Engines mount these files from a directory named
 /// after the id.
-fn id_in(mounts: &str) -> Option<String> {
+fn id_from_mountinfo(mounts: &str) -> Option<String> {
     let is_id = |part: &&str| part.len() == 64 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     mounts.lines().find_map(|line| {
         let mut fields = line.split(' ').skip(3);
@@ -77,11 +77,11 @@ pub struct NodeContainerState {
     /// Bind mounts, as `HOST:CONTAINER`.
     pub binds: Vec<String>,
     /// Its host PID, while it runs.
-    pub process: Option<i32>,
+    pub pid: Option<i32>,
     /// The exit code of its last run, if it is not running.
     pub exit_code: i64,
     /// Whether it was created by [`NodeContainer::run`] and not manually.
-    pub is_made_here: bool,
+    pub is_managed: bool,
 }
 
 /// The settings for creating the node container.
@@ -101,8 +101,8 @@ pub struct NodeContainerRequest {
 
 fn tun() -> DeviceMapping {
     DeviceMapping {
-        path_on_host: Some(TUN.to_owned()),
-        path_in_container: Some(TUN.to_owned()),
+        path_on_host: Some(TUN_DEVICE.to_owned()),
+        path_in_container: Some(TUN_DEVICE.to_owned()),
         cgroup_permissions: Some("rwm".to_owned()),
     }
 }
@@ -111,7 +111,7 @@ impl NodeContainer {
     /// Returns a handle to the container named `smr`. `endpoint` is the engine's socket path or
     /// address.
     pub fn at(endpoint: &str) -> Self {
-        Self::named(endpoint, NAME)
+        Self::named(endpoint, DEFAULT_NAME)
     }
 
     /// Returns a handle to any container, by name or id.
@@ -133,7 +133,7 @@ impl NodeContainer {
         let config = found.config.unwrap_or_default();
         let labels = config.labels.unwrap_or_default();
         let has_label = |(key, value): (&str, &str)| labels.get(key).is_some_and(|it| it == value);
-        if !has_label(TITLE) {
+        if !has_label(TITLE_LABEL) {
             return Ok(None);
         }
         let state = found.state.unwrap_or_default();
@@ -143,9 +143,9 @@ impl NodeContainer {
             arguments: config.cmd.unwrap_or_default(),
             environment: config.env.unwrap_or_default(),
             binds: found.host_config.and_then(|host| host.binds).unwrap_or_default(),
-            process: process.filter(|_| state.running == Some(true)),
+            pid: process.filter(|_| state.running == Some(true)),
             exit_code: state.exit_code.unwrap_or_default(),
-            is_made_here: has_label(MADE_HERE),
+            is_managed: has_label(MADE_HERE),
         }))
     }
 
@@ -160,7 +160,7 @@ impl NodeContainer {
         match result {
             Ok(found) => Ok(Some(found)),
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(self.failed(&context, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -192,10 +192,10 @@ impl NodeContainer {
         match result {
             Ok(image) => {
                 let labels = image.config.and_then(|config| config.labels).unwrap_or_default();
-                Ok(labels.get(TITLE.0).map(String::as_str) == Some(TITLE.1))
+                Ok(labels.get(TITLE_LABEL.0).map(String::as_str) == Some(TITLE_LABEL.1))
             }
             Err(error) if is_status(&error, 404) => Ok(false),
-            Err(error) => Err(self.failed(&context, error)),
+            Err(error) => Err(self.classify(&context, error)),
         }
     }
 
@@ -203,7 +203,7 @@ impl NodeContainer {
     ///
     /// # Errors
     /// Fails if the engine is unreachable or rejects the request.
-    pub async fn make_image(&self, reference: &str, file_system: Bytes) -> Result<(), Error> {
+    pub async fn import_image(&self, reference: &str, file_system: Bytes) -> Result<(), Error> {
         let context = OperationContext::image("make", reference);
         let (repository, tag) = reference.rsplit_once(':').unwrap_or((reference, "latest"));
         let options = CreateImageOptionsBuilder::new()
@@ -214,14 +214,14 @@ impl NodeContainer {
                 "ENTRYPOINT [\"/smr\"]".to_owned(),
                 "CMD [\"start\"]".to_owned(),
                 "ENV PATH=/".to_owned(),
-                format!("LABEL {}={}", TITLE.0, TITLE.1),
+                format!("LABEL {}={}", TITLE_LABEL.0, TITLE_LABEL.1),
             ])
             .build();
         let api = self.connection.api().await?;
         let mut steps =
             Box::pin(api.docker.create_image(Some(options), Some(body_full(file_system)), None));
         while let Some(step) = steps.next().await {
-            step.map_err(|error| self.failed(&context, error))?;
+            step.map_err(|error| self.classify(&context, error))?;
         }
         Ok(())
     }
@@ -237,12 +237,12 @@ impl NodeContainer {
             image: Some(request.image.clone()),
             cmd: Some(request.arguments.clone()),
             env: Some(request.environment.clone()),
-            labels: Some([TITLE, MADE_HERE].map(|(k, v)| (k.to_owned(), v.to_owned())).into()),
+            labels: Some([TITLE_LABEL, MADE_HERE].map(|(k, v)| (k.to_owned(), v.to_owned())).into()),
             host_config: Some(HostConfig {
                 binds: Some(request.binds.clone()),
                 network_mode: Some("host".to_owned()),
                 pid_mode: Some("host".to_owned()),
-                cap_add: Some(RIGHTS.map(str::to_owned).into()),
+                cap_add: Some(CAPABILITIES.map(str::to_owned).into()),
                 devices: request.has_tun.then(|| vec![tun()]),
                 // The overlay needs a writable `/proc/sys` to enable forwarding on its interfaces.
                 masked_paths: Some(Vec::new()),
@@ -254,7 +254,7 @@ impl NodeContainer {
         };
         let options = CreateContainerOptionsBuilder::new().name(&self.name).build();
         self.connection
-            .call(&context, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.write, |api| {
                 let (options, body) = (options.clone(), body.clone());
                 async move { api.docker.create_container(Some(options), body).await }
             })
@@ -274,7 +274,7 @@ impl NodeContainer {
     pub async fn start(&self) -> Result<(), Error> {
         let context = OperationContext::container("start", &self.name);
         self.connection
-            .call(&context, self.connection.limits.change, |api| async move {
+            .call(&context, self.connection.limits.write, |api| async move {
                 api.docker.start_container(&self.name, None::<StartContainerOptions>).await
             })
             .await
@@ -295,7 +295,7 @@ impl NodeContainer {
             ..ContainerUpdateBody::default()
         };
         self.connection
-            .call(&context, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.write, |api| {
                 let update = update.clone();
                 async move { api.docker.update_container(&self.name, update).await }
             })
@@ -311,7 +311,7 @@ impl NodeContainer {
         let seconds = i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::new().t(seconds).build();
         self.connection
-            .call(&context, timeout + GRACE, |api| {
+            .call(&context, timeout + RESPONSE_GRACE, |api| {
                 let options = options.clone();
                 async move { api.docker.stop_container(&self.name, Some(options)).await }
             })
@@ -327,7 +327,7 @@ impl NodeContainer {
         let seconds = i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX);
         let options = RestartContainerOptionsBuilder::new().t(seconds).build();
         self.connection
-            .call(&context, timeout + GRACE, |api| {
+            .call(&context, timeout + RESPONSE_GRACE, |api| {
                 let options = options.clone();
                 async move { api.docker.restart_container(&self.name, Some(options)).await }
             })
@@ -343,7 +343,7 @@ impl NodeContainer {
         // Remove anonymous volumes too, or they would be orphaned.
         let options = RemoveContainerOptionsBuilder::new().v(true).force(true).build();
         self.connection
-            .call(&context, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.write, |api| {
                 let options = options.clone();
                 async move { api.docker.remove_container(&self.name, Some(options)).await }
             })
@@ -358,13 +358,13 @@ impl NodeContainer {
         let context = OperationContext::image("remove", reference);
         let removed = self
             .connection
-            .try_call(&context, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.write, |api| async move {
                 api.docker.remove_image(reference, None::<RemoveImageOptions>, None).await
             })
             .await?;
         match removed {
             Err(error) if !is_status(&error, 404) && !is_status(&error, 409) => {
-                Err(self.failed(&context, error))
+                Err(self.classify(&context, error))
             }
             _ => Ok(()),
         }
@@ -374,20 +374,20 @@ impl NodeContainer {
     ///
     /// # Errors
     /// Fails if the engine is unreachable.
-    pub async fn last_log(&self) -> Result<String, Error> {
+    pub async fn log_tail(&self) -> Result<String, Error> {
         let context = OperationContext::container("read the log of", &self.name);
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail(LAST_LINES).build();
         let api = self.connection.api().await?;
         let mut chunks = api.docker.logs(&self.name, Some(options));
         let mut text = String::new();
         while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|error| self.failed(&context, error))?;
+            let chunk = chunk.map_err(|error| self.classify(&context, error))?;
             text.push_str(&String::from_utf8_lossy(&chunk.into_bytes()));
         }
         Ok(text)
     }
 
-    fn failed(&self, context: &OperationContext, error: bollard::errors::Error) -> Error {
+    fn classify(&self, context: &OperationContext, error: bollard::errors::Error) -> Error {
         classify(&self.connection.endpoint, context, error)
     }
 }
@@ -404,7 +404,7 @@ mod tests {
         };
         let root = line("/", "/");
         let docker = format!("/var/lib/docker/containers/{id}/hostname");
-        let found = |text: String| id_in(&(root.clone() + &text));
+        let found = |text: String| id_from_mountinfo(&(root.clone() + &text));
         assert_eq!(found(line(&docker, "/etc/hostname")), Some(id.clone()));
         let podman = format!("/storage/overlay-containers/{id}/userdata/resolv.conf");
         assert_eq!(found(line(&podman, "/etc/resolv.conf")), Some(id));

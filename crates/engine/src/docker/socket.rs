@@ -14,7 +14,7 @@ use std::{
 };
 
 /// The flag of a listening socket in `/proc/net/unix`.
-const LISTENS: u32 = 0x1_0000;
+const LISTENING_FLAG: u32 = 0x1_0000;
 
 /// A guard that tracks which process holds the engine's socket.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(super) struct SocketActivationGuard {
     proc: PathBuf,
     /// Whether the engine has ever responded to this process. Until then, it is not assumed to be
     /// stopped on purpose.
-    answered: AtomicBool,
+    has_responded: AtomicBool,
     /// A file descriptor of the socket in a process other than systemd, and its link target.
     holder: Mutex<Option<(PathBuf, PathBuf)>>,
 }
@@ -35,17 +35,17 @@ impl Default for SocketActivationGuard {
 
 impl SocketActivationGuard {
     fn new(proc: PathBuf) -> Self {
-        Self { proc, answered: AtomicBool::new(false), holder: Mutex::default() }
+        Self { proc, has_responded: AtomicBool::new(false), holder: Mutex::default() }
     }
 
     /// Records that the engine has responded.
-    pub(super) fn answered(&self) {
-        self.answered.store(true, Ordering::Relaxed);
+    pub(super) fn record_response(&self) {
+        self.has_responded.store(true, Ordering::Relaxed);
     }
 
     /// Fails if connecting to `socket` would start a stopped engine.
     pub(super) fn check(&self, socket: &Path) -> io::Result<()> {
-        if !self.answered.load(Ordering::Relaxed) || !self.is_held_by_systemd_only(socket) {
+        if !self.has_responded.load(Ordering::Relaxed) || !self.is_held_by_systemd_only(socket) {
             return Ok(());
         }
         let message = "the engine is stopped; start it with `systemctl start docker`";
@@ -61,35 +61,35 @@ impl SocketActivationGuard {
             return false;
         }
         *holder = None;
-        let Some(link) = self.listening(socket) else { return false };
-        if self.descriptor("1", &link).is_none() {
+        let Some(link) = self.listener_link(socket) else { return false };
+        if self.find_descriptor("1", &link).is_none() {
             return false;
         }
         let processes = fs::read_dir(&self.proc).into_iter().flatten().flatten();
         let found = processes
             .filter_map(|entry| entry.file_name().into_string().ok())
             .filter(|name| name != "1" && name.bytes().all(|byte| byte.is_ascii_digit()))
-            .find_map(|process| self.descriptor(&process, &link));
+            .find_map(|process| self.find_descriptor(&process, &link));
         *holder = found.map(|descriptor| (descriptor, link));
         holder.is_none()
     }
 
     /// Returns the descriptor link target (`socket:[inode]`) of the socket listening at this path.
-    fn listening(&self, socket: &Path) -> Option<PathBuf> {
+    fn listener_link(&self, socket: &Path) -> Option<PathBuf> {
         let canonical = fs::canonicalize(socket).ok()?;
         let sockets = fs::read_to_string(self.proc.join("net/unix")).ok()?;
         sockets.lines().find_map(|line| {
             // Num RefCount Protocol Flags Type St Inode Path
             let words: Vec<&str> = line.split_whitespace().collect();
             let [_, _, _, flags, _, _, inode, path] = words.as_slice() else { return None };
-            let listens = u32::from_str_radix(flags, 16).is_ok_and(|it| it & LISTENS != 0);
+            let listens = u32::from_str_radix(flags, 16).is_ok_and(|it| it & LISTENING_FLAG != 0);
             let is_same_path = fs::canonicalize(path).is_ok_and(|path| path == canonical);
             (listens && is_same_path).then(|| PathBuf::from(format!("socket:[{inode}]")))
         })
     }
 
     /// Returns the file descriptor of `process` with this link target.
-    fn descriptor(&self, process: &str, link: &Path) -> Option<PathBuf> {
+    fn find_descriptor(&self, process: &str, link: &Path) -> Option<PathBuf> {
         let descriptors = fs::read_dir(self.proc.join(process).join("fd")).ok()?.flatten();
         let mut paths = descriptors.map(|entry| entry.path());
         paths.find(|path| fs::read_link(path).is_ok_and(|found| found == link))
@@ -116,7 +116,7 @@ mod tests {
         };
         let watchman = SocketActivationGuard::new(proc.clone());
         open("200");
-        watchman.answered();
+        watchman.record_response();
         assert!(watchman.check(&socket).is_ok(), "the engine made its socket itself");
         open("1");
         assert!(watchman.check(&socket).is_ok(), "the engine has it from systemd");

@@ -7,9 +7,9 @@ use bollard::models::{ContainerCreateBody, EndpointSettings};
 use super::client::ApiVersion;
 
 /// The endpoint option that holds comma-separated sysctls.
-const OPTION: &str = "com.docker.network.endpoint.sysctls";
+const SYSCTLS_OPTION: &str = "com.docker.network.endpoint.sysctls";
 /// The first interface's name in a sysctl, and its placeholder in the option.
-const FIRST: (&str, &str) = (".eth0.", ".IFNAME.");
+const FIRST_INTERFACE: (&str, &str) = (".eth0.", ".IFNAME.");
 
 /// Moves the first interface's sysctls to its endpoint if the API version requires that.
 pub(super) fn move_sysctls_to_endpoint(body: &mut ContainerCreateBody, version: ApiVersion) {
@@ -20,19 +20,19 @@ pub(super) fn move_sysctls_to_endpoint(body: &mut ContainerCreateBody, version: 
     let Some(sysctls) = &mut host.sysctls else { return };
     let mut moved: Vec<String> = sysctls
         .iter()
-        .filter(|(name, _)| name.starts_with("net.") && name.contains(FIRST.0))
-        .map(|(name, value)| format!("{}={value}", name.replace(FIRST.0, FIRST.1)))
+        .filter(|(name, _)| name.starts_with("net.") && name.contains(FIRST_INTERFACE.0))
+        .map(|(name, value)| format!("{}={value}", name.replace(FIRST_INTERFACE.0, FIRST_INTERFACE.1)))
         .collect();
     if moved.is_empty() {
         return;
     }
     moved.sort();
-    sysctls.retain(|name, _| !(name.starts_with("net.") && name.contains(FIRST.0)));
+    sysctls.retain(|name, _| !(name.starts_with("net.") && name.contains(FIRST_INTERFACE.0)));
     let network = host.network_mode.get_or_insert_with(|| "bridge".to_owned()).clone();
     let networking = body.networking_config.get_or_insert_default();
     let endpoints = networking.endpoints_config.get_or_insert_default();
     let endpoint: &mut EndpointSettings = endpoints.entry(network).or_default();
-    endpoint.driver_opts.get_or_insert_default().insert(OPTION.to_owned(), moved.join(","));
+    endpoint.driver_opts.get_or_insert_default().insert(SYSCTLS_OPTION.to_owned(), moved.join(","));
 }
 
 #[cfg(test)]
@@ -60,6 +60,6 @@ mod tests {
         assert_eq!(host.network_mode.as_deref(), Some("bridge"));
         let endpoints = newer.networking_config.unwrap().endpoints_config.unwrap();
         let options = endpoints["bridge"].driver_opts.as_ref().unwrap();
-        assert_eq!(options[OPTION], "net.ipv4.conf.IFNAME.log_martians=1");
+        assert_eq!(options[SYSCTLS_OPTION], "net.ipv4.conf.IFNAME.log_martians=1");
     }
 }

@@ -19,7 +19,7 @@ use super::{
     DockerEngine,
     client::ApiVersion,
     failure::{OperationContext, is_connection_error, is_status},
-    images::UNPACKING,
+    images::UNPACK_TIMEOUT_FACTOR,
 };
 use crate::{
     error::Error,
@@ -28,23 +28,23 @@ use crate::{
 };
 
 /// Maximum number of cached images.
-const REMEMBERED: usize = 512;
+const MAX_CACHED_IMAGES: usize = 512;
 
 /// A cache of the immutable layer lists of images, by id.
 #[derive(Debug, Default)]
 pub(super) struct LayerCache {
     layers: Mutex<HashMap<String, Vec<String>>>,
     /// The paths of the layers in each image's archive, once determined.
-    places: Mutex<HashMap<String, Vec<String>>>,
+    paths: Mutex<HashMap<String, Vec<String>>>,
 }
 
-fn recall(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str) -> Option<Vec<String>> {
+fn cache_get(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str) -> Option<Vec<String>> {
     cache.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
 }
 
-fn remember(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str, list: &[String]) {
+fn cache_put(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str, list: &[String]) {
     let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
-    if cache.len() >= REMEMBERED {
+    if cache.len() >= MAX_CACHED_IMAGES {
         cache.clear();
     }
     cache.insert(id.to_owned(), list.to_vec());
@@ -71,7 +71,7 @@ impl ImageStore for DockerEngine {
                     size: image.size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0),
                     arch: image.architecture.unwrap_or_default(),
                 };
-                remember(&self.contents.layers, &content.id, &content.layers);
+                cache_put(&self.layer_cache.layers, &content.id, &content.layers);
                 Ok(Some(content))
             }
             Err(error) if is_status(&error, 404) => Ok(None),
@@ -86,7 +86,7 @@ impl ImageStore for DockerEngine {
         }
         let mut present = 0;
         for image in self.list_images().await? {
-            let known = match recall(&self.contents.layers, &image.id) {
+            let known = match cache_get(&self.layer_cache.layers, &image.id) {
                 Some(known) => known,
                 // An image that was deleted in the meantime has no layers.
                 None => self.image_content(&image.id).await?.unwrap_or_default().layers,
@@ -107,14 +107,14 @@ impl ImageStore for DockerEngine {
             0 => BTreeSet::new(),
             skip_layers => {
                 let paths = self.layer_paths(&image).await?;
-                left_out(&image.layers, &paths, skip_layers)
+                omitted_paths(&image.layers, &paths, skip_layers)
             }
         };
         let full_archive = self.export(&image.id).await?;
         if left_out.is_empty() {
             return Ok(full_archive);
         }
-        Ok(archive::without(full_archive, left_out, move |why| context.other(why)))
+        Ok(archive::without_entries(full_archive, left_out, move |why| context.other(why)))
     }
 
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
@@ -128,7 +128,7 @@ impl ImageStore for DockerEngine {
         let options = ImportImageOptionsBuilder::new().quiet(true).build();
         let mut responses = Box::pin(api.docker.import_image_stream(options, counted, None));
         // Unpacking a large layer reports no progress until it is done.
-        let timeout = self.connection.limits.pull_silence * UNPACKING;
+        let timeout = self.connection.limits.pull_stall * UNPACK_TIMEOUT_FACTOR;
         let (mut loaded, mut before) = (None, 0);
         loop {
             match tokio::time::timeout(timeout, responses.next()).await {
@@ -139,7 +139,7 @@ impl ImageStore for DockerEngine {
                 }
                 Ok(Some(Err(error))) => {
                     if is_connection_error(&error) {
-                        self.connection.forget(&api);
+                        self.connection.invalidate(&api);
                     }
                     return Err(self.classify(&context, error));
                 }
@@ -163,7 +163,7 @@ impl ImageStore for DockerEngine {
         let options =
             TagImageOptionsBuilder::new().repo(parsed.repository).tag(parsed.version).build();
         self.connection
-            .call(&context, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.write, |api| {
                 let options = options.clone();
                 async move { api.docker.tag_image(id, Some(options)).await }
             })
@@ -193,7 +193,7 @@ impl DockerEngine {
 
     /// Returns the paths of an image's layers in its archive, in layer order.
     async fn layer_paths(&self, image: &ImageContent) -> Result<Vec<String>, Error> {
-        if let Some(known) = recall(&self.contents.places, &image.id) {
+        if let Some(known) = cache_get(&self.layer_cache.paths, &image.id) {
             return Ok(known);
         }
         let by_digest = self.connection.api().await?.version >= ApiVersion::ARCHIVE_OF_BLOBS;
@@ -204,14 +204,14 @@ impl DockerEngine {
             // The paths are opaque and the manifest comes last, so read the whole archive.
             archive::layers(self.export(&image.id).await?).await
         };
-        remember(&self.contents.places, &image.id, &paths);
+        cache_put(&self.layer_cache.paths, &image.id, &paths);
         Ok(paths)
     }
 }
 
 /// Returns the archive paths to omit when skipping the lowest `skip_layers` layers. A layer that also
 /// appears higher up is kept.
-fn left_out(layers: &[String], paths: &[String], skip_layers: usize) -> BTreeSet<String> {
+fn omitted_paths(layers: &[String], paths: &[String], skip_layers: usize) -> BTreeSet<String> {
     if layers.len() != paths.len() {
         return BTreeSet::new();
     }
@@ -237,10 +237,10 @@ mod tests {
     #[test]
     fn a_layer_that_is_used_twice_is_left_out_only_if_nobody_needs_it() {
         let (layers, places) = (texts(&["a", "e", "b", "e"]), texts(&["1", "2", "3", "4"]));
-        let out = |without| left_out(&layers, &places, without).into_iter().collect::<Vec<_>>();
+        let out = |without| omitted_paths(&layers, &places, without).into_iter().collect::<Vec<_>>();
         assert_eq!(out(2), ["1"]);
         assert_eq!(out(4), ["1", "2", "3", "4"]);
-        assert!(left_out(&layers, &places[1..], 2).is_empty(), "an archive of another kind");
+        assert!(omitted_paths(&layers, &places[1..], 2).is_empty(), "an archive of another kind");
     }
 
     #[test]

@@ -12,23 +12,23 @@ use smr_model::ContainerFile;
 use super::{
     DockerEngine,
     failure::{OperationContext, is_status},
-    file_volume::{POINT, new_name, volume_mount},
+    file_volume::{MOUNT_POINT, new_name, volume_mount},
     files,
 };
 use crate::{error::Error, types::VolumeFile};
 
 /// Larger files are not read.
-const LARGEST: usize = 1 << 20;
+const MAX_FILE_BYTES: usize = 1 << 20;
 /// Allowance for the tar overhead of one file with a long name.
-const OVERHEAD: usize = 64 << 10;
+const TAR_OVERHEAD_BYTES: usize = 64 << 10;
 
-fn inside(path: &str) -> String {
-    format!("{POINT}/{path}")
+fn helper_path(path: &str) -> String {
+    format!("{MOUNT_POINT}/{path}")
 }
 
 impl DockerEngine {
     /// Fails if the volume does not exist, because mounting it would create it.
-    async fn look_for_volume(&self, context: &OperationContext, name: &str) -> Result<(), Error> {
+    async fn require_volume(&self, context: &OperationContext, name: &str) -> Result<(), Error> {
         self.find_volume(name).await?.map(|_| ()).ok_or_else(|| context.not_found())
     }
 
@@ -39,7 +39,7 @@ impl DockerEngine {
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
         let context = OperationContext::volume("read files from", volume);
-        self.look_for_volume(&context, volume).await?;
+        self.require_volume(&context, volume).await?;
         let helper = self.create_volume_helper(&context, volume, image).await?;
         let read = async {
             let mut found = BTreeMap::new();
@@ -61,13 +61,13 @@ impl DockerEngine {
         helper: &str,
         path: &str,
     ) -> Result<Option<VolumeFile>, Error> {
-        let options = DownloadFromContainerOptionsBuilder::new().path(&inside(path)).build();
-        let read = self.connection.try_call(context, self.connection.limits.change, |api| {
+        let options = DownloadFromContainerOptionsBuilder::new().path(&helper_path(path)).build();
+        let read = self.connection.try_call(context, self.connection.limits.write, |api| {
             let options = options.clone();
             async move {
                 let mut archive = api.docker.download_from_container(helper, Some(options));
                 let mut bytes = Vec::new();
-                while bytes.len() <= LARGEST + OVERHEAD
+                while bytes.len() <= MAX_FILE_BYTES + TAR_OVERHEAD_BYTES
                     && let Some(more) = archive.try_next().await?
                 {
                     bytes.extend_from_slice(&more);
@@ -76,7 +76,7 @@ impl DockerEngine {
             }
         });
         match read.await? {
-            Ok(archive) => Ok(Some(only_file(&archive))),
+            Ok(archive) => Ok(Some(first_entry(&archive))),
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(self.classify(context, error)),
         }
@@ -89,9 +89,9 @@ impl DockerEngine {
         files: &[ContainerFile],
     ) -> Result<(), Error> {
         let context = OperationContext::volume("write files to", volume);
-        self.look_for_volume(&context, volume).await?;
+        self.require_volume(&context, volume).await?;
         let files: Vec<_> =
-            files.iter().map(|it| ContainerFile { path: inside(&it.path), ..it.clone() }).collect();
+            files.iter().map(|it| ContainerFile { path: helper_path(&it.path), ..it.clone() }).collect();
         let archive = files::archive(&files).map_err(|error| context.refused(error.to_string()))?;
         let helper = self.create_volume_helper(&context, volume, image).await?;
         let written = self.upload(&context, &helper, "/", archive).await;
@@ -107,12 +107,12 @@ impl DockerEngine {
         paths: &[String],
     ) -> Result<(), Error> {
         let context = OperationContext::volume("remove files from", volume);
-        self.look_for_volume(&context, volume).await?;
+        self.require_volume(&context, volume).await?;
         let words = ["rm", "-f", "--"].map(str::to_owned).into_iter();
-        let command = words.chain(paths.iter().map(|path| inside(path))).collect();
+        let command = words.chain(paths.iter().map(|path| helper_path(path))).collect();
         let mounts = vec![volume_mount(volume)];
-        let helper = self.make_helper(&context, &new_name(), image, mounts, command).await?;
-        let limit = self.connection.limits.change;
+        let helper = self.create_helper(&context, &new_name(), image, mounts, command).await?;
+        let limit = self.connection.limits.write;
         let run = async {
             self.start_container(&helper).await?;
             match tokio::time::timeout(limit, self.wait_for(&helper, "not-running")).await {
@@ -129,11 +129,11 @@ impl DockerEngine {
 }
 
 /// Returns the first entry of an archive.
-fn only_file(archive: &[u8]) -> VolumeFile {
+fn first_entry(archive: &[u8]) -> VolumeFile {
     let read = || {
         let mut archive = tar::Archive::new(archive);
         let mut file = archive.entries().ok()?.next()?.ok()?;
-        let size = usize::try_from(file.size()).ok().filter(|size| *size <= LARGEST)?;
+        let size = usize::try_from(file.size()).ok().filter(|size| *size <= MAX_FILE_BYTES)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).ok()?;
         (file.header().entry_type().is_file() && bytes.len() == size).then_some(bytes)
@@ -152,9 +152,9 @@ mod tests {
             files::archive(&[ContainerFile { path: "/a".into(), content, ..Default::default() }])
                 .unwrap()
         };
-        assert_eq!(only_file(&file(3)), VolumeFile::Text(b"xxx".to_vec()));
-        assert_eq!(only_file(&file(LARGEST + 1)), VolumeFile::Other);
-        assert_eq!(only_file(&file(2000)[..1000]), VolumeFile::Other, "what was cut off is none");
-        assert_eq!(only_file(&files::private_archive(&[], &[]).unwrap()), VolumeFile::Other);
+        assert_eq!(first_entry(&file(3)), VolumeFile::Text(b"xxx".to_vec()));
+        assert_eq!(first_entry(&file(MAX_FILE_BYTES + 1)), VolumeFile::Other);
+        assert_eq!(first_entry(&file(2000)[..1000]), VolumeFile::Other, "what was cut off is none");
+        assert_eq!(first_entry(&files::private_archive(&[], &[]).unwrap()), VolumeFile::Other);
     }
 }

@@ -10,7 +10,7 @@ use bollard::{
 use super::{
     DockerEngine,
     failure::{OperationContext, is_status},
-    file_volume::FILES,
+    file_volume::FILES_LABEL,
 };
 use crate::{
     error::Error,
@@ -21,10 +21,10 @@ use crate::{
 };
 
 impl DockerEngine {
-    pub(super) async fn our_volumes(&self) -> Result<Vec<Volume>, Error> {
+    pub(super) async fn owned_volumes(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = self.list_volumes(&self.owner_filter()).await?;
         // File volumes are managed together with their containers.
-        volumes.retain(|volume| !volume.labels.contains_key(FILES));
+        volumes.retain(|volume| !volume.labels.contains_key(FILES_LABEL));
         volumes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(volumes)
     }
@@ -47,7 +47,7 @@ impl DockerEngine {
     /// Returns the named volumes of all owners.
     pub(super) async fn all_named_volumes(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = self.list_volumes(&HashMap::new()).await?;
-        volumes.retain(|volume| !is_of_image(volume) && !volume.labels.contains_key(FILES));
+        volumes.retain(|volume| !is_image_declared(volume) && !volume.labels.contains_key(FILES_LABEL));
         volumes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(volumes)
     }
@@ -85,7 +85,7 @@ impl DockerEngine {
         }
     }
 
-    pub(super) async fn make_volume(
+    pub(super) async fn find_or_create_volume(
         &self,
         request: &VolumeRequest,
     ) -> Result<VolumeOutcome, Error> {
@@ -111,7 +111,7 @@ impl DockerEngine {
             ..Default::default()
         };
         self.connection
-            .call(&context, self.connection.limits.change, |api| {
+            .call(&context, self.connection.limits.write, |api| {
                 let body = body.clone();
                 async move { api.docker.create_volume(body).await }
             })
@@ -153,7 +153,7 @@ impl DockerEngine {
         }
         let result = self
             .connection
-            .try_call(&context, self.connection.limits.change, |api| async move {
+            .try_call(&context, self.connection.limits.write, |api| async move {
                 api.docker.remove_volume(name, None::<RemoveVolumeOptions>).await
             })
             .await?;
@@ -167,7 +167,7 @@ impl DockerEngine {
 
 /// Returns whether a volume exists only because an image declares it. Such volumes have no owner
 /// labels, because an owned volume without an object would be garbage-collected.
-pub(super) fn is_of_image(volume: &Volume) -> bool {
+pub(super) fn is_image_declared(volume: &Volume) -> bool {
     let made_up = volume.name.len() == 64 && volume.name.chars().all(|c| c.is_ascii_hexdigit());
     made_up || volume.labels.contains_key(IMAGE_VOLUME)
 }

@@ -11,21 +11,21 @@ use crate::{
     types::{Container, EngineEventKind},
 };
 
-fn what(id_or_name: &str) -> String {
+fn describe(id_or_name: &str) -> String {
     format!("container `{id_or_name}`")
 }
 
 impl MemoryEngine {
     pub(super) fn not_found(id_or_name: &str) -> Error {
-        Error::NotFound { what: what(id_or_name), source: None }
+        Error::NotFound { what: describe(id_or_name), source: None }
     }
 
     /// Returns the container's id if it exists, or an error if it has another owner.
-    pub(super) fn our_id(&self, id_or_name: &str) -> Result<Option<String>, Error> {
+    pub(super) fn owned_id(&self, id_or_name: &str) -> Result<Option<String>, Error> {
         match self.container(id_or_name) {
             None => Ok(None),
             Some(container) if self.owner.owns(&container.labels) => Ok(Some(container.id)),
-            Some(_) => Err(Error::NotOurs { what: what(id_or_name) }),
+            Some(_) => Err(Error::NotOurs { what: describe(id_or_name) }),
         }
     }
 
@@ -34,9 +34,9 @@ impl MemoryEngine {
         spec: &EngineSpec,
         ownership: &Ownership,
     ) -> Result<String, Error> {
-        let operation = format!("create {}", what(&spec.name));
+        let operation = format!("create {}", describe(&spec.name));
         if ownership.owner() != self.owner {
-            return Err(Error::NotOurs { what: what(&spec.name) });
+            return Err(Error::NotOurs { what: describe(&spec.name) });
         }
         if spec.files.iter().any(|f| !f.path.starts_with('/') || f.path.contains("/../")) {
             return Err(Error::Refused { operation, source: source("bad path of a file") });
@@ -49,7 +49,7 @@ impl MemoryEngine {
             let conflict = Conflict::Name(spec.name.clone());
             return Err(Error::Conflict { operation, conflict, source: None });
         }
-        let networks = joined(spec);
+        let networks = joined_networks(spec);
         if let Some(missing) = networks.iter().find(|name| !world.networks.contains_key(*name)) {
             return Err(Error::NotFound { what: format!("network `{missing}`"), source: None });
         }
@@ -94,7 +94,7 @@ impl MemoryEngine {
             logs: Vec::new(),
             run: 0,
             networks,
-            spoiled: false,
+            is_unstartable: false,
         };
         world.containers.insert(id.clone(), simulated);
         world.emit(&id, EngineEventKind::Created);
@@ -107,34 +107,34 @@ impl MemoryEngine {
         if world.containers[&id].container.is_running() {
             return Ok(());
         }
-        let spoils = world.spoil > 0;
+        let spoils = world.starts_to_break > 0;
         if let Some(simulated) = world.containers.get_mut(&id)
-            && (spoils || simulated.spoiled)
+            && (spoils || simulated.is_unstartable)
         {
-            if !std::mem::replace(&mut simulated.spoiled, true) {
-                world.spoil -= 1;
+            if !std::mem::replace(&mut simulated.is_unstartable, true) {
+                world.starts_to_break -= 1;
             }
-            let operation = format!("start {}", what(id_or_name));
+            let operation = format!("start {}", describe(id_or_name));
             return Err(Error::Other { operation, source: source("task already exists") });
         }
-        if let Some(port) = world.taken_port(&id) {
+        if let Some(port) = world.conflicting_port(&id) {
             return Err(Error::Conflict {
-                operation: format!("start {}", what(id_or_name)),
+                operation: format!("start {}", describe(id_or_name)),
                 conflict: Conflict::Port(port),
                 source: None,
             });
         }
-        let Some((run, program)) = world.begin(&id) else { return Ok(()) };
-        match program.lasts {
+        let Some((run, program)) = world.begin_run(&id) else { return Ok(()) };
+        match program.run_time {
             None => {}
-            Some(Duration::ZERO) => world.end(&id, Some(run), program.exit_code),
+            Some(Duration::ZERO) => world.end_run(&id, Some(run), program.exit_code),
             Some(run_time) => {
                 let shared = Arc::clone(&self.world);
                 tokio::spawn(async move {
                     tokio::time::sleep(run_time).await;
                     let mut world =
                         shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                    world.end(&id, Some(run), program.exit_code);
+                    world.end_run(&id, Some(run), program.exit_code);
                 });
             }
         }
@@ -147,34 +147,34 @@ impl MemoryEngine {
         signal: Option<&str>,
         timeout: Duration,
     ) -> Result<(), Error> {
-        let Some(id) = self.our_id(id_or_name)? else { return Ok(()) };
+        let Some(id) = self.owned_id(id_or_name)? else { return Ok(()) };
         let (run, obeys) = {
             let world = self.world();
             match world.containers.get(&id) {
-                Some(simulated) if simulated.container.is_running() => (simulated.run, simulated.program.obeys),
+                Some(simulated) if simulated.container.is_running() => (simulated.run, simulated.program.exits_on_signal),
                 _ => return Ok(()),
             }
         };
         let kills = matches!(signal, Some("SIGKILL" | "KILL" | "9"));
         if obeys && !kills {
-            self.world().end(&id, Some(run), 143);
+            self.world().end_run(&id, Some(run), 143);
             return Ok(());
         }
         if !kills {
             // It may still exit on its own.
             let _ = tokio::time::timeout(timeout, self.wait_for(&id)).await;
         }
-        self.world().end(&id, Some(run), 137);
+        self.world().end_run(&id, Some(run), 137);
         Ok(())
     }
 
     pub(super) fn rename_container(&self, id_or_name: &str, name: &str) -> Result<(), Error> {
-        let Some(id) = self.our_id(id_or_name)? else { return Err(Self::not_found(id_or_name)) };
+        let Some(id) = self.owned_id(id_or_name)? else { return Err(Self::not_found(id_or_name)) };
         let mut world = self.world();
         match world.resolve(name) {
             Some(holder) if holder == id => return Ok(()),
             Some(_) => {
-                let operation = format!("rename {}", what(id_or_name));
+                let operation = format!("rename {}", describe(id_or_name));
                 let conflict = Conflict::Name(name.to_owned());
                 return Err(Error::Conflict { operation, conflict, source: None });
             }
@@ -183,7 +183,7 @@ impl MemoryEngine {
         if let Some(simulated) = world.containers.get_mut(&id) {
             name.clone_into(&mut simulated.container.name);
         }
-        world.touch();
+        world.notify_change();
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl MemoryEngine {
 }
 
 /// Returns the networks on which the container gets an address.
-fn joined(spec: &EngineSpec) -> Vec<String> {
+fn joined_networks(spec: &EngineSpec) -> Vec<String> {
     let first = match spec.network_mode.as_str() {
         "host" | "none" => return Vec::new(),
         "" | "default" => "bridge",

@@ -77,7 +77,7 @@ impl MemoryEngine {
     /// Makes the next `containers` started containers fail this and every later start, as after an
     /// engine crash during a start.
     pub fn fail_starts_permanently(&self, containers: usize) {
-        self.world().spoil = containers;
+        self.world().starts_to_break = containers;
     }
 
     /// Sets the latency of an operation. Above two minutes, calls fail with a timeout.
@@ -108,7 +108,7 @@ impl MemoryEngine {
     pub fn kill(&self, id_or_name: &str, exit_code: i64) {
         let mut world = self.world();
         if let Some(id) = world.resolve(id_or_name) {
-            world.end(&id, None, exit_code);
+            world.end_run(&id, None, exit_code);
         }
     }
 
@@ -117,7 +117,7 @@ impl MemoryEngine {
         let mut world = self.world();
         let Some(id) = world.resolve(id_or_name) else { return };
         world.emit(&id, EngineEventKind::OutOfMemory);
-        world.end(&id, None, 137);
+        world.end_run(&id, None, 137);
         if let Some(simulated) = world.containers.get_mut(&id) {
             simulated.container.oom_killed = true;
         }
@@ -198,7 +198,7 @@ impl MemoryEngine {
             logs: Vec::new(),
             run: 1,
             networks: Vec::new(),
-            spoiled: false,
+            is_unstartable: false,
         };
         world.containers.insert(id.clone(), simulated);
         id

@@ -15,7 +15,7 @@ use crate::{
 #[async_trait]
 impl ImageStore for MemoryEngine {
     async fn image_content(&self, reference: &str) -> Result<Option<ImageContent>, Error> {
-        self.enter(Operation::ImagePresent, reference).await?;
+        self.begin_call(Operation::ImagePresent, reference).await?;
         let world = self.world();
         let known = world.images.iter().any(|name| world.image_id(name) == reference);
         let id = if known {
@@ -34,7 +34,7 @@ impl ImageStore for MemoryEngine {
     }
 
     async fn save_image(&self, id: &str, _: usize) -> Result<Archive<Error>, Error> {
-        self.enter(Operation::SaveImage, id).await?;
+        self.begin_call(Operation::SaveImage, id).await?;
         match self.image_content(id).await? {
             Some(image) => Ok(stream::iter([Ok(Bytes::from(image.id))]).boxed()),
             None => Err(Error::NotFound { what: format!("image `{id}`"), source: None }),
@@ -42,7 +42,7 @@ impl ImageStore for MemoryEngine {
     }
 
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
-        self.enter(Operation::LoadImage, "").await?;
+        self.begin_call(Operation::LoadImage, "").await?;
         let chunks: Result<Vec<Bytes>, io::Error> = archive.try_collect().await;
         let failed =
             |why: &str| Error::Other { operation: "load an image".into(), source: source(why) };

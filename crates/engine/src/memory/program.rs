@@ -14,27 +14,27 @@ pub struct Program {
     /// The output it writes on startup.
     pub output: Vec<Chunk>,
     /// Its run time; `None` to run forever.
-    pub lasts: Option<Duration>,
+    pub run_time: Option<Duration>,
     /// The exit code if it exits on its own.
     pub exit_code: i64,
     /// Whether it exits on the stop signal. Otherwise it must be killed.
-    pub obeys: bool,
+    pub exits_on_signal: bool,
 }
 
 impl Program {
     /// Returns a program that runs until it is stopped.
     pub fn forever() -> Self {
-        Self { output: Vec::new(), lasts: None, exit_code: 0, obeys: true }
+        Self { output: Vec::new(), run_time: None, exit_code: 0, exits_on_signal: true }
     }
 
     /// Returns a program that exits on its own.
-    pub fn ends(after: Duration, exit_code: i64) -> Self {
-        Self { lasts: Some(after), exit_code, ..Self::forever() }
+    pub fn exits_after(after: Duration, exit_code: i64) -> Self {
+        Self { run_time: Some(after), exit_code, ..Self::forever() }
     }
 
     /// Makes the program ignore the stop signal.
     pub fn ignoring_stop_signal(self) -> Self {
-        Self { obeys: false, ..self }
+        Self { exits_on_signal: false, ..self }
     }
 
     /// Adds a line to the program's standard output.
@@ -48,7 +48,7 @@ impl Program {
     /// `None` for anything else.
     pub(super) fn from_command(command: &[String], files: &[ContainerFile]) -> Option<Self> {
         let files = files.iter().map(|file| (file.path.as_str(), file)).collect();
-        let mut program = Self::ends(Duration::ZERO, 0);
+        let mut program = Self::exits_after(Duration::ZERO, 0);
         match command {
             [shell, flag, script] if shell == "sh" && flag == "-c" => {
                 for statement in script.split(';') {
@@ -77,10 +77,10 @@ impl Program {
             }
             ["sleep", seconds] => {
                 let pause = Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?;
-                self.lasts = Some(self.lasts.unwrap_or_default() + pause);
+                self.run_time = Some(self.run_time.unwrap_or_default() + pause);
                 self.exit_code = 0;
             }
-            ["trap", "''", "TERM"] => self.obeys = false,
+            ["trap", "''", "TERM"] => self.exits_on_signal = false,
             ["echo", text_words @ .., ">&2"] => {
                 self.output.push(chunk(Channel::Stderr, text_words.join(" ") + "\n"));
             }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn scripts_say_wait_and_end() {
         let program = shell("echo one two; sleep 2; exit 3; echo never").unwrap();
-        let expected = Program::ends(Duration::from_secs(2), 3).with_output("one two");
+        let expected = Program::exits_after(Duration::from_secs(2), 3).with_output("one two");
         assert_eq!(program, expected);
         assert_eq!(shell("nginx -g x"), None);
     }

@@ -33,7 +33,7 @@ impl MemoryEngine {
         }
         let arranged = command.first().and_then(|word| world.programs.get(word)).cloned();
         let known = arranged.or_else(|| Program::from_command(command, &simulated.spec.files));
-        Ok(known.unwrap_or_else(|| Program::ends(Duration::ZERO, 127)))
+        Ok(known.unwrap_or_else(|| Program::exits_after(Duration::ZERO, 127)))
     }
 
     pub(super) async fn run_check(
@@ -45,8 +45,8 @@ impl MemoryEngine {
         let program = self.program_of(id, command)?;
         let bytes: Vec<u8> = program.output.iter().flat_map(|c| c.bytes.to_vec()).collect();
         let output = String::from_utf8_lossy(&bytes).into_owned();
-        let timed_out = program.lasts.is_none_or(|run_time| run_time > timeout);
-        tokio::time::sleep(program.lasts.unwrap_or(timeout).min(timeout)).await;
+        let timed_out = program.run_time.is_none_or(|run_time| run_time > timeout);
+        tokio::time::sleep(program.run_time.unwrap_or(timeout).min(timeout)).await;
         let exit_code = if timed_out { 124 } else { program.exit_code };
         Ok(ExecOutcome { exit_code, timed_out, output })
     }
@@ -80,7 +80,7 @@ impl MemoryEngine {
                         return;
                     }
                 }
-                match program.lasts {
+                match program.run_time {
                     Some(run_time) => tokio::time::sleep(run_time).await,
                     None => sender.closed().await,
                 }
@@ -156,7 +156,7 @@ impl MemoryEngine {
             let bytes = Bytes::copy_from_slice(text.as_bytes());
             simulated.logs.push((now, Chunk { channel, bytes }));
         }
-        world.touch();
+        world.notify_change();
     }
 
     pub(super) fn subscribe(&self) -> BoxStream<'static, Result<EngineEvent, Error>> {

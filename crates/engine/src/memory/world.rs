@@ -32,7 +32,7 @@ pub(super) struct SimulatedContainer {
     /// The networks that it joins when started.
     pub(super) networks: Vec<String>,
     /// Whether every start fails, as after an interrupted one.
-    pub(super) spoiled: bool,
+    pub(super) is_unstartable: bool,
 }
 
 pub(super) struct Subscriber {
@@ -61,14 +61,14 @@ pub(super) struct World {
     pub(super) failures: HashMap<Operation, VecDeque<ErrorClass>>,
     pub(super) latency: HashMap<Operation, Duration>,
     /// Number of containers that will be marked `spoiled` at their next start.
-    pub(super) spoil: usize,
+    pub(super) starts_to_break: usize,
     pub(super) calls: Vec<Call>,
     /// Creation warnings, by container name.
     pub(super) warnings: BTreeMap<String, String>,
     pub(super) subscribers: Vec<Subscriber>,
     /// A counter incremented on every change, to wake waiters.
     pub(super) version: watch::Sender<u64>,
-    next: u64,
+    id_counter: u64,
 }
 
 impl World {
@@ -102,12 +102,12 @@ impl World {
             files: BTreeMap::new(),
             failures: HashMap::new(),
             latency: HashMap::new(),
-            spoil: 0,
+            starts_to_break: 0,
             calls: Vec::new(),
             warnings: BTreeMap::new(),
             subscribers: Vec::new(),
             version: watch::Sender::new(0),
-            next: 0,
+            id_counter: 0,
         }
     }
 
@@ -133,11 +133,11 @@ impl World {
 
     /// Returns the next deterministic id.
     pub(super) fn next_id(&mut self) -> String {
-        self.next += 1;
-        format!("{:064x}", self.next)
+        self.id_counter += 1;
+        format!("{:064x}", self.id_counter)
     }
 
-    pub(super) fn touch(&self) {
+    pub(super) fn notify_change(&self) {
         self.version.send_modify(|version| *version += 1);
     }
 
@@ -167,11 +167,11 @@ impl World {
         self.subscribers.retain(|subscriber| {
             !subscriber.owner.owns(labels) || subscriber.sender.send(event.clone()).is_ok()
         });
-        self.touch();
+        self.notify_change();
     }
 
     /// Returns a host port that the container needs and another running container holds.
-    pub(super) fn taken_port(&self, id: &str) -> Option<String> {
+    pub(super) fn conflicting_port(&self, id: &str) -> Option<String> {
         let wanted = &self.containers.get(id)?.spec.ports;
         let others = self.containers.values();
         let running = others.filter(|simulated| simulated.container.is_running() && simulated.container.id != id);
@@ -186,7 +186,7 @@ impl World {
             .map(|(port, _)| port.to_string())
     }
 
-    pub(super) fn begin(&mut self, id: &str) -> Option<(u64, Program)> {
+    pub(super) fn begin_run(&mut self, id: &str) -> Option<(u64, Program)> {
         let now = self.now();
         let simulated = self.containers.get_mut(id)?;
         let number = u64::from_str_radix(id, 16).unwrap_or(1);
@@ -227,7 +227,7 @@ impl World {
     }
 
     /// Ends a run, unless it has ended already.
-    pub(super) fn end(&mut self, id: &str, run: Option<u64>, exit_code: i64) {
+    pub(super) fn end_run(&mut self, id: &str, run: Option<u64>, exit_code: i64) {
         let now = self.now();
         let Some(simulated) = self.containers.get_mut(id) else { return };
         if !simulated.container.is_running() || run.is_some_and(|run| run != simulated.run) {
@@ -248,9 +248,9 @@ impl World {
     }
 
     pub(super) fn discard(&mut self, id: &str) {
-        self.end(id, None, 137);
+        self.end_run(id, None, 137);
         self.emit(id, EngineEventKind::Removed);
         self.containers.remove(id);
-        self.touch();
+        self.notify_change();
     }
 }

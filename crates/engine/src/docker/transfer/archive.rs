@@ -14,23 +14,23 @@ use tokio::sync::mpsc;
 use crate::{error::Error, image_store::Archive};
 
 /// Channel capacity, in chunks.
-const WAITING: usize = 8;
+const CHANNEL_CAPACITY: usize = 8;
 /// Size of an output chunk in bytes.
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum size of the manifest in bytes.
-const LIST: u64 = 4 << 20;
+const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 
 /// Streams the archive without the named entries.
-pub(super) fn without(
+pub(super) fn without_entries(
     archive: Archive<Error>,
     names: BTreeSet<String>,
     failed: impl Fn(String) -> Error + Send + Sync + 'static,
 ) -> Archive<Error> {
-    let (sender, receiver) = mpsc::channel(WAITING);
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let chunks = StreamReader::from_archive(archive);
     let end = sender.clone();
     tokio::task::spawn_blocking(move || {
-        let output = BufWriter::with_capacity(PIECE, StreamWriter(sender));
+        let output = BufWriter::with_capacity(CHUNK_BYTES, StreamWriter(sender));
         if let Err(error) = copy(chunks, output, &names) {
             // Pass the error on. If the receiver is gone, it no longer matters.
             let _ = end.blocking_send(Err(error));
@@ -62,7 +62,7 @@ fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::R
 /// Returns the layer paths of the single image in an archive, or none if they cannot be determined.
 pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
     let chunks = StreamReader::from_archive(archive);
-    let read = tokio::task::spawn_blocking(move || listed(chunks));
+    let read = tokio::task::spawn_blocking(move || manifest_layers(chunks));
     match read.await {
         Ok(Ok(layers)) => layers,
         Ok(Err(error)) => {
@@ -73,7 +73,7 @@ pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
     }
 }
 
-fn listed(input: impl Read) -> io::Result<Vec<String>> {
+fn manifest_layers(input: impl Read) -> io::Result<Vec<String>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Image {
@@ -83,7 +83,7 @@ fn listed(input: impl Read) -> io::Result<Vec<String>> {
     for entry in tar::Archive::new(input).entries()? {
         let entry = entry?;
         if entry.path()?.as_os_str() == "manifest.json" {
-            let mut images: Vec<Image> = serde_json::from_reader(entry.take(LIST))?;
+            let mut images: Vec<Image> = serde_json::from_reader(entry.take(MAX_MANIFEST_BYTES))?;
             return Ok(images.pop().map(|image| image.layers).unwrap_or_default());
         }
     }
@@ -93,12 +93,12 @@ fn listed(input: impl Read) -> io::Result<Vec<String>> {
 /// A blocking reader over an async stream.
 struct StreamReader {
     receiver: mpsc::Receiver<io::Result<Bytes>>,
-    piece: Bytes,
+    chunk: Bytes,
 }
 
 impl StreamReader {
     fn from_archive(mut archive: Archive<Error>) -> Self {
-        let (sender, receiver) = mpsc::channel(WAITING);
+        let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         tokio::spawn(async move {
             while let Some(chunk) = archive.next().await {
                 let chunk = chunk.map_err(|error| io::Error::other(error.full_message()));
@@ -108,20 +108,20 @@ impl StreamReader {
                 }
             }
         });
-        Self { receiver, piece: Bytes::new() }
+        Self { receiver, chunk: Bytes::new() }
     }
 }
 
 impl Read for StreamReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
+        while self.chunk.is_empty() {
             match self.receiver.blocking_recv() {
-                Some(chunk) => self.piece = chunk?,
+                Some(chunk) => self.chunk = chunk?,
                 None => return Ok(0),
             }
         }
-        let length = buffer.len().min(self.piece.len());
-        self.piece.copy_to_slice(&mut buffer[..length]);
+        let length = buffer.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut buffer[..length]);
         Ok(length)
     }
 }
@@ -177,7 +177,7 @@ mod tests {
         let found = layers(archive()).await;
         assert_eq!(found, ["a/layer.tar", "b/layer.tar"]);
         let fail = |why| Error::Other { operation: "save".into(), source: String::into(why) };
-        let chunks = without(archive(), [found[0].clone()].into(), fail);
+        let chunks = without_entries(archive(), [found[0].clone()].into(), fail);
         let chunks: Vec<Bytes> = chunks.map(|chunk| chunk.unwrap()).collect().await;
         assert_eq!(chunks.concat(), packed(&files[1..]));
     }
@@ -188,7 +188,7 @@ mod tests {
         let broken: Archive<Error> =
             stream::iter([Ok(Bytes::from(whole[..2000].to_vec()))]).boxed();
         let fail = |why| Error::Other { operation: "save".into(), source: String::into(why) };
-        let chunks: Vec<_> = without(broken, BTreeSet::new(), fail).collect().await;
+        let chunks: Vec<_> = without_entries(broken, BTreeSet::new(), fail).collect().await;
         assert!(chunks.last().unwrap().is_err());
     }
 }
