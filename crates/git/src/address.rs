@@ -93,7 +93,7 @@ impl RepoUrl {
         if text.chars().any(|c| c.is_control() || c == ' ') {
             return Err(AddressError::Character);
         }
-        let Some((scheme, rest)) = text.split_once("://") else { return Self::like_scp(text) };
+        let Some((scheme, rest)) = text.split_once("://") else { return Self::parse_scp_style(text) };
         let name = scheme.to_ascii_lowercase();
         let known = Scheme::ALL.into_iter().find(|(known, _)| *known == name);
         let (_, scheme) = known.ok_or_else(|| AddressError::Scheme(scheme.to_owned()))?;
@@ -133,7 +133,7 @@ impl RepoUrl {
     }
 
     /// Parses the scp-style form `user@host:path`.
-    fn like_scp(text: &str) -> Result<Self, AddressError> {
+    fn parse_scp_style(text: &str) -> Result<Self, AddressError> {
         let no_scheme = || AddressError::NoScheme(text.to_owned());
         let (authority, path) = text.split_once(':').ok_or_else(no_scheme)?;
         if authority.contains('/') {

@@ -6,11 +6,11 @@ use git2::{Object, ObjectType, Odb, Oid, Repository as Inner};
 use crate::{Error, Repository};
 
 /// Maximum size of a commit or tag in bytes, including message, signature and parents.
-const COMMIT: usize = 4 << 20;
+const MAX_COMMIT_BYTES: usize = 4 << 20;
 /// Maximum size of a tree object in bytes; enough for 20,000 long names.
-const TREE: usize = 8 << 20;
+const MAX_TREE_BYTES: usize = 8 << 20;
 /// Maximum length of a chain of nested tags.
-const TAGS: usize = 10;
+const MAX_TAG_DEPTH: usize = 10;
 
 /// An object reader that enforces size limits.
 pub(crate) struct Objects<'r> {
@@ -34,9 +34,9 @@ impl<'r> Objects<'r> {
     fn find(&self, id: Oid) -> Result<Object<'r>, Error> {
         let (size, kind) = self.odb.read_header(id)?;
         let (limit, what) = match kind {
-            ObjectType::Tree => (TREE, "directory"),
-            ObjectType::Tag => (COMMIT, "tag"),
-            ObjectType::Commit => (COMMIT, "commit"),
+            ObjectType::Tree => (MAX_TREE_BYTES, "directory"),
+            ObjectType::Tag => (MAX_COMMIT_BYTES, "tag"),
+            ObjectType::Commit => (MAX_COMMIT_BYTES, "commit"),
             _ => return Err(Error::Git(format!("object {id} is a file, not a commit"))),
         };
         if size > limit {
@@ -59,7 +59,7 @@ impl<'r> Objects<'r> {
     /// Loads a commit, peeling tags.
     pub(crate) fn commit(&self, id: Oid) -> Result<git2::Commit<'r>, Error> {
         let mut next = id;
-        for _ in 0..=TAGS {
+        for _ in 0..=MAX_TAG_DEPTH {
             let object = self.find(next)?;
             match object.as_tag() {
                 Some(tag) => next = tag.target_id(),
@@ -69,7 +69,7 @@ impl<'r> Objects<'r> {
                 }
             }
         }
-        Err(Error::Git(format!("tag {id} is nested more than {TAGS} levels deep")))
+        Err(Error::Git(format!("tag {id} is nested more than {MAX_TAG_DEPTH} levels deep")))
     }
 
     /// Loads the commit with this ID prefix, which must be unambiguous.

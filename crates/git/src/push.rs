@@ -55,7 +55,7 @@ impl Repository {
         let id = self.inner.commit(None, &signature, &signature, message, &tree, &[&parent])?;
         let local = format!("refs/smr/push/{branch}");
         self.inner.reference(&local, id, true, "")?;
-        let connection = Connection::new(source, self.ending());
+        let connection = Connection::new(source, self.cancel_token());
         match self.push_over(&connection, source, branch, &local) {
             Ok(()) => self.commit(&id.to_string()),
             // The rejection reason is free text, so check whether the branch has moved.

@@ -19,20 +19,20 @@ use crate::{
 };
 
 /// Number of packfiles above which the clone is recreated. Every fetch adds one.
-const PACKS: usize = 100;
+const MAX_PACKFILES: usize = 100;
 /// The fetch depth for the full history.
-const ALL: i32 = i32::MAX;
+const FULL_DEPTH: i32 = i32::MAX;
 
-/// Maximum length in characters of an author name (`AUTHOR`) and a subject line (`SUBJECT`). Both
+/// Maximum length in characters of an author name (`MAX_AUTHOR_CHARS`) and a subject line (`MAX_SUBJECT_CHARS`). Both
 /// are stored in an object's status and displayed.
-const AUTHOR: usize = 100;
-const SUBJECT: usize = 300;
+const MAX_AUTHOR_CHARS: usize = 100;
+const MAX_SUBJECT_CHARS: usize = 300;
 
 /// A bare clone that holds only as much history as was requested.
 pub struct Repository {
     pub(crate) inner: git2::Repository,
     dir: PathBuf,
-    ending: CancellationToken,
+    cancel: CancellationToken,
 }
 
 /// The metadata of a commit.
@@ -67,7 +67,7 @@ impl Repository {
     pub fn open(dir: &Path) -> Result<Self, Error> {
         transport::prepare()?;
         let packs = fs::read_dir(dir.join("objects/pack")).map_or(0, Iterator::count);
-        if packs > PACKS * 2 {
+        if packs > MAX_PACKFILES * 2 {
             let failed = |source| Error::Disk { path: dir.to_owned(), source };
             fs::remove_dir_all(dir).map_err(failed)?;
         }
@@ -86,18 +86,18 @@ impl Repository {
             }
             Err(error) => return Err(error.into()),
         };
-        Ok(Self { inner, dir: dir.to_owned(), ending: CancellationToken::new() })
+        Ok(Self { inner, dir: dir.to_owned(), cancel: CancellationToken::new() })
     }
 
     /// Makes all operations on this clone fail with [`Error::Cancelled`] soon after `cancel` is
     /// cancelled.
     #[must_use]
     pub fn with_cancellation(self, cancel: CancellationToken) -> Self {
-        Self { ending: cancel, ..self }
+        Self { cancel, ..self }
     }
 
-    pub(crate) fn ending(&self) -> &CancellationToken {
-        &self.ending
+    pub(crate) fn cancel_token(&self) -> &CancellationToken {
+        &self.cancel
     }
 
     /// Resolves and fetches a branch, tag or commit. An empty revision means the default branch.
@@ -105,7 +105,7 @@ impl Repository {
     /// # Errors
     /// Fails if the repository is unreachable, the revision does not exist, or a limit is exceeded.
     pub fn fetch(&self, source: &Source, revision: &str) -> Result<Fetched, Error> {
-        let connection = Connection::new(source, &self.ending);
+        let connection = Connection::new(source, &self.cancel);
         let found = self.fetch_over(&connection, source, revision);
         let (id, branch) = found.map_err(|error| connection.take_error_or(error))?;
         Ok(Fetched { commit: self.commit(&id)?, branch, host_key: connection.host_key() })
@@ -149,7 +149,7 @@ impl Repository {
                 return self.fetch_commit(connection, &mut remote, &id, depth).map(|id| (id, None));
             }
         };
-        if !self.has(&id) {
+        if !self.has_commit(&id) {
             let suffix = name.strip_prefix("refs/").unwrap_or(&name);
             download(connection, &mut remote, &[format!("+{name}:refs/smr/{suffix}")], depth)?;
         }
@@ -165,7 +165,7 @@ impl Repository {
         id: &str,
         depth: i32,
     ) -> Result<String, Error> {
-        if id.len() == 40 && !self.has(id) {
+        if id.len() == 40 && !self.has_commit(id) {
             // Not every server allows fetching by commit ID.
             let _ = download(connection, remote, &[format!("+{id}:refs/smr/commits/{id}")], depth);
         }
@@ -175,7 +175,7 @@ impl Repository {
             return Ok(found);
         }
         let everything = ["+refs/heads/*:refs/smr/heads/*", "+refs/tags/*:refs/smr/tags/*"];
-        let depth = if depth == 0 { 0 } else { ALL };
+        let depth = if depth == 0 { 0 } else { FULL_DEPTH };
         download(connection, remote, &everything.map(str::to_owned), depth)?;
         find().map_err(|_| Error::NoRevision {
             address: connection.address(),
@@ -184,7 +184,7 @@ impl Repository {
         })
     }
 
-    fn has(&self, id: &str) -> bool {
+    fn has_commit(&self, id: &str) -> bool {
         let tree = || {
             let objects = self.objects()?;
             objects.tree(objects.commit(oid(id)?)?.tree_id()).map(|tree| tree.id())
@@ -202,9 +202,9 @@ impl Repository {
         let message = String::from_utf8_lossy(commit.message_bytes()).into_owned();
         Ok(Commit {
             id: id.to_owned(),
-            author: shorten(&author, AUTHOR),
+            author: shorten(&author, MAX_AUTHOR_CHARS),
             time: Timestamp::from_second(commit.time().seconds()).unwrap_or_default(),
-            subject: shorten(message.lines().next().unwrap_or_default().trim(), SUBJECT),
+            subject: shorten(message.lines().next().unwrap_or_default().trim(), MAX_SUBJECT_CHARS),
         })
     }
 

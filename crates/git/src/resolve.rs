@@ -3,7 +3,7 @@
 use crate::Error;
 
 /// Maximum number of branches listed in the error for an unknown revision.
-const NAMED: usize = 5;
+const MAX_LISTED_BRANCHES: usize = 5;
 
 /// An advertised ref.
 #[derive(Debug, Clone)]
@@ -67,8 +67,8 @@ pub(crate) fn resolve(
         .filter_map(|head| head.name.strip_prefix("refs/heads/"))
         .map(|name| format!("`{name}`"))
         .collect();
-    let more = branches.len().saturating_sub(NAMED);
-    let mut known = branches.iter().take(NAMED).cloned().collect::<Vec<_>>().join(", ");
+    let more = branches.len().saturating_sub(MAX_LISTED_BRANCHES);
+    let mut known = branches.iter().take(MAX_LISTED_BRANCHES).cloned().collect::<Vec<_>>().join(", ");
     if more > 0 {
         known.push_str(&format!(" and {more} more"));
     }

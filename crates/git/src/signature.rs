@@ -5,7 +5,7 @@ use russh::keys::{HashAlg, PublicKey, ssh_key::SshSig};
 use crate::{Repository, repository::oid};
 
 /// The SSH signature namespace that Git uses.
-const NAMESPACE: &str = "git";
+const SSH_NAMESPACE: &str = "git";
 
 /// A failure to verify a commit signature.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +63,7 @@ impl Repository {
         if !trusted.iter().any(|it| it.key_data() == found.key_data()) {
             return Err(SignatureError::UntrustedKey { commit: short_id(), key });
         }
-        let verified = found.verify(NAMESPACE, &content, &signature);
+        let verified = found.verify(SSH_NAMESPACE, &content, &signature);
         verified.map_err(|_| SignatureError::Altered(short_id()))?;
         Ok(key)
     }

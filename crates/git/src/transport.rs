@@ -33,12 +33,12 @@ use tokio_util::sync::CancellationToken;
 use crate::{Error, Source, address::Scheme};
 
 /// The scheme of the placeholder URLs given to libgit2.
-const PREFIX: &str = "smr-session";
+const URL_SCHEME: &str = "smr-session";
 /// Maximum size of the ref advertisement in bytes; enough for half a million refs.
 const MAX_REF_BYTES: u64 = 32 << 20;
 /// Maximum inflated size of an object in bytes, unless the fetch limit is higher. Code hosts reject
 /// files above 100 MiB.
-const OBJECT: u64 = 128 << 20;
+const MAX_OBJECT_BYTES: u64 = 128 << 20;
 /// Maximum number of objects in a packfile.
 const MOST_OBJECTS: usize = 500_000;
 
@@ -51,18 +51,18 @@ pub(crate) struct Session {
     pub(crate) source: Source,
     runtime: Handle,
     deadline: Instant,
-    ending: CancellationToken,
+    cancel: CancellationToken,
     /// The remaining download budget in bytes.
-    left: AtomicU64,
+    bytes_left: AtomicU64,
     /// The remaining budget for the ref advertisement in bytes.
-    names_left: AtomicU64,
+    ref_bytes_left: AtomicU64,
     /// Whether the ref advertisement is still being received.
     is_listing: AtomicBool,
     failure: Mutex<Option<Error>>,
     /// The host key presented by an SSH server.
     host_key: Mutex<Option<String>>,
     /// The base URL after HTTP redirects.
-    moved: Mutex<Option<String>>,
+    redirected_base: Mutex<Option<String>>,
     /// Whether an anonymous HTTP request has failed.
     needs_login: AtomicBool,
 }
@@ -92,7 +92,7 @@ fn set_up() -> Result<(), git2::Error> {
         Transport::smart(remote, is_rpc, Subtransport(session))
     };
     unsafe {
-        git2::transport::register(PREFIX, factory)?;
+        git2::transport::register(URL_SCHEME, factory)?;
         // Ignore the host's Git configuration: it is not meant for the cluster.
         for level in
             [ConfigLevel::Global, ConfigLevel::XDG, ConfigLevel::System, ConfigLevel::ProgramData]
@@ -116,18 +116,18 @@ fn limit_objects(bytes: u64) {
 
 impl Connection {
     pub(crate) fn new(source: &Source, cancel: &CancellationToken) -> Self {
-        limit_objects(source.limits.bytes.max(OBJECT));
+        limit_objects(source.limits.bytes.max(MAX_OBJECT_BYTES));
         let session = Arc::new(Session {
             source: source.clone(),
             runtime: Handle::current(),
             deadline: Instant::now() + source.limits.time,
-            ending: cancel.clone(),
-            left: AtomicU64::new(source.limits.bytes),
-            names_left: AtomicU64::new(MAX_REF_BYTES),
+            cancel: cancel.clone(),
+            bytes_left: AtomicU64::new(source.limits.bytes),
+            ref_bytes_left: AtomicU64::new(MAX_REF_BYTES),
             is_listing: AtomicBool::new(true),
             failure: Mutex::default(),
             host_key: Mutex::default(),
-            moved: Mutex::default(),
+            redirected_base: Mutex::default(),
             needs_login: AtomicBool::new(false),
         });
         let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
@@ -141,7 +141,7 @@ impl Connection {
         if self.session.source.address.is_file() {
             return self.session.source.address.path.clone();
         }
-        format!("{PREFIX}://{}", self.number)
+        format!("{URL_SCHEME}://{}", self.number)
     }
 
     /// Returns the redacted URL for messages.
@@ -151,7 +151,7 @@ impl Connection {
 
     /// Builds the error for a packfile that libgit2 rejected.
     pub(crate) fn refused_pack(&self, why: &str) -> Error {
-        let size = self.session.source.limits.bytes.max(OBJECT) >> 20;
+        let size = self.session.source.limits.bytes.max(MAX_OBJECT_BYTES) >> 20;
         let (address, why) = (self.address(), why.to_owned());
         Error::Pack { address, why, size, objects: MOST_OBJECTS }
     }
@@ -171,7 +171,7 @@ impl Connection {
 
     /// Returns whether to continue. Records an error if cancelled or past the deadline.
     pub(crate) fn may_continue(&self) -> bool {
-        let Session { ending: cancel, deadline, .. } = &*self.session;
+        let Session { cancel, deadline, .. } = &*self.session;
         if cancel.is_cancelled() {
             self.session.fail(Error::Cancelled);
         } else if Instant::now() >= *deadline {
@@ -211,7 +211,7 @@ impl Session {
         let limited = async {
             tokio::select! {
                 done = tokio::time::timeout_at(self.deadline, work) => done,
-                () = self.ending.cancelled() => Ok(Err(Error::Cancelled)),
+                () = self.cancel.cancelled() => Ok(Err(Error::Cancelled)),
             }
         };
         match self.runtime.block_on(limited) {
@@ -226,14 +226,14 @@ impl Session {
     }
 
     /// Charges received bytes against the limits.
-    pub(crate) fn received(&self, bytes: usize) -> Result<(), Error> {
+    pub(crate) fn charge_received(&self, bytes: usize) -> Result<(), Error> {
         let take = |left: u64| left.checked_sub(bytes as u64);
         let update =
             |left: &AtomicU64| left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        if self.is_listing.load(Ordering::Relaxed) && update(&self.names_left).is_err() {
+        if self.is_listing.load(Ordering::Relaxed) && update(&self.ref_bytes_left).is_err() {
             return Err(Error::TooManyRefs { address: self.address(), limit: MAX_REF_BYTES >> 20 });
         }
-        match update(&self.left) {
+        match update(&self.bytes_left) {
             Ok(_) => Ok(()),
             Err(_) => {
                 let limit = self.source.limits.bytes >> 20;

@@ -10,17 +10,17 @@ use tokio_util::sync::CancellationToken;
 use crate::{Error, Repository, objects::Objects, repository::oid};
 
 /// Maximum number of entries visited.
-const ENTRIES: usize = 20_000;
+const MAX_ENTRIES: usize = 20_000;
 /// Maximum total size of the files read, in bytes.
-const BYTES: usize = 64 << 20;
+const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// Maximum directory depth, counted from the repository root.
-const DEPTH: usize = 64;
+const MAX_DEPTH: usize = 64;
 /// Maximum length of a symlink target in bytes, as on Linux.
-const TARGET: usize = 4096;
+const MAX_LINK_TARGET_BYTES: usize = 4096;
 /// Git's file mode for a symlink.
-const LINK: i32 = 0o120_000;
+const MODE_SYMLINK: i32 = 0o120_000;
 /// Git's file mode for an executable.
-const PROGRAM: i32 = 0o100_755;
+const MODE_EXECUTABLE: i32 = 0o100_755;
 
 /// A file of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Repository {
         let path = join("", directory).ok_or_else(missing)?;
         let mut reader = Reader {
             objects,
-            ending: self.ending(),
+            cancel: self.cancel_token(),
             root,
             base: path.clone(),
             entries: 0,
@@ -85,7 +85,7 @@ impl Repository {
 
 struct Reader<'r> {
     objects: Objects<'r>,
-    ending: &'r CancellationToken,
+    cancel: &'r CancellationToken,
     /// The root tree of the commit.
     root: Oid,
     base: String,
@@ -109,16 +109,16 @@ impl Reader<'_> {
         depth: usize,
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<(), Error> {
-        if depth > DEPTH {
-            return Err(self.too_many(format!("{DEPTH} levels of nested directories")));
+        if depth > MAX_DEPTH {
+            return Err(self.too_many(format!("{MAX_DEPTH} levels of nested directories")));
         }
         for entry in &self.objects.tree(tree)? {
-            if self.ending.is_cancelled() {
+            if self.cancel.is_cancelled() {
                 return Err(Error::Cancelled);
             }
             self.entries += 1;
-            if self.entries > ENTRIES {
-                return Err(self.too_many(format!("{ENTRIES} files")));
+            if self.entries > MAX_ENTRIES {
+                return Err(self.too_many(format!("{MAX_ENTRIES} files")));
             }
             let name = String::from_utf8_lossy(entry.name_bytes()).into_owned();
             let path = format!("{prefix}{name}");
@@ -134,10 +134,10 @@ impl Reader<'_> {
                     }
                 }
                 Some(ObjectType::Blob) if wanted(&path) => {
-                    if entry.filemode() == LINK {
-                        self.follow(path, prefix, entry.id())?;
+                    if entry.filemode() == MODE_SYMLINK {
+                        self.follow_symlink(path, prefix, entry.id())?;
                     } else {
-                        self.take(path, entry.id(), entry.filemode())?;
+                        self.add_file(path, entry.id(), entry.filemode())?;
                     }
                 }
                 // Skip unwanted files and submodules.
@@ -148,20 +148,20 @@ impl Reader<'_> {
     }
 
     /// Reads the file that a symlink points to, which must be inside the repository.
-    fn follow(&mut self, path: String, prefix: &str, link: Oid) -> Result<(), Error> {
-        if self.objects.size(link)? > TARGET {
+    fn follow_symlink(&mut self, path: String, prefix: &str, link: Oid) -> Result<(), Error> {
+        if self.objects.size(link)? > MAX_LINK_TARGET_BYTES {
             return Err(Error::SymlinkEscapes {
                 path,
-                target: format!("more than {TARGET} bytes"),
+                target: format!("more than {MAX_LINK_TARGET_BYTES} bytes"),
             });
         }
         let target = String::from_utf8_lossy(&self.objects.file(link)?).into_owned();
         let from = format!("{}/{prefix}", self.base);
         let resolved = join(&from, &target).filter(|_| !target.starts_with('/'));
         let entry = resolved.map(|resolved| self.find(&resolved)).transpose()?.flatten();
-        match entry.filter(|entry| entry.mode != LINK) {
+        match entry.filter(|entry| entry.mode != MODE_SYMLINK) {
             None => Err(Error::SymlinkEscapes { path, target }),
-            Some(Entry { id, kind: Some(ObjectType::Blob), mode }) => self.take(path, id, mode),
+            Some(Entry { id, kind: Some(ObjectType::Blob), mode }) => self.add_file(path, id, mode),
             Some(_) => Ok(()),
         }
     }
@@ -170,7 +170,7 @@ impl Reader<'_> {
     fn find(&self, path: &str) -> Result<Option<Entry>, Error> {
         let mut found = Entry { id: self.root, kind: Some(ObjectType::Tree), mode: 0 };
         for (depth, name) in path.split('/').filter(|part| !part.is_empty()).enumerate() {
-            if found.kind != Some(ObjectType::Tree) || depth > DEPTH {
+            if found.kind != Some(ObjectType::Tree) || depth > MAX_DEPTH {
                 return Ok(None);
             }
             let tree = self.objects.tree(found.id)?;
@@ -180,13 +180,13 @@ impl Reader<'_> {
         Ok(Some(found))
     }
 
-    fn take(&mut self, path: String, id: Oid, mode: i32) -> Result<(), Error> {
+    fn add_file(&mut self, path: String, id: Oid, mode: i32) -> Result<(), Error> {
         self.bytes = self.bytes.saturating_add(self.objects.size(id)?);
-        if self.bytes > BYTES {
-            return Err(self.too_many(format!("{} MiB of files", BYTES >> 20)));
+        if self.bytes > MAX_TOTAL_BYTES {
+            return Err(self.too_many(format!("{} MiB of files", MAX_TOTAL_BYTES >> 20)));
         }
         let bytes = self.objects.file(id)?;
-        self.files.push(File { path, bytes, executable: mode == PROGRAM });
+        self.files.push(File { path, bytes, executable: mode == MODE_EXECUTABLE });
         Ok(())
     }
 

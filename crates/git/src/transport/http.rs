@@ -20,14 +20,14 @@ use super::{Session, program};
 use crate::{Credentials, Error, Source};
 
 /// Locations of the system CA bundle on Linux distributions.
-const BUNDLES: [&str; 3] = [
+const CA_BUNDLE_PATHS: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
 ];
 
 /// Maximum number of redirects.
-const REDIRECTS: usize = 5;
+const MAX_REDIRECTS: usize = 5;
 
 /// One request and its response.
 pub(super) struct Exchange {
@@ -36,13 +36,13 @@ pub(super) struct Exchange {
     service: Service,
     body: Vec<u8>,
     response: Option<Response>,
-    left: Bytes,
+    unread: Bytes,
 }
 
 impl Exchange {
     pub(super) fn new(session: Arc<Session>, service: Service) -> io::Result<Self> {
         let client = client().map_err(|why| session.fail(session.unreachable(why)))?;
-        Ok(Self { session, client, service, body: Vec::new(), response: None, left: Bytes::new() })
+        Ok(Self { session, client, service, body: Vec::new(), response: None, unread: Bytes::new() })
     }
 
     /// Sends the request. If the URL has a user but no password, tries anonymously first.
@@ -50,7 +50,7 @@ impl Exchange {
     /// Such a user is either a token or an account name, which hosts reject without its password
     /// even for public repositories. Hosts reject anonymous clients in many ways (401, 404, a rate
     /// limit, a sign-in page), so every failure is retried with the user.
-    async fn ask(&mut self) -> Result<Response, Error> {
+    async fn request(&mut self) -> Result<Response, Error> {
         let body = Bytes::from(std::mem::take(&mut self.body));
         match self.send(&body).await {
             Err(anonymous) if self.withholds_user() => {
@@ -88,7 +88,7 @@ impl Exchange {
         let response = loop {
             let mut request =
                 self.client.request(method.clone(), url.clone()).header(header::ACCEPT, &wanted);
-            if let Some((user, password)) = self.login().filter(|_| self.is_own(&url)) {
+            if let Some((user, password)) = self.login().filter(|_| self.is_same_origin(&url)) {
                 request = request.basic_auth(user, Some(password));
             }
             if !is_list {
@@ -96,11 +96,11 @@ impl Exchange {
                 request = request.header(header::CONTENT_TYPE, kind).body(body.clone());
             }
             let response =
-                request.send().await.map_err(|it| self.session.unreachable(cause(it)))?;
+                request.send().await.map_err(|it| self.session.unreachable(root_cause(it)))?;
             let Some(next) = redirect(&response) else { break response };
             redirects += 1;
-            if let Some(why) = refusal(&url, &next, redirects, is_list) {
-                return Err(self.redirected(&next, why));
+            if let Some(why) = redirect_refusal(&url, &next, redirects, is_list) {
+                return Err(self.redirect_error(&next, why));
             }
             url = next;
         };
@@ -108,18 +108,18 @@ impl Exchange {
         if is_list {
             let end = format!("/info/refs?service={name}");
             let found = response.url().as_str().strip_suffix(&end).map(str::to_owned);
-            *self.session.moved.lock().unwrap_or_else(PoisonError::into_inner) = found;
+            *self.session.redirected_base.lock().unwrap_or_else(PoisonError::into_inner) = found;
         }
         Ok(response)
     }
 
     /// Returns whether `url` has the repository's scheme, host and port, and so may receive the
     /// credentials.
-    fn is_own(&self, url: &Url) -> bool {
+    fn is_same_origin(&self, url: &Url) -> bool {
         Url::parse(&self.session.address()).is_ok_and(|own| own.origin() == url.origin())
     }
 
-    fn redirected(&self, to: &Url, why: &'static str) -> Error {
+    fn redirect_error(&self, to: &Url, why: &'static str) -> Error {
         let repo_path = to.path().trim_end_matches("/info/refs");
         let to = format!("{}{repo_path}", to.origin().ascii_serialization());
         Error::Redirected { address: self.session.address(), to, why }
@@ -129,9 +129,9 @@ impl Exchange {
         let address = self.session.address();
         let status = response.status();
         let is_login = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-        if is_login && self.login().is_some() && !self.is_own(response.url()) {
+        if is_login && self.login().is_some() && !self.is_same_origin(response.url()) {
             let why = "but credentials are not forwarded to another server";
-            return Err(self.redirected(response.url(), why));
+            return Err(self.redirect_error(response.url(), why));
         }
         if is_login {
             let remedy = match (self.login(), &self.service) {
@@ -172,7 +172,7 @@ impl Exchange {
 
     /// Returns the base URL, after any redirect.
     fn base(&self) -> String {
-        if let Some(moved) = &*self.session.moved.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(moved) = &*self.session.redirected_base.lock().unwrap_or_else(PoisonError::into_inner) {
             return moved.clone();
         }
         self.session.address()
@@ -193,22 +193,22 @@ impl Read for Exchange {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let session = Arc::clone(&self.session);
         if self.response.is_none() {
-            self.response = Some(session.wait(self.ask())?);
+            self.response = Some(session.wait(self.request())?);
         }
         let Some(response) = &mut self.response else { return Ok(0) };
-        while self.left.is_empty() {
+        while self.unread.is_empty() {
             let more = session.wait(async {
-                let chunk = response.chunk().await.map_err(|it| session.unreachable(cause(it)))?;
-                session.received(chunk.as_ref().map_or(0, Bytes::len))?;
+                let chunk = response.chunk().await.map_err(|it| session.unreachable(root_cause(it)))?;
+                session.charge_received(chunk.as_ref().map_or(0, Bytes::len))?;
                 Ok(chunk)
             })?;
             match more {
-                Some(chunk) => self.left = chunk,
+                Some(chunk) => self.unread = chunk,
                 None => return Ok(0),
             }
         }
-        let count = buffer.len().min(self.left.len());
-        buffer[..count].copy_from_slice(&self.left.split_to(count));
+        let count = buffer.len().min(self.unread.len());
+        buffer[..count].copy_from_slice(&self.unread.split_to(count));
         Ok(count)
     }
 }
@@ -227,7 +227,7 @@ impl Write for Exchange {
 /// Returns the path of the system CA bundle, if there is one.
 pub fn system_ca_bundle() -> Option<PathBuf> {
     let from_env = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut bundles = from_env.into_iter().chain(BUNDLES.iter().map(PathBuf::from));
+    let mut bundles = from_env.into_iter().chain(CA_BUNDLE_PATHS.iter().map(PathBuf::from));
     bundles.find(|path| path.is_file())
 }
 
@@ -253,7 +253,7 @@ fn client() -> Result<Client, String> {
         // Some servers offer the smart protocol only to `git/` user agents.
         .user_agent(concat!("git/2.0 (smr ", env!("CARGO_PKG_VERSION"), ")"))
         .build()
-        .map_err(cause)
+        .map_err(root_cause)
 }
 
 /// Parses a `Retry-After` header: a number of seconds, or a date in the future.
@@ -272,12 +272,12 @@ fn redirect(response: &Response) -> Option<Url> {
 }
 
 /// Returns the reason not to follow a redirect, if any.
-fn refusal(from: &Url, to: &Url, count: usize, is_list: bool) -> Option<&'static str> {
+fn redirect_refusal(from: &Url, to: &Url, count: usize, is_list: bool) -> Option<&'static str> {
     if !matches!(to.scheme(), "http" | "https") {
         Some("which is not an HTTP or HTTPS URL")
     } else if from.scheme() == "https" && to.scheme() != "https" {
         Some("which is not encrypted")
-    } else if count > REDIRECTS {
+    } else if count > MAX_REDIRECTS {
         Some("after too many redirects")
     } else if !is_list {
         Some("but only the initial request may be redirected")
@@ -287,7 +287,7 @@ fn refusal(from: &Url, to: &Url, count: usize, is_list: bool) -> Option<&'static
 }
 
 /// Returns the root cause of a reqwest error, whose own message only describes the request.
-fn cause(error: reqwest::Error) -> String {
+fn root_cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut deepest: &dyn std::error::Error = &error;
     while let Some(source) = deepest.source() {
@@ -312,14 +312,14 @@ mod tests {
     #[test]
     fn no_redirect_leaves_encryption_or_goes_on_for_ever() {
         let refused = |from: &str, to: &str, count, is_list| {
-            refusal(&from.parse().unwrap(), &to.parse().unwrap(), count, is_list)
+            redirect_refusal(&from.parse().unwrap(), &to.parse().unwrap(), count, is_list)
         };
         assert_eq!(refused("https://a/x", "https://b/y", 1, true), None);
         assert_eq!(refused("http://a/x", "https://a/x", 1, true), None);
-        assert_eq!(refused("http://a/x", "http://a/y", REDIRECTS, true), None);
+        assert_eq!(refused("http://a/x", "http://a/y", MAX_REDIRECTS, true), None);
         assert!(refused("https://a/x", "http://a/x", 1, true).is_some());
         assert!(refused("https://a/x", "file:///x", 1, true).is_some());
-        assert!(refused("http://a/x", "http://a/y", REDIRECTS + 1, true).is_some());
+        assert!(refused("http://a/x", "http://a/y", MAX_REDIRECTS + 1, true).is_some());
         assert!(refused("http://a/x", "http://a/y", 1, false).is_some());
     }
 }

@@ -13,7 +13,7 @@ use tokio::{
 use super::Session;
 
 /// The default port of `git daemon`.
-const PORT: u16 = 9418;
+const DEFAULT_PORT: u16 = 9418;
 
 pub(super) struct Socket {
     session: Arc<Session>,
@@ -23,7 +23,7 @@ pub(super) struct Socket {
 impl Socket {
     pub(super) fn open(session: Arc<Session>, program: &str) -> io::Result<Self> {
         let address = &session.source.address;
-        let target = (address.host.as_str(), address.port.unwrap_or(PORT));
+        let target = (address.host.as_str(), address.port.unwrap_or(DEFAULT_PORT));
         let request = format!("{program} {}\0host={}\0", address.path, address.host);
         let request = format!("{:04x}{request}", request.len() + 4);
         let stream = session.wait(async {
@@ -41,7 +41,7 @@ impl Read for Socket {
         let Self { session, stream } = self;
         session.wait(async {
             let count = stream.read(buffer).await.map_err(|error| session.unreachable(error))?;
-            session.received(count)?;
+            session.charge_received(count)?;
             Ok(count)
         })
     }

@@ -19,9 +19,9 @@ use secrecy::ExposeSecret as _;
 use super::Session;
 use crate::{Credentials, Error};
 
-const PORT: u16 = 22;
+const DEFAULT_PORT: u16 = 22;
 /// The default SSH user of Git servers.
-const USER: &str = "git";
+const DEFAULT_USER: &str = "git";
 /// Maximum length of the server's stderr output to keep.
 const MAX_STDERR: usize = 500;
 
@@ -29,12 +29,12 @@ const MAX_STDERR: usize = 500;
 pub(super) struct Channel {
     session: Arc<Session>,
     /// Dropping this handle closes the connection.
-    _handle: client::Handle<HostKey>,
+    _handle: client::Handle<HostKeyVerifier>,
     channel: russh::Channel<client::Msg>,
-    left: Bytes,
-    has_answered: bool,
+    unread: Bytes,
+    has_responded: bool,
     /// The program's stderr, which explains a missing response.
-    said: String,
+    stderr: String,
 }
 
 impl Channel {
@@ -51,14 +51,14 @@ impl Channel {
             session,
             _handle: handle,
             channel,
-            left: Bytes::new(),
-            has_answered: false,
-            said: String::new(),
+            unread: Bytes::new(),
+            has_responded: false,
+            stderr: String::new(),
         })
     }
 }
 
-async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKey>, Error> {
+async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKeyVerifier>, Error> {
     let source = &session.source;
     let address = &source.address;
     let Credentials::Key { private_key, passphrase } = &source.credentials else {
@@ -73,13 +73,13 @@ async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKey>, Erro
         .map_err(|error| Error::Key { why: error.to_string() })?;
     let known = source.host_key.clone();
     let config = client::Config { preferred: preferred(known.as_deref()), ..Default::default() };
-    let target = (address.host.as_str(), address.port.unwrap_or(PORT));
-    let guard = HostKey { session: Arc::clone(session), known: known.clone() };
+    let target = (address.host.as_str(), address.port.unwrap_or(DEFAULT_PORT));
+    let guard = HostKeyVerifier { session: Arc::clone(session), known: known.clone() };
     let connected = client::connect(Arc::new(config), target, guard).await;
     let mut handle = connected.map_err(|error| {
         let presented = session.host_key.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match (known, presented) {
-            (Some(known), Some(found)) if !same(&known, &found) => Error::HostKeyChanged {
+            (Some(known), Some(found)) if !is_same_key(&known, &found) => Error::HostKeyChanged {
                 host: address.host.clone(),
                 known: fingerprint(&known),
                 found: fingerprint(&found),
@@ -90,7 +90,7 @@ async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKey>, Erro
     let failed = |error: russh::Error| session.unreachable(error);
     let hash = handle.best_supported_rsa_hash().await.map_err(failed)?.flatten();
     let key = PrivateKeyWithHashAlg::new(Arc::new(key), hash);
-    let user = if address.user.is_empty() { USER } else { &address.user };
+    let user = if address.user.is_empty() { DEFAULT_USER } else { &address.user };
     let outcome = handle.authenticate_publickey(user, key).await.map_err(failed)?;
     if !outcome.success() {
         return Err(Error::Unauthorized {
@@ -118,12 +118,12 @@ fn preferred(known: Option<&str>) -> Preferred {
 }
 
 /// An SSH handler that compares the server's host key with the known one.
-struct HostKey {
+struct HostKeyVerifier {
     session: Arc<Session>,
     known: Option<String>,
 }
 
-impl client::Handler for HostKey {
+impl client::Handler for HostKeyVerifier {
     type Error = russh::Error;
 
     async fn check_server_key(
@@ -132,7 +132,7 @@ impl client::Handler for HostKey {
     ) -> Result<bool, Self::Error> {
         let PublicKeyOrCertificate::PublicKey { key, .. } = presented else { return Ok(false) };
         let found = key.to_openssh().unwrap_or_default();
-        let is_right = self.known.as_ref().is_none_or(|known| same(known, &found));
+        let is_right = self.known.as_ref().is_none_or(|known| is_same_key(known, &found));
         let mut recorded = self.session.host_key.lock().unwrap_or_else(PoisonError::into_inner);
         *recorded = Some(found);
         Ok(is_right)
@@ -141,7 +141,7 @@ impl client::Handler for HostKey {
 
 /// Returns whether two lines hold the same key, ignoring a host name before it and a comment after
 /// it.
-fn same(known: &str, found: &str) -> bool {
+fn is_same_key(known: &str, found: &str) -> bool {
     let key =
         |line: &str| line.split_whitespace().find(|it| it.starts_with("AAAA")).map(str::to_owned);
     key(known).is_some() && key(known) == key(found)
@@ -159,12 +159,12 @@ fn fingerprint(line: &str) -> String {
 
 impl Read for Channel {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Self { session, channel, left: unread, has_answered: has_responded, said: stderr, .. } = self;
+        let Self { session, channel, unread, has_responded, stderr, .. } = self;
         while unread.is_empty() {
             let is_over = session.wait(async {
                 match channel.wait().await {
                     Some(ChannelMsg::Data { data }) => {
-                        session.received(data.len())?;
+                        session.charge_received(data.len())?;
                         *has_responded = true;
                         *unread = data;
                     }
