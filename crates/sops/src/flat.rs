@@ -13,30 +13,30 @@ use crate::{
     error::Error,
     tree::{Content, Entry, Node},
     value::Value,
-    walk::HEADER,
+    walk::HEADER_KEY,
 };
 
 /// The prefix of header variables in dotenv files.
-const PREFIX: &str = "sops_";
+const HEADER_PREFIX: &str = "sops_";
 /// The INI section for entries before the first section header.
-const FIRST: &str = "DEFAULT";
+const DEFAULT_SECTION: &str = "DEFAULT";
 
 /// A parsed dotenv or INI file.
 pub(crate) struct Flat<'a> {
     pub(crate) body: Node<'a>,
     pub(crate) header: Node<'a>,
     /// Byte offset of the header, which extends to the end of the file.
-    pub(crate) end: usize,
+    pub(crate) header_start: usize,
     /// Formats a value for this file type. Returns `None` if it is not text.
-    pub(crate) write: fn(&Value) -> Option<Zeroizing<String>>,
+    pub(crate) format_value: fn(&Value) -> Option<Zeroizing<String>>,
 }
 
 /// Returns whether the text is a SOPS dotenv or INI file.
 pub(crate) fn is_flat(text: &str) -> bool {
-    is_variables(text) || is_ini(text)
+    is_dotenv(text) || is_ini(text)
 }
 
-fn is_variables(text: &str) -> bool {
+fn is_dotenv(text: &str) -> bool {
     text.lines().any(|line| line.starts_with("sops_mac=") || line.starts_with("sops_version="))
 }
 
@@ -46,7 +46,7 @@ fn is_ini(text: &str) -> bool {
 
 /// Parses a dotenv or INI file.
 pub(crate) fn read(text: &str) -> Result<Flat<'_>, Error> {
-    if is_variables(text) { variables(text) } else { ini(text) }
+    if is_dotenv(text) { parse_dotenv(text) } else { parse_ini(text) }
 }
 
 /// Iterates over lines with their one-based numbers and spans, excluding line endings.
@@ -60,14 +60,14 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, Range<usize>, &str)> {
     })
 }
 
-fn variables(text: &str) -> Result<Flat<'_>, Error> {
+fn parse_dotenv(text: &str) -> Result<Flat<'_>, Error> {
     let (mut body, mut header, mut end) = (Vec::new(), Vec::new(), (0, text.len()));
     for (line, span, content) in lines(text) {
         if content.trim().is_empty() || content.starts_with('#') {
             continue;
         }
         let (key, value) = content.split_once('=').ok_or(Error::Line { line })?;
-        if let Some(name) = key.strip_prefix(PREFIX) {
+        if let Some(name) = key.strip_prefix(HEADER_PREFIX) {
             if header.is_empty() {
                 end = (line, span.start);
             }
@@ -81,11 +81,11 @@ fn variables(text: &str) -> Result<Flat<'_>, Error> {
         }
     }
     let write = |value: &Value| Some(Zeroizing::new(value.text()?.replace('\n', "\\n")));
-    Ok(Flat { body: map(body, 1), header: unflatten(header, end.0), end: end.1, write })
+    Ok(Flat { body: map(body, 1), header: unflatten(header, end.0), header_start: end.1, format_value: write })
 }
 
-fn ini(text: &str) -> Result<Flat<'_>, Error> {
-    let mut sections: Vec<(&str, usize, usize, Vec<Entry<'_>>)> = vec![(FIRST, 0, 1, Vec::new())];
+fn parse_ini(text: &str) -> Result<Flat<'_>, Error> {
+    let mut sections: Vec<(&str, usize, usize, Vec<Entry<'_>>)> = vec![(DEFAULT_SECTION, 0, 1, Vec::new())];
     let (mut header, mut end) = (Vec::new(), None);
     for (line, span, content) in lines(text) {
         let content = content.trim_end();
@@ -97,9 +97,9 @@ fn ini(text: &str) -> Result<Flat<'_>, Error> {
             let name = name.trim();
             if end.is_some() {
                 return Err(Error::Altered);
-            } else if name == HEADER {
+            } else if name == HEADER_KEY {
                 end = Some((line, span.start));
-            } else if name != FIRST {
+            } else if name != DEFAULT_SECTION {
                 sections.push((name, span.start, line, Vec::new()));
             }
             continue;
@@ -125,7 +125,7 @@ fn ini(text: &str) -> Result<Flat<'_>, Error> {
         entry(name.into(), start, line, start..start, Content::Map(entries, false))
     });
     let write = |value: &Value| value.text().map(quote);
-    Ok(Flat { body: map(body.collect(), 1), header: unflatten(header, line), end, write })
+    Ok(Flat { body: map(body.collect(), 1), header: unflatten(header, line), header_start: end, format_value: write })
 }
 
 /// Strips the quotes from an INI value.

@@ -5,7 +5,7 @@ use regex::Regex;
 use crate::{error::Error, tree::Node};
 
 /// Key services other than `age` that SOPS supports.
-const SERVICES: [(&str, &str); 6] = [
+const OTHER_KEY_SERVICES: [(&str, &str); 6] = [
     ("kms", "AWS KMS"),
     ("gcp_kms", "Google Cloud KMS"),
     ("azure_kv", "Azure Key Vault"),
@@ -19,15 +19,15 @@ pub(crate) struct Header<'a> {
     /// The one-based line on which it begins.
     pub(crate) line: usize,
     /// Each recipient, with the file's data key encrypted for it.
-    pub(crate) sealed_keys: Vec<(&'a str, &'a str)>,
+    pub(crate) encrypted_keys: Vec<(&'a str, &'a str)>,
     /// The rule that selects the encrypted values.
     pub(crate) rule: Rule,
     /// Whether unencrypted values are excluded from the MAC.
-    pub(crate) checks_sealed_only: bool,
+    pub(crate) mac_only_encrypted: bool,
     /// The encrypted digest of all values (the MAC).
-    pub(crate) digest: &'a str,
+    pub(crate) mac: &'a str,
     /// The modification time, which the MAC is bound to.
-    pub(crate) written_at: &'a str,
+    pub(crate) last_modified: &'a str,
 }
 
 impl<'a> Header<'a> {
@@ -40,11 +40,11 @@ impl<'a> Header<'a> {
         };
         Ok(Self {
             line,
-            sealed_keys: sealed_keys(node)?,
+            encrypted_keys: sealed_keys(node)?,
             rule: Rule::read(node)?,
-            checks_sealed_only: text("mac_only_encrypted").is_ok_and(|it| it == "true"),
-            digest: text("mac")?,
-            written_at: text("lastmodified")?,
+            mac_only_encrypted: text("mac_only_encrypted").is_ok_and(|it| it == "true"),
+            mac: text("mac")?,
+            last_modified: text("lastmodified")?,
         })
     }
 }
@@ -61,7 +61,7 @@ fn sealed_keys<'a>(node: &'a Node<'_>) -> Result<Vec<(&'a str, &'a str)>, Error>
         return pairs.ok_or(Error::Header { field: "age", line: node.line });
     }
     let services: Vec<_> =
-        SERVICES.iter().filter(|(field, _)| has_entries(field)).map(|(_, name)| *name).collect();
+        OTHER_KEY_SERVICES.iter().filter(|(field, _)| has_entries(field)).map(|(_, name)| *name).collect();
     Err(if !services.is_empty() {
         Error::OtherServices { services }
     } else if has_entries("key_groups") {

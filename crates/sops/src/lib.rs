@@ -34,7 +34,7 @@ use header::Header;
 use regex::Regex;
 use seal::{DataKey, Decrypted};
 use tree::{Content, Node};
-use walk::{HEADER, Walk};
+use walk::{HEADER_KEY, Walk};
 
 /// Returns whether the text is a SOPS file, with a header and at least one encrypted value.
 ///
@@ -42,11 +42,11 @@ use walk::{HEADER, Walk};
 /// would be used as plain text.
 pub fn is_encrypted(text: &str) -> bool {
     // These substring checks rule out nearly all files without parsing.
-    text.contains(HEADER)
-        && text.contains(seal::BEGIN)
+    text.contains(HEADER_KEY)
+        && text.contains(seal::ENC_PREFIX)
         && (flat::is_flat(text)
             || tree::read(text).is_ok_and(|documents| {
-                let mut headers = documents.iter().filter_map(|root| root.get(HEADER));
+                let mut headers = documents.iter().filter_map(|root| root.get(HEADER_KEY));
                 headers.any(|header| matches!(header.content, Content::Map(..)))
             }))
 }
@@ -58,7 +58,7 @@ pub fn has_encrypted_value(text: &str) -> bool {
         let value = r"ENC\[AES256_GCM,data:[^,\]\s]*,iv:[^,\]\s]+,tag:[^,\]\s]+,type:[a-z]+\]";
         Regex::new(value).expect("a pattern of ours")
     });
-    text.contains(seal::BEGIN) && VALUE.is_match(text)
+    text.contains(seal::ENC_PREFIX) && VALUE.is_match(text)
 }
 
 /// Decrypts a SOPS file. Every value stays on its original line.
@@ -86,7 +86,7 @@ pub fn decrypt_file(
 ) -> Result<(Zeroizing<String>, Vec<Zeroizing<String>>), Error> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if flat::is_flat(text) {
-        let Flat { body, header, end, write } = flat::read(text)?;
+        let Flat { body, header, header_start: end, format_value: write } = flat::read(text)?;
         let header = Header::read(&header)?;
         let key = data_key(&header, keys)?;
         let mut walk = Walk::new(&key, &header, write);
@@ -95,7 +95,7 @@ pub fn decrypt_file(
         return Ok((without_comments(change::apply(&text[..end], &changes)), values));
     }
     let documents = tree::read(text)?;
-    let header = documents.first().and_then(|root| root.get(HEADER));
+    let header = documents.first().and_then(|root| root.get(HEADER_KEY));
     let header = Header::read(header.ok_or(Error::NotEncrypted)?)?;
     let key = data_key(&header, keys)?;
     let mut walk = Walk::new(&key, &header, |value| Some(value.to_yaml()));
@@ -123,7 +123,7 @@ fn envelope<'a, 'b>(name: &str, documents: &'a [Node<'b>]) -> Option<&'a Node<'b
     let Content::Map(entries, true) = &root.content else { return None };
     let is_other = ![".json", ".yaml", ".yml"].iter().any(|extension| name.ends_with(extension));
     let data = root.get("data").filter(|_| is_other && entries.len() == 2)?;
-    data.text().is_some_and(seal::is_sealed).then_some(data)
+    data.text().is_some_and(seal::is_encrypted_value).then_some(data)
 }
 
 /// Strips encrypted comments. They are not needed, and no ciphertext may remain.
@@ -140,10 +140,10 @@ fn without_comments(text: Zeroizing<String>) -> Zeroizing<String> {
 
 /// Decrypts the file's data key, using the first recipient for which there is a key.
 fn data_key(header: &Header<'_>, keys: &Keys) -> Result<DataKey, Error> {
-    let mut opened = header.sealed_keys.iter().filter_map(|(to, text)| keys.decrypt(to, text));
+    let mut opened = header.encrypted_keys.iter().filter_map(|(to, text)| keys.decrypt(to, text));
     let Some(bytes) = opened.next() else {
         return Err(Error::NoMatchingKey {
-            recipients: header.sealed_keys.iter().map(|(to, _)| (*to).to_owned()).collect(),
+            recipients: header.encrypted_keys.iter().map(|(to, _)| (*to).to_owned()).collect(),
             ours: keys.recipients().map(str::to_owned).collect(),
         });
     };

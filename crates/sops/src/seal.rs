@@ -7,11 +7,11 @@ use zeroize::Zeroizing;
 use crate::value::Value;
 
 /// The prefix of encrypted values.
-pub(crate) const BEGIN: &str = "ENC[AES256_GCM,";
+pub(crate) const ENC_PREFIX: &str = "ENC[AES256_GCM,";
 
 /// Returns whether the text looks like an encrypted value.
-pub(crate) fn is_sealed(text: &str) -> bool {
-    text.starts_with(BEGIN)
+pub(crate) fn is_encrypted_value(text: &str) -> bool {
+    text.starts_with(ENC_PREFIX)
 }
 
 /// The key with which all values of a file are encrypted.
@@ -27,7 +27,7 @@ pub(crate) enum Decrypted {
 
 /// The reason a value cannot be decrypted.
 #[derive(Debug)]
-pub(crate) enum Fault {
+pub(crate) enum ValueError {
     /// The value is malformed or fails authentication at this path.
     Damaged,
     /// The value has an unknown type.
@@ -41,29 +41,29 @@ impl DataKey {
     }
 
     /// Decrypts a value. `aad` is its additional authenticated data.
-    pub(crate) fn decrypt(&self, encrypted: &str, aad: &str) -> Result<Decrypted, Fault> {
-        let (bytes, kind) = self.bytes(encrypted, aad).ok_or(Fault::Damaged)?;
+    pub(crate) fn decrypt(&self, encrypted: &str, aad: &str) -> Result<Decrypted, ValueError> {
+        let (bytes, kind) = self.decrypt_bytes(encrypted, aad).ok_or(ValueError::Damaged)?;
         let text = std::str::from_utf8(&bytes).unwrap_or_default();
         Ok(Decrypted::Value(match kind {
             "str" | "bytes" | "time" => Value::Text(bytes),
-            "int" => Value::Integer(text.parse().map_err(|_| Fault::Damaged)?),
-            "float" => Value::Float(text.parse().map_err(|_| Fault::Damaged)?),
+            "int" => Value::Integer(text.parse().map_err(|_| ValueError::Damaged)?),
+            "float" => Value::Float(text.parse().map_err(|_| ValueError::Damaged)?),
             "bool" => match text {
                 "True" | "true" => Value::Bool(true),
                 "False" | "false" => Value::Bool(false),
-                _ => return Err(Fault::Damaged),
+                _ => return Err(ValueError::Damaged),
             },
             "comment" => return Ok(Decrypted::Comment),
             _ if kind.len() <= 16 && kind.bytes().all(|b| b.is_ascii_alphanumeric()) => {
-                return Err(Fault::Type(kind.to_owned()));
+                return Err(ValueError::Type(kind.to_owned()));
             }
-            _ => return Err(Fault::Damaged),
+            _ => return Err(ValueError::Damaged),
         }))
     }
 
-    fn bytes<'a>(&self, encrypted: &'a str, aad: &str) -> Option<(Zeroizing<Vec<u8>>, &'a str)> {
+    fn decrypt_bytes<'a>(&self, encrypted: &'a str, aad: &str) -> Option<(Zeroizing<Vec<u8>>, &'a str)> {
         // A block scalar has a trailing newline.
-        let mut parts = encrypted.strip_prefix(BEGIN)?.trim_end().strip_suffix(']')?.split(',');
+        let mut parts = encrypted.strip_prefix(ENC_PREFIX)?.trim_end().strip_suffix(']')?.split(',');
         let mut next_field = |name: &str| parts.next()?.strip_prefix(name);
         let mut bytes = Zeroizing::new(STANDARD.decode(next_field("data:")?).ok()?);
         let nonce: [u8; 32] = STANDARD.decode(next_field("iv:")?).ok()?.try_into().ok()?;

@@ -70,20 +70,20 @@ impl<'a> Node<'a> {
 pub(crate) fn read(text: &str) -> Result<Vec<Node<'_>>, Error> {
     // Comments are not needed, and the parser limits how many may occur in a row.
     let options = options! { emit_comments: false };
-    let mut reader = Reader { text, done: 0, open: Vec::new(), documents: Vec::new() };
+    let mut reader = Reader { text, last_end: 0, open: Vec::new(), documents: Vec::new() };
     for step in Parser::new_from_str_with_options(text, options) {
-        let (event, span) = step.map_err(syntax)?;
+        let (event, span) = step.map_err(syntax_error)?;
         reader.event(event, &span)?;
     }
     Ok(reader.documents)
 }
 
-fn syntax(error: ScanError) -> Error {
+fn syntax_error(error: ScanError) -> Error {
     Error::Syntax { line: error.marker().line(), source: Box::new(error) }
 }
 
 /// A list or mapping being parsed, and the key whose value is pending.
-struct Open<'a> {
+struct OpenCollection<'a> {
     node: Node<'a>,
     key: Option<(Cow<'a, str>, usize)>,
 }
@@ -91,8 +91,8 @@ struct Open<'a> {
 struct Reader<'a> {
     text: &'a str,
     /// The end offset of the last event.
-    done: usize,
-    open: Vec<Open<'a>>,
+    last_end: usize,
+    open: Vec<OpenCollection<'a>>,
     documents: Vec<Node<'a>>,
 }
 
@@ -100,13 +100,13 @@ impl<'a> Reader<'a> {
     fn event(&mut self, event: Event<'a>, span: &Span) -> Result<(), Error> {
         let line = span.start.line();
         let mut span = span.byte_range().unwrap_or_default();
-        let done = std::mem::replace(&mut self.done, span.end);
+        let done = std::mem::replace(&mut self.last_end, span.end);
         match event {
             Event::Scalar(text, style, _, tag) => {
                 if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded) {
                     // The parser's span starts at the first content line, not at the `|` or `>`.
                     let before = self.text.get(done..span.start).unwrap_or_default();
-                    span.start = block(before).map_or(span.start, |offset| done + offset);
+                    span.start = block_scalar_start(before).map_or(span.start, |offset| done + offset);
                 }
                 let has_tag =
                     |name: &str| tag.as_ref().is_some_and(|it| it.is_yaml_core_schema_tag(name));
@@ -121,16 +121,16 @@ impl<'a> Reader<'a> {
             }
             Event::SequenceStart(style, ..) => {
                 let content = Content::List(Vec::new(), style == StructureStyle::Flow);
-                self.open.push(Open { node: Node { span, line, content }, key: None });
+                self.open.push(OpenCollection { node: Node { span, line, content }, key: None });
                 Ok(())
             }
             Event::MappingStart(style, ..) => {
                 let content = Content::Map(Vec::new(), style == StructureStyle::Flow);
-                self.open.push(Open { node: Node { span, line, content }, key: None });
+                self.open.push(OpenCollection { node: Node { span, line, content }, key: None });
                 Ok(())
             }
             Event::SequenceEnd | Event::MappingEnd => {
-                let Some(Open { mut node, .. }) = self.open.pop() else { return Ok(()) };
+                let Some(OpenCollection { mut node, .. }) = self.open.pop() else { return Ok(()) };
                 // In block style, the end event is only emitted where the next node begins.
                 node.span.end = match &node.content {
                     Content::List(items, false) => items.last().map(|item| item.span.end),
@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
 
     /// Adds a completed node to its parent.
     fn complete(&mut self, node: Node<'a>) -> Result<(), Error> {
-        let Some(Open { node: outer, key }) = self.open.last_mut() else {
+        let Some(OpenCollection { node: outer, key }) = self.open.last_mut() else {
             self.documents.push(node);
             return Ok(());
         };
@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Finds the start of a block scalar: a `|` or `>` outside a comment.
-fn block(before: &str) -> Option<usize> {
+fn block_scalar_start(before: &str) -> Option<usize> {
     let mut line_start = 0;
     for line in before.split_inclusive('\n') {
         let code = line.split('#').next().unwrap_or_default();

@@ -18,7 +18,7 @@ pub(crate) enum Value {
 
 impl Value {
     /// Interprets a plain scalar as SOPS does. Returns `None` for null.
-    pub(crate) fn of_plain(text: &str) -> Option<Self> {
+    pub(crate) fn from_plain(text: &str) -> Option<Self> {
         Some(match text {
             "" | "~" | "null" | "Null" | "NULL" => return None,
             "true" | "True" | "TRUE" => Self::Bool(true),
@@ -26,12 +26,12 @@ impl Value {
             ".nan" | ".NaN" | ".NAN" => Self::Float(f64::NAN),
             ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Self::Float(f64::INFINITY),
             "-.inf" | "-.Inf" | "-.INF" => Self::Float(f64::NEG_INFINITY),
-            _ => number(text).unwrap_or_else(|| Self::of_text(text)),
+            _ => number(text).unwrap_or_else(|| Self::from_text(text)),
         })
     }
 
     /// Creates a string value.
-    pub(crate) fn of_text(text: &str) -> Self {
+    pub(crate) fn from_text(text: &str) -> Self {
         Self::Text(text.as_bytes().to_vec().into())
     }
 

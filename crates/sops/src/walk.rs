@@ -9,13 +9,13 @@ use crate::{
     change::Change,
     error::Error,
     header::Header,
-    seal::{DataKey, Decrypted, Fault, is_sealed},
+    seal::{DataKey, Decrypted, ValueError, is_encrypted_value},
     tree::{Content, Node},
     value::Value,
 };
 
 /// The top-level key of the SOPS metadata.
-pub(crate) const HEADER: &str = "sops";
+pub(crate) const HEADER_KEY: &str = "sops";
 
 /// The state of a decryption pass.
 pub(crate) struct Walk<'a> {
@@ -51,7 +51,7 @@ impl<'a> Walk<'a> {
         format_value: fn(&Value) -> Option<Zeroizing<String>>,
     ) -> Self {
         let mut digest = Sha512::new();
-        if header.checks_sealed_only {
+        if header.mac_only_encrypted {
             digest.update(Sha256::digest("sops"));
         }
         let (path, changes, values) = (Vec::new(), Vec::new(), Vec::new());
@@ -67,7 +67,7 @@ impl<'a> Walk<'a> {
             _ => return Err(Error::Altered),
         };
         for (index, entry) in entries.iter().enumerate() {
-            if entry.key == HEADER {
+            if entry.key == HEADER_KEY {
                 let next = entries.get(index + 1).map(|next| next.start);
                 // For the last entry, also remove the preceding comma, because JSON forbids a
                 // trailing one.
@@ -85,7 +85,7 @@ impl<'a> Walk<'a> {
     /// Verifies the MAC, and returns the text edits and the decrypted values.
     pub(crate) fn finish(self) -> Result<(Vec<Change>, Vec<Zeroizing<String>>), Error> {
         let found = format!("{:X}", self.digest.finalize());
-        match self.key.decrypt(self.header.digest, self.header.written_at) {
+        match self.key.decrypt(self.header.mac, self.header.last_modified) {
             Ok(Decrypted::Value(Value::Text(expected))) if *expected == found.as_bytes() => {
                 Ok((self.changes, self.values))
             }
@@ -96,7 +96,7 @@ impl<'a> Walk<'a> {
     fn entry(&mut self, key: &'a str, value: &'a Node<'_>) -> Result<(), Error> {
         self.path.push(Step::Key(key));
         if self.value(value)? == NodeKind::Comment {
-            return Err(self.fault(value, Fault::Type("comment".to_owned())));
+            return Err(self.value_error(value, ValueError::Type("comment".to_owned())));
         }
         self.path.pop();
         Ok(())
@@ -128,10 +128,10 @@ impl<'a> Walk<'a> {
     }
 
     fn scalar(&mut self, node: &'a Node<'_>, text: &str) -> Result<NodeKind, Error> {
-        let looks_encrypted = is_sealed(text);
+        let looks_encrypted = is_encrypted_value(text);
         if !self.header.rule.covers(self.keys(), looks_encrypted) {
-            if !self.header.checks_sealed_only {
-                let value = plain(node).map_err(|fault| self.fault(node, fault))?;
+            if !self.header.mac_only_encrypted {
+                let value = plain(node).map_err(|fault| self.value_error(node, fault))?;
                 value.inspect(|value| value.hash_into(&mut self.digest));
             }
             return Ok(NodeKind::Value);
@@ -139,10 +139,10 @@ impl<'a> Walk<'a> {
         if !looks_encrypted {
             // SOPS does not encrypt null or empty strings.
             let is_empty = match &node.content {
-                Content::Plain(text) => Value::of_plain(text).is_none(),
+                Content::Plain(text) => Value::from_plain(text).is_none(),
                 _ => text.is_empty(),
             };
-            let (path, line) = (self.shown(), node.line);
+            let (path, line) = (self.display_path(), node.line);
             return if is_empty {
                 Ok(NodeKind::Value)
             } else {
@@ -150,12 +150,12 @@ impl<'a> Walk<'a> {
             };
         }
         let aad: String = self.keys().flat_map(|key| [key, ":"]).collect();
-        match self.key.decrypt(text, &aad).map_err(|fault| self.fault(node, fault))? {
+        match self.key.decrypt(text, &aad).map_err(|fault| self.value_error(node, fault))? {
             Decrypted::Comment => Ok(NodeKind::Comment),
             Decrypted::Value(value) => {
                 value.hash_into(&mut self.digest);
                 self.values.push(value.plain());
-                let (path, line) = (self.shown(), node.line);
+                let (path, line) = (self.display_path(), node.line);
                 let written = (self.write)(&value).ok_or(Error::Binary { path, line })?;
                 self.changes.push(Change::replace(node.span.clone(), written));
                 Ok(NodeKind::Value)
@@ -171,16 +171,16 @@ impl<'a> Walk<'a> {
         })
     }
 
-    fn fault(&self, node: &Node<'_>, fault: Fault) -> Error {
-        let (path, line) = (self.shown(), node.line);
+    fn value_error(&self, node: &Node<'_>, fault: ValueError) -> Error {
+        let (path, line) = (self.display_path(), node.line);
         match fault {
-            Fault::Damaged => Error::Value { path, line },
-            Fault::Type(kind) => Error::Type { path, line, kind },
+            ValueError::Damaged => Error::Value { path, line },
+            ValueError::Type(kind) => Error::Type { path, line, kind },
         }
     }
 
     /// Formats the path to the current value for messages: `spec.envs[0]`.
-    fn shown(&self) -> String {
+    fn display_path(&self) -> String {
         let mut shown = String::new();
         for step in &self.path {
             match step {
@@ -195,14 +195,14 @@ impl<'a> Walk<'a> {
 }
 
 /// Parses an unencrypted value. Returns `None` for null.
-fn plain(node: &Node<'_>) -> Result<Option<Value>, Fault> {
+fn plain(node: &Node<'_>) -> Result<Option<Value>, ValueError> {
     Ok(match &node.content {
-        Content::Plain(text) => Value::of_plain(text),
+        Content::Plain(text) => Value::from_plain(text),
         Content::Binary(text) => {
             let text: String = text.split_whitespace().collect();
-            let bytes = STANDARD.decode(text).map_err(|_| Fault::Damaged)?;
+            let bytes = STANDARD.decode(text).map_err(|_| ValueError::Damaged)?;
             Some(Value::Text(bytes.into()))
         }
-        _ => node.text().map(Value::of_text),
+        _ => node.text().map(Value::from_text),
     })
 }
