@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The source name of documents that come without one.
-const UNNAMED: &str = "<request>";
+const DEFAULT_SOURCE_NAME: &str = "<request>";
 
 impl Gitops {
     /// Atomically applies packs, exactly as pulled from their registries, together with other
@@ -33,7 +33,7 @@ impl Gitops {
     ) -> Result<ApplyResponse, ApiError> {
         let control = self.control();
         let policy = self.signature_policy().await.map_err(Failure::into_api_error)?;
-        let source = query.source.as_deref().unwrap_or(UNNAMED);
+        let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE_NAME);
         let (definitions, mut warnings) = read_definitions(&request.documents, source)?;
         let of_source = |definition: Definition| SourcedDefinition {
             definition: definition.into(),

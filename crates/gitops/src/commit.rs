@@ -18,9 +18,9 @@ use crate::{
 };
 
 /// Maximum number of attempts when other clients push concurrently.
-const ATTEMPTS: usize = 5;
+const MAX_PUSH_ATTEMPTS: usize = 5;
 /// The author name and email of the cluster's commits.
-const BOT: (&str, &str) = ("simplecontainer-bot", "bot@simplecontainer.io");
+const BOT_AUTHOR: (&str, &str) = ("simplecontainer-bot", "bot@simplecontainer.io");
 
 impl Gitops {
     /// Patches an object's definition in the repository of a `gitops` object, and requests a
@@ -63,14 +63,14 @@ impl Gitops {
         let request = request.clone();
         let requester = actor.name.clone();
         let work = move |clone: &crate::gitops::LocalClone| {
-            let inputs = Inputs { ending: clone.ending.clone(), ..inputs };
-            let author = Author { name: BOT.0.to_owned(), email: BOT.1.to_owned() };
+            let inputs = Inputs { cancel: clone.cancel.clone(), ..inputs };
+            let author = Author { name: BOT_AUTHOR.0.to_owned(), email: BOT_AUTHOR.1.to_owned() };
             let message = if request.message.is_empty() {
                 format!("applied patch on the definition {}\n\nAsked for by {requester}.", request.object)
             } else {
                 request.message.clone()
             };
-            for _ in 0..ATTEMPTS {
+            for _ in 0..MAX_PUSH_ATTEMPTS {
                 let fetched = clone.repository.fetch(&source, &spec.revision)?;
                 let Some(branch) = fetched.branch else {
                     let revision = spec.revision.clone();
@@ -79,7 +79,7 @@ impl Gitops {
                 let base = fetched.commit.id;
                 let tree = files(&clone.repository, &base, &spec.directory_path)?;
                 let before = read(&tree, &scratch, &inputs)?.wanted;
-                let (file, definition) = find(&before, &request.object)?;
+                let (file, definition) = find_definition(&before, &request.object)?;
                 let top = if tree.directory.is_empty() {
                     String::new()
                 } else {
@@ -103,7 +103,7 @@ impl Gitops {
                     .into_bytes();
                 let bytes = edited_file.bytes.clone();
                 let after = read(&changed, &scratch, &inputs)?.wanted;
-                check(&before, &after, definition, &request, &file)?;
+                verify_edit(&before, &after, definition, &request, &file)?;
                 let changes = [Change { path: file.clone(), bytes }];
                 match clone.repository.push(&source, &branch, &base, &changes, &author, &message) {
                     Ok(pushed) => return Ok((commit(pushed), file)),
@@ -120,7 +120,7 @@ impl Gitops {
     }
 }
 
-fn find<'w>(
+fn find_definition<'w>(
     wanted: &'w [SourcedDefinition],
     key: &ObjectKey,
 ) -> Result<(String, &'w Definition), Failure> {
@@ -135,7 +135,7 @@ fn no_definition(key: &ObjectKey) -> Failure {
 
 /// Verifies a textual edit: the definition must equal the patched original, and no other definition
 /// may have changed.
-fn check(
+fn verify_edit(
     before: &[SourcedDefinition],
     after: &[SourcedDefinition],
     definition: &Definition,

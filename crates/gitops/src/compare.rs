@@ -11,19 +11,19 @@ use smr_wire::{
 use crate::{definitions::SourcedDefinition, inventory::ObjectMetadata};
 
 /// Maximum number of field changes recorded per object.
-const CHANGES: usize = 20;
+const MAX_CHANGES: usize = 20;
 /// Maximum length of a recorded value, as JSON.
-const VALUE: usize = 200;
+const MAX_VALUE_LEN: usize = 200;
 
 /// Truncates the values of a change, which may hold entire files, so that they fit in the status.
-fn short(change: FieldChange) -> FieldChange {
+fn truncated(change: FieldChange) -> FieldChange {
     let value = |value: Option<Value>| {
         let value = value?;
         let text = value.to_string();
-        if text.len() <= VALUE {
+        if text.len() <= MAX_VALUE_LEN {
             return Some(value);
         }
-        let head: String = text.chars().take(VALUE / 2).collect();
+        let head: String = text.chars().take(MAX_VALUE_LEN / 2).collect();
         Some(Value::from(format!("{head}... ({} bytes)", text.len())))
     };
     FieldChange { old: value(change.old), new: value(change.new), ..change }
@@ -78,8 +78,8 @@ pub(crate) fn compare(
                         object.state = State::Drifted;
                         let paths: Vec<&str> = changes.iter().map(|it| it.path.as_str()).collect();
                         object.message = paths[..paths.len().min(3)].join(", ");
-                        let for_status = if *is_secret { masked } else { short };
-                        object.changes = changes.into_iter().take(CHANGES).map(for_status).collect();
+                        let for_status = if *is_secret { masked } else { truncated };
+                        object.changes = changes.into_iter().take(MAX_CHANGES).map(for_status).collect();
                     }
                 }
                 ApplyAction::Unchanged => {}
@@ -110,7 +110,7 @@ pub(crate) fn compare(
 }
 
 /// Returns whether a sync would change nothing.
-pub(crate) fn is_same(objects: &[GitopsObject]) -> bool {
+pub(crate) fn is_in_sync(objects: &[GitopsObject]) -> bool {
     objects.iter().all(|it| matches!(it.state, State::Synced | State::Kept))
 }
 
@@ -148,8 +148,8 @@ mod tests {
             old: None,
             new: Some(Value::from(text)),
         };
-        assert_eq!(short(change("a".repeat(100))), change("a".repeat(100)));
-        let Some(Value::String(text)) = short(change("\u{e4}".repeat(5000))).new else { panic!() };
+        assert_eq!(truncated(change("a".repeat(100))), change("a".repeat(100)));
+        let Some(Value::String(text)) = truncated(change("\u{e4}".repeat(5000))).new else { panic!() };
         assert!(text.ends_with("... (10002 bytes)") && text.len() < 250, "{text}");
         assert_eq!(masked(change("from an encrypted file".to_owned())), change(MASK.to_owned()));
     }
@@ -205,8 +205,8 @@ mod tests {
                 "data kept"
             ]
         );
-        assert!(!is_same(&found));
-        assert!(is_same(&found[..1]) && is_same(&found[6..]));
+        assert!(!is_in_sync(&found));
+        assert!(is_in_sync(&found[..1]) && is_in_sync(&found[6..]));
         // A manifests directory owns nothing, so it never has objects to prune.
         let found = compare(None, &wanted, &stored, &planned);
         let states: Vec<&str> = found.iter().map(|it| it.state.as_str()).collect();

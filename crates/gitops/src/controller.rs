@@ -16,22 +16,22 @@ use tokio_util::sync::CancellationToken;
 use crate::{Gitops, failure::Failure, reconcile::Reconciled};
 
 /// Maximum number of concurrent reconciliations, not counting slow ones.
-const PARALLEL: usize = 4;
+const MAX_QUICK_RUNS: usize = 4;
 /// Maximum number of concurrent slow reconciliations. The separate limit keeps them from starving
 /// the others.
-const SLOW: usize = 2;
+const MAX_SLOW_RUNS: usize = 2;
 /// Maximum total number of concurrent reconciliations.
-const MOST: usize = 8;
+const MAX_TOTAL_RUNS: usize = 8;
 /// The duration after which a reconciliation counts as slow.
-const LONG: Duration = Duration::from_secs(10);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(10);
 /// The debounce interval for changes.
-const SETTLE: SignedDuration = SignedDuration::from_millis(100);
+const DEBOUNCE: SignedDuration = SignedDuration::from_millis(100);
 /// The retry delay after a transient cluster error.
-const RETRY: SignedDuration = SignedDuration::from_secs(2);
+const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(2);
 /// The retry delay after a panic, which is likely to recur.
 const AFTER_PANIC: SignedDuration = SignedDuration::from_secs(60);
 /// Maximum sleep before the schedule is checked again.
-const LONGEST: Duration = Duration::from_secs(3600);
+const MAX_SLEEP: Duration = Duration::from_secs(3600);
 
 type Name = (String, String);
 
@@ -50,9 +50,9 @@ struct Entry {
 /// A reconciliation in progress.
 struct Running {
     task: Id,
-    begun: Instant,
+    started: Instant,
     /// Cancels the reading of the repository's files.
-    ending: CancellationToken,
+    cancel: CancellationToken,
 }
 
 impl Entry {
@@ -73,7 +73,7 @@ impl Load {
         let mut load = Self::default();
         for entry in entries {
             match &entry.running {
-                Some(running) if entry.is_slow || running.begun.elapsed() >= LONG => load.slow += 1,
+                Some(running) if entry.is_slow || running.started.elapsed() >= SLOW_THRESHOLD => load.slow += 1,
                 Some(_) => load.quick += 1,
                 None => {}
             }
@@ -82,16 +82,16 @@ impl Load {
     }
 
     /// Returns whether another reconciliation may start.
-    fn has_place(self, is_slow: bool) -> bool {
-        let is_free = if is_slow { self.slow < SLOW } else { self.quick < PARALLEL };
-        is_free && self.quick + self.slow < MOST
+    fn has_capacity(self, is_slow: bool) -> bool {
+        let is_free = if is_slow { self.slow < MAX_SLOW_RUNS } else { self.quick < MAX_QUICK_RUNS };
+        is_free && self.quick + self.slow < MAX_TOTAL_RUNS
     }
 }
 
 impl Gitops {
     /// Reconciles all repositories as the leader of `term`, until the future is dropped.
     pub async fn run(&self, term: u64) {
-        self.settled.clear();
+        self.comparisons.clear();
         let ranges = [keyspace::OBJECTS, keyspace::GITOPS_REQUESTS].map(KeyRange::prefix);
         let mut changes = Reflector::new(self.control().store(), ranges);
         let mut entries: BTreeMap<Name, Entry> = BTreeMap::new();
@@ -104,39 +104,39 @@ impl Gitops {
             let mut load = Load::from_entries(entries.values());
             for (name, entry) in &mut entries {
                 let is_due = entry.due.is_some_and(|due| due <= now);
-                if !is_due || entry.running.is_some() || !load.has_place(entry.is_slow) {
+                if !is_due || entry.running.is_some() || !load.has_capacity(entry.is_slow) {
                     continue;
                 }
                 entry.due = None;
                 let cancel = CancellationToken::new();
-                let (gitops, name) = (self.until(cancel.clone()), name.clone());
+                let (gitops, name) = (self.with_cancellation(cancel.clone()), name.clone());
                 let task = running.spawn(async move {
                     let reconciled = gitops.reconcile(term, &name.0, &name.1).await;
                     (name, reconciled)
                 });
-                entry.running = Some(Running { task: task.id(), begun: Instant::now(), ending: cancel });
+                entry.running = Some(Running { task: task.id(), started: Instant::now(), cancel });
                 *(if entry.is_slow { &mut load.slow } else { &mut load.quick }) += 1;
             }
             let waiting = entries.values().filter(|entry| entry.running.is_none());
             let next =
-                waiting.filter(|it| load.has_place(it.is_slow)).filter_map(|it| it.due).min();
-            let pause = next.map_or(LONGEST, |next| {
-                Duration::try_from(next.duration_since(now)).unwrap_or_default().min(LONGEST)
+                waiting.filter(|it| load.has_capacity(it.is_slow)).filter_map(|it| it.due).min();
+            let pause = next.map_or(MAX_SLEEP, |next| {
+                Duration::try_from(next.duration_since(now)).unwrap_or_default().min(MAX_SLEEP)
             });
             // Wake up when a reconciliation becomes slow, which frees its slot.
             let in_progress = entries.values().filter_map(|entry| entry.running.as_ref());
-            let until_slow = in_progress.filter_map(|it| LONG.checked_sub(it.begun.elapsed())).min();
+            let until_slow = in_progress.filter_map(|it| SLOW_THRESHOLD.checked_sub(it.started.elapsed())).min();
             let pause = until_slow.map_or(pause, |until_slow| pause.min(until_slow));
             tokio::select! {
                 change = changes.next() => match change {
-                    Change::One(batch) => changed(&batch, &mut entries),
-                    Change::Everything => if let Err(error) = self.list(&mut entries) {
+                    Change::One(batch) => schedule_affected(&batch, &mut entries),
+                    Change::Everything => if let Err(error) = self.schedule_all(&mut entries) {
                         tracing::warn!(%error, "failed to list repositories, retrying");
                         changes.resync();
                     },
                 },
                 Some(ended) = running.join_next(), if !running.is_empty() => match ended {
-                    Ok((name, reconciled)) => done(name, reconciled, &mut entries),
+                    Ok((name, reconciled)) => record_result(name, reconciled, &mut entries),
                     Err(error) => {
                         let is_it = |it: &Running| it.task == error.id();
                         let found =
@@ -154,7 +154,7 @@ impl Gitops {
     }
 
     /// Schedules every repository that has a `gitops` object or a leftover status.
-    fn list(&self, entries: &mut BTreeMap<Name, Entry>) -> Result<(), Error> {
+    fn schedule_all(&self, entries: &mut BTreeMap<Name, Entry>) -> Result<(), Error> {
         let store = self.control().store();
         let now = Timestamp::now();
         let objects = store.range(&RangeQuery::prefix(keyspace::OBJECTS).keys_only())?;
@@ -171,8 +171,8 @@ impl Gitops {
 }
 
 /// Schedules the repositories affected by a batch of keyspace changes.
-fn changed(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
-    let soon = Timestamp::now() + SETTLE;
+fn schedule_affected(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
+    let soon = Timestamp::now() + DEBOUNCE;
     for event in batch.events.iter() {
         if let Some((group, name, _)) = keyspace::parse_gitops_request(&event.kv.key) {
             if event.kind == EventKind::Put {
@@ -189,17 +189,17 @@ fn changed(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
             entry.schedule(soon);
             // The `gitops` object changed, so the read in progress is obsolete.
             if let Some(running) = &entry.running {
-                running.ending.cancel();
+                running.cancel.cancel();
             }
         }
     }
 }
 
 /// Records the result of a reconciliation and schedules the next one.
-fn done(name: Name, reconciled: Result<Reconciled, Failure>, entries: &mut BTreeMap<Name, Entry>) {
+fn record_result(name: Name, reconciled: Result<Reconciled, Failure>, entries: &mut BTreeMap<Name, Entry>) {
     let Some(entry) = entries.get_mut(&name) else { return };
     // If the object changed during the run, the duration says nothing about the new version.
-    let is_slow = |it: Running| it.begun.elapsed() >= LONG && !it.ending.is_cancelled();
+    let is_slow = |it: Running| it.started.elapsed() >= SLOW_THRESHOLD && !it.cancel.is_cancelled();
     entry.is_slow = entry.running.take().is_some_and(is_slow);
     match reconciled {
         Ok(Reconciled { is_gone: true, .. }) if entry.due.is_none() => drop(entries.remove(&name)),
@@ -212,7 +212,7 @@ fn done(name: Name, reconciled: Result<Reconciled, Failure>, entries: &mut BTree
         Err(failure) => {
             let reason = failure.reason.message;
             tracing::warn!(reason, "failed to reconcile gitops/{}/{}, retrying", name.0, name.1);
-            entry.schedule(Timestamp::now() + RETRY);
+            entry.schedule(Timestamp::now() + RETRY_DELAY);
         }
     }
 }
@@ -224,12 +224,12 @@ mod tests {
     #[test]
     fn slow_repositories_leave_places_to_the_others() {
         let has =
-            |quick, slow| [false, true].map(|is_slow| Load { quick, slow }.has_place(is_slow));
+            |quick, slow| [false, true].map(|is_slow| Load { quick, slow }.has_capacity(is_slow));
         assert_eq!(has(0, 0), [true, true]);
-        assert_eq!(has(0, SLOW), [true, false]);
-        assert_eq!(has(PARALLEL, 0), [false, true]);
-        // Running reconciliations can become slow, so their number may exceed `SLOW`.
-        assert_eq!(has(0, PARALLEL), [true, false]);
-        assert_eq!(has(0, MOST), [false, false]);
+        assert_eq!(has(0, MAX_SLOW_RUNS), [true, false]);
+        assert_eq!(has(MAX_QUICK_RUNS, 0), [false, true]);
+        // Running reconciliations can become slow, so their number may exceed `MAX_SLOW_RUNS`.
+        assert_eq!(has(0, MAX_QUICK_RUNS), [true, false]);
+        assert_eq!(has(0, MAX_TOTAL_RUNS), [false, false]);
     }
 }

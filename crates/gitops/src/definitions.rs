@@ -22,14 +22,14 @@ use crate::{
     parsed::{Parsed, ParsedFiles},
 };
 
-/// Maximum number of warnings and notes kept per directory. `REMARK` limits the length of each, in
+/// Maximum number of warnings and notes kept per directory. `MAX_REMARK_CHARS` limits the length of each, in
 /// characters.
-const REMARKS: usize = 20;
-const REMARK: usize = 300;
+const MAX_REMARKS: usize = 20;
+const MAX_REMARK_CHARS: usize = 300;
 
 /// Maximum total size of a directory's definitions in bytes, with YAML aliases expanded. Files
 /// without aliases cannot come close to it.
-const LARGEST: usize = 128 << 20;
+const MAX_EXPANDED_BYTES: usize = 128 << 20;
 
 /// A definition and its source file.
 #[derive(Debug, Clone, PartialEq)]
@@ -56,11 +56,11 @@ impl LoadedDefinitions {
     /// Returns the first warnings and notes, truncated for storage in the status.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let all = self.warnings.iter().map(|warning| &warning.message).chain(&self.notes);
-        let truncate = |text: &String| match text.char_indices().nth(REMARK) {
+        let truncate = |text: &String| match text.char_indices().nth(MAX_REMARK_CHARS) {
             Some((end, _)) => format!("{}...", &text[..end]),
             None => text.clone(),
         };
-        let mut remarks: Vec<String> = all.clone().take(REMARKS).map(truncate).collect();
+        let mut remarks: Vec<String> = all.clone().take(MAX_REMARKS).map(truncate).collect();
         let more = all.count() - remarks.len();
         if more > 0 {
             remarks.push(format!("{more} more not shown; `smrctl template` lists all"));
@@ -102,9 +102,9 @@ pub(crate) struct Inputs {
     /// elsewhere, after its directory.
     pub(crate) repository: String,
     /// The parse cache from the previous read.
-    pub(crate) files: ParsedFiles,
+    pub(crate) parse_cache: ParsedFiles,
     /// Cancels the read.
-    pub(crate) ending: CancellationToken,
+    pub(crate) cancel: CancellationToken,
 }
 
 /// Reads a directory of a commit, which must contain at least one definition.
@@ -160,7 +160,7 @@ pub(crate) fn read_all(
     let set = &inputs.set;
     // Called for each file, so it doubles as the cancellation point.
     let decrypt = |source: SourceText| {
-        if inputs.ending.is_cancelled() {
+        if inputs.cancel.is_cancelled() {
             let why = "reading was cancelled".to_owned();
             return Err(PackError::Encrypted { file: source.file, why });
         }
@@ -171,7 +171,7 @@ pub(crate) fn read_all(
         Some(found) => found,
         None => {
             clear(scratch).map_err(failed)?;
-            private(scratch).map_err(failed)?;
+            create_private_dir(scratch).map_err(failed)?;
             let now = jiff::Timestamp::now();
             let written =
                 tree.files.iter().try_for_each(|file| write(scratch, file)).map_err(failed);
@@ -199,9 +199,9 @@ pub(crate) fn read_all(
     };
     let (mut errors, mut size) = (Vec::new(), 0);
     let is_from_compose = !found.objects.is_empty();
-    let mut pass = inputs.files.turn();
+    let mut pass = inputs.parse_cache.begin_pass();
     for source in &found.pieces {
-        if inputs.ending.is_cancelled() {
+        if inputs.cancel.is_cancelled() {
             return Err(Failure::cancelled());
         }
         let file = source.file.replace(&scratch_prefix, &top);
@@ -209,8 +209,8 @@ pub(crate) fn read_all(
         match pass.read(&source.text, &file) {
             Ok(Parsed { definitions, warnings, size: more }) => {
                 size += more;
-                if size > LARGEST {
-                    return Err(too_much(&file));
+                if size > MAX_EXPANDED_BYTES {
+                    return Err(too_large(&file));
                 }
                 read.warnings
                     .extend(warnings.into_iter().map(|it| Warning { message: sanitize(it.message) }));
@@ -242,11 +242,11 @@ pub(crate) fn read_all(
 }
 
 /// Builds the error for definitions that are too large once their aliases are expanded.
-fn too_much(file: &str) -> Failure {
+fn too_large(file: &str) -> Failure {
     let message = format!(
         "the definitions up to `{file}` exceed {} MiB with YAML aliases expanded; use fewer aliases, or split the \
          definitions across several `gitops` objects",
-        LARGEST >> 20
+        MAX_EXPANDED_BYTES >> 20
     );
     Failure::definitions("TooLarge", message.clone(), vec![message])
 }
@@ -262,7 +262,7 @@ fn write(dir: &Path, file: &smr_git::File) -> std::io::Result<()> {
 }
 
 /// Creates a directory that only the owner can access.
-fn private(dir: &Path) -> std::io::Result<()> {
+fn create_private_dir(dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
@@ -311,10 +311,10 @@ mod tests {
         let warnings = vec![Warning { message: "\u{e4}".repeat(1000) }];
         let notes: Vec<String> = (0..30).map(|number| number.to_string()).collect();
         let remarks = LoadedDefinitions { wanted: Vec::new(), warnings, notes }.remarks();
-        assert_eq!(remarks.len(), REMARKS + 1);
-        assert_eq!(remarks[0], format!("{}...", "\u{e4}".repeat(REMARK)));
+        assert_eq!(remarks.len(), MAX_REMARKS + 1);
+        assert_eq!(remarks[0], format!("{}...", "\u{e4}".repeat(MAX_REMARK_CHARS)));
         assert_eq!(remarks[1], "0");
-        assert!(remarks[REMARKS].starts_with("11 more"), "{}", remarks[REMARKS]);
+        assert!(remarks[MAX_REMARKS].starts_with("11 more"), "{}", remarks[MAX_REMARKS]);
         assert!(LoadedDefinitions::default().remarks().is_empty());
     }
 }

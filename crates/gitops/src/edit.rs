@@ -36,7 +36,7 @@ pub(crate) fn edit(text: &str, key: &ObjectKey, patch: &Value) -> Result<String,
 
 fn merge(mapping: &Mapping, patch: &Map<String, Value>) {
     for (name, value) in patch {
-        let name = spelled(mapping, name);
+        let name = existing_spelling(mapping, name);
         let name = name.as_str();
         match value {
             Value::Null => drop(mapping.remove(name)),
@@ -82,14 +82,14 @@ fn replace(list: &Sequence, items: &[Value]) {
 }
 
 /// Returns the file's spelling of a field name, matched case-insensitively.
-fn spelled(mapping: &Mapping, name: &str) -> String {
+fn existing_spelling(mapping: &Mapping, name: &str) -> String {
     let keys = mapping.keys().filter_map(|key| key.as_scalar().map(|key| key.as_string()));
     keys.into_iter().find(|key| key.eq_ignore_ascii_case(name)).unwrap_or_else(|| name.to_owned())
 }
 
 fn scalar(mapping: &Mapping, path: &[&str]) -> Option<String> {
     let (first, rest) = path.split_first()?;
-    let name = spelled(mapping, first);
+    let name = existing_spelling(mapping, first);
     match rest {
         [] => Some(mapping.get(name.as_str())?.as_scalar()?.as_string()),
         rest => scalar(&mapping.get_mapping(name.as_str())?, rest),

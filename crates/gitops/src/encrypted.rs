@@ -10,7 +10,7 @@ use crate::failure::describe;
 
 /// Minimum length of a value to redact. Shorter ones, such as `1` and `yes`, occur in many
 /// messages.
-const SHORTEST: usize = 4;
+const MIN_REDACTED_LEN: usize = 4;
 
 /// The error for a file with encrypted values that cannot be decrypted.
 const STILL_ENCRYPTED: &str = "contains a SOPS-encrypted value without the metadata needed to decrypt it: the value \
@@ -19,11 +19,11 @@ const STILL_ENCRYPTED: &str = "contains a SOPS-encrypted value without the metad
 /// A decryptor for the files of one directory, which remembers the decrypted values.
 pub(crate) struct Decryptor<'k> {
     age_key: &'k str,
-    opened: RefCell<Opened>,
+    decrypted: RefCell<DecryptedFiles>,
 }
 
 #[derive(Default)]
-struct Opened {
+struct DecryptedFiles {
     files: BTreeSet<String>,
     /// The decrypted values, longest first, since one may contain another.
     values: Vec<Zeroizing<String>>,
@@ -32,7 +32,7 @@ struct Opened {
 impl<'k> Decryptor<'k> {
     /// Creates a decryptor. `age_key` is empty if there is no key.
     pub(crate) fn new(age_key: &'k str) -> Self {
-        Self { age_key, opened: RefCell::default() }
+        Self { age_key, decrypted: RefCell::default() }
     }
 
     /// Decrypts a SOPS file, or returns any other file unchanged.
@@ -55,32 +55,32 @@ impl<'k> Decryptor<'k> {
         let (text, values) = smr_sops::decrypt_file(&source.file, &source.text, &keys)
             .map_err(|error| failed(describe(&error)))?;
         check(&text)?;
-        self.opened.borrow_mut().add(&source.file, &values);
+        self.decrypted.borrow_mut().add(&source.file, &values);
         Ok(SourceText { text: text.to_string(), ..source })
     }
 
     /// Returns whether the definitions from `file` may contain decrypted data. `definitions` lists
     /// all definition files; any other encrypted file, such as variables, may affect all of them.
     pub(crate) fn may_contain_secrets(&self, file: &str, definitions: &BTreeSet<&str>) -> bool {
-        let decrypted = self.opened.borrow();
+        let decrypted = self.decrypted.borrow();
         decrypted.files.contains(file)
             || decrypted.files.iter().any(|file| !definitions.contains(file.as_str()))
     }
 
     /// Redacts the decrypted values from a message.
     pub(crate) fn redact(&self, text: String) -> String {
-        let decrypted = self.opened.borrow();
+        let decrypted = self.decrypted.borrow();
         let hide = |text: String, value: &Zeroizing<String>| text.replace(value.as_str(), MASK);
         decrypted.values.iter().fold(text, hide)
     }
 }
 
-impl Opened {
+impl DecryptedFiles {
     fn add(&mut self, file: &str, values: &[Zeroizing<String>]) {
         self.files.insert(file.to_owned());
         // Redact line by line: a message may quote one line of a multi-line value.
         let lines = values.iter().flat_map(|value| value.lines()).map(str::trim);
-        let redactable = lines.filter(|line| line.len() >= SHORTEST);
+        let redactable = lines.filter(|line| line.len() >= MIN_REDACTED_LEN);
         self.values.extend(redactable.map(|line| Zeroizing::new(line.to_owned())));
         self.values.sort_by_key(|value| std::cmp::Reverse(value.len()));
     }
@@ -95,7 +95,7 @@ mod tests {
         let values = ["s3cret", "s3cret-and-more", "1", "first line\n  second line\n"];
         let values = values.map(|value| Zeroizing::new(value.to_owned()));
         let decryptor = Decryptor::new("");
-        decryptor.opened.borrow_mut().add("a.yaml", &values);
+        decryptor.decrypted.borrow_mut().add("a.yaml", &values);
         for (text, expected) in [
             ("a.yaml:1: `s3cret-and-more` is no number", "a.yaml:1: `******` is no number"),
             ("`s3cret`, `second line`", "`******`, `******`"),
@@ -109,12 +109,12 @@ mod tests {
     fn what_is_no_definition_may_be_in_all_of_them() {
         let decryptor = Decryptor::new("");
         let all = BTreeSet::from(["a.yaml", "b.yaml"]);
-        decryptor.opened.borrow_mut().add("a.yaml", &[]);
+        decryptor.decrypted.borrow_mut().add("a.yaml", &[]);
         assert!(
             decryptor.may_contain_secrets("a.yaml", &all)
                 && !decryptor.may_contain_secrets("b.yaml", &all)
         );
-        decryptor.opened.borrow_mut().add("variables.yaml", &[]);
+        decryptor.decrypted.borrow_mut().add("variables.yaml", &[]);
         assert!(decryptor.may_contain_secrets("b.yaml", &all));
     }
 }

@@ -63,7 +63,7 @@ impl Failure {
     }
 
     /// Creates a failure for untrusted input that took too long to process.
-    pub(crate) fn too_long(limit: Duration) -> Self {
+    pub(crate) fn timed_out(limit: Duration) -> Self {
         let message = format!(
             "reading the source timed out after {} s; reduce its size, or raise `gitops.fetch_timeout` in smr.toml",
             limit.as_secs()

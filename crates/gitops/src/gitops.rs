@@ -40,48 +40,48 @@ pub struct Options {
 pub struct Gitops {
     pub(crate) options: Arc<Options>,
     /// The cache of previous comparisons.
-    pub(crate) settled: ComparisonCache,
+    pub(crate) comparisons: ComparisonCache,
     /// One lock per working directory.
-    turns: Arc<Mutex<BTreeMap<PathBuf, Arc<Turn<()>>>>>,
+    dir_locks: Arc<Mutex<BTreeMap<PathBuf, Arc<Turn<()>>>>>,
     /// Cancels work started through this handle.
-    ending: CancellationToken,
+    cancel: CancellationToken,
     /// The counter for scratch directory names.
-    scratches: Arc<AtomicU64>,
+    scratch_counter: Arc<AtomicU64>,
 }
 
 /// A clone that is locked for exclusive use.
 pub(crate) struct LocalClone {
     pub(crate) repository: Repository,
     /// Cancelled when the work must stop.
-    pub(crate) ending: CancellationToken,
+    pub(crate) cancel: CancellationToken,
 }
 
 /// The parent directory of the scratch directories.
-const SCRATCH: &str = "reading";
+const SCRATCH_DIR: &str = "reading";
 
 impl Gitops {
     /// Creates the handle. Reconciliation starts with [`run`](Self::run).
     pub fn new(options: Options) -> Self {
         // Remove scratch files left behind by a crash or power loss.
-        let _ = std::fs::remove_dir_all(options.dir.join(SCRATCH));
+        let _ = std::fs::remove_dir_all(options.dir.join(SCRATCH_DIR));
         Self {
             options: Arc::new(options),
-            settled: ComparisonCache::default(),
-            turns: Arc::default(),
-            ending: CancellationToken::new(),
-            scratches: Arc::default(),
+            comparisons: ComparisonCache::default(),
+            dir_locks: Arc::default(),
+            cancel: CancellationToken::new(),
+            scratch_counter: Arc::default(),
         }
     }
 
     /// Returns a handle whose work stops when `cancel` is cancelled.
-    pub(crate) fn until(&self, cancel: CancellationToken) -> Self {
-        Self { ending: cancel, ..self.clone() }
+    pub(crate) fn with_cancellation(&self, cancel: CancellationToken) -> Self {
+        Self { cancel, ..self.clone() }
     }
 
     /// Returns a unique scratch directory path.
     pub(crate) fn scratch(&self) -> PathBuf {
-        let number = self.scratches.fetch_add(1, Ordering::Relaxed);
-        self.options.dir.join(SCRATCH).join(number.to_string())
+        let number = self.scratch_counter.fetch_add(1, Ordering::Relaxed);
+        self.options.dir.join(SCRATCH_DIR).join(number.to_string())
     }
 
     pub(crate) fn control(&self) -> &Control {
@@ -96,12 +96,12 @@ impl Gitops {
     ) -> Result<LoadedDefinitions, Failure> {
         let scratch = self.scratch();
         let work = move |cancel: &CancellationToken| {
-            let done = read(&scratch, &Inputs { ending: cancel.clone(), ..inputs });
+            let done = read(&scratch, &Inputs { cancel: cancel.clone(), ..inputs });
             // After a panic, the directory remains until the node's next start.
             let _ = std::fs::remove_dir_all(&scratch);
             done
         };
-        guarded_work::run(self.options.limits.time, &self.ending, work).await
+        guarded_work::run(self.options.limits.time, &self.cancel, work).await
     }
 
     /// Runs blocking work with exclusive access to a clone. Each revision has its own clone, so a
@@ -112,28 +112,28 @@ impl Gitops {
         revision: &str,
         work: impl FnOnce(&LocalClone) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let folder = copy_of(address, revision);
+        let folder = clone_dir_name(address, revision);
         let with_clone = move |dir: &Path, cancel: &CancellationToken| {
             let repository = Repository::open(&dir.join("copy"))?.with_cancellation(cancel.clone());
-            work(&LocalClone { repository, ending: cancel.clone() })
+            work(&LocalClone { repository, cancel: cancel.clone() })
         };
-        self.in_folder(&folder, with_clone).await
+        self.with_cache_dir(&folder, with_clone).await
     }
 
     /// Runs blocking work with exclusive access to a directory.
-    pub(crate) async fn in_folder<T: Send + 'static>(
+    pub(crate) async fn with_cache_dir<T: Send + 'static>(
         &self,
         folder: &str,
         work: impl FnOnce(&Path, &CancellationToken) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let dir = self.options.dir.join(folder);
         let dir_lock = {
-            let mut locks = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.dir_locks.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(locks.entry(dir.clone()).or_default())
         };
         let dir_lock = tokio::select! {
             dir_lock = dir_lock.lock_owned() => dir_lock,
-            () = self.ending.cancelled() => return Err(Failure::cancelled()),
+            () = self.cancel.cancelled() => return Err(Failure::cancelled()),
         };
         let work = move |cancel: &CancellationToken| {
             // Hold the lock until the work ends, even if the caller stops waiting.
@@ -141,17 +141,17 @@ impl Gitops {
             work(&dir, cancel)
         };
         // Double the limit, so that the fetch's own timeout fires first with a better message.
-        guarded_work::run(self.options.limits.time * 2, &self.ending, work).await
+        guarded_work::run(self.options.limits.time * 2, &self.cancel, work).await
     }
 
     /// Removes clones that no object refers to.
     pub(crate) async fn prune_clones(&self) -> Result<(), smr_control::Error> {
         let objects = self.control().objects().await?.objects;
         let used = objects.iter().filter_map(|object| match &object.definition.spec {
-            Spec::Gitops(spec) => folder_of(&object.key(), spec),
+            Spec::Gitops(spec) => cache_dir_name(&object.key(), spec),
             _ => None,
         });
-        let folders: Vec<String> = used.chain([SCRATCH.to_owned()]).collect();
+        let folders: Vec<String> = used.chain([SCRATCH_DIR.to_owned()]).collect();
         let dir = self.options.dir.clone();
         // Concurrent users of a removed clone get an error and retry.
         let _ = tokio::task::spawn_blocking(move || remove_others(&dir, &folders)).await;
@@ -170,23 +170,23 @@ fn remove_others(dir: &Path, folders: &[String]) {
 }
 
 /// Returns the cache directory name for an object's source.
-fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> Option<String> {
+fn cache_dir_name(key: &ObjectKey, spec: &GitopsSpec) -> Option<String> {
     if pack_source::is_pack(spec) {
         return Some(pack_source::folder_of(key, spec));
     }
     let address = RepoUrl::parse(&spec.repo_url).ok()?;
-    Some(copy_of(&address, &spec.revision))
+    Some(clone_dir_name(&address, &spec.revision))
 }
 
 /// Returns the directory name of the clone for a repository and revision.
-fn copy_of(address: &RepoUrl, revision: &str) -> String {
+fn clone_dir_name(address: &RepoUrl, revision: &str) -> String {
     let identity = address.to_string();
     let identity = if revision.is_empty() { identity } else { format!("{identity} {revision}") };
-    folder(address.name(), &identity)
+    hashed_dir_name(address.name(), &identity)
 }
 
 /// Builds a directory name from a readable name and a hash of the address.
-pub(crate) fn folder(name: &str, address: &str) -> String {
+pub(crate) fn hashed_dir_name(name: &str, address: &str) -> String {
     // FNV-1a: the hash must be stable across runs but need not be cryptographic.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in address.bytes() {
@@ -203,9 +203,9 @@ mod tests {
 
     #[test]
     fn each_address_has_a_folder_that_is_no_path() {
-        let name = |text: &str| copy_of(&RepoUrl::parse(text).unwrap(), "");
+        let name = |text: &str| clone_dir_name(&RepoUrl::parse(text).unwrap(), "");
         let address = RepoUrl::parse("https://host/a/app").unwrap();
-        assert_ne!(copy_of(&address, "main"), copy_of(&address, "dev"));
+        assert_ne!(clone_dir_name(&address, "main"), clone_dir_name(&address, "dev"));
         assert!(name("https://host/team/app.git").starts_with("app-"));
         assert_ne!(name("https://host/a/app"), name("https://host/b/app"));
         assert!(!name("file:///..").contains(['/', '.']));

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::failure::Failure;
 
 /// The thread's stack size in bytes. Only the used part takes memory.
-const STACK: usize = 64 << 20;
+const STACK_BYTES: usize = 64 << 20;
 
 /// Runs `work` for at most `limit`. The token passed to it is cancelled on timeout, when `cancel`
 /// is cancelled, or when this future is dropped.
@@ -34,7 +34,7 @@ pub(crate) async fn run<T: Send + 'static>(
         // The caller may have stopped waiting.
         let _ = sender.send(catch_unwind(AssertUnwindSafe(|| work(&work_token))));
     };
-    let started = thread::Builder::new().name("gitops".to_owned()).stack_size(STACK).spawn(body);
+    let started = thread::Builder::new().name("gitops".to_owned()).stack_size(STACK_BYTES).spawn(body);
     started.map_err(|error| Failure::internal(&format!("cannot start a thread: {error}")))?;
     tokio::select! {
         done = receiver => match done {
@@ -43,7 +43,7 @@ pub(crate) async fn run<T: Send + 'static>(
             Ok(Ok(done)) => done,
             Ok(Err(_)) | Err(_) => Err(Failure::panicked()),
         },
-        () = tokio::time::sleep(limit) => Err(Failure::too_long(limit)),
+        () = tokio::time::sleep(limit) => Err(Failure::timed_out(limit)),
         () = cancel.cancelled() => Err(Failure::cancelled()),
     }
 }

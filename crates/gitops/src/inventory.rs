@@ -19,7 +19,7 @@ pub(crate) struct ObjectMetadata {
     /// The revision of the last write.
     pub(crate) revision: Revision,
     /// The actor of the last change.
-    pub(crate) by: String,
+    pub(crate) changed_by: String,
 }
 
 impl ObjectMetadata {
@@ -27,7 +27,7 @@ impl ObjectMetadata {
         let meta = &object.definition.meta;
         let is_protected = meta.labels.get(PRUNE_LABEL).is_some_and(|it| it == "false");
         let (revision, changed_by) = (object.revision, object.updated_by.clone());
-        Self { owner: meta.owner.clone(), is_protected, revision, by: changed_by }
+        Self { owner: meta.owner.clone(), is_protected, revision, changed_by }
     }
 }
 

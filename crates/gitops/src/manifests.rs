@@ -29,8 +29,8 @@ use crate::{
 };
 
 /// The delay before changed files are read, since editors write them in several steps.
-const SETTLE: Duration = Duration::from_millis(200);
-const RETRY: Duration = Duration::from_secs(2);
+const DEBOUNCE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Keeps a directory applied until the future is dropped. An error in one file is logged and does
 /// not affect the others.
@@ -59,20 +59,20 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
         loop {
             tokio::select! {
                 Some(()) = changes.recv(), if watcher.is_ok() => break,
-                () = tokio::time::sleep(RETRY), if !is_complete => break,
+                () = tokio::time::sleep(RETRY_DELAY), if !is_complete => break,
                 change = objects.next() => match change {
-                    Change::One(batch) if changed(&batch).is_disjoint(&manifests.defined) => {}
+                    Change::One(batch) if changed_keys(&batch).is_disjoint(&manifests.defined) => {}
                     Change::One(_) | Change::Everything => break,
                 },
             }
         }
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(DEBOUNCE).await;
         while changes.try_recv().is_ok() {}
     }
 }
 
 /// Returns the keys of the objects changed in a batch.
-fn changed(batch: &WatchBatch) -> BTreeSet<ObjectKey> {
+fn changed_keys(batch: &WatchBatch) -> BTreeSet<ObjectKey> {
     batch.events.iter().filter_map(|event| keyspace::parse_object(&event.kv.key)).collect()
 }
 
@@ -83,27 +83,27 @@ struct Manifests {
     actor: Actor,
     /// The objects that the files define. A change to one triggers a pass.
     defined: BTreeSet<ObjectKey>,
-    said: LogDeduplicator,
+    log: LogDeduplicator,
 }
 
 impl Manifests {
     fn new(dir: PathBuf, control: Control) -> Self {
         let actor = Actor::node("manifests");
-        Self { dir, control, actor, defined: BTreeSet::new(), said: LogDeduplicator::default() }
+        Self { dir, control, actor, defined: BTreeSet::new(), log: LogDeduplicator::default() }
     }
 
     /// Applies the differences. Returns `false` if a retry is needed.
     async fn apply(&mut self) -> bool {
         let outcome = self.apply_all().await;
         if let Err(failure) = &outcome {
-            self.said.error(&self.dir, failure, "failed to apply the manifests directory");
+            self.log.error(&self.dir, failure, "failed to apply the manifests directory");
         }
-        self.said.turn();
+        self.log.next_pass();
         outcome.unwrap_or_default()
     }
 
     async fn apply_all(&mut self) -> Result<bool, Failure> {
-        let files = read(&self.dir, &mut self.said)?;
+        let files = read(&self.dir, &mut self.log)?;
         let inventory = Inventory::read(&self.control).await?;
         self.defined.clear();
         let mut is_complete = true;
@@ -111,7 +111,7 @@ impl Manifests {
         for (path, text) in files {
             if let Err(failure) = self.apply_file(&path, &text, &inventory, &mut before).await {
                 is_complete &= !failure.is_transient;
-                self.said.error(&path, &failure, "failed to apply manifest");
+                self.log.error(&path, &failure, "failed to apply manifest");
             }
         }
         Ok(is_complete)
@@ -129,7 +129,7 @@ impl Manifests {
         let file = path.display().to_string();
         let (definitions, warnings) = read_definitions(text, &file)?;
         for warning in warnings {
-            self.said.warning(path, &warning.message);
+            self.log.warning(path, &warning.message);
         }
         let with_file = |definition: Definition| SourcedDefinition {
             definition: definition.into(),
@@ -153,7 +153,7 @@ impl Manifests {
         earlier.extend(wanted.iter().map(|it| (it.definition.key(), it.clone())));
         let in_sync = InSyncDefinitions::default();
         let context =
-            PlanContext { control: &self.control, owner: None, actor: &self.actor, same: &in_sync };
+            PlanContext { control: &self.control, owner: None, actor: &self.actor, in_sync: &in_sync };
         let objects = context.plan(&wanted, inventory).await?;
         check_owners(&objects)?;
         let out_of_sync = objects.into_iter().filter(|it| it.state != GitopsObjectState::Synced);
@@ -170,7 +170,7 @@ impl Manifests {
             .await?;
         tracing::info!(file, objects = out_of_sync.len(), "manifest applied");
         for warning in done.warnings {
-            self.said.warning(path, &warning.message);
+            self.log.warning(path, &warning.message);
         }
         Ok(())
     }
@@ -180,8 +180,8 @@ impl Manifests {
 /// are not repeated.
 #[derive(Default)]
 struct LogDeduplicator {
-    before: BTreeSet<String>,
-    now: BTreeSet<String>,
+    previous: BTreeSet<String>,
+    current: BTreeSet<String>,
 }
 
 impl LogDeduplicator {
@@ -201,13 +201,13 @@ impl LogDeduplicator {
 
     fn is_new(&mut self, file: &Path, text: &str) -> bool {
         let text = format!("{} {text}", file.display());
-        let is_new = !self.before.contains(&text) && !self.now.contains(&text);
-        self.now.insert(text);
+        let is_new = !self.previous.contains(&text) && !self.current.contains(&text);
+        self.current.insert(text);
         is_new
     }
 
-    fn turn(&mut self) {
-        self.before = std::mem::take(&mut self.now);
+    fn next_pass(&mut self) {
+        self.previous = std::mem::take(&mut self.current);
     }
 }
 
@@ -281,7 +281,7 @@ mod tests {
             names.collect::<Vec<_>>(),
             [(Path::new("b.YML"), "a: 1"), (Path::new("more/c.json"), "{}")]
         );
-        let told: Vec<_> = said.now.iter().map(|said| said.rsplit('/').next().unwrap()).collect();
+        let told: Vec<_> = said.current.iter().map(|said| said.rsplit('/').next().unwrap()).collect();
         assert_eq!(
             told,
             [

@@ -17,14 +17,14 @@ use crate::{
     definitions::{Inputs, LoadedDefinitions, is_wanted, read},
     failure::Failure,
     fetch::Fetched,
-    gitops::folder,
+    gitops::hashed_dir_name,
     source::look_up,
 };
 
 /// The timeout for requests with small responses.
-const ANSWER: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The digest prefix, which is omitted from commit IDs.
-const SHA256: &str = "sha256:";
+const DIGEST_PREFIX: &str = "sha256:";
 
 /// Returns whether an object refers to a pack rather than a Git repository.
 pub(crate) fn is_pack(spec: &GitopsSpec) -> bool {
@@ -34,7 +34,7 @@ pub(crate) fn is_pack(spec: &GitopsSpec) -> bool {
 /// Returns the cache directory name for an object's pack.
 pub(crate) fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> String {
     let name = spec.repo_url.rsplit('/').next().unwrap_or_default();
-    folder(name, &format!("{} {key}", spec.repo_url))
+    hashed_dir_name(name, &format!("{} {key}", spec.repo_url))
 }
 
 impl Gitops {
@@ -47,7 +47,7 @@ impl Gitops {
     ) -> Result<Fetched, Failure> {
         let reference = reference(spec, &spec.revision)?;
         let policy = self.signature_policy().await?;
-        let client = self.registry(spec, &reference.registry).await?;
+        let client = self.registry_client(spec, &reference.registry).await?;
         let fetched = |commit| Fetched { commit, branch: String::new(), host_key: String::new() };
         let previous = status.commit.clone().filter(|_| status.repository == spec.repo_url);
         let resolved = match &reference.version {
@@ -61,8 +61,8 @@ impl Gitops {
         };
         let folder = folder_of(key, spec);
         if let (Some(digest), Some(previous)) = (resolved, &previous)
-            && digest.as_str().strip_prefix(SHA256) == Some(&previous.id)
-            && let Some(cached) = self.kept_pack(&folder, &previous.id).await?
+            && digest.as_str().strip_prefix(DIGEST_PREFIX) == Some(&previous.id)
+            && let Some(cached) = self.cached_pack(&folder, &previous.id).await?
             // Otherwise pull again: the pack may have been signed since it was cached.
             && policy.check(&cached).is_ok()
         {
@@ -71,7 +71,7 @@ impl Gitops {
         let bundle = client.bundle(&reference).await?;
         policy.check(&bundle)?;
         let digest = bundle.digest();
-        let id = digest.as_str().trim_start_matches(SHA256).to_owned();
+        let id = digest.as_str().trim_start_matches(DIGEST_PREFIX).to_owned();
         let commit = match previous.filter(|previous| previous.id == id) {
             Some(previous) => previous,
             None => GitCommit {
@@ -87,7 +87,7 @@ impl Gitops {
             save(&dir.join("packs"), &cached, &bundle)
                 .map_err(|error| Failure::internal(&format!("failed to cache the pack: {error}")))
         };
-        self.in_folder(&folder, keep).await?;
+        self.with_cache_dir(&folder, keep).await?;
         Ok(fetched(commit))
     }
 
@@ -100,11 +100,11 @@ impl Gitops {
         inputs: Inputs,
     ) -> Result<LoadedDefinitions, Failure> {
         let folder = folder_of(key, spec);
-        let bundle = match self.kept_pack(&folder, &commit.id).await? {
+        let bundle = match self.cached_pack(&folder, &commit.id).await? {
             Some(bundle) => bundle,
             None => {
-                let reference = reference(spec, &format!("{SHA256}{}", commit.id))?;
-                self.registry(spec, &reference.registry).await?.bundle(&reference).await?
+                let reference = reference(spec, &format!("{DIGEST_PREFIX}{}", commit.id))?;
+                self.registry_client(spec, &reference.registry).await?.bundle(&reference).await?
             }
         };
         // Check on every read, since the policy may have changed after the fetch.
@@ -117,13 +117,13 @@ impl Gitops {
     }
 
     /// Loads a pack from this node's cache.
-    async fn kept_pack(&self, folder: &str, id: &str) -> Result<Option<Bundle>, Failure> {
+    async fn cached_pack(&self, folder: &str, id: &str) -> Result<Option<Bundle>, Failure> {
         let id = id.to_owned();
-        self.in_folder(folder, move |dir, _| Ok(load(&dir.join("packs"), &id))).await
+        self.with_cache_dir(folder, move |dir, _| Ok(load(&dir.join("packs"), &id))).await
     }
 
     /// Creates a registry client with the credentials that the object refers to.
-    async fn registry(&self, spec: &GitopsSpec, registry: &str) -> Result<Client, Failure> {
+    async fn registry_client(&self, spec: &GitopsSpec, registry: &str) -> Result<Client, Failure> {
         let credential = match &spec.http_auth_ref {
             Some(reference) => match look_up(self.control(), Kind::Httpauth, reference).await? {
                 Spec::Httpauth(auth) => {
@@ -135,7 +135,7 @@ impl Gitops {
         };
         let limits = self.options.limits;
         let options = Options {
-            timeout: limits.time.min(ANSWER),
+            timeout: limits.time.min(REQUEST_TIMEOUT),
             transfer_timeout: limits.time,
             pack_limit: limits.bytes,
             ..Options::default()
@@ -199,7 +199,7 @@ fn save(dir: &Path, ids: &[String], bundle: &Bundle) -> io::Result<()> {
 /// Loads a cached pack. Returns `None` if it is missing or corrupt, so that it is pulled again.
 fn load(dir: &Path, id: &str) -> Option<Bundle> {
     let bundle: Bundle = serde_json::from_slice(&fs::read(file(dir, id)).ok()?).ok()?;
-    let is_whole = bundle.digest().as_str().strip_prefix(SHA256) == Some(id);
+    let is_whole = bundle.digest().as_str().strip_prefix(DIGEST_PREFIX) == Some(id);
     (is_whole && bundle.files(&|_| false).is_ok()).then_some(bundle)
 }
 

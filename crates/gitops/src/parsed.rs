@@ -59,33 +59,33 @@ impl ParsedFiles {
     }
 
     /// Starts a pass over all files. Dropping it evicts the files that it did not read.
-    pub(crate) fn turn(&self) -> ParsePass<'_> {
-        ParsePass { files: self, before: std::mem::take(&mut *self.texts()), now: Texts::new() }
+    pub(crate) fn begin_pass(&self) -> ParsePass<'_> {
+        ParsePass { files: self, previous: std::mem::take(&mut *self.texts()), current: Texts::new() }
     }
 }
 
 /// One pass over all files.
 pub(crate) struct ParsePass<'f> {
     files: &'f ParsedFiles,
-    before: Texts,
-    now: Texts,
+    previous: Texts,
+    current: Texts,
 }
 
 impl ParsePass<'_> {
     pub(crate) fn read(&mut self, text: &str, file: &str) -> Result<Parsed, Error> {
         let key = (file.to_owned(), Digest::compute(text.as_bytes()));
-        let parsed = match self.before.get(&key) {
+        let parsed = match self.previous.get(&key) {
             Some(parsed) => parsed.clone(),
             None => Parsed::read(text, file)?,
         };
-        self.now.insert(key, parsed.clone());
+        self.current.insert(key, parsed.clone());
         Ok(parsed)
     }
 }
 
 impl Drop for ParsePass<'_> {
     fn drop(&mut self) {
-        *self.files.texts() = std::mem::take(&mut self.now);
+        *self.files.texts() = std::mem::take(&mut self.current);
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
     fn a_file_is_parsed_again_when_it_says_something_else() {
         let files = ParsedFiles::default();
         let read = |texts: &[(&str, &str)]| {
-            let mut turn = files.turn();
+            let mut turn = files.begin_pass();
             let read = |(file, text): &(&str, &str)| turn.read(text, file).unwrap().definitions;
             texts.iter().flat_map(read).collect::<Vec<_>>()
         };
@@ -119,7 +119,7 @@ mod tests {
         let text = format!(
             "kind: configuration\nmeta: {{group: g, name: n}}\nspec: {{data: {{a: &a {long}, b: *a, c: *a, d: *a}}}}\n"
         );
-        let parsed = ParsedFiles::default().turn().read(&text, "a.yaml").unwrap();
+        let parsed = ParsedFiles::default().begin_pass().read(&text, "a.yaml").unwrap();
         assert!((4000..4500).contains(&parsed.size), "{}", parsed.size);
     }
 
@@ -127,7 +127,7 @@ mod tests {
     fn a_mistake_is_told_each_time() {
         let files = ParsedFiles::default();
         for _ in 0..2 {
-            assert!(files.turn().read("kind: no-such-kind\n", "a.yaml").is_err());
+            assert!(files.begin_pass().read("kind: no-such-kind\n", "a.yaml").is_err());
         }
     }
 }

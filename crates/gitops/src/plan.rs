@@ -20,7 +20,7 @@ pub(crate) struct PlanContext<'p> {
     pub(crate) owner: Option<&'p Owner>,
     pub(crate) actor: &'p Actor,
     /// The definitions that were in sync at the previous comparison.
-    pub(crate) same: &'p InSyncDefinitions,
+    pub(crate) in_sync: &'p InSyncDefinitions,
 }
 
 impl PlanContext<'_> {
@@ -35,7 +35,7 @@ impl PlanContext<'_> {
         let free = wanted
             .iter()
             .filter(|it| other_owner(self.owner, &it.definition.key(), stored).is_none())
-            .filter(|it| !self.same.is_current(it, inventory));
+            .filter(|it| !self.in_sync.is_current(it, inventory));
         let free: Vec<Definition> = free.map(|it| (*it.definition).clone()).collect();
         let planned = if free.is_empty() {
             Vec::new()

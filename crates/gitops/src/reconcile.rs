@@ -11,7 +11,7 @@ use smr_wire::{
 
 use crate::{
     Gitops,
-    compare::is_same,
+    compare::is_in_sync,
     definitions::{LoadedDefinitions, SourcedDefinition},
     failure::Failure,
     fetch::redacted_url,
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Number of syncs kept in the history.
-const HISTORY: usize = 20;
+const MAX_HISTORY: usize = 20;
 
 /// The result of a reconciliation, used to schedule the next one.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ struct Round<'g> {
     spec: GitopsSpec,
     generation: u64,
     requests: Vec<PendingRequest>,
-    before: GitopsStatus,
+    previous_status: GitopsStatus,
     status: GitopsStatus,
     /// The state of the keyspace at this round's latest comparison.
     compared: Option<ObjectsFingerprint>,
@@ -69,7 +69,7 @@ impl Gitops {
             if before.is_some() || is_released {
                 self.remove(term, &key, &me, is_released).await?;
             }
-            self.settled.forget(&key);
+            self.comparisons.forget(&key);
             return Ok(Reconciled { is_gone: true, ..Reconciled::default() });
         };
         let Spec::Gitops(spec) = object.definition.spec else { return Ok(Reconciled::default()) };
@@ -87,7 +87,7 @@ impl Gitops {
             generation: object.generation,
             requests: control.gitops_requests(group, name)?,
             status: before.clone(),
-            before,
+            previous_status: before,
             key,
             compared: None,
         };
@@ -144,7 +144,7 @@ impl Round<'_> {
         let fetch_failure = if is_requested || is_due(now, &self.status, self.generation) {
             self.fetch().await.err()
         } else {
-            self.remembered()
+            self.previous_failure()
         };
         if let Some(failure) = fetch_failure {
             // Keep correcting drift from the last synced commit while the server is unavailable.
@@ -155,13 +155,13 @@ impl Round<'_> {
         }
         let Some(commit) = self.status.commit.clone() else { return Ok(()) };
         let is_sync = self.requests.iter().any(|(action, ..)| *action == GitopsAction::Sync);
-        let now = self.at(&commit, ObjectsFingerprint::read(self.control())?);
+        let now = self.comparison_inputs(&commit, ObjectsFingerprint::read(self.control())?);
         // Never skip packs: the nodes' signature policy may have changed.
         let may_rest = !is_sync && !is_pack(&self.spec);
-        if may_rest && self.gitops.settled.is_unchanged(&self.key, &now) {
+        if may_rest && self.gitops.comparisons.is_unchanged(&self.key, &now) {
             return Ok(());
         }
-        self.gitops.settled.set(&self.key, None);
+        self.gitops.comparisons.set(&self.key, None);
         let requester = self.requests.iter().find(|(action, ..)| *action == GitopsAction::Sync);
         let requester = requester.map(|(_, request, _)| request.by.clone());
         let read = self.read(&commit).await;
@@ -178,18 +178,18 @@ impl Round<'_> {
         let is_new = self.synced_commit().is_none_or(|synced| synced != commit);
         self.compare(&wanted, requester.is_some(), is_new).await?;
         let is_wanted = requester.is_some() || (self.spec.automatic_sync && self.may_start()?);
-        if is_wanted && (is_new || !is_same(&self.status.objects) || requester.is_some()) {
+        if is_wanted && (is_new || !is_in_sync(&self.status.objects) || requester.is_some()) {
             self.sync(&commit, &wanted, requester.unwrap_or_default()).await?;
         }
         // Record the state as of the comparison. If an object changed between the comparison and
         // the apply, the watch triggers another round, which must not be skipped.
-        let compared = self.compared.filter(|_| is_same(&self.status.objects));
-        let compared = compared.map(|objects| self.at(&commit, objects));
-        self.gitops.settled.set(&self.key, compared);
+        let compared = self.compared.filter(|_| is_in_sync(&self.status.objects));
+        let compared = compared.map(|objects| self.comparison_inputs(&commit, objects));
+        self.gitops.comparisons.set(&self.key, compared);
         Ok(())
     }
 
-    fn at(&self, commit: &GitCommit, objects: ObjectsFingerprint) -> ComparisonInputs {
+    fn comparison_inputs(&self, commit: &GitCommit, objects: ObjectsFingerprint) -> ComparisonInputs {
         ComparisonInputs { commit: commit.id.clone(), generation: self.generation, objects }
     }
 
@@ -201,14 +201,14 @@ impl Round<'_> {
         // A new leader may not have the commit while the server is unavailable.
         let Ok(LoadedDefinitions { wanted, .. }) = self.read(synced).await else { return Ok(()) };
         self.compare(&wanted, false, false).await?;
-        if !is_same(&self.status.objects) && self.may_start()? {
+        if !is_in_sync(&self.status.objects) && self.may_start()? {
             self.sync(synced, &wanted, String::new()).await?;
         }
         Ok(())
     }
 
     /// Returns the failure of the previous fetch, for rounds that do not fetch.
-    fn remembered(&self) -> Option<Failure> {
+    fn previous_failure(&self) -> Option<Failure> {
         let reason = self.status.reason.clone().filter(|_| self.status.failures > 0)?;
         Some(Failure { reason, ..Failure::git("", "") })
     }
@@ -222,7 +222,7 @@ impl Round<'_> {
     fn is_applied_as_defined(&self) -> bool {
         let synced = self.status.synced.as_ref().map_or(0, |synced| synced.generation);
         // Older versions did not record the generation.
-        let known = if synced == 0 { self.before.generation } else { synced };
+        let known = if synced == 0 { self.previous_status.generation } else { synced };
         known == self.generation
     }
 
@@ -249,8 +249,8 @@ impl Round<'_> {
 
     /// Reads the definitions of a fetched commit.
     async fn read(&self, commit: &GitCommit) -> Result<LoadedDefinitions, Failure> {
-        let cache = &self.gitops.settled;
-        let known = cache.costly(&self.key, &commit.id, self.generation);
+        let cache = &self.gitops.comparisons;
+        let known = cache.costly_failure(&self.key, &commit.id, self.generation);
         if let Some(failure) = known.filter(|_| self.requests.is_empty()) {
             return Err(failure);
         }
@@ -273,22 +273,22 @@ impl Round<'_> {
     ) -> Result<(), Failure> {
         let actor = actor(&self.me);
         self.compared = Some(ObjectsFingerprint::read(self.control())?);
-        let in_sync = self.gitops.settled.in_sync_definitions(&self.key);
+        let in_sync = self.gitops.comparisons.in_sync_definitions(&self.key);
         let context = PlanContext {
             control: self.control(),
             owner: Some(&self.me),
             actor: &actor,
-            same: &in_sync,
+            in_sync: &in_sync,
         };
         let inventory = Inventory::read(context.control).await?;
         let mut objects = context.plan(wanted, &inventory).await?;
         // Record this before `reread::suppress_translation_drift` hides differences: a requested sync must apply them.
         let in_sync = InSyncDefinitions::from_comparison(&self.me, wanted, &objects, &inventory);
-        self.gitops.settled.set_same(&self.key, in_sync);
+        self.gitops.comparisons.set_in_sync(&self.key, in_sync);
         if !is_requested && !is_new && self.is_applied_as_defined() {
             reread::suppress_translation_drift(
                 &mut objects,
-                &self.before.objects,
+                &self.previous_status.objects,
                 &inventory,
                 &actor.name,
             );
@@ -330,7 +330,7 @@ impl Round<'_> {
     ) -> Result<(), Failure> {
         let control = self.control().clone();
         let (me, key) = (self.me.clone(), self.key.clone());
-        if !is_same(&self.status.objects) {
+        if !is_in_sync(&self.status.objects) {
             let status = GitopsStatus {
                 state: GitopsState::Syncing,
                 since: Timestamp::now(),
@@ -342,7 +342,7 @@ impl Round<'_> {
             control.report_gitops(self.term, &key, Some(&status), events).await?;
         }
         // Apply the definitions that differ or that the repository does not own yet.
-        let in_sync = self.gitops.settled.in_sync_definitions(&key);
+        let in_sync = self.gitops.comparisons.in_sync_definitions(&key);
         let out_of_sync = wanted.iter().filter(|it| !in_sync.has(it));
         let definitions = out_of_sync.map(|it| (*it.definition).clone()).collect();
         let applied = if wanted.iter().any(|it| it.is_from_compose) {
@@ -375,7 +375,7 @@ impl Round<'_> {
             changed = sync.changed, removed, "{key} is synced");
         if let Some(previous) = self.status.synced.replace(sync) {
             self.status.history.insert(0, previous);
-            self.status.history.truncate(HISTORY);
+            self.status.history.truncate(MAX_HISTORY);
         }
         self.compare(wanted, true, false).await
     }
@@ -385,7 +385,7 @@ impl Round<'_> {
         let now = Timestamp::now();
         let (state, reason, errors) = match outcome {
             Ok(()) => {
-                let is_synced = self.status.synced.is_some() && is_same(&self.status.objects);
+                let is_synced = self.status.synced.is_some() && is_in_sync(&self.status.objects);
                 (
                     if is_synced { GitopsState::InSync } else { GitopsState::Drifted },
                     None,
@@ -395,24 +395,24 @@ impl Round<'_> {
             Err(failure) if failure.is_transient => return Err(failure),
             Err(failure) => {
                 let is_fetch = failure.state == GitopsState::GitInvalid;
-                if is_fetch && self.status.polled != self.before.polled {
-                    self.status.failures = self.before.failures + 1;
+                if is_fetch && self.status.polled != self.previous_status.polled {
+                    self.status.failures = self.previous_status.failures + 1;
                     let next = next_retry(now, self.interval(), self.status.failures, &failure);
                     self.status.next_poll = Some(next);
                 }
                 (failure.state, Some(failure.reason), failure.mistakes)
             }
         };
-        if state != self.before.state || reason != self.before.reason {
+        if state != self.previous_status.state || reason != self.previous_status.reason {
             self.status.since = now;
         }
         self.status.state = state;
         self.status.reason = reason;
         self.status.mistakes = errors;
         let control = self.control().clone();
-        if self.status != self.before {
+        if self.status != self.previous_status {
             let mut events = Vec::new();
-            if self.status.since != self.before.since {
+            if self.status.since != self.previous_status.since {
                 let reason = self.status.reason.as_ref().map(|it| it.message.clone());
                 let commit = self.status.commit.as_ref().map(|it| format!("at {}", it.short()));
                 let text = reason.or(commit).unwrap_or_default();

@@ -7,10 +7,10 @@
 
 use smr_wire::{GitopsObject, GitopsObjectState as State};
 
-use crate::{compare::is_same, inventory::Inventory};
+use crate::{compare::is_in_sync, inventory::Inventory};
 
 /// The message for an object that was translated differently.
-const REREAD: &str = "this version of smr interprets the commit differently; the next commit or sync applies the difference";
+const DRIFT_MESSAGE: &str = "this version of smr interprets the commit differently; the next commit or sync applies the difference";
 
 /// Suppresses differences from a fully applied commit for objects last written by `me`, the
 /// repository's own actor. `before` is the result of the previous comparison.
@@ -20,7 +20,7 @@ pub(crate) fn suppress_translation_drift(
     inventory: &Inventory,
     me: &str,
 ) {
-    let is_own = |object: &GitopsObject| inventory.0.get(&object.key).is_some_and(|it| it.by == me);
+    let is_own = |object: &GitopsObject| inventory.0.get(&object.key).is_some_and(|it| it.changed_by == me);
     for object in objects.iter_mut() {
         let state = match object.state {
             State::Drifted if is_own(object) => State::Synced,
@@ -29,8 +29,8 @@ pub(crate) fn suppress_translation_drift(
         };
         object.state = state;
         object.message = match object.message.as_str() {
-            "" => REREAD.to_owned(),
-            fields => format!("{REREAD} ({fields})"),
+            "" => DRIFT_MESSAGE.to_owned(),
+            fields => format!("{DRIFT_MESSAGE} ({fields})"),
         };
     }
     // A missing object that existed at the previous comparison was deleted by a user and is
@@ -41,9 +41,9 @@ pub(crate) fn suppress_translation_drift(
         object.state == State::Missing && known.is_none_or(|it| it.state == State::Kept)
     };
     let others: Vec<GitopsObject> = objects.iter().filter(|it| !is_new(it)).cloned().collect();
-    if is_same(&others) {
+    if is_in_sync(&others) {
         for object in objects.iter_mut().filter(|it| it.state == State::Missing) {
-            (object.state, object.message) = (State::Kept, REREAD.to_owned());
+            (object.state, object.message) = (State::Kept, DRIFT_MESSAGE.to_owned());
         }
     }
 }
@@ -73,7 +73,7 @@ mod tests {
 
     fn inventory(objects: &[(&str, &str)]) -> Inventory {
         let stored = |(name, by): &(&str, &str)| {
-            let it = ObjectMetadata { by: (*by).to_owned(), ..ObjectMetadata::default() };
+            let it = ObjectMetadata { changed_by: (*by).to_owned(), ..ObjectMetadata::default() };
             (ObjectKey::new(Kind::Configuration, "g", *name), it)
         };
         Inventory(objects.iter().map(stored).collect::<BTreeMap<_, _>>())

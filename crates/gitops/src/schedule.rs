@@ -8,7 +8,7 @@ use smr_wire::GitopsStatus;
 use crate::failure::Failure;
 
 /// The default polling interval.
-const INTERVAL: Duration = Duration::from_secs(360);
+const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(360);
 /// The delay after the first failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// The delay after the first failure if the server is busy, slow or unreachable.
@@ -24,7 +24,7 @@ pub(crate) fn is_due(now: Timestamp, status: &GitopsStatus, generation: u64) -> 
 
 /// Returns the time of the next poll after a successful fetch.
 pub(crate) fn next_poll(now: Timestamp, interval: Option<Duration>) -> Timestamp {
-    later(now, interval.unwrap_or(INTERVAL))
+    later(now, interval.unwrap_or(DEFAULT_POLL_INTERVAL))
 }
 
 /// Returns the time of the next attempt after `failures` consecutive failures, ending with `last`.
@@ -39,7 +39,7 @@ pub(crate) fn next_retry(
     let backoff = first.saturating_mul(1 << failures.saturating_sub(1).min(10));
     // Cap the backoff at the polling interval, unless the server requests a longer delay.
     let requested = last.retry_after.unwrap_or_default().min(LONGEST_RETRY_AFTER);
-    later(now, backoff.min(interval.unwrap_or(INTERVAL)).max(requested))
+    later(now, backoff.min(interval.unwrap_or(DEFAULT_POLL_INTERVAL)).max(requested))
 }
 
 fn later(now: Timestamp, delay: Duration) -> Timestamp {

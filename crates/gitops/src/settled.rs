@@ -81,7 +81,7 @@ impl InSyncDefinitions {
 #[derive(Debug, Clone, Default)]
 struct Entry {
     compared: Option<ComparisonInputs>,
-    same: Arc<InSyncDefinitions>,
+    in_sync: Arc<InSyncDefinitions>,
     files: ParsedFiles,
     /// A commit that is too expensive to read again, with the object's generation and the failure.
     costly: Option<(String, u64, Failure)>,
@@ -116,7 +116,7 @@ impl ComparisonCache {
     }
 
     /// Returns the cached failure if this commit must not be read again.
-    pub(crate) fn costly(&self, key: &ObjectKey, commit: &str, generation: u64) -> Option<Failure> {
+    pub(crate) fn costly_failure(&self, key: &ObjectKey, commit: &str, generation: u64) -> Option<Failure> {
         let is_known =
             |(known, at, _): &&(String, u64, Failure)| known == commit && *at == generation;
         self.with(|all| all.get(key)?.costly.as_ref().filter(is_known).map(|it| it.2.clone()))
@@ -129,11 +129,11 @@ impl ComparisonCache {
     }
 
     pub(crate) fn in_sync_definitions(&self, key: &ObjectKey) -> Arc<InSyncDefinitions> {
-        self.with(|all| all.get(key).map(|it| Arc::clone(&it.same)).unwrap_or_default())
+        self.with(|all| all.get(key).map(|it| Arc::clone(&it.in_sync)).unwrap_or_default())
     }
 
-    pub(crate) fn set_same(&self, key: &ObjectKey, in_sync: InSyncDefinitions) {
-        self.with(|all| all.entry(key.clone()).or_default().same = Arc::new(in_sync));
+    pub(crate) fn set_in_sync(&self, key: &ObjectKey, in_sync: InSyncDefinitions) {
+        self.with(|all| all.entry(key.clone()).or_default().in_sync = Arc::new(in_sync));
     }
 
     pub(crate) fn files(&self, key: &ObjectKey) -> ParsedFiles {
@@ -177,11 +177,11 @@ mod tests {
     #[test]
     fn a_commit_that_took_too_much_is_read_again_when_it_or_its_object_changed() {
         let (settled, key) = (ComparisonCache::default(), ObjectKey::new(Kind::Gitops, "g", "n"));
-        let why = Failure::too_long(std::time::Duration::from_secs(1));
+        let why = Failure::timed_out(std::time::Duration::from_secs(1));
         settled.set_costly(&key, "a", 1, why.clone());
-        assert_eq!(settled.costly(&key, "a", 1), Some(why));
-        assert_eq!(settled.costly(&key, "b", 1), None);
-        assert_eq!(settled.costly(&key, "a", 2), None);
+        assert_eq!(settled.costly_failure(&key, "a", 1), Some(why));
+        assert_eq!(settled.costly_failure(&key, "b", 1), None);
+        assert_eq!(settled.costly_failure(&key, "a", 2), None);
     }
 
     #[test]

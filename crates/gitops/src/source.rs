@@ -30,7 +30,7 @@ pub(crate) async fn source(
     {
         let passphrase = key.private_key_password;
         credentials = Credentials::Key {
-            private_key: plain(&key.private_key).into(),
+            private_key: decode_key(&key.private_key).into(),
             passphrase: (!passphrase.is_empty()).then(|| passphrase.into()),
         };
     }
@@ -42,7 +42,7 @@ pub(crate) async fn source(
 pub(crate) async fn age_key(control: &Control, spec: &GitopsSpec) -> Result<String, Failure> {
     let Some(reference) = &spec.age_key_ref else { return Ok(String::new()) };
     match look_up(control, Kind::Certkey, reference).await? {
-        Spec::Certkey(key) => Ok(plain(&key.private_key)),
+        Spec::Certkey(key) => Ok(decode_key(&key.private_key)),
         _ => Ok(String::new()),
     }
 }
@@ -66,7 +66,7 @@ pub(crate) async fn look_up(
 }
 
 /// Decodes a key. Keys are base64-encoded by convention, but users also paste them unencoded.
-fn plain(text: &str) -> String {
+fn decode_key(text: &str) -> String {
     let joined: String = text.split_whitespace().collect();
     let decoded = STANDARD.decode(joined).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     decoded
@@ -81,10 +81,10 @@ mod tests {
     #[test]
     fn keys_are_read_with_and_without_base64() {
         let key = "-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA\n-----END OPENSSH PRIVATE KEY-----\n";
-        assert_eq!(plain(key), key);
+        assert_eq!(decode_key(key), key);
         let mut encoded = STANDARD.encode(key);
         encoded.insert(20, '\n');
-        assert_eq!(plain(&encoded), key);
-        assert_eq!(plain("AGE-SECRET-KEY-1ABC"), "AGE-SECRET-KEY-1ABC");
+        assert_eq!(decode_key(&encoded), key);
+        assert_eq!(decode_key("AGE-SECRET-KEY-1ABC"), "AGE-SECRET-KEY-1ABC");
     }
 }
