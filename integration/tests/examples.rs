@@ -47,6 +47,6 @@ fn the_compose_file_is_valid_and_every_image_can_be_built() {
 /// Returns the definitions of all packs, rendered with their default variables.
 fn definitions() -> Vec<SourceText> {
     let packs = fs::read_dir("../examples").unwrap().flatten().map(|pack| pack.path());
-    let read = |pack: PathBuf| smr_pack::read_dir(&pack, &[], Timestamp::now()).unwrap().pieces;
+    let read = |pack: PathBuf| smr_pack::read_dir(&pack, &[], Timestamp::now()).unwrap().sources;
     packs.filter(|pack| pack.join("Pack.yaml").is_file()).flat_map(read).collect()
 }

@@ -197,7 +197,7 @@ impl ApplyInput {
         }
         for group in source::group_by_project(&others) {
             match source::read(&group, &options).await? {
-                Source::Loaded(more) => pieces.extend(more.pieces),
+                Source::Loaded(more) => pieces.extend(more.sources),
                 Source::NotAPath => {
                     return Err(Error::NoSuchSource { source_name: group[0].to_owned() });
                 }

@@ -22,13 +22,13 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     let mut loaded = LoadedSources::default();
     for group in source::group_by_project(&args.source.sources) {
         let more = source::project(&group, &options).await?;
-        loaded.pieces.extend(more.pieces);
+        loaded.sources.extend(more.sources);
         loaded.objects.extend(more.objects);
     }
-    for warning in validate(&loaded.pieces)? {
+    for warning in validate(&loaded.sources)? {
         settings.printer.note(format_args!("warning: {warning}"));
     }
-    let texts: Vec<String> = loaded.pieces.iter().map(with_endpoint).collect();
+    let texts: Vec<String> = loaded.sources.iter().map(with_endpoint).collect();
     let Some(dir) = args.output else {
         settings.printer.text(&texts.join("---\n"))?;
         return Ok(DONE);
@@ -110,7 +110,7 @@ mod tests {
         let text = "name: shop\nservices:\n  web:\n    image: web\n    dns: nowhere\n";
         let piece = SourceText::new("compose.yaml".to_owned(), text.to_owned());
         let found = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap();
-        let Err(Error::Definitions { issues }) = validate(&found.pieces) else {
+        let Err(Error::Definitions { issues }) = validate(&found.sources) else {
             panic!("it is accepted")
         };
         assert!(issues[0].starts_with("compose.yaml:5:"), "{issues:?}");
@@ -122,7 +122,7 @@ mod tests {
         let piece = SourceText::new("compose.yaml".to_owned(), text.to_owned());
         let found = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap();
         let mut with_address = Vec::new();
-        for piece in &found.pieces {
+        for piece in &found.sources {
             let parsed = SourceText::new("converted.yaml".to_owned(), with_endpoint(piece)).parse();
             let definition = &parsed.documents[0].definition;
             if matches!(&definition.spec, Spec::Containers(spec, _) if spec.endpoint.is_some()) {

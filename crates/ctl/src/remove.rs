@@ -28,7 +28,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     for group in source::group_by_project(&args.sources) {
         let name = group[0];
         match source::read(&group, &options).await? {
-            Source::Loaded(more) => pieces.extend(more.pieces),
+            Source::Loaded(more) => pieces.extend(more.sources),
             Source::NotAPath => match name.parse::<ObjectRef>() {
                 Ok(resource) => keys.push(object_key(settings, &resource)?),
                 Err(_) if name.contains('.') && !name.contains("/kind/") => {

@@ -68,7 +68,7 @@ pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source
             ));
         }
         return Ok(Source::Loaded(LoadedSources {
-            pieces: vec![piece],
+            sources: vec![piece],
             ..LoadedSources::default()
         }));
     }
@@ -132,7 +132,7 @@ pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
 fn from_text(piece: SourceText, options: &ReadOptions) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
         return Ok(Source::Loaded(LoadedSources {
-            pieces: vec![piece],
+            sources: vec![piece],
             ..LoadedSources::default()
         }));
     }
@@ -221,7 +221,7 @@ fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Sou
         error => error,
     })?;
     loaded.warnings.iter_mut().chain(&mut loaded.notes).for_each(relabel);
-    for piece in &mut loaded.pieces {
+    for piece in &mut loaded.sources {
         relabel(&mut piece.file);
         piece.line_files.values_mut().for_each(relabel);
     }
@@ -267,7 +267,7 @@ pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<
                 // later count as its orphans.
                 let is_whole = groups.len() == 1 && !loaded.objects.is_empty();
                 project = is_whole.then_some(loaded.inactive);
-                pieces.extend(loaded.pieces);
+                pieces.extend(loaded.sources);
             }
             Source::NotAPath => {
                 return Err(Error::NoSuchSource { source_name: group[0].to_owned() });

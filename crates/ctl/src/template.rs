@@ -15,7 +15,7 @@ pub(crate) async fn run(settings: &Settings, args: TemplateArgs) -> Outcome {
     source::warn_unused_set(&args.source.sources, &options.set);
     for group in source::group_by_project(&args.source.sources) {
         let pieces = match source::read(&group, &options).await? {
-            Source::Loaded(found) => found.pieces,
+            Source::Loaded(found) => found.sources,
             Source::NotAPath => {
                 return Err(Error::NoSuchSource { source_name: group[0].to_owned() });
             }

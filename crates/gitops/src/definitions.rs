@@ -191,7 +191,7 @@ pub(crate) fn read_all(
         Failure::definitions(code, message.clone(), vec![message])
     })?;
     let sanitize = |message: String| decryptor.redact(message.replace(&scratch_prefix, &top));
-    let files: BTreeSet<&str> = found.pieces.iter().map(|source| source.file.as_str()).collect();
+    let files: BTreeSet<&str> = found.sources.iter().map(|source| source.file.as_str()).collect();
     let mut read = LoadedDefinitions {
         wanted: Vec::new(),
         warnings: found.warnings.into_iter().map(|it| Warning { message: sanitize(it) }).collect(),
@@ -200,7 +200,7 @@ pub(crate) fn read_all(
     let (mut errors, mut size) = (Vec::new(), 0);
     let is_from_compose = !found.objects.is_empty();
     let mut pass = inputs.parse_cache.begin_pass();
-    for source in &found.pieces {
+    for source in &found.sources {
         if inputs.cancel.is_cancelled() {
             return Err(Failure::cancelled());
         }

@@ -9,7 +9,7 @@ use smr_compose::{Budget, ConvertOptions, Files, MemoryFiles, Options, convert, 
 
 use crate::{
     Error, LoadedSources, SourceText, directory::Decrypt, disk::Disk, file, folder::ConfinedDir,
-    project_files::ProjectFiles, render::assignment,
+    project_files::ProjectFiles, render::parse_assignment,
 };
 
 /// Options for reading a Compose project.
@@ -50,7 +50,7 @@ pub fn is_compose(text: &str) -> bool {
 
 /// Returns whether a file is a Compose file, by its name or its content.
 pub fn is_compose_file(path: &Path) -> bool {
-    let name = file::name(path);
+    let name = file::file_name(path);
     let is_named =
         smr_compose::DEFAULT_FILE_NAMES.contains(&name.as_str()) || name.contains("compose.override.");
     path.is_file() && (is_named || file::read_text(path).is_ok_and(|text| is_compose(&text)))
@@ -101,7 +101,7 @@ pub(crate) fn read_project_in(
         Err(_) => std::path::absolute(path).unwrap_or_else(|_| path.clone()),
     };
     let files: Vec<PathBuf> = paths.iter().map(absolute).collect();
-    let found = project(&files, set, compose, &file::name(disk.dir()), &disk);
+    let found = project(&files, set, compose, &file::file_name(disk.dir()), &disk);
     match disk.failure.take() {
         Some(error) => Err(error),
         None => found,
@@ -130,7 +130,7 @@ pub(crate) fn options(
 ) -> Result<Options, Error> {
     let mut overrides = BTreeMap::new();
     for text in set {
-        let (key, value) = assignment(text)?;
+        let (key, value) = parse_assignment(text)?;
         overrides.insert(key.join("."), value.to_owned());
     }
     Ok(Options {
@@ -165,10 +165,10 @@ fn project(
     }
     let file = paths.first().map(|path| files.name(path)).unwrap_or_default();
     let sources =
-        definitions.into_iter().map(|it| (it.kind, it.name, SourceText::of_lines(&file, it.lines)));
+        definitions.into_iter().map(|it| (it.kind, it.name, SourceText::from_lines(&file, it.lines)));
     Ok(LoadedSources {
         objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
-        pieces: sources.map(|(_, _, source)| source).collect(),
+        sources: sources.map(|(_, _, source)| source).collect(),
         warnings: report.issues.iter().map(ToString::to_string).collect(),
         notes: report.notes.iter().map(ToString::to_string).collect(),
         inactive: project.inactive,

@@ -18,7 +18,7 @@ pub type Decrypt<'d> = dyn Fn(SourceText) -> Result<SourceText, Error> + 'd;
 #[derive(Debug, Default)]
 pub struct LoadedSources {
     /// The texts, in byte order of their file names.
-    pub pieces: Vec<SourceText>,
+    pub sources: Vec<SourceText>,
     /// Warnings about likely errors.
     pub warnings: Vec<String>,
     /// Informational notes.
@@ -31,7 +31,7 @@ pub struct LoadedSources {
 
 /// Returns whether a directory has a `Pack.yaml`.
 pub fn is_pack(dir: &Path) -> bool {
-    file::named(dir, "Pack").is_some()
+    file::find_yaml(dir, "Pack").is_some()
 }
 
 /// Returns whether a file is one of the definitions of a pack.
@@ -89,16 +89,16 @@ pub fn read_encrypted_dir(
                     if !project.contains(&path) && file::has_definitions(&path) {
                         let reason =
                             "the directory is a Compose project; specify this file as well";
-                        found.warnings.push(file::left_out(&(path, reason.to_owned())));
+                        found.warnings.push(file::skipped_warning(&(path, reason.to_owned())));
                     }
                 }
                 return Ok(found);
             }
             let listing = file::Listing::of(dir, false)?;
-            let sources = listing.definitions.iter().map(|path| checked(file::piece(path)?));
+            let sources = listing.definitions.iter().map(|path| checked(file::read_source(path)?));
             Ok(LoadedSources {
-                pieces: sources.collect::<Result<_, _>>()?,
-                warnings: listing.left_out.iter().map(file::left_out).collect(),
+                sources: sources.collect::<Result<_, _>>()?,
+                warnings: listing.skipped.iter().map(file::skipped_warning).collect(),
                 ..LoadedSources::default()
             })
         }

@@ -13,15 +13,15 @@ use smr_compose::{Entry, Files, PrivatePermissions};
 use crate::{Error, SourceText, directory::Decrypt, folder::ConfinedDir};
 
 /// Maximum size of a file to read. Later stages would reject anything larger.
-pub(crate) const LARGEST: u64 = 32 << 20;
+pub(crate) const MAX_FILE_BYTES: u64 = 32 << 20;
 
 /// The error message for a file that an untrusted project may not read.
-const OUTSIDE: &str = "is outside the project directory";
+const OUTSIDE_MESSAGE: &str = "is outside the project directory";
 
 /// File access for a project, confined to its directory if it is untrusted.
 pub(crate) struct Disk<'a> {
     /// The directory as an absolute path, and as the user gave it.
-    named: (PathBuf, PathBuf),
+    dir_paths: (PathBuf, PathBuf),
     /// The directory to which reads are confined, if any.
     only: Option<&'a ConfinedDir>,
     decrypt: &'a Decrypt<'a>,
@@ -40,12 +40,12 @@ impl<'a> Disk<'a> {
         let base = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         let absolute = smr_compose::resolve(&std::path::absolute(base).map_err(failed)?, ".");
         let failure = RefCell::new(None);
-        Ok(Self { named: (absolute, dir.to_owned()), only: confined, decrypt, failure })
+        Ok(Self { dir_paths: (absolute, dir.to_owned()), only: confined, decrypt, failure })
     }
 
     /// Returns the absolute path of the directory.
     pub(crate) fn dir(&self) -> &Path {
-        &self.named.0
+        &self.dir_paths.0
     }
 
     /// Returns whether a path may be accessed.
@@ -61,7 +61,7 @@ fn is_null_device(path: &Path) -> bool {
 impl Files for Disk<'_> {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
         if !self.is_allowed(path) {
-            return Err(OUTSIDE.to_owned());
+            return Err(OUTSIDE_MESSAGE.to_owned());
         }
         let bytes = match fs::metadata(path) {
             Err(error)
@@ -73,7 +73,7 @@ impl Files for Disk<'_> {
             // `/dev/null` is the usual way to specify no variables.
             Ok(metadata) if !metadata.is_file() && is_null_device(path) => Vec::new(),
             Ok(metadata) if !metadata.is_file() => return Err("is not a file".to_owned()),
-            Ok(metadata) if metadata.len() > LARGEST => {
+            Ok(metadata) if metadata.len() > MAX_FILE_BYTES => {
                 return Err(format!("is too large ({} MiB)", metadata.len() >> 20));
             }
             Ok(_) => fs::read(path).map_err(|error| format!("cannot be read: {error}"))?,
@@ -116,7 +116,7 @@ impl Files for Disk<'_> {
     }
 
     fn name(&self, path: &Path) -> String {
-        let (absolute, as_given) = &self.named;
+        let (absolute, as_given) = &self.dir_paths;
         let path =
             path.strip_prefix(absolute).map_or_else(|_| path.to_owned(), |it| as_given.join(it));
         path.display().to_string()

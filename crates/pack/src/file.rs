@@ -11,7 +11,7 @@ use smr_model::{FileName, decode_text};
 use crate::{Error, SourceText};
 
 /// Maximum input size, equal to the largest possible `api.body_limit`.
-const LARGEST: u64 = 1 << 30;
+const MAX_INPUT_BYTES: u64 = 1 << 30;
 
 /// Maximum number of entries examined when looking for skipped files to warn about.
 const LOOKED_AT: usize = 1000;
@@ -20,7 +20,7 @@ const LOOKED_AT: usize = 1000;
 ///
 /// # Errors
 /// As [`read_text`].
-pub fn piece(path: &Path) -> Result<SourceText, Error> {
+pub fn read_source(path: &Path) -> Result<SourceText, Error> {
     Ok(SourceText::new(path.display().to_string(), read_text(path)?))
 }
 
@@ -32,7 +32,7 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
     let failed = |source| Error::Read { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
     // Check the size before reading: such a large file is probably a disk image.
-    if file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > LARGEST) {
+    if file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > MAX_INPUT_BYTES) {
         return Err(Error::TooLarge { what: path.display().to_string() });
     }
     read(file, &path.display().to_string(), failed)
@@ -48,8 +48,8 @@ pub fn read_stdin() -> Result<SourceText, Error> {
 
 fn read(from: impl Read, name: &str, failed: impl Fn(io::Error) -> Error) -> Result<String, Error> {
     let mut bytes = Vec::new();
-    from.take(LARGEST + 1).read_to_end(&mut bytes).map_err(&failed)?;
-    if bytes.len() as u64 > LARGEST {
+    from.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes).map_err(&failed)?;
+    if bytes.len() as u64 > MAX_INPUT_BYTES {
         return Err(Error::TooLarge { what: name.to_owned() });
     }
     decode_text(bytes).map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))
@@ -61,7 +61,7 @@ pub(crate) struct Listing {
     /// Files with definitions, in byte order of their names.
     pub definitions: Vec<PathBuf>,
     /// Skipped files that the user may have meant to include, each with the reason.
-    pub left_out: Vec<(PathBuf, String)>,
+    pub skipped: Vec<(PathBuf, String)>,
 }
 
 impl Listing {
@@ -70,12 +70,12 @@ impl Listing {
         let mut listing = Self::default();
         let mut inner = Vec::new();
         for path in entries(dir)? {
-            match (path.is_dir(), FileName::classify(&name(&path))) {
+            match (path.is_dir(), FileName::classify(&file_name(&path))) {
                 (true, _) => inner.push(path),
                 (false, FileName::Definitions) => listing.definitions.push(path),
                 (false, FileName::Disguised) => {
                     let reason = "its name does not end in `.yaml`, `.yml` or `.json`; rename it";
-                    listing.left_out.push((path, reason.to_owned()));
+                    listing.skipped.push((path, reason.to_owned()));
                 }
                 // Most hidden files belong to file managers and editors, so check the content.
                 (false, FileName::Other) if is_hidden_definition(&path) => {
@@ -84,15 +84,15 @@ impl Listing {
                 (false, FileName::Other) => {}
             }
         }
-        for dir in inner.into_iter().filter(|dir| !name(dir).starts_with('.')) {
-            if let Some(path) = first_inside(&dir) {
+        for dir in inner.into_iter().filter(|dir| !file_name(dir).starts_with('.')) {
+            if let Some(path) = first_definition_file(&dir) {
                 let hint = if inside_pack {
                     "move the file out of the subdirectory".to_owned()
                 } else {
                     format!("specify `{}` as well", dir.display())
                 };
                 let reason = format!("subdirectories are not read; {hint}");
-                listing.left_out.push((path, reason));
+                listing.skipped.push((path, reason));
             }
         }
         Ok(listing)
@@ -100,13 +100,13 @@ impl Listing {
 }
 
 fn is_hidden_definition(path: &Path) -> bool {
-    let name = name(path);
+    let name = file_name(path);
     let visible = name.strip_prefix('.').map(FileName::classify);
     visible == Some(FileName::Definitions) && has_definitions(path)
 }
 
 /// Finds the first file with definitions in a directory or its subdirectories.
-fn first_inside(dir: &Path) -> Option<PathBuf> {
+fn first_definition_file(dir: &Path) -> Option<PathBuf> {
     let mut open = vec![dir.to_owned()];
     let mut looked_at = 0;
     while let Some(dir) = open.pop() {
@@ -116,9 +116,9 @@ fn first_inside(dir: &Path) -> Option<PathBuf> {
                 return None;
             }
             let is_link = path.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
-            if path.is_dir() && !is_link && !name(&path).starts_with('.') {
+            if path.is_dir() && !is_link && !file_name(&path).starts_with('.') {
                 open.push(path);
-            } else if FileName::classify(&name(&path)) == FileName::Definitions
+            } else if FileName::classify(&file_name(&path)) == FileName::Definitions
                 && has_definitions(&path)
             {
                 return Some(path);
@@ -151,23 +151,23 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>, Error> {
 }
 
 /// Formats the warning for a skipped file.
-pub(crate) fn left_out((path, reason): &(PathBuf, String)) -> String {
+pub(crate) fn skipped_warning((path, reason): &(PathBuf, String)) -> String {
     format!("`{}` is skipped: {reason}", path.display())
 }
 
 /// Returns the last component of a path.
-pub(crate) fn name(path: &Path) -> String {
+pub(crate) fn file_name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
 /// Finds a YAML file by name, ignoring case and accepting `.yaml` or `.yml`.
-pub(crate) fn named(dir: &Path, wanted: &str) -> Option<PathBuf> {
+pub(crate) fn find_yaml(dir: &Path, wanted: &str) -> Option<PathBuf> {
     let exact = dir.join(format!("{wanted}.yaml"));
     if exact.exists() {
         return Some(exact);
     }
     let is_it = |path: &PathBuf| {
-        let name = name(path).to_lowercase();
+        let name = file_name(path).to_lowercase();
         let stem = name.strip_suffix(".yaml").or_else(|| name.strip_suffix(".yml"));
         stem.is_some_and(|stem| stem == wanted.to_lowercase())
     };

@@ -13,9 +13,9 @@ use crate::{Error, SourceText};
 /// A directory of untrusted files.
 pub(crate) struct ConfinedDir {
     /// The absolute path as given.
-    named: PathBuf,
+    absolute: PathBuf,
     /// The canonical path, with symlinks resolved.
-    real: PathBuf,
+    canonical: PathBuf,
 }
 
 impl ConfinedDir {
@@ -24,7 +24,7 @@ impl ConfinedDir {
         let base = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         let failed = |source| Error::Read { path: dir.to_owned(), source };
         let absolute = resolve(&std::path::absolute(base).map_err(failed)?, ".");
-        Ok(Self { named: absolute, real: fs::canonicalize(base).map_err(failed)? })
+        Ok(Self { absolute, canonical: fs::canonicalize(base).map_err(failed)? })
     }
 
     /// Returns whether a path, existing or not, is inside the directory. The result for an outside
@@ -32,13 +32,13 @@ impl ConfinedDir {
     pub(crate) fn contains(&self, path: &Path) -> bool {
         let Ok(absolute) = std::path::absolute(path) else { return false };
         let written = resolve(&absolute, ".");
-        if !written.starts_with(&self.named) && !written.starts_with(&self.real) {
+        if !written.starts_with(&self.absolute) && !written.starts_with(&self.canonical) {
             return false;
         }
         // Also resolve symlinks, in the path itself or in its nearest existing ancestor.
         let mut existing = absolute.ancestors().filter(|it| fs::symlink_metadata(it).is_ok());
         let canonical = existing.next().map(fs::canonicalize);
-        canonical.is_some_and(|canonical| canonical.is_ok_and(|canonical| canonical.starts_with(&self.real)))
+        canonical.is_some_and(|canonical| canonical.is_ok_and(|canonical| canonical.starts_with(&self.canonical)))
     }
 
     /// Rejects a definition that was read through a symlink leading out of the directory.
@@ -48,7 +48,7 @@ impl ConfinedDir {
             return Ok(());
         }
         let why =
-            format!("`{}` resolves to a path outside `{}`", path.display(), self.named.display());
+            format!("`{}` resolves to a path outside `{}`", path.display(), self.absolute.display());
         Err(Error::Read { path, source: io::Error::new(io::ErrorKind::PermissionDenied, why) })
     }
 }

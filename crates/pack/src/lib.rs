@@ -27,7 +27,7 @@ pub use compose::{
 };
 pub use directory::{Decrypt, LoadedSources, is_in_pack, is_pack, read_dir, read_encrypted_dir};
 pub use error::Error;
-pub use file::{piece as read_file, read_stdin, read_text};
+pub use file::{read_source as read_file, read_stdin, read_text};
 pub use piece::{SourceText, origin};
 pub use plain::read_plain_files;
 pub use project_files::continues_project;

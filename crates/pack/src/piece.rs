@@ -27,7 +27,7 @@ impl SourceText {
     }
 
     /// Creates a piece from lines generated from `file` and possibly other files.
-    pub(crate) fn of_lines(file: &str, lines: Vec<Line>) -> Self {
+    pub(crate) fn from_lines(file: &str, lines: Vec<Line>) -> Self {
         let mut source = Self::new(file.to_owned(), String::new());
         for (number, line) in (1..).zip(lines) {
             source.text.push_str(&line.text);

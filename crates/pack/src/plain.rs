@@ -43,7 +43,7 @@ pub fn read_plain_files<'f>(
         decrypt(SourceText::new(path.display().to_string(), text))
     };
     let sources = files.map(to_source).collect::<Result<_, _>>()?;
-    Ok(Some(LoadedSources { pieces: sources, ..LoadedSources::default() }))
+    Ok(Some(LoadedSources { sources, ..LoadedSources::default() }))
 }
 
 #[cfg(test)]
@@ -62,9 +62,9 @@ mod tests {
         let given = files.iter().map(|(name, text)| (*name, text.as_bytes()));
         let found = read_plain_files(dir.path(), given, &|source| Ok(source)).unwrap()?;
         let on_disk = crate::read_dir(dir.path(), &[], jiff::Timestamp::UNIX_EPOCH).unwrap();
-        assert_eq!(found.pieces, on_disk.pieces);
+        assert_eq!(found.sources, on_disk.sources);
         assert_eq!(found.warnings, on_disk.warnings);
-        Some(found.pieces.len())
+        Some(found.sources.len())
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl ProjectFiles {
         decrypt: &Decrypt<'_>,
     ) -> Result<Self, Error> {
         let is_allowed = |path: &Path| confined.is_none_or(|confined| confined.contains(path));
-        let defaults = Self::with_usual_names(dir);
+        let defaults = Self::with_default_names(dir);
         let env = dir.join(".env");
         let disk = Disk::new(dir, confined, decrypt)?;
         // Next to plain definitions, `.env` may belong to another program, so parse it only if it
@@ -110,17 +110,17 @@ impl ProjectFiles {
         Ok(files)
     }
 
-    fn with_usual_names(dir: &Path) -> Self {
+    fn with_default_names(dir: &Path) -> Self {
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        let names: Vec<String> = entries.map(|entry| file::name(&entry.path())).collect();
+        let names: Vec<String> = entries.map(|entry| file::file_name(&entry.path())).collect();
         let paths = project_files(&names).into_iter().map(|name| dir.join(name));
         let paths: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
         let mut warnings = Vec::new();
         for path in &paths {
             for other in ["yaml", "yml"].map(|extension| path.with_extension(extension)) {
-                if other != *path && names.contains(&file::name(&other)) {
-                    let reason = format!("`{}` is read instead", file::name(path));
-                    warnings.push(file::left_out(&(other, reason)));
+                if other != *path && names.contains(&file::file_name(&other)) {
+                    let reason = format!("`{}` is read instead", file::file_name(path));
+                    warnings.push(file::skipped_warning(&(other, reason)));
                 }
             }
         }
@@ -130,7 +130,7 @@ impl ProjectFiles {
 
 /// Returns the number of the last line that sets `COMPOSE_FILE`, even if other lines are not UTF-8.
 fn line_of_compose_file(env: &Path) -> Option<usize> {
-    fs::metadata(env).ok().filter(|it| it.is_file() && it.len() <= crate::disk::LARGEST)?;
+    fs::metadata(env).ok().filter(|it| it.is_file() && it.len() <= crate::disk::MAX_FILE_BYTES)?;
     let bytes = fs::read(env).ok()?;
     let text =
         decode_text(bytes.clone()).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
@@ -163,9 +163,9 @@ pub fn continues_project(earlier: &[&Path], path: &Path) -> bool {
     let outline = |path: &Path| Outline::parse(&file::read_text(path).unwrap_or_default());
     let own = outline(path);
     let outlines: Vec<Outline> = earlier.iter().map(|it| outline(it)).collect();
-    let name = file::name(path);
+    let name = file::file_name(path);
     let is_main_file = DEFAULT_FILE_NAMES.contains(&name.as_str())
-        || name == file::name(first)
+        || name == file::file_name(first)
         || (own.name.is_some() && outlines.iter().all(|it| it.name != own.name));
     let is_subordinate = !is_main_file && dir.starts_with(directory(first));
     own.services.iter().any(|(service, has_image)| {

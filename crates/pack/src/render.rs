@@ -11,13 +11,13 @@ use smr_template::{Context, Delimiters};
 use crate::{
     Error, LoadedSources, SourceText,
     directory::Decrypt,
-    file::{self, Listing, has_definitions, named},
+    file::{self, Listing, has_definitions, find_yaml},
 };
 
-const VARIABLES: &str = "variables";
+const VARIABLES_FILE: &str = "variables";
 /// Work budget for a whole pack, in bytes read and built. The per-file limit alone would not bound
 /// a pack with thousands of small files.
-const WORK: u64 = 256 << 20;
+const WORK_BUDGET: u64 = 256 << 20;
 
 /// Renders the definitions of a pack in byte order of their names.
 pub(crate) fn render(
@@ -26,7 +26,7 @@ pub(crate) fn render(
     now: jiff::Timestamp,
     decrypt: &Decrypt<'_>,
 ) -> Result<LoadedSources, Error> {
-    render_within(WORK, definitions, set, now, decrypt)
+    render_within(WORK_BUDGET, definitions, set, now, decrypt)
 }
 
 fn render_within(
@@ -36,22 +36,22 @@ fn render_within(
     now: jiff::Timestamp,
     decrypt: &Decrypt<'_>,
 ) -> Result<LoadedSources, Error> {
-    let path = named(definitions, VARIABLES);
+    let path = find_yaml(definitions, VARIABLES_FILE);
     let written = match &path {
-        Some(path) => read_variables(path, &decrypt(file::piece(path)?)?.text)?,
+        Some(path) => read_variables(path, &decrypt(file::read_source(path)?)?.text)?,
         None => Variables::new(),
     };
     let size = path.as_ref().and_then(|path| path.metadata().ok()).map_or(0, |it| it.len());
     let mut variables = written.clone();
-    let assignments = set.iter().map(|text| assignment(text)).collect::<Result<Vec<_>, _>>()?;
+    let assignments = set.iter().map(|text| parse_assignment(text)).collect::<Result<Vec<_>, _>>()?;
     for (key, value) in &assignments {
         assign(&mut variables, key, value);
     }
     let context = Context { variables: (&variables).into(), lookup: None, now };
-    let mut used = Used(BTreeSet::new());
+    let mut used = UsedVariables(BTreeSet::new());
     let mut found = LoadedSources::default();
     for path in files(definitions, path.as_deref(), &mut found.warnings)? {
-        let source = decrypt(file::piece(&path)?)?;
+        let source = decrypt(file::read_source(&path)?)?;
         let failed = |err| Error::Template { file: source.file.clone(), source: Box::new(err) };
         used.0.extend(
             smr_template::check(&source.text, Delimiters::Pack, false).map_err(failed)?.paths,
@@ -63,7 +63,7 @@ fn render_within(
             Some(budget) => budget,
             None => return Err(Error::TooMuchWork { file: source.file }),
         };
-        found.pieces.push(SourceText { text: rendered.text, lines: rendered.lines, ..source });
+        found.sources.push(SourceText { text: rendered.text, lines: rendered.lines, ..source });
     }
     for (key, value) in &assignments {
         used.warn_if_suspicious(key, value, &written, &mut found.warnings);
@@ -86,7 +86,7 @@ fn files(
             files.push(path);
         }
     }
-    warnings.extend(listing.left_out.iter().map(file::left_out));
+    warnings.extend(listing.skipped.iter().map(file::skipped_warning));
     Ok(files)
 }
 
@@ -99,7 +99,7 @@ fn read_variables(path: &Path, text: &str) -> Result<Variables, Error> {
 }
 
 /// Parses `KEY=VALUE`, splitting the key at dots.
-pub(crate) fn assignment(text: &str) -> Result<(Vec<&str>, &str), Error> {
+pub(crate) fn parse_assignment(text: &str) -> Result<(Vec<&str>, &str), Error> {
     let invalid = || Error::Assignment { text: text.to_owned() };
     let (key, value) = text.split_once('=').ok_or_else(invalid)?;
     Ok((key.trim().split('.').map(str::trim).collect(), value.trim()))
@@ -108,7 +108,7 @@ pub(crate) fn assignment(text: &str) -> Result<(Vec<&str>, &str), Error> {
 /// Sets a variable, matching existing names case-insensitively.
 fn assign(variables: &mut Variables, key: &[&str], value: &str) {
     let Some((first, rest)) = key.split_first() else { return };
-    let written = variables.keys().find(|name| same(name, first)).cloned();
+    let written = variables.keys().find(|name| eq_ignore_case(name, first)).cloned();
     let name = written.unwrap_or_else(|| (*first).to_owned());
     if rest.is_empty() {
         variables.insert(name, Variable::Text(value.to_owned()));
@@ -123,17 +123,17 @@ fn assign(variables: &mut Variables, key: &[&str], value: &str) {
     }
 }
 
-fn same(one: &str, other: &str) -> bool {
+fn eq_ignore_case(one: &str, other: &str) -> bool {
     one.to_lowercase() == other.to_lowercase()
 }
 
 /// Paths of variables that definitions use.
-struct Used(BTreeSet<Vec<String>>);
+struct UsedVariables(BTreeSet<Vec<String>>);
 
-impl Used {
+impl UsedVariables {
     /// Returns whether a definition uses the variable, one of its parents or one of its children.
     fn has(&self, key: &[&str]) -> bool {
-        self.0.iter().any(|path| path.iter().zip(key).all(|(one, other)| same(one, other)))
+        self.0.iter().any(|path| path.iter().zip(key).all(|(one, other)| eq_ignore_case(one, other)))
     }
 
     /// Warns if an assignment probably does not do what the user intended.
@@ -162,11 +162,11 @@ impl Used {
         let second = value.split(',').skip(1).find_map(|part| {
             let key = part.split_once('=')?.0.trim();
             let elements: Vec<&str> = key.split('.').collect();
-            let is_known = written.keys().any(|name| same(name, elements[0]))
+            let is_known = written.keys().any(|name| eq_ignore_case(name, elements[0]))
                 || self
                     .0
                     .iter()
-                    .any(|path| path.first().is_some_and(|name| same(name, elements[0])));
+                    .any(|path| path.first().is_some_and(|name| eq_ignore_case(name, elements[0])));
             is_known.then_some(key)
         });
         if let Some(second) = second {
@@ -185,7 +185,7 @@ mod tests {
     fn variables(text: &str, set: &[&str]) -> Variables {
         let mut variables = read_variables(Path::new("variables.yaml"), text).unwrap();
         for text in set {
-            let (key, value) = assignment(text).unwrap();
+            let (key, value) = parse_assignment(text).unwrap();
             assign(&mut variables, &key, value);
         }
         variables
@@ -202,7 +202,7 @@ mod tests {
         let read = |work| {
             render_within(work, dir.path(), &[], jiff::Timestamp::UNIX_EPOCH, &|source| Ok(source))
         };
-        assert_eq!(read(300_000).unwrap().pieces.len(), 20);
+        assert_eq!(read(300_000).unwrap().sources.len(), 20);
         let refused = read(100_000).unwrap_err().to_string();
         assert!(refused.contains("09.yaml: rendering the pack takes"), "{refused}");
     }
@@ -219,16 +219,16 @@ mod tests {
         assert!(matches!(&traefik["port"], Variable::Plain { text, .. } if text == "80"));
         assert_eq!(set["user"], Variable::Map([("Name".to_owned(), text("me"))].into()));
         assert_eq!(variables("# nothing\n---\n", &["a=1"]), [("a".to_owned(), text("1"))].into());
-        assert_eq!(assignment("x").unwrap_err().to_string(), "`x` is not an assignment");
+        assert_eq!(parse_assignment("x").unwrap_err().to_string(), "`x` is not an assignment");
     }
 
     #[test]
     fn a_variable_is_used_with_what_is_around_it_and_in_it() {
         let path = |text: &str| text.split('.').map(str::to_owned).collect::<Vec<_>>();
-        let used = Used([path("web.tag"), path("env")].into());
+        let used = UsedVariables([path("web.tag"), path("env")].into());
         let has = |key: &str| used.has(&key.split('.').collect::<Vec<_>>());
         assert!(has("web.tag") && has("Web.Tag") && has("env.LEVEL") && has("web"));
         assert!(!has("web.tga") && !has("tag"));
-        assert!(Used([Vec::new()].into()).has(&["anything"]));
+        assert!(UsedVariables([Vec::new()].into()).has(&["anything"]));
     }
 }

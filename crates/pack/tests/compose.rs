@@ -19,7 +19,7 @@ fn read(dir: &Path, compose: &ComposeOptions) -> Result<LoadedSources, Error> {
 }
 
 fn text(found: &LoadedSources) -> String {
-    found.pieces.iter().map(|piece| piece.text.as_str()).collect()
+    found.sources.iter().map(|piece| piece.text.as_str()).collect()
 }
 
 const WEB: &str = "services:\n  web:\n    image: busybox:${TAG:-1}\n";
@@ -47,7 +47,7 @@ fn a_directory_is_a_project_with_its_override_file_and_variables() {
     assert!(found.warnings[0].contains("other.yaml` is skipped"), "{:?}", found.warnings);
 
     // Each line maps back to its source file.
-    let web = found.pieces.last().unwrap();
+    let web = found.sources.last().unwrap();
     let line = |wanted: &str| 1 + web.text.lines().position(|it| it.contains(wanted)).unwrap();
     let main = shop.join("docker-compose.yml").display().to_string();
     let over = shop.join("docker-compose.override.yml").display().to_string();
@@ -181,10 +181,10 @@ fn definitions_of_others_are_no_links_to_files_of_this_machine() {
     let closed = ComposeOptions { is_untrusted: true, ..ComposeOptions::default() };
     for (top, inner) in [("plain", "plain"), ("pack", "pack/definitions")] {
         let top = dir.path().join(top);
-        assert_eq!(read(&top, &closed).unwrap().pieces.len(), 1);
+        assert_eq!(read(&top, &closed).unwrap().sources.len(), 1);
         let link = dir.path().join(inner).join("link.yaml");
         symlink(dir.path().join("secret.yaml"), &link).unwrap();
-        assert_eq!(read(&top, &ComposeOptions::default()).unwrap().pieces.len(), 2);
+        assert_eq!(read(&top, &ComposeOptions::default()).unwrap().sources.len(), 2);
         let refused = read(&top, &closed).unwrap_err();
         let why = std::error::Error::source(&refused).unwrap().to_string();
         assert!(why.contains("link.yaml` resolves to a path outside"), "{why}");

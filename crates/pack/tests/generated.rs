@@ -22,7 +22,7 @@ fn shown(dir: &Path, compose: &ComposeOptions) -> String {
     let now = jiff::Timestamp::UNIX_EPOCH;
     match read_encrypted_dir(dir, &[], now, compose, &|piece| Ok(piece)) {
         Ok(found) => {
-            let texts = found.pieces.iter().map(|piece| &piece.text);
+            let texts = found.sources.iter().map(|piece| &piece.text);
             let all = texts.chain(&found.warnings).chain(&found.notes);
             all.map(String::as_str).collect::<Vec<_>>().concat()
         }

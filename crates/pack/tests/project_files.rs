@@ -30,7 +30,7 @@ fn assert_reads(dir: &TempDir, shell: Option<&str>, expected: &str) {
     let compose = ComposeOptions { environment, ..ComposeOptions::default() };
     let text = match read_encrypted_dir(dir.path(), &[], jiff::Timestamp::UNIX_EPOCH, &compose, &Ok)
     {
-        Ok(found) => found.pieces.into_iter().map(|it| it.text).chain(found.warnings).collect(),
+        Ok(found) => found.sources.into_iter().map(|it| it.text).chain(found.warnings).collect(),
         Err(error) => format!("error: {error}"),
     };
     let text = text.replace(&format!("{}/", dir.path().display()), "");
@@ -130,7 +130,7 @@ fn an_override_in_another_directory_continues_the_project_and_another_project_do
         assert_eq!(continues_project(&[Path::new(&paths[0])], &paths[1]), is_one, "{name}");
         if is_one {
             let found = read_project(&paths, &[], &ComposeOptions::default(), &Ok).unwrap();
-            let web = &found.pieces.last().unwrap().text;
+            let web = &found.sources.last().unwrap().text;
             assert!(web.contains("group: shop") && web.contains("user: overridden"), "{web}");
         }
     }
@@ -145,6 +145,6 @@ fn what_is_invalid_as_a_definition_has_its_line_of_the_compose_file() {
     let found =
         read_project(&[dir.path().join("compose.yaml")], &[], &ComposeOptions::default(), &Ok)
             .unwrap();
-    let parsed = found.pieces.last().unwrap().parse();
+    let parsed = found.sources.last().unwrap().parse();
     assert_eq!(parsed.errors().map(|it| it.line).collect::<Vec<_>>(), [5]);
 }

@@ -68,7 +68,7 @@ mod tests {
             "name: \"0.5\"\nversion: \"0.0.1\"\n"
         );
         assert!(
-            smr_pack::read_dir(&dir, &[], jiff::Timestamp::UNIX_EPOCH).unwrap().pieces.is_empty()
+            smr_pack::read_dir(&dir, &[], jiff::Timestamp::UNIX_EPOCH).unwrap().sources.is_empty()
         );
         assert!(init(&dir).unwrap_err().report().contains("exists"));
         assert_eq!(init(Path::new("..")).unwrap_err().exit_code(), 2);

@@ -159,7 +159,7 @@ mod tests {
         let project = text("name: shop\nservices: {app: {image: a}, web: {image: b}}\n");
         let found = smr_pack::read_project_text(project, &[], &smr_pack::ComposeOptions::default());
         let written = text("kind: containers\nmeta: {group: shop, name: db}\nspec: {image: c}\n");
-        let body = Body::new([vec![written], found.unwrap().pieces].concat());
+        let body = Body::new([vec![written], found.unwrap().sources].concat());
         assert_eq!(body.compose_services(), "shop/app,shop/web");
     }
 
