@@ -111,9 +111,9 @@ async fn push(settings: &Settings, args: PushArgs) -> Outcome {
 async fn pull(settings: &Settings, args: PullArgs) -> Outcome {
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
     let target = Path::new(&reference.repository);
-    let pulled = client.pull(&reference, target, Access::Usual);
+    let pulled = client.pull(&reference, target, Access::Default);
     let pulled = with_progress_note(settings, "pulling the pack", pulled).await;
-    let smr_registry::PackMetadata { name, version } = pulled.map_err(registry_error)?.description;
+    let smr_registry::PackMetadata { name, version } = pulled.map_err(registry_error)?.metadata;
     let [name, version] = [name, version].map(|text| text.replace(char::is_control, " "));
     settings.printer.line(format_args!("pack pulled successfully:  {name} {version}"))?;
     Ok(DONE)
@@ -241,7 +241,7 @@ async fn client_in(
     let default = registry_name(&args.registry).map_err(reference_error)?;
     let reference = Reference::parse(text, &default).map_err(reference_error)?;
     let files =
-        CredentialFiles { own: Some(credentials_path(home)), docker: Some(docker_config(home)) };
+        CredentialFiles { auth_file: Some(credentials_path(home)), docker: Some(docker_config(home)) };
     let credential = files.find(&reference.registry).await.map_err(registry_error)?;
     let options = options(&reference.registry, args.ca.as_deref(), args.plain_http)?;
     let client = Client::new(&reference.registry, credential, &options).map_err(registry_error)?;
@@ -258,7 +258,7 @@ pub(super) fn options(
     });
     Ok(Options {
         plain_http: plain_http.then(|| registry.to_owned()).into_iter().collect(),
-        authorities: authorities.transpose()?,
+        ca_certificates: authorities.transpose()?,
         ..Options::default()
     })
 }

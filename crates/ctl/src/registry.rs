@@ -84,7 +84,7 @@ async fn credential(
         Some(username) => username.clone(),
         None => {
             let docker = Some(pack::docker_config(&settings.home));
-            let files = CredentialFiles { own: None, docker };
+            let files = CredentialFiles { auth_file: None, docker };
             if let Some(found) = files.find(registry).await.map_err(registry_error)? {
                 settings.printer.note(format_args!("using Docker's credentials for {registry}"));
                 return Ok(found);

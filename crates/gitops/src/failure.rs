@@ -123,7 +123,7 @@ impl From<GitError> for Failure {
 impl From<RegistryError> for Failure {
     fn from(error: RegistryError) -> Self {
         let (code, hint) = match &error {
-            RegistryError::Unreachable { .. } | RegistryError::Lost { .. } => ("Unreachable", ""),
+            RegistryError::Unreachable { .. } | RegistryError::ConnectionLost { .. } => ("Unreachable", ""),
             RegistryError::Tls { .. } => ("Unreachable", ""),
             RegistryError::Busy { .. } => ("Unreachable", ""),
             RegistryError::Timeout { .. } => ("TimedOut", ""),

@@ -142,7 +142,7 @@ impl Gitops {
         };
         let ca_bundle = smr_git::system_ca_bundle().filter(|_| !is_loopback(registry));
         let trusting =
-            Options { authorities: ca_bundle.and_then(|it| fs::read(it).ok()), ..options.clone() };
+            Options { ca_certificates: ca_bundle.and_then(|it| fs::read(it).ok()), ..options.clone() };
         // One unusable certificate invalidates the whole bundle: fall back to the built-in CAs.
         let client = Client::new(registry, credential.clone(), &trusting)
             .or_else(|_| Client::new(registry, credential, &options));

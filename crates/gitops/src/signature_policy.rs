@@ -40,7 +40,7 @@ impl SignaturePolicy {
     pub(crate) fn check(&self, bundle: &Bundle) -> Result<(), Failure> {
         let pack = &bundle.reference;
         for (node, trusted) in &self.0 {
-            let why = match bundle.judge(trusted) {
+            let why = match bundle.verify(trusted) {
                 SignatureStatus::Signed(_) => continue,
                 SignatureStatus::Unsigned => format!(
                     "`{pack}` is not signed, but node `{node}` requires a signature (`packs.require_signature`); sign \

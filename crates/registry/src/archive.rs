@@ -30,7 +30,7 @@ pub(crate) struct Layer {
 /// Archives a directory in sorted order, omitting timestamps, owners and hidden files.
 pub(crate) fn pack(dir: &Path) -> Result<Layer, Error> {
     let mut found = Vec::new();
-    find(dir, Path::new(""), &mut found)?;
+    collect_entries(dir, Path::new(""), &mut found)?;
     if found.iter().filter(|it| !it.is_directory).count() > FILE_LIMIT {
         return Err(Error::TooManyFiles { dir: dir.to_owned() });
     }
@@ -38,7 +38,7 @@ pub(crate) fn pack(dir: &Path) -> Result<Layer, Error> {
         |limit| Error::TooLarge { what: format!("the pack `{}`", dir.display()), limit };
     let packed = |source| Error::Read { path: dir.to_owned(), source };
     let encoder = GzEncoder::new(Vec::new(), Compression::best());
-    let mut archive = Builder::new(Hashing { inner: encoder, hasher: Sha256::new() });
+    let mut archive = Builder::new(HashingWriter { inner: encoder, hasher: Sha256::new() });
     let mut total = 0;
     for PackEntry { path, is_directory } in found {
         let source = dir.join(&path);
@@ -64,12 +64,12 @@ pub(crate) fn pack(dir: &Path) -> Result<Layer, Error> {
         header.set_size(contents.len() as u64);
         archive.append_data(&mut header, &path, contents.as_slice()).map_err(packed)?;
     }
-    let Hashing { inner, hasher } = archive.into_inner().map_err(packed)?;
+    let HashingWriter { inner, hasher } = archive.into_inner().map_err(packed)?;
     let compressed = inner.finish().map_err(packed)?;
     if compressed.len() as u64 > PACK_LIMIT {
         return Err(too_large(PACK_LIMIT));
     }
-    Ok(Layer { compressed, uncompressed: Digest::finished(hasher) })
+    Ok(Layer { compressed, uncompressed: Digest::from_hasher(hasher) })
 }
 
 /// A directory entry with its relative path.
@@ -80,7 +80,7 @@ struct PackEntry {
 
 /// Collects the entries of a pack, each directory before its contents. Like Git, skips directories
 /// without files.
-fn find(root: &Path, below: &Path, found: &mut Vec<PackEntry>) -> Result<(), Error> {
+fn collect_entries(root: &Path, below: &Path, found: &mut Vec<PackEntry>) -> Result<(), Error> {
     let dir = root.join(below);
     let failed = |source| Error::Read { path: dir.clone(), source };
     let entries = fs::read_dir(&dir).map_err(failed)?;
@@ -96,7 +96,7 @@ fn find(root: &Path, below: &Path, found: &mut Vec<PackEntry>) -> Result<(), Err
         if kind.is_dir() {
             let before = found.len();
             found.push(PackEntry { path: path.clone(), is_directory: true });
-            find(root, &path, found)?;
+            collect_entries(root, &path, found)?;
             found.truncate(if found.len() == before + 1 { before } else { found.len() });
         } else if kind.is_file() {
             found.push(PackEntry { path, is_directory: false });
@@ -112,12 +112,12 @@ fn find(root: &Path, below: &Path, found: &mut Vec<PackEntry>) -> Result<(), Err
 }
 
 /// A writer that hashes the bytes it forwards.
-struct Hashing<W> {
+struct HashingWriter<W> {
     inner: W,
     hasher: Sha256,
 }
 
-impl<W: Write> Write for Hashing<W> {
+impl<W: Write> Write for HashingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
         self.hasher.update(&bytes[..written]);

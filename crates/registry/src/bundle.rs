@@ -37,7 +37,7 @@ impl Bundle {
     }
 
     /// Verifies the signatures against the trusted keys.
-    pub fn judge<'a>(&self, trusted: &'a [TrustedKey]) -> SignatureStatus<'a> {
+    pub fn verify<'a>(&self, trusted: &'a [TrustedKey]) -> SignatureStatus<'a> {
         verify_signatures(&self.digest(), &self.signatures, trusted)
     }
 
@@ -106,12 +106,12 @@ mod tests {
         let mut bundle = bundle();
         let key = PrivateKey::from_pem(&new_key().0).unwrap();
         let trusted = [TrustedKey { name: "we".into(), key: key.public() }];
-        assert_eq!(bundle.judge(&trusted), SignatureStatus::Unsigned);
+        assert_eq!(bundle.verify(&trusted), SignatureStatus::Unsigned);
         bundle.signatures.push(sign(&bundle.digest(), &key, None));
         let sent = serde_json::to_vec(&bundle).unwrap();
         let got: Bundle = serde_json::from_slice(&sent).unwrap();
         assert_eq!(got, bundle);
-        assert_eq!(got.judge(&trusted), SignatureStatus::Signed(&trusted[0]));
+        assert_eq!(got.verify(&trusted), SignatureStatus::Signed(&trusted[0]));
         assert_eq!(got.title(), "a 1");
         let files = got.files(&|path| path.ends_with("a.yaml")).unwrap();
         assert_eq!(files, [("definitions/a.yaml".to_owned(), b"kind: x".to_vec())]);

@@ -19,7 +19,7 @@ pub(crate) enum Challenge {
 impl Challenge {
     /// Picks a challenge from the `WWW-Authenticate` headers, preferring Bearer over Basic.
     pub(crate) fn choose<'a>(headers: impl Iterator<Item = &'a str>) -> Option<Self> {
-        let offers: Vec<Offer> = headers.flat_map(offers).collect();
+        let offers: Vec<Offer> = headers.flat_map(parse_offers).collect();
         let find_scheme = |scheme: &str| offers.iter().find(|it| it.scheme.eq_ignore_ascii_case(scheme));
         let bearer = find_scheme("bearer").and_then(|offer| {
             let [service, scope] = ["service", "scope"].map(|name| offer.parameter(name));
@@ -43,7 +43,7 @@ impl Offer {
 }
 
 /// Parses `Scheme a="b", c=d, Other e="f"`, stopping at the first invalid part.
-fn offers(header: &str) -> Vec<Offer> {
+fn parse_offers(header: &str) -> Vec<Offer> {
     let mut offers: Vec<Offer> = Vec::new();
     let mut rest = header;
     loop {
@@ -58,7 +58,7 @@ fn offers(header: &str) -> Vec<Offer> {
             rest = after;
             continue;
         };
-        let (value, after) = value_of(value.trim_start());
+        let (value, after) = split_value(value.trim_start());
         if let Some(offer) = offers.last_mut() {
             offer.parameters.push((word.to_owned(), value));
         }
@@ -67,7 +67,7 @@ fn offers(header: &str) -> Vec<Offer> {
 }
 
 /// Splits off a quoted or unquoted value and returns it with the remaining text.
-fn value_of(text: &str) -> (String, &str) {
+fn split_value(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
         let (value, after) = text.split_at(text.find([',', ' ']).unwrap_or(text.len()));
         return (value.to_owned(), after);

@@ -103,11 +103,11 @@ impl Client {
     /// # Errors
     /// Fails if it is unreachable, is not a registry, or rejects the credentials.
     pub async fn ping(&self) -> Result<(), Error> {
-        let response = self.send(&self.ask(Method::GET, self.base.clone())).await?;
+        let response = self.send(&self.request(Method::GET, self.base.clone())).await?;
         match response.status() {
             StatusCode::OK => Ok(()),
-            StatusCode::NOT_FOUND => Err(self.protocol("`/v2/` not found")),
-            _ => Err(self.refusal(response).await),
+            StatusCode::NOT_FOUND => Err(self.protocol_error("`/v2/` not found")),
+            _ => Err(self.response_error(response).await),
         }
     }
 
@@ -123,10 +123,10 @@ impl Client {
     }
 
     fn join(&self, base: &Url, address: &str) -> Result<Url, Error> {
-        base.join(address).map_err(|_| self.protocol("it returned an invalid URL"))
+        base.join(address).map_err(|_| self.protocol_error("it returned an invalid URL"))
     }
 
-    fn ask(&self, method: Method, url: Url) -> Request {
+    fn request(&self, method: Method, url: Url) -> Request {
         Request { method, url, accept: None, body: None, timeout: self.timeout }
     }
 
@@ -181,7 +181,7 @@ impl Client {
         }
         let response = request.send().await;
         let response =
-            response.map_err(|err| transport::failure(&self.registry, original.timeout, err))?;
+            response.map_err(|err| transport::classify(&self.registry, original.timeout, err))?;
         tracing::debug!(
             registry = self.registry,
             method = %original.method,
@@ -204,7 +204,7 @@ impl Client {
             token: Option<String>,
             access_token: Option<String>,
         }
-        let mut url = Url::parse(realm).map_err(|_| self.protocol("invalid token endpoint URL"))?;
+        let mut url = Url::parse(realm).map_err(|_| self.protocol_error("invalid token endpoint URL"))?;
         self.check_encryption(&url)?;
         {
             let mut query = url.query_pairs_mut();
@@ -213,19 +213,19 @@ impl Client {
             query.extend_pairs(scopes.map(|scope| ("scope", scope)));
         }
         let response = self
-            .send_once(&self.ask(Method::GET, url), self.credential.as_ref().map(basic))
+            .send_once(&self.request(Method::GET, url), self.credential.as_ref().map(basic))
             .await?;
         match response.status() {
             StatusCode::OK => {}
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Err(self.unauthorized()),
-            _ => return Err(self.refusal(response).await),
+            _ => return Err(self.response_error(response).await),
         }
         let answer =
-            Zeroizing::new(self.body(response, ANSWER_LIMIT, "the response", |_| ()).await?);
+            Zeroizing::new(self.read_body(response, ANSWER_LIMIT, "the response", |_| ()).await?);
         let answer = serde_json::from_slice::<Answer>(&answer).ok();
         let token = answer.and_then(|it| it.token.or(it.access_token)).map(Zeroizing::new);
         let value = token.and_then(|token| secret_header(&format!("Bearer {}", *token)));
-        value.ok_or_else(|| self.protocol("it returned no token"))
+        value.ok_or_else(|| self.protocol_error("it returned no token"))
     }
 
     /// Rejects an unencrypted URL, unless it is on the registry's host and the registry uses plain
@@ -239,7 +239,7 @@ impl Client {
     }
 
     /// Reads a response body of at most `limit` bytes, passing each chunk to `on_chunk`.
-    async fn body(
+    async fn read_body(
         &self,
         response: Response,
         limit: u64,
@@ -254,7 +254,7 @@ impl Client {
             tokio::time::timeout(self.timeout, parts.next()).await.map_err(stalled)?
         {
             let chunk =
-                chunk.map_err(|err| transport::failure(&self.registry, started.elapsed(), err))?;
+                chunk.map_err(|err| transport::classify(&self.registry, started.elapsed(), err))?;
             if bytes.len() as u64 + chunk.len() as u64 > limit {
                 return Err(Error::TooLarge { what: what.to_owned(), limit });
             }
@@ -265,9 +265,9 @@ impl Client {
     }
 
     /// Converts an error response to an error that includes the registry's message.
-    async fn refusal(&self, response: Response) -> Error {
+    async fn response_error(&self, response: Response) -> Error {
         let status = response.status();
-        let body = self.body(response, ANSWER_LIMIT, "the response", |_| ()).await;
+        let body = self.read_body(response, ANSWER_LIMIT, "the response", |_| ()).await;
         let (registry, message) = (self.registry.clone(), error_message(&body.unwrap_or_default()));
         match status {
             StatusCode::UNAUTHORIZED => self.unauthorized(),
@@ -287,7 +287,7 @@ impl Client {
         Error::Unauthorized { registry: self.registry.clone(), user }
     }
 
-    fn protocol(&self, what: &'static str) -> Error {
+    fn protocol_error(&self, what: &'static str) -> Error {
         Error::Protocol { registry: self.registry.clone(), what }
     }
 

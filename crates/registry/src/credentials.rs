@@ -29,7 +29,7 @@ pub struct Credential {
 #[derive(Debug, Clone, Default)]
 pub struct CredentialFiles {
     /// `auth.yaml`, which [`store`] writes.
-    pub own: Option<PathBuf>,
+    pub auth_file: Option<PathBuf>,
     /// Docker's `config.json`.
     pub docker: Option<PathBuf>,
 }
@@ -40,7 +40,7 @@ impl CredentialFiles {
     /// # Errors
     /// Fails if a file is malformed or has only an identity token, or a credential helper fails.
     pub async fn find(&self, registry: &str) -> Result<Option<Credential>, Error> {
-        if let Some(path) = &self.own
+        if let Some(path) = &self.auth_file
             && let Some(credential) = own::find(path, registry)?
         {
             return Ok(Some(credential));
@@ -55,7 +55,7 @@ impl CredentialFiles {
                     let (path, registry) = (path.clone(), registry.to_owned());
                     return Err(Error::IdentityToken { path, registry });
                 }
-                Source::Helper { name, server } => helper::ask(&name, &server).await?,
+                Source::Helper { name, server } => helper::query(&name, &server).await?,
             };
             if found.is_some() {
                 return Ok(found);

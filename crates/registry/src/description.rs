@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::{Error, error::Cause};
 
 /// Maximum number of bytes read from the file.
-const LIMIT: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Name and version of a pack.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl PackMetadata {
         let path = find(dir)?;
         let mut text = String::new();
         File::open(&path)
-            .and_then(|file| file.take(LIMIT).read_to_string(&mut text))
+            .and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text))
             .map_err(|source| Error::Read { path: path.clone(), source })?;
         Self::parse(text.trim_start_matches('\u{feff}'), &path)
     }

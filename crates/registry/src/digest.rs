@@ -20,11 +20,11 @@ const PREFIX: &str = "sha256:";
 impl Digest {
     /// Computes the digest of `bytes`.
     pub fn compute(bytes: &[u8]) -> Self {
-        Self::finished(Sha256::new_with_prefix(bytes))
+        Self::from_hasher(Sha256::new_with_prefix(bytes))
     }
 
     /// Finalizes a hasher into a digest.
-    pub(crate) fn finished(hasher: Sha256) -> Self {
+    pub(crate) fn from_hasher(hasher: Sha256) -> Self {
         Self(format!("{PREFIX}{}", hex::encode(hasher.finalize())))
     }
 

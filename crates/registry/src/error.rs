@@ -41,7 +41,7 @@ pub enum Error {
     },
     /// The connection broke before the response was complete.
     #[error("the connection to the registry `{registry}` was lost")]
-    Lost {
+    ConnectionLost {
         /// The registry.
         registry: String,
         /// The cause.
@@ -247,16 +247,16 @@ pub enum Error {
 pub enum HelperFailure {
     /// The helper could not be started.
     #[error("failed to run it: {0}")]
-    Run(io::Error),
+    Spawn(io::Error),
     /// The helper exited with an error. Its output is omitted because it may be confidential.
     #[error("it failed with {0}")]
-    Ended(ExitStatus),
+    Exited(ExitStatus),
     /// The helper timed out.
     #[error("it timed out after {} s", .0.as_secs())]
     Timeout(Duration),
     /// The helper's output violates the protocol.
     #[error("its output is invalid")]
-    Answer,
+    InvalidOutput,
     /// The helper returned an identity token, which requires a token exchange.
     #[error("it returned an identity token, which is not supported")]
     IdentityToken,
@@ -267,7 +267,7 @@ impl Error {
     pub fn is_unreachable(&self) -> bool {
         matches!(
             self,
-            Self::Unreachable { .. } | Self::Tls { .. } | Self::Lost { .. } | Self::Timeout { .. }
+            Self::Unreachable { .. } | Self::Tls { .. } | Self::ConnectionLost { .. } | Self::Timeout { .. }
         )
     }
 
@@ -280,7 +280,7 @@ impl Error {
                 return Some(format!("`smrctl pack ls {reference}` lists the available versions"));
             }
             Self::PushToDigest { .. } => "omit the digest",
-            Self::Unreachable { .. } | Self::Lost { .. } | Self::Timeout { .. } => {
+            Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::Timeout { .. } => {
                 "check the registry name and the network, then try again"
             }
             Self::Tls { .. } => {

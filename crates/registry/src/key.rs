@@ -58,10 +58,10 @@ pub struct PrivateKey(EcdsaKeyPair);
 
 /// A verification key: a point on the curve.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct PublicKey([u8; POINT]);
+pub struct PublicKey([u8; POINT_LEN]);
 
 /// Length of an uncompressed point.
-const POINT: usize = 65;
+const POINT_LEN: usize = 65;
 
 /// The DER prefix of a P-256 public key, which precedes the point.
 const PUBLIC_PREFIX: [u8; 26] = [
@@ -70,9 +70,9 @@ const PUBLIC_PREFIX: [u8; 26] = [
 ];
 
 /// The OID of elliptic curve keys (`id-ecPublicKey`).
-const ELLIPTIC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
+const OID_EC_PUBLIC_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
 /// The OID of the P-256 curve.
-const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
+const OID_P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 
 impl PrivateKey {
     /// Parses `EC PRIVATE KEY` (SEC1) or `PRIVATE KEY` (PKCS#8).
@@ -83,10 +83,10 @@ impl PrivateKey {
         if pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(KeyError::Encrypted);
         }
-        if let Some(der) = section(pem, "EC PRIVATE KEY") {
+        if let Some(der) = pem_section(pem, "EC PRIVATE KEY") {
             return Self::from_sec1(&der);
         }
-        let der = section(pem, "PRIVATE KEY").ok_or(if is_private(pem) {
+        let der = pem_section(pem, "PRIVATE KEY").ok_or(if is_private(pem) {
             KeyError::OtherKind
         } else {
             KeyError::NoPrivateKey
@@ -95,7 +95,7 @@ impl PrivateKey {
             let mut key = Der(Der(&der).take(0x30)?);
             key.take(0x02)?;
             let mut kind = Der(key.take(0x30)?);
-            let is_ours = kind.take(0x06)? == ELLIPTIC && kind.take(0x06)? == P256;
+            let is_ours = kind.take(0x06)? == OID_EC_PUBLIC_KEY && kind.take(0x06)? == OID_P256;
             key.take(0x04).filter(|_| is_ours)
         };
         Self::from_sec1(inner().ok_or(KeyError::OtherKind)?)
@@ -107,7 +107,7 @@ impl PrivateKey {
             key.take(0x02)?;
             let secret = key.take(0x04)?;
             if let Some(curve) = key.take(0xa0)
-                && Der(curve).take(0x06)? != P256
+                && Der(curve).take(0x06)? != OID_P256
             {
                 return None;
             }
@@ -149,7 +149,7 @@ impl PublicKey {
     /// # Errors
     /// [`KeyError`] describes what was found instead.
     pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
-        let der = section(pem, "PUBLIC KEY").ok_or(if is_private(pem) {
+        let der = pem_section(pem, "PUBLIC KEY").ok_or(if is_private(pem) {
             KeyError::Private
         } else {
             KeyError::NoPublicKey
@@ -179,7 +179,7 @@ impl PublicKey {
     }
 
     /// Returns whether `signature` is a valid signature of `message` under this key.
-    pub(crate) fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.0).verify(message, signature).is_ok()
     }
 }
@@ -196,7 +196,7 @@ fn is_private(pem: &str) -> bool {
 }
 
 /// Decodes the PEM section with this label.
-fn section(pem: &str, label: &str) -> Option<Zeroizing<Vec<u8>>> {
+fn pem_section(pem: &str, label: &str) -> Option<Zeroizing<Vec<u8>>> {
     let (_, rest) = pem.split_once(&format!("-----BEGIN {label}-----"))?;
     let (text, _) = rest.split_once(&format!("-----END {label}-----"))?;
     let text: Zeroizing<String> =
@@ -262,8 +262,8 @@ pub(crate) mod tests {
         let public = pem("PUBLIC KEY", &key.public().to_der());
         assert_eq!(PublicKey::from_pem(&public), Ok(key.public()));
         assert_eq!(PublicKey::from_pem(&key.public().to_pem()), Ok(key.public()));
-        assert!(key.public().has_signed(b"x", &same.sign(b"x")));
-        assert!(!key.public().has_signed(b"y", &same.sign(b"x")));
+        assert!(key.public().verify(b"x", &same.sign(b"x")));
+        assert!(!key.public().verify(b"y", &same.sign(b"x")));
         assert!(!format!("{key:?}").contains(&pkcs8[40..60]));
     }
 

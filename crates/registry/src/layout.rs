@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{
     Error, PackMetadata,
     digest::Digest,
-    manifest::{DOCKER_LAYER, Descriptor, IMAGE_CONFIG, IMAGE_MANIFEST, LAYER, Manifest, to_json},
+    manifest::{DOCKER_LAYER, Descriptor, IMAGE_CONFIG, IMAGE_MANIFEST, LAYER_MEDIA_TYPE, Manifest, to_json},
 };
 
 /// A fixed creation time, so that the same files always have the same digest.
@@ -36,7 +36,7 @@ pub(crate) fn manifest(metadata: &PackMetadata, config: &[u8], layer: &[u8]) -> 
         media_type: IMAGE_MANIFEST.to_owned(),
         artifact_type: None,
         config: Descriptor::for_bytes(IMAGE_CONFIG, config),
-        layers: vec![Descriptor::for_bytes(LAYER, layer)],
+        layers: vec![Descriptor::for_bytes(LAYER_MEDIA_TYPE, layer)],
         subject: None,
         annotations: annotations(metadata),
     })
@@ -63,7 +63,7 @@ fn annotations(metadata: &PackMetadata) -> BTreeMap<String, String> {
 pub(crate) fn layer<'a>(manifest: &'a Manifest, reference: &str) -> Result<&'a Descriptor, Error> {
     let not_a_pack = |why| Error::NotAPack { reference: reference.to_owned(), why };
     match manifest.layers.as_slice() {
-        [layer] if [LAYER, DOCKER_LAYER].contains(&layer.media_type.as_str()) => Ok(layer),
+        [layer] if [LAYER_MEDIA_TYPE, DOCKER_LAYER].contains(&layer.media_type.as_str()) => Ok(layer),
         [_] => Err(not_a_pack("its layer is not a compressed tar archive")),
         _ => Err(not_a_pack("expected exactly one layer")),
     }

@@ -44,7 +44,7 @@ impl StagingDir {
 
     /// Renames the directory to `target`. An empty target is replaced; one with the same files is
     /// kept.
-    pub(crate) fn put(self, target: &Path) -> Result<(), Error> {
+    pub(crate) fn move_to(self, target: &Path) -> Result<(), Error> {
         let failed = |source| Error::Write { path: target.to_owned(), source };
         if let Some(parent) = target.parent() {
             fs::create_dir_all(parent).map_err(failed)?;
@@ -52,12 +52,12 @@ impl StagingDir {
         match fs::rename(&self.temporary, target) {
             Ok(()) => Ok(()),
             Err(err) if target.symlink_metadata().is_err() => Err(failed(err)),
-            Err(_) if self.is_same(target) => Ok(()),
+            Err(_) if self.has_same_files(target) => Ok(()),
             Err(_) => Err(Error::Exists { path: target.to_owned() }),
         }
     }
 
-    fn is_same(&self, target: &Path) -> bool {
+    fn has_same_files(&self, target: &Path) -> bool {
         let files = |dir: &Path| archive::pack(dir).ok().map(|layer| layer.uncompressed);
         files(target).is_some_and(|existing| Some(existing) == files(&self.temporary))
     }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn filled(target: &Path, text: &str) -> StagingDir {
-        let place = StagingDir::beside(target, Access::Usual).unwrap();
+        let place = StagingDir::beside(target, Access::Default).unwrap();
         fs::write(place.path().join("a"), text).unwrap();
         place
     }
@@ -86,13 +86,13 @@ mod tests {
         let target = dir.path().join("group/name");
         drop(filled(&target, "1"));
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left");
-        filled(&target, "1").put(&target).unwrap();
-        filled(&target, "1").put(&target).unwrap();
-        let other = filled(&target, "2").put(&target);
+        filled(&target, "1").move_to(&target).unwrap();
+        filled(&target, "1").move_to(&target).unwrap();
+        let other = filled(&target, "2").move_to(&target);
         assert!(matches!(other, Err(Error::Exists { .. })), "{other:?}");
         assert_eq!(fs::read_to_string(target.join("a")).unwrap(), "1");
         assert_eq!(fs::read_dir(target.parent().unwrap()).unwrap().count(), 1);
         let file = target.join("a");
-        assert!(matches!(filled(&file, "1").put(&file), Err(Error::Exists { .. })));
+        assert!(matches!(filled(&file, "1").move_to(&file), Err(Error::Exists { .. })));
     }
 }

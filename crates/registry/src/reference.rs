@@ -213,12 +213,12 @@ fn is_host(part: &str) -> bool {
 }
 
 fn is_repository(repository: &str) -> bool {
-    repository.len() <= 255 && repository.split('/').all(is_part)
+    repository.len() <= 255 && repository.split('/').all(is_path_component)
 }
 
 /// Returns whether `part` is lowercase letters and digits, separated by `.`, `_`, `__` or any
 /// number of `-`.
-fn is_part(part: &str) -> bool {
+fn is_path_component(part: &str) -> bool {
     let is_word = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let between = part.split(is_word).filter(|text| !text.is_empty());
     let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|b| b == b'-');

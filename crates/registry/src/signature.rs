@@ -74,7 +74,7 @@ pub fn sign(digest: &Digest, key: &PrivateKey, signer: Option<Signer>) -> Signat
 /// Returns whether `signature` verifies under `key`, ignoring the key that it claims.
 pub fn is_signed_by(digest: &Digest, signature: &Signature, key: &PublicKey) -> bool {
     let numbers = BASE64_STANDARD.decode(&signature.signature).unwrap_or_default();
-    signature.algorithm == ALGORITHM && key.has_signed(digest.as_str().as_bytes(), &numbers)
+    signature.algorithm == ALGORITHM && key.verify(digest.as_str().as_bytes(), &numbers)
 }
 
 /// Verifies the signatures of a digest against the trusted keys.

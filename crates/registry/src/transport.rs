@@ -20,7 +20,7 @@ pub struct Options {
     pub plain_http: Vec<String>,
     /// PEM certificates to trust in addition to the public CAs. If set, loopback registries use TLS
     /// too.
-    pub authorities: Option<Vec<u8>>,
+    pub ca_certificates: Option<Vec<u8>>,
     /// The timeout for a request, and for inactivity during a long download.
     pub timeout: Duration,
     /// The timeout for transferring a pack's archive.
@@ -33,7 +33,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             plain_http: Vec::new(),
-            authorities: None,
+            ca_certificates: None,
             timeout: Duration::from_secs(30),
             transfer_timeout: Duration::from_secs(600),
             pack_limit: PACK_LIMIT,
@@ -45,7 +45,7 @@ impl Options {
     /// Returns whether a registry is accessed over plain HTTP.
     pub(crate) fn is_plain(&self, registry: &str) -> bool {
         let is_this_registry = |name: &String| registry_name(name).is_ok_and(|name| name == registry);
-        self.plain_http.iter().any(is_this_registry) || (self.authorities.is_none() && is_loopback(registry))
+        self.plain_http.iter().any(is_this_registry) || (self.ca_certificates.is_none() && is_loopback(registry))
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::
         .map(|der| Certificate::from_der(der))
         .collect::<Result<Vec<_>, _>>()
         .map_err(unusable)?;
-    if let Some(pem) = &options.authorities {
+    if let Some(pem) = &options.ca_certificates {
         let own = Certificate::from_pem_bundle(pem).map_err(unusable)?;
         if own.is_empty() {
             return Err(Error::Authorities { source: Cause::new("no certificates found") });
@@ -67,7 +67,7 @@ pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::
     let mut builder = reqwest::Client::builder()
         .tls_certs_only(roots)
         .connect_timeout(options.timeout.min(Duration::from_secs(10)))
-        .redirect(redirects(options.is_plain(registry)))
+        .redirect(redirect_policy(options.is_plain(registry)))
         .user_agent(concat!("smrctl/", env!("CARGO_PKG_VERSION")));
     if is_loopback(registry) {
         builder = builder.no_proxy();
@@ -76,7 +76,7 @@ pub(crate) fn http_client(registry: &str, options: &Options) -> Result<reqwest::
 }
 
 /// Returns a policy that follows redirects, such as to blob storage, but never from HTTPS to HTTP.
-fn redirects(plain: bool) -> Policy {
+fn redirect_policy(plain: bool) -> Policy {
     Policy::custom(move |attempt| {
         let first = attempt.previous().first().and_then(|url| url.host_str());
         let is_open = attempt.url().scheme() != "https";
@@ -91,7 +91,7 @@ fn redirects(plain: bool) -> Policy {
 }
 
 /// Classifies a transport error and strips its URL, which may contain a token.
-pub(crate) fn failure(registry: &str, after: Duration, err: reqwest::Error) -> Error {
+pub(crate) fn classify(registry: &str, after: Duration, err: reqwest::Error) -> Error {
     let registry = registry.to_owned();
     let err = err.without_url();
     let source = Cause::root_of(&err);
@@ -104,7 +104,7 @@ pub(crate) fn failure(registry: &str, after: Duration, err: reqwest::Error) -> E
     } else if err.is_connect() {
         Error::Unreachable { registry, source }
     } else {
-        Error::Lost { registry, source }
+        Error::ConnectionLost { registry, source }
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
         options.plain_http.push("http://registry.example.com/".into());
         assert!(options.is_plain("registry.example.com"));
         assert!(!options.is_plain("registry.example.com:5000"), "another port is another registry");
-        options.authorities = Some(Vec::new());
+        options.ca_certificates = Some(Vec::new());
         assert!(!options.is_plain("localhost:5000"));
     }
 }

@@ -145,7 +145,7 @@ fn what_others_put_before_paths_is_no_mistake() {
 #[test]
 fn damaged_archives_are_refused() {
     let twice = archive(&[(EntryType::Regular, "a", b"1"), (EntryType::Regular, "./a", b"2")]);
-    assert!(matches!(refused(&twice), BadArchive::Twice { .. }));
+    assert!(matches!(refused(&twice), BadArchive::Duplicate { .. }));
     let whole = pack(tree().path()).unwrap().compressed;
     for damaged in [&whole[..whole.len() / 2], b"no archive"] {
         assert!(matches!(refused(damaged), BadArchive::Damaged { .. }));

@@ -33,7 +33,7 @@ pub enum BadArchive {
     },
     /// Two files have the same path.
     #[error("`{path}` is in the pack twice")]
-    Twice {
+    Duplicate {
         /// Its path.
         path: String,
     },
@@ -86,7 +86,7 @@ pub enum Access {
     /// Owner only, for temporary files that may be confidential.
     Owner,
     /// The user's default permissions, for a pack that is pulled for editing.
-    Usual,
+    Default,
 }
 
 impl Access {
@@ -94,7 +94,7 @@ impl Access {
     fn modes(self) -> [u32; 3] {
         match self {
             Self::Owner => [0o700, 0o700, 0o600],
-            Self::Usual => [0o777, 0o755, 0o644],
+            Self::Default => [0o777, 0o755, 0o644],
         }
     }
 
@@ -197,7 +197,7 @@ fn walk_tar(
     let damaged = |source| BadArchive::Damaged { source };
     // Limit the whole stream, so that headers are bounded too.
     let limit = limits.bytes + 2048 * limits.files as u64;
-    let mut archive = Archive::new(Limited { inner: archive, left: limit });
+    let mut archive = Archive::new(LimitedReader { inner: archive, left: limit });
     let mut seen = EntryTracker::new(limits);
     for entry in archive.entries().map_err(damaged)? {
         let mut entry = entry.map_err(too_large_or_damaged)?;
@@ -242,7 +242,7 @@ impl<'l> EntryTracker<'l> {
         if self.entries > 2 * self.limits.files {
             return Err(BadArchive::TooMany);
         }
-        inside(path).ok_or_else(|| BadArchive::Outside { path: display_path.to_owned() })
+        safe_relative_path(path).ok_or_else(|| BadArchive::Outside { path: display_path.to_owned() })
     }
 
     /// Reads the contents of a file, which must have its declared size.
@@ -257,7 +257,7 @@ impl<'l> EntryTracker<'l> {
             return Err(BadArchive::TooMany);
         }
         if !self.files.insert(path.to_owned()) {
-            return Err(BadArchive::Twice { path: display_path.to_owned() });
+            return Err(BadArchive::Duplicate { path: display_path.to_owned() });
         }
         let mut bytes = Vec::new();
         let rest = self.limits.bytes - self.bytes;
@@ -274,7 +274,7 @@ impl<'l> EntryTracker<'l> {
 }
 
 /// Strips `./` from a path. Returns `None` if the path is absolute or contains `..`.
-fn inside(path: &Path) -> Option<PathBuf> {
+fn safe_relative_path(path: &Path) -> Option<PathBuf> {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     parts.map(|part| matches!(part, Component::Normal(_)).then_some(part)).collect()
 }
@@ -287,12 +287,12 @@ fn too_large_or_damaged(source: io::Error) -> BadArchive {
 }
 
 /// A reader that fails once it has read more than its limit.
-struct Limited<R> {
+struct LimitedReader<R> {
     inner: R,
     left: u64,
 }
 
-impl<R: Read> Read for Limited<R> {
+impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
         match self.left.checked_sub(read as u64) {

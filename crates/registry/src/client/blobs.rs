@@ -17,7 +17,7 @@ impl Client {
         if *size > self.pack_limit {
             return Err(Error::TooLarge { what: format!("`{digest}`"), limit: self.pack_limit });
         }
-        let mut request = self.ask(Method::GET, self.url(repository, &format!("blobs/{digest}"))?);
+        let mut request = self.request(Method::GET, self.url(repository, &format!("blobs/{digest}"))?);
         request.timeout = self.transfer_timeout;
         let response = self.send(&request).await?;
         match response.status() {
@@ -25,17 +25,17 @@ impl Client {
             StatusCode::NOT_FOUND => {
                 return Err(Error::NotFound { what: format!("{repository}@{digest}") });
             }
-            _ => return Err(self.refusal(response).await),
+            _ => return Err(self.response_error(response).await),
         }
         let mut hasher = Sha256::new();
         let altered = || Error::Altered { registry: self.registry.clone(), digest: digest.clone() };
-        let read = self.body(response, *size, "the blob", |chunk| hasher.update(chunk)).await;
+        let read = self.read_body(response, *size, "the blob", |chunk| hasher.update(chunk)).await;
         // A blob that exceeds its declared size cannot match.
         let bytes = read.map_err(|err| match err {
             Error::TooLarge { .. } => altered(),
             err => err,
         })?;
-        if Digest::finished(hasher) == *digest { Ok(bytes) } else { Err(altered()) }
+        if Digest::from_hasher(hasher) == *digest { Ok(bytes) } else { Err(altered()) }
     }
 
     /// Returns whether a repository has a blob.
@@ -44,11 +44,11 @@ impl Client {
     /// Fails if the registry is unreachable or rejects the request.
     pub async fn has_blob(&self, repository: &str, digest: &Digest) -> Result<bool, Error> {
         let url = self.url(repository, &format!("blobs/{digest}"))?;
-        let response = self.send(&self.ask(Method::HEAD, url)).await?;
+        let response = self.send(&self.request(Method::HEAD, url)).await?;
         match response.status() {
             StatusCode::OK => Ok(true),
             StatusCode::NOT_FOUND => Ok(false),
-            _ => Err(self.refusal(response).await),
+            _ => Err(self.response_error(response).await),
         }
     }
 
@@ -61,21 +61,21 @@ impl Client {
         if self.has_blob(repository, &digest).await? {
             return Ok(false);
         }
-        let start_request = self.ask(Method::POST, self.url(repository, "blobs/uploads/")?);
+        let start_request = self.request(Method::POST, self.url(repository, "blobs/uploads/")?);
         let response = self.send(&start_request).await?;
         if response.status() != StatusCode::ACCEPTED {
-            return Err(self.refusal(response).await);
+            return Err(self.response_error(response).await);
         }
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-        let location = location.ok_or_else(|| self.protocol("it returned no upload location"))?;
-        let mut request = self.ask(Method::PUT, self.upload_url(&start_request.url, location)?);
+        let location = location.ok_or_else(|| self.protocol_error("it returned no upload location"))?;
+        let mut request = self.request(Method::PUT, self.upload_url(&start_request.url, location)?);
         request.url.query_pairs_mut().append_pair("digest", digest.as_str());
         request.timeout = self.transfer_timeout;
         request.body = Some(("application/octet-stream".to_owned(), bytes));
         let response = self.send(&request).await?;
         match response.status() {
             StatusCode::CREATED => Ok(true),
-            _ => Err(self.refusal(response).await),
+            _ => Err(self.response_error(response).await),
         }
     }
 

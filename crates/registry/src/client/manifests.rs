@@ -48,7 +48,7 @@ impl Client {
         repository: &str,
         version: &Version,
     ) -> Result<RawManifest, Error> {
-        let response = self.ask_manifest(Method::GET, repository, version).await?;
+        let response = self.request_manifest(Method::GET, repository, version).await?;
         if response.status() != StatusCode::OK {
             return Err(self.not_found(response, repository, version).await);
         }
@@ -60,7 +60,7 @@ impl Client {
             Version::Tag(_) => digest_header(&response),
         };
         let what = format!("the manifest of `{repository}`");
-        let bytes = self.body(response, MANIFEST_LIMIT, &what, |_| ()).await?;
+        let bytes = self.read_body(response, MANIFEST_LIMIT, &what, |_| ()).await?;
         let digest = Digest::compute(&bytes);
         match expected {
             Some(expected) if expected != digest => {
@@ -80,13 +80,13 @@ impl Client {
         repository: &str,
         version: &Version,
     ) -> Result<Option<Digest>, Error> {
-        let response = self.ask_manifest(Method::HEAD, repository, version).await?;
+        let response = self.request_manifest(Method::HEAD, repository, version).await?;
         match response.status() {
             StatusCode::OK => digest_header(&response)
                 .map(Some)
-                .ok_or_else(|| self.protocol("it returned no manifest digest")),
+                .ok_or_else(|| self.protocol_error("it returned no manifest digest")),
             StatusCode::NOT_FOUND => Ok(None),
-            _ => Err(self.refusal(response).await),
+            _ => Err(self.response_error(response).await),
         }
     }
 
@@ -103,32 +103,32 @@ impl Client {
     ) -> Result<bool, Error> {
         let digest = Digest::compute(&bytes);
         let url = self.url(repository, &format!("manifests/{version}"))?;
-        let mut request = self.ask(Method::PUT, url);
+        let mut request = self.request(Method::PUT, url);
         request.body = Some((media_type.to_owned(), Bytes::from(bytes)));
         let response = self.send(&request).await?;
         if response.status() != StatusCode::CREATED {
-            return Err(self.refusal(response).await);
+            return Err(self.response_error(response).await);
         }
         if digest_header(&response).is_some_and(|reported| reported != digest) {
-            return Err(self.protocol("the stored manifest differs from the uploaded one"));
+            return Err(self.protocol_error("the stored manifest differs from the uploaded one"));
         }
         Ok(response.headers().contains_key("oci-subject"))
     }
 
-    async fn ask_manifest(
+    async fn request_manifest(
         &self,
         method: Method,
         repository: &str,
         version: &Version,
     ) -> Result<Response, Error> {
-        let mut request = self.ask(method, self.url(repository, &format!("manifests/{version}"))?);
+        let mut request = self.request(method, self.url(repository, &format!("manifests/{version}"))?);
         request.accept = Some(ACCEPT);
         self.send(&request).await
     }
 
     async fn not_found(&self, response: Response, repository: &str, version: &Version) -> Error {
         if response.status() != StatusCode::NOT_FOUND {
-            return self.refusal(response).await;
+            return self.response_error(response).await;
         }
         let sign = if matches!(version, Version::Tag(_)) { ':' } else { '@' };
         Error::NotFound { what: format!("{}/{repository}{sign}{version}", self.registry) }

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pushed {
     /// Name and version in `Pack.yaml`.
-    pub description: PackMetadata,
+    pub metadata: PackMetadata,
     /// The reference to the pushed pack, by tag.
     pub reference: Reference,
     /// The manifest digest.
@@ -31,7 +31,7 @@ pub struct Pushed {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pulled {
     /// Name and version in `Pack.yaml`.
-    pub description: PackMetadata,
+    pub metadata: PackMetadata,
     /// The manifest digest.
     pub digest: Digest,
 }
@@ -77,7 +77,7 @@ impl Client {
         self.push_blob(repository, compressed.into()).await?;
         self.push_blob(repository, config.into()).await?;
         self.put_manifest(repository, &version, IMAGE_MANIFEST, manifest).await?;
-        Ok(Pushed { description: metadata, reference: reference.at(version), digest })
+        Ok(Pushed { metadata, reference: reference.at(version), digest })
     }
 
     /// Pulls a pack into `target`, which must be absent, empty, or hold the same files.
@@ -103,11 +103,11 @@ impl Client {
                 }
                 err => err,
             })?;
-            staging.put(&target)?;
+            staging.move_to(&target)?;
             Ok::<_, Error>(metadata)
         })
         .await?;
-        Ok(Pulled { description: metadata, digest: raw.digest })
+        Ok(Pulled { metadata, digest: raw.digest })
     }
 
     /// Downloads a pack and its signatures, for the receiver to verify and unpack.

@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// Maximum number of referrer pages to read.
-const PAGES: usize = 100;
+const MAX_PAGES: usize = 100;
 /// Number of matching referrers after which no further page is read.
-const ENOUGH: usize = 100;
+const MAX_REFERRERS: usize = 100;
 
 /// One page of a referrers API response.
 struct Page {
@@ -40,8 +40,8 @@ impl Client {
             return Ok(entries_of_type(&index, artifact_type));
         };
         let mut found = entries_of_type(&page.index, artifact_type);
-        for _ in 1..PAGES {
-            let Some(url) = page.next.filter(|_| found.len() < ENOUGH) else { break };
+        for _ in 1..MAX_PAGES {
+            let Some(url) = page.next.filter(|_| found.len() < MAX_REFERRERS) else { break };
             let Some(next) = self.referrers_page(url).await? else { break };
             found.extend(entries_of_type(&next.index, artifact_type));
             page = next;
@@ -62,14 +62,14 @@ impl Client {
         entry.annotations.clone_from(&manifest.annotations);
         let list = self.tagged_referrers(repository, &subject.digest).await?;
         let list = with_entry(list.as_deref(), &entry)
-            .ok_or_else(|| self.protocol("invalid signature list"))?;
+            .ok_or_else(|| self.protocol_error("invalid signature list"))?;
         let tag = Version::Tag(subject.digest.as_tag());
         self.put_manifest(repository, &tag, IMAGE_INDEX, list).await.map(drop)
     }
 
     /// Fetches a page from the referrers API. Returns `None` if the registry does not support it.
     async fn referrers_page(&self, url: Url) -> Result<Option<Page>, Error> {
-        let mut request = self.ask(Method::GET, url);
+        let mut request = self.request(Method::GET, url);
         request.accept = Some(IMAGE_INDEX);
         let response = self.send(&request).await?;
         let status = response.status();
@@ -87,13 +87,13 @@ impl Client {
                     next.set_query(link.query());
                     next
                 });
-                let index = self.body(response, MANIFEST_LIMIT, what, |_| ()).await?;
+                let index = self.read_body(response, MANIFEST_LIMIT, what, |_| ()).await?;
                 Ok(Some(Page { index, next }))
             }
             StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => {
-                Err(self.refusal(response).await)
+                Err(self.response_error(response).await)
             }
-            status if status.is_server_error() => Err(self.refusal(response).await),
+            status if status.is_server_error() => Err(self.response_error(response).await),
             // Registries signal an unsupported endpoint in many ways.
             _ => Ok(None),
         }

@@ -11,16 +11,16 @@ use crate::{
     Version,
     digest::Digest,
     is_signed_by,
-    manifest::{EMPTY, IMAGE_MANIFEST, Manifest, to_json},
+    manifest::{EMPTY_MEDIA_TYPE, IMAGE_MANIFEST, Manifest, to_json},
     signature::MEDIA_TYPE,
     verify_signatures,
 };
 
 /// Maximum number of signatures examined per manifest.
-const MOST: usize = 100;
+const MAX_SIGNATURES: usize = 100;
 
 /// Maximum size of a signature in bytes. A typical one is a few hundred bytes of JSON.
-const LONGEST: u64 = 64 << 10;
+const MAX_SIGNATURE_BYTES: u64 = 64 << 10;
 
 /// The result of verifying a pack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -77,7 +77,7 @@ impl Client {
         }
         let signature = to_json(&crate::sign(&subject.digest, key, signer));
         let manifest = envelope(&subject, &signature, now);
-        self.push_blob(repository, NOTHING.into()).await?;
+        self.push_blob(repository, EMPTY_CONFIG.into()).await?;
         self.push_blob(repository, signature.into()).await?;
         self.attach(repository, &manifest).await?;
         Ok(true)
@@ -106,7 +106,7 @@ impl Client {
         let signatures = self.signatures(repository, &manifest.digest).await?;
         let verdict = match verify_signatures(&manifest.digest, &signatures, trusted) {
             SignatureStatus::Signed(key) => {
-                if self.is_whole(repository, &manifest).await? {
+                if self.is_intact(repository, &manifest).await? {
                     Verdict::Signed { by: key.name.clone(), fingerprint: key.key.fingerprint() }
                 } else {
                     Verdict::Altered
@@ -120,8 +120,8 @@ impl Client {
     }
 
     /// Returns whether all blobs of a manifest match their digests.
-    async fn is_whole(&self, repository: &str, raw: &RawManifest) -> Result<bool, Error> {
-        let invalid = || self.protocol("invalid manifest");
+    async fn is_intact(&self, repository: &str, raw: &RawManifest) -> Result<bool, Error> {
+        let invalid = || self.protocol_error("invalid manifest");
         let manifest = raw.parse().ok_or_else(invalid)?;
         for blob in manifest.layers.iter().chain([&manifest.config]) {
             match self.blob(repository, blob).await {
@@ -141,7 +141,7 @@ impl Client {
         subject: &Digest,
     ) -> Result<Vec<Signature>, Error> {
         let mut signatures = Vec::new();
-        for entry in self.referrers(repository, subject, MEDIA_TYPE).await?.iter().take(MOST) {
+        for entry in self.referrers(repository, subject, MEDIA_TYPE).await?.iter().take(MAX_SIGNATURES) {
             let version = Version::Digest(entry.digest.clone());
             let raw = match self.manifest(repository, &version).await {
                 Ok(raw) => raw,
@@ -149,7 +149,7 @@ impl Client {
                 Err(err) => return Err(err),
             };
             let layers = raw.parse().map(|manifest| manifest.layers).unwrap_or_default();
-            let is_one = |it: &&Descriptor| it.media_type == MEDIA_TYPE && it.size <= LONGEST;
+            let is_one = |it: &&Descriptor| it.media_type == MEDIA_TYPE && it.size <= MAX_SIGNATURE_BYTES;
             let Some(layer) = layers.iter().find(is_one) else { continue };
             match self.blob(repository, layer).await {
                 Ok(bytes) => signatures.extend(serde_json::from_slice::<Signature>(&bytes).ok()),
@@ -162,7 +162,7 @@ impl Client {
 }
 
 /// The empty OCI config.
-const NOTHING: &[u8] = b"{}";
+const EMPTY_CONFIG: &[u8] = b"{}";
 
 /// Builds the manifest that links a signature to its subject.
 fn envelope(subject: &RawManifest, signature: &[u8], now: Timestamp) -> Manifest {
@@ -171,7 +171,7 @@ fn envelope(subject: &RawManifest, signature: &[u8], now: Timestamp) -> Manifest
         schema_version: 2,
         media_type: IMAGE_MANIFEST.to_owned(),
         artifact_type: Some(MEDIA_TYPE.to_owned()),
-        config: Descriptor::for_bytes(EMPTY, NOTHING),
+        config: Descriptor::for_bytes(EMPTY_MEDIA_TYPE, EMPTY_CONFIG),
         layers: vec![Descriptor::for_bytes(MEDIA_TYPE, signature)],
         subject: Some(subject.descriptor()),
         annotations: BTreeMap::from([created]),

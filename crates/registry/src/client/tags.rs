@@ -12,10 +12,10 @@ use super::Client;
 use crate::{Error, MANIFEST_LIMIT};
 
 /// Number of tags requested per page.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
 /// Maximum number of pages. A longer list would be of no use to a user.
-const PAGES: usize = 100;
+const MAX_PAGES: usize = 100;
 
 impl Client {
     /// Lists the tags of a repository in the registry's order.
@@ -28,10 +28,10 @@ impl Client {
             tags: Option<Vec<String>>,
         }
         let mut tags = Vec::new();
-        let mut next = Some(self.url(repository, &format!("tags/list?n={PAGE}"))?);
-        for _ in 0..PAGES {
+        let mut next = Some(self.url(repository, &format!("tags/list?n={PAGE_SIZE}"))?);
+        for _ in 0..MAX_PAGES {
             let Some(url) = next.take() else { break };
-            let request = self.ask(Method::GET, url);
+            let request = self.request(Method::GET, url);
             let response = self.send(&request).await?;
             match response.status() {
                 StatusCode::OK => {}
@@ -40,18 +40,18 @@ impl Client {
                         what: format!("{}/{repository}", self.registry),
                     });
                 }
-                _ => return Err(self.refusal(response).await),
+                _ => return Err(self.response_error(response).await),
             }
             if let Some(link) = next_link(response.headers()) {
                 let url = self.join(&request.url, &link)?;
                 if url.origin() != self.base.origin() {
-                    return Err(self.protocol("the next page of the tag list is on another server"));
+                    return Err(self.protocol_error("the next page of the tag list is on another server"));
                 }
                 next = Some(url);
             }
-            let body = self.body(response, MANIFEST_LIMIT, "the list of tags", |_| ()).await?;
+            let body = self.read_body(response, MANIFEST_LIMIT, "the list of tags", |_| ()).await?;
             let page = serde_json::from_slice::<Page>(&body)
-                .map_err(|_| self.protocol("invalid tag list"))?;
+                .map_err(|_| self.protocol_error("invalid tag list"))?;
             tags.extend(page.tags.unwrap_or_default());
         }
         Ok(tags)
@@ -65,12 +65,12 @@ pub fn versions_of(tags: Vec<String>) -> Vec<String> {
         digits.len() >= 64 && digits.bytes().take(64).all(|byte| byte.is_ascii_hexdigit())
     };
     let mut versions: Vec<String> = tags.into_iter().filter(|tag| !is_referrer(tag)).collect();
-    versions.sort_by(|one, other| compare(one, other));
+    versions.sort_by(|one, other| compare_versions(one, other));
     versions
 }
 
 /// Compares versions with numeric parts as numbers, so `0.0.9` sorts before `0.0.10`.
-fn compare(one: &str, other: &str) -> Ordering {
+fn compare_versions(one: &str, other: &str) -> Ordering {
     let parts = |text: &str| {
         let parts = text.split(['.', '-']).map(|part| (part.parse::<u64>().ok(), part.to_owned()));
         parts.collect::<Vec<_>>()

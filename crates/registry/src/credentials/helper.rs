@@ -13,7 +13,7 @@ use crate::{Error, HelperFailure};
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The message that all helpers print when they have no credentials.
-const NOTHING: &str = "credentials not found";
+const NOT_FOUND_MESSAGE: &str = "credentials not found";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -23,7 +23,7 @@ struct Answer {
 }
 
 /// Queries a helper for the credentials of a registry.
-pub(super) async fn ask(name: &str, server: &str) -> Result<Option<Credential>, Error> {
+pub(super) async fn query(name: &str, server: &str) -> Result<Option<Credential>, Error> {
     let program = format!("docker-credential-{name}");
     let is_name =
         |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_' | '.');
@@ -31,7 +31,7 @@ pub(super) async fn ask(name: &str, server: &str) -> Result<Option<Credential>, 
         run(&program, server).await
     } else {
         // Other characters could turn the name into an arbitrary path.
-        Err(HelperFailure::Run(io::ErrorKind::InvalidFilename.into()))
+        Err(HelperFailure::Spawn(io::ErrorKind::InvalidFilename.into()))
     };
     found.map_err(|why| Error::Helper { program, registry: server.to_owned(), why })
 }
@@ -44,7 +44,7 @@ async fn run(program: &str, server: &str) -> Result<Option<Credential>, HelperFa
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .spawn()
-        .map_err(HelperFailure::Run)?;
+        .map_err(HelperFailure::Spawn)?;
     let talk = async {
         if let Some(mut input) = child.stdin.take() {
             // If the helper does not read its input, its exit status reports the problem.
@@ -54,14 +54,14 @@ async fn run(program: &str, server: &str) -> Result<Option<Credential>, HelperFa
     };
     let output = tokio::time::timeout(HELPER_TIMEOUT, talk).await;
     let output =
-        output.map_err(|_| HelperFailure::Timeout(HELPER_TIMEOUT))?.map_err(HelperFailure::Run)?;
+        output.map_err(|_| HelperFailure::Timeout(HELPER_TIMEOUT))?.map_err(HelperFailure::Spawn)?;
     let stdout = Zeroizing::new(output.stdout);
     if !output.status.success() {
-        let is_not_found = String::from_utf8_lossy(&stdout).contains(NOTHING);
-        return if is_not_found { Ok(None) } else { Err(HelperFailure::Ended(output.status)) };
+        let is_not_found = String::from_utf8_lossy(&stdout).contains(NOT_FOUND_MESSAGE);
+        return if is_not_found { Ok(None) } else { Err(HelperFailure::Exited(output.status)) };
     }
     let Answer { username, secret: password } =
-        serde_json::from_slice(&stdout).map_err(|_| HelperFailure::Answer)?;
+        serde_json::from_slice(&stdout).map_err(|_| HelperFailure::InvalidOutput)?;
     match username.as_str() {
         "" => Ok(None),
         "<token>" => Err(HelperFailure::IdentityToken),
@@ -99,11 +99,11 @@ mod tests {
     #[tokio::test]
     async fn a_program_that_fails_is_named_and_not_quoted() {
         let err = said("echo s3cret; exit 3").await.unwrap_err();
-        assert!(matches!(err, HelperFailure::Ended(_)) && !format!("{err:?}").contains("s3cret"));
-        assert!(matches!(said("echo s3cret").await, Err(HelperFailure::Answer)));
+        assert!(matches!(err, HelperFailure::Exited(_)) && !format!("{err:?}").contains("s3cret"));
+        assert!(matches!(said("echo s3cret").await, Err(HelperFailure::InvalidOutput)));
         let token = r#"echo '{"Username":"<token>","Secret":"x"}'"#;
         assert!(matches!(said(token).await, Err(HelperFailure::IdentityToken)));
-        let err = ask("a/b", "a").await.unwrap_err();
-        assert!(matches!(err, Error::Helper { why: HelperFailure::Run(_), .. }));
+        let err = query("a/b", "a").await.unwrap_err();
+        assert!(matches!(err, Error::Helper { why: HelperFailure::Spawn(_), .. }));
     }
 }

@@ -29,17 +29,17 @@ async fn a_pack_comes_back_as_it_was_pushed() {
     let target = here.path().join("simplecontainer/dashboard");
     let by_digest = repository.at(Version::Digest(pushed.digest.clone()));
     for reference in [&pushed.reference, &by_digest] {
-        let pulled = client.pull(reference, &target, Access::Usual).await.unwrap();
+        let pulled = client.pull(reference, &target, Access::Default).await.unwrap();
         assert_eq!(
-            (pulled.description, pulled.digest),
-            (pushed.description.clone(), pushed.digest.clone())
+            (pulled.metadata, pulled.digest),
+            (pushed.metadata.clone(), pushed.digest.clone())
         );
     }
     for file in ["Pack.yaml", "definitions/web.yaml"] {
         assert_eq!(fs::read(target.join(file)).unwrap(), fs::read(dir.path().join(file)).unwrap());
     }
     let other = registry.reference("simplecontainer/dashboard:0.0.9");
-    assert!(matches!(client.pull(&other, &target, Access::Usual).await, Err(Error::Exists { .. })));
+    assert!(matches!(client.pull(&other, &target, Access::Default).await, Err(Error::Exists { .. })));
 
     let shown = client.inspect(&pushed.reference).await.unwrap();
     assert_eq!(shown.annotations["simplecontainer.pack.name"], "dashboard");
@@ -55,7 +55,7 @@ async fn what_is_not_there_is_said_and_leaves_nothing() {
     let here = tempfile::tempdir().unwrap();
     let target = here.path().join("a/b");
     let pull = async |reference: &Reference| {
-        client.pull(reference, &target, Access::Usual).await.unwrap_err()
+        client.pull(reference, &target, Access::Default).await.unwrap_err()
     };
     let missing = registry.reference("a/b:1");
     assert!(
@@ -109,7 +109,7 @@ async fn a_registry_with_a_certificate_of_its_own_is_trusted_when_that_is_named(
     let Some(registry) = Registry::start(Kind::Encrypted).await else { return };
     let Some(other) = Registry::start(Kind::Encrypted).await else { return };
     let client = |authorities| {
-        let options = Options { authorities: Some(authorities), ..Options::default() };
+        let options = Options { ca_certificates: Some(authorities), ..Options::default() };
         Client::new(&registry.name, None, &options)
     };
     let trusting = client(registry.certificate()).unwrap();

@@ -147,7 +147,7 @@ async fn an_identity_token_is_not_mistaken_for_an_empty_password() {
         "both.example.com": {"auth": "bWU6eA==", "identitytoken": "s3cret"}
     }}"#;
     std::fs::write(&path, config).unwrap();
-    let files = CredentialFiles { own: None, docker: Some(path) };
+    let files = CredentialFiles { auth_file: None, docker: Some(path) };
     let error = files.find("token.example.com").await.unwrap_err().to_string();
     assert!(error.contains("identity token") && !error.contains("s3cret"), "{error}");
     assert_eq!(files.find("both.example.com").await.unwrap().unwrap().username, "me");
