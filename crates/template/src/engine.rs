@@ -23,13 +23,13 @@ pub const MAX_LOOKUPS: usize = 256;
 
 /// Work budget of one rendering: the bytes that functions read and build, plus [`STEP_COST`] per
 /// step.
-const FUEL: u64 = 64 << 20;
+const FUEL_LIMIT: u64 = 64 << 20;
 /// Cost of executing one expression or calling one function.
 const STEP_COST: u64 = 64;
 /// Cost of each list or dict item that a function returns, roughly its memory use.
 const ITEM_COST: u64 = 64;
 /// Name of the top-level template; cannot clash with one that the text defines.
-const MAIN: &str = "@main";
+const MAIN_TEMPLATE: &str = "@main";
 
 /// A parsed and validated template.
 pub(crate) struct Parsed {
@@ -42,10 +42,10 @@ pub(crate) struct Parsed {
 
 /// Parses and validates a scanned text.
 pub(crate) fn parse(text: &str, scanned: &Scanned, lookup_allowed: bool) -> Result<Parsed, Error> {
-    if scanned.is_pack() && pack::has_marks(text) {
-        let offset = text.find(pack::is_mark).unwrap_or_default();
+    if scanned.is_pack() && pack::has_markers(text) {
+        let offset = text.find(pack::is_marker).unwrap_or_default();
         let message = "this character is not allowed; remove it".to_owned();
-        return Err(at(text, (offset, ErrorKind::Syntax { message }.into())));
+        return Err(error_at(text, (offset, ErrorKind::Syntax { message }.into())));
     }
     // The parser indexes its tokens and can panic. The scanner rejects the known causes; any
     // remaining panic becomes a syntax error instead of crashing the node.
@@ -57,10 +57,10 @@ pub(crate) fn parse(text: &str, scanned: &Scanned, lookup_allowed: bool) -> Resu
     let facts = tree::prepare(
         &mut tree,
         &mut defines,
-        &|name| known(name, lookup_allowed),
+        &|name| check_function(name, lookup_allowed),
         scanned.is_pack(),
     )
-    .map_err(|problem| at(text, problem))?;
+    .map_err(|problem| error_at(text, problem))?;
     let checked = Checked {
         lookups: facts.lookups.clone(),
         variables: facts.variables.clone(),
@@ -69,7 +69,7 @@ pub(crate) fn parse(text: &str, scanned: &Scanned, lookup_allowed: bool) -> Resu
     Ok(Parsed { tree, defines, facts, checked })
 }
 
-fn at(text: &str, (offset, kind): Problem) -> Error {
+fn error_at(text: &str, (offset, kind): Problem) -> Error {
     let (line, column) = position(text, offset);
     Error::new(line, column, kind)
 }
@@ -81,7 +81,7 @@ fn syntax_error(error: &TemplateError, scanned: &Scanned) -> Error {
         | TemplateError::Lex { line, col, message, .. } => (*line, *col, message.clone()),
         other => (1, 1, other.to_string()),
     };
-    let message = [(&scanned.left, scanned.written.0), (&scanned.right, scanned.written.1)]
+    let message = [(&scanned.left, scanned.original.0), (&scanned.right, scanned.original.1)]
         .into_iter()
         .fold(message, |message, (stand_in, written)| {
             message
@@ -96,13 +96,13 @@ fn check_names(defines: &[DefineNode], text: &str) -> Result<(), Error> {
     for define in defines {
         if !names.insert(&define.name) {
             let message = format!("template `{}` is defined twice", define.name);
-            return Err(at(text, (define.pos.offset, ErrorKind::Syntax { message }.into())));
+            return Err(error_at(text, (define.pos.offset, ErrorKind::Syntax { message }.into())));
         }
     }
     Ok(())
 }
 
-fn known(name: &str, lookup_allowed: bool) -> Result<(), ErrorKind> {
+fn check_function(name: &str, lookup_allowed: bool) -> Result<(), ErrorKind> {
     let engine = tree::BUILTINS.iter().copied().chain(["and", "or"]);
     let own = functions::all().map(|function| function.name);
     if engine.clone().any(|known| known == name)
@@ -142,7 +142,7 @@ pub(crate) fn render(
         environment: Environment { now: context.now },
         pack,
         root: root.clone(),
-        state: Mutex::new(State { fuel: FUEL, ..State::default() }),
+        state: Mutex::new(State { fuel: FUEL_LIMIT, ..State::default() }),
     });
     if let Some(lookup) = context.lookup {
         for reference in &facts.lookups {
@@ -154,22 +154,22 @@ pub(crate) fn render(
     // reference therefore aborts the execution and is resolved here. The template is deterministic
     // and is simply run again.
     for _ in 0..=MAX_LOOKUPS {
-        let origin = run.pack.is_some().then(|| Origin::new(&scanned.source, run.clone()));
+        let origin = run.pack.is_some().then(|| LineTracker::new(&scanned.source, run.clone()));
         let mut output = Output { origin, ..Output::default() };
         // The engine only catches panics in functions. Catch the others here, as `parse` does.
         let result = catch_unwind(AssertUnwindSafe(|| {
-            template.execute_template_fmt(&mut output, MAIN, &root)
+            template.execute_template_fmt(&mut output, MAIN_TEMPLATE, &root)
         }))
         .unwrap_or_else(|_| Err(TemplateError::Exec(String::new())));
         let mut state = run.state();
-        match (result, state.wanted.take(), context.lookup) {
+        match (result, state.pending_lookup.take(), context.lookup) {
             (Ok(()), ..) => {
                 let lookups = std::mem::take(&mut state.used);
                 let (text, lines) = match &output.origin {
                     Some(origin) => pack::quote_marked_values(&output.text, &origin.lines),
                     None => (output.text, Vec::new()),
                 };
-                let work = FUEL - state.fuel + text.len() as u64;
+                let work = FUEL_LIMIT - state.fuel + text.len() as u64;
                 return Ok(Rendered { text, lookups, lines, work });
             }
             (Err(_), Some(reference), Some(lookup)) => {
@@ -182,24 +182,24 @@ pub(crate) fn render(
                     .failure
                     .take()
                     .unwrap_or_else(|| explain(&error, &state, &facts, output.full));
-                return Err(at(text, problem));
+                return Err(error_at(text, problem));
             }
         }
     }
     let message = format!("more than {MAX_LOOKUPS} computed lookups");
-    Err(at(text, (run.state().position, ErrorKind::Budget { message }.into())))
+    Err(error_at(text, (run.state().position, ErrorKind::Budget { message }.into())))
 }
 
 /// Binds every call of the tree to a closure that knows its position.
 fn assemble(tree: ListNode, defines: Vec<DefineNode>, facts: &Facts, run: &Arc<Run>) -> Template {
     let mut template = Template::new("text").missing_key(MissingKey::Error).max_range_iters(0);
-    for (name, cost) in [(tree::STEP, STEP_COST), (tree::TEXT, 0)] {
+    for (name, cost) in [(tree::STEP_FN, STEP_COST), (tree::TEXT_FN, 0)] {
         let stepper = Arc::clone(run);
         template = template.func(name, move |arguments| {
             if let Some(Value::Int(offset)) = arguments.first() {
                 let mut state = stepper.state();
                 state.position = usize::try_from(*offset).unwrap_or_default();
-                state.in_text = name == tree::TEXT;
+                state.in_text = name == tree::TEXT_FN;
             }
             stepper.spend(cost).map(|()| Value::Nil)
         });
@@ -213,7 +213,7 @@ fn assemble(tree: ListNode, defines: Vec<DefineNode>, facts: &Facts, run: &Arc<R
     for define in defines {
         template = template.add_parse_tree(&define.name, define.body);
     }
-    template.add_parse_tree(MAIN, tree)
+    template.add_parse_tree(MAIN_TEMPLATE, tree)
 }
 
 /// State shared between the calls of one rendering.
@@ -235,7 +235,7 @@ struct State {
     /// The failure behind the error that the engine reports.
     failure: Option<Problem>,
     /// A computed reference that must be resolved before the next run.
-    wanted: Option<Reference>,
+    pending_lookup: Option<Reference>,
     resolved: BTreeMap<Reference, Result<String, LookupError>>,
     used: BTreeSet<Reference>,
 }
@@ -299,8 +299,8 @@ impl Run {
             let (name, hint) = (call.function.clone(), String::new());
             return Err(self.fail(ErrorKind::UnknownFunction { name, hint }));
         };
-        if arguments.len() < function.least || arguments.len() > function.most {
-            return Err(self.bad_argument(function.name, arity(function, arguments.len())));
+        if arguments.len() < function.least || arguments.len() > function.max_args {
+            return Err(self.bad_argument(function.name, arity_message(function, arguments.len())));
         }
         let original = arguments;
         let converted = self.pack.as_ref().map(|pack| pack.arguments(function.name, original));
@@ -345,7 +345,7 @@ impl Run {
         let result = state.resolved.get(&reference).cloned();
         match result {
             None => {
-                state.wanted = Some(reference);
+                state.pending_lookup = Some(reference);
                 Err(TemplateError::Exec(String::new()))
             }
             Some(Err(error)) => {
@@ -373,8 +373,8 @@ fn redact_reference(error: LookupError) -> LookupError {
     }
 }
 
-fn arity(function: &functions::Function, got: usize) -> String {
-    let (min, max) = (function.least, function.most);
+fn arity_message(function: &functions::Function, got: usize) -> String {
+    let (min, max) = (function.least, function.max_args);
     if min == max {
         format!("takes {min} arguments, not {got}")
     } else if got < min {
@@ -444,27 +444,27 @@ struct Output {
     text: String,
     full: bool,
     /// Maps output lines to template lines. Only set for packs.
-    origin: Option<Origin>,
+    origin: Option<LineTracker>,
 }
 
 /// A tracker that maps output lines to template lines during rendering.
-struct Origin {
+struct LineTracker {
     source: Arc<str>,
     /// Start offsets of the source lines.
-    starts: Vec<usize>,
+    line_starts: Vec<usize>,
     run: Arc<Run>,
     lines: pack::Lines,
 }
 
-impl Origin {
+impl LineTracker {
     fn new(source: &str, run: Arc<Run>) -> Self {
         let next_starts = source.match_indices('\n').map(|(end, _)| end + 1);
         let line_starts = std::iter::once(0).chain(next_starts).collect();
-        Self { source: source.into(), starts: line_starts, run, lines: pack::Lines::default() }
+        Self { source: source.into(), line_starts, run, lines: pack::Lines::default() }
     }
 
     /// Records the source line of `part`, which is written at `offset` in the output.
-    fn note(&mut self, offset: usize, part: &str) {
+    fn record(&mut self, offset: usize, part: &str) {
         let (mut position, in_text) = {
             let state = self.run.state();
             (state.position, state.in_text)
@@ -476,12 +476,12 @@ impl Origin {
                 position += rest.len() - rest.trim_start().len();
             }
         }
-        let line = self.starts.partition_point(|start| *start <= position);
+        let line = self.line_starts.partition_point(|start| *start <= position);
         let line = u32::try_from(line).unwrap_or(u32::MAX);
-        self.lines.note(offset, line);
+        self.lines.record(offset, line);
         for (further, (end, _)) in part.match_indices('\n').enumerate() {
             let further = if in_text { further as u32 + 1 } else { 0 };
-            self.lines.note(offset + end + 1, line + further);
+            self.lines.record(offset + end + 1, line + further);
         }
     }
 }
@@ -493,7 +493,7 @@ impl fmt::Write for Output {
             return Err(fmt::Error);
         }
         if let Some(origin) = &mut self.origin {
-            origin.note(self.text.len(), part);
+            origin.record(self.text.len(), part);
         }
         self.text.push_str(part);
         Ok(())

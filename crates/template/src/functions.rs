@@ -46,7 +46,7 @@ pub(crate) struct Function {
     /// Minimum number of arguments.
     pub(crate) least: usize,
     /// Maximum number of arguments.
-    pub(crate) most: usize,
+    pub(crate) max_args: usize,
     /// Whether the work grows with the square of the longest argument instead of its length.
     pub(crate) quadratic: bool,
     /// The implementation. The argument count is checked before the call.
@@ -58,7 +58,7 @@ const fn exactly(
     count: usize,
     run: fn(&Environment, &[Value]) -> Outcome,
 ) -> Function {
-    Function { name, least: count, most: count, quadratic: false, run }
+    Function { name, least: count, max_args: count, quadratic: false, run }
 }
 
 const fn at_least(
@@ -66,7 +66,7 @@ const fn at_least(
     min_args: usize,
     run: fn(&Environment, &[Value]) -> Outcome,
 ) -> Function {
-    Function { name, least: min_args, most: usize::MAX, quadratic: false, run }
+    Function { name, least: min_args, max_args: usize::MAX, quadratic: false, run }
 }
 
 /// Returns all functions except `lookup` and the built-ins of the Go template engine.
@@ -90,7 +90,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Function> {
     all().find(|function| function.name == name)
 }
 
-fn argument(message: impl Into<String>) -> Failure {
+fn argument_error(message: impl Into<String>) -> Failure {
     Failure::Argument(message.into())
 }
 
@@ -103,7 +103,7 @@ fn text(arguments: &[Value], index: usize) -> Result<&str, Failure> {
 }
 
 /// Returns argument `index` as an integer.
-fn whole(arguments: &[Value], index: usize) -> Result<i64, Failure> {
+fn integer(arguments: &[Value], index: usize) -> Result<i64, Failure> {
     match &arguments[index] {
         Value::Int(number) => Ok(*number),
         Value::Uint(number) => {
@@ -114,7 +114,7 @@ fn whole(arguments: &[Value], index: usize) -> Result<i64, Failure> {
 }
 
 fn wrong_type(index: usize, expected: &str, found: &Value) -> Failure {
-    argument(format!("argument {} must be {expected}, not {}", index + 1, found.type_name()))
+    argument_error(format!("argument {} must be {expected}, not {}", index + 1, found.type_name()))
 }
 
 /// Builds a list of strings. Fails if there are more than [`MAX_ITEMS`].
@@ -132,9 +132,9 @@ fn string(text: impl Into<String>) -> Outcome {
 
 /// A string builder limited to [`MAX_VALUE`] bytes.
 #[derive(Default)]
-struct Text(String);
+struct BoundedString(String);
 
-impl Text {
+impl BoundedString {
     fn push(&mut self, part: &str) -> Result<(), Failure> {
         if self.0.len() + part.len() > MAX_VALUE {
             return Err(Failure::TooLarge);

@@ -23,15 +23,15 @@ use crate::functions::encode;
 use crate::value::from_json;
 
 /// Start marker of a string.
-const TEXT: char = '\u{fdd0}';
+const MARK_TEXT: char = '\u{fdd0}';
 /// Start marker of a non-string scalar whose spelling is not canonical: `1.10`, `0644`, `yes`.
-const PLAIN: char = '\u{fdd1}';
-/// Start marker of a list or mapping, given as JSON and, after [`ELSE`], as Go prints it.
-const DATA: char = '\u{fdd2}';
+const MARK_PLAIN: char = '\u{fdd1}';
+/// Start marker of a list or mapping, given as JSON and, after [`MARK_ALT`], as Go prints it.
+const MARK_DATA: char = '\u{fdd2}';
 /// Separator between those two forms. The second one is used inside strings.
-const ELSE: char = '\u{fdd3}';
+const MARK_ALT: char = '\u{fdd3}';
 /// End marker of any marked value.
-const END: char = '\u{fdd4}';
+const MARK_END: char = '\u{fdd4}';
 
 /// Internal functions that the tree rewrite inserts for packs.
 pub(crate) mod own {
@@ -105,27 +105,27 @@ const TRANSFORMING_FUNCTIONS: [&str; 22] = [
 ];
 
 /// Returns whether text contains marker characters.
-pub(crate) fn has_marks(text: &str) -> bool {
-    text.contains(is_mark)
+pub(crate) fn has_markers(text: &str) -> bool {
+    text.contains(is_marker)
 }
 
 /// Returns whether a character is a marker.
-pub(crate) fn is_mark(character: char) -> bool {
-    (TEXT..=END).contains(&character)
+pub(crate) fn is_marker(character: char) -> bool {
+    (MARK_TEXT..=MARK_END).contains(&character)
 }
 
 fn marked(marker: char, text: &str) -> Value {
-    if text.is_empty() { Value::from("") } else { Value::from(format!("{marker}{text}{END}")) }
+    if text.is_empty() { Value::from("") } else { Value::from(format!("{marker}{text}{MARK_END}")) }
 }
 
-fn without_marks(text: &str) -> String {
-    text.chars().filter(|character| !is_mark(*character)).collect()
+fn without_markers(text: &str) -> String {
+    text.chars().filter(|character| !is_marker(*character)).collect()
 }
 
-/// The typed values of the scalars marked with [`PLAIN`].
+/// The typed values of the scalars marked with [`MARK_PLAIN`].
 #[derive(Default)]
 pub(crate) struct Pack {
-    meanings: BTreeMap<String, Value>,
+    typed_values: BTreeMap<String, Value>,
 }
 
 impl Pack {
@@ -138,7 +138,7 @@ impl Pack {
 
     fn map(&mut self, variables: &Variables) -> Value {
         let entries = variables.iter().map(|(name, value)| {
-            let name = if has_marks(name) { without_marks(name) } else { name.clone() };
+            let name = if has_markers(name) { without_markers(name) } else { name.clone() };
             (Arc::from(name), self.value(value))
         });
         Value::Map(Arc::new(entries.collect()))
@@ -146,14 +146,14 @@ impl Pack {
 
     fn value(&mut self, variable: &Variable) -> Value {
         match variable {
-            Variable::Text(text) => marked(TEXT, &without_marks(text)),
+            Variable::Text(text) => marked(MARK_TEXT, &without_markers(text)),
             Variable::Plain { text, value } => match from_json(value) {
-                Value::String(text) => marked(TEXT, &without_marks(&text)),
+                Value::String(text) => marked(MARK_TEXT, &without_markers(&text)),
                 Value::Nil => Value::Nil,
                 typed if typed.to_string() == *text => typed,
                 typed => {
-                    self.meanings.insert(text.clone(), typed);
-                    marked(PLAIN, text)
+                    self.typed_values.insert(text.clone(), typed);
+                    marked(MARK_PLAIN, text)
                 }
             },
             Variable::List(items) => {
@@ -166,10 +166,10 @@ impl Pack {
     /// Returns the number, boolean or string that a possibly marked value stands for.
     fn typed_value(&self, value: &Value) -> Value {
         let Value::String(text) = value else { return value.clone() };
-        let plain = text.strip_prefix(PLAIN).and_then(|text| text.strip_suffix(END));
-        match plain.and_then(|text| self.meanings.get(text)) {
+        let plain = text.strip_prefix(MARK_PLAIN).and_then(|text| text.strip_suffix(MARK_END));
+        match plain.and_then(|text| self.typed_values.get(text)) {
             Some(typed) => typed.clone(),
-            None => bare(value),
+            None => unmarked(value),
         }
     }
 
@@ -192,8 +192,8 @@ impl Pack {
                 Value::Nil => Value::from(""),
                 Value::List(_) | Value::Map(_) => match encode(&self.data(value), false) {
                     Ok(json) => {
-                        let printed = without_marks(&value.to_string());
-                        marked(DATA, &format!("{json}{ELSE}{printed}"))
+                        let printed = without_markers(&value.to_string());
+                        marked(MARK_DATA, &format!("{json}{MARK_ALT}{printed}"))
                     }
                     Err(_) => value.clone(),
                 },
@@ -225,7 +225,7 @@ impl Pack {
         match function {
             "print" | "println" if matches!(value, Value::Nil) => Value::from(""),
             "print" | "println" | "call" => value.clone(),
-            "html" | "js" | "len" | "slice" => bare(value),
+            "html" | "js" | "len" | "slice" => unmarked(value),
             "not" => Value::Bool(self.typed_value(value).is_truthy()),
             _ => self.typed_value(value),
         }
@@ -248,13 +248,13 @@ impl Pack {
                 _ => value.clone(),
             }),
             "get" | "hasKey" | "set" | "unset" => convert_each(&|index, value| match index {
-                1 => spelled(&args[0], scalar(value)),
+                1 => existing_spelling(&args[0], scalar(value)),
                 _ => value.clone(),
             }),
             _ if PASS_THROUGH_FUNCTIONS.contains(&function) => args.to_vec(),
             _ if NUMERIC_FUNCTIONS.contains(&function) => convert_each(&|_, value| self.typed_value(value)),
             _ if STRING_FUNCTIONS.contains(&function) => convert_each(&|_, value| scalar(value)),
-            _ => convert_each(&|_, value| bare(value)),
+            _ => convert_each(&|_, value| unmarked(value)),
         }
     }
 
@@ -262,7 +262,7 @@ impl Pack {
     /// quoted.
     fn formatted(&self, args: &[Value]) -> Vec<Value> {
         let Some((format, values)) = args.split_first() else { return Vec::new() };
-        let format = bare(format);
+        let format = unmarked(format);
         let verbs = format.as_str().map(verbs).unwrap_or_default();
         let mut arguments = vec![format];
         arguments.extend(values.iter().enumerate().map(|(index, value)| match verbs.get(index) {
@@ -280,15 +280,15 @@ impl Pack {
             Value::Map(entries) => Value::Map(Arc::new(
                 entries.iter().map(|(key, value)| (key.clone(), self.data(value))).collect(),
             )),
-            Value::String(text) if text.starts_with(PLAIN) => {
-                let text = without_marks(text);
-                match self.meanings.get(&text) {
+            Value::String(text) if text.starts_with(MARK_PLAIN) => {
+                let text = without_markers(text);
+                match self.typed_values.get(&text) {
                     Some(Value::Bool(flag)) if !is_code(&text) => Value::Bool(*flag),
                     Some(_) if serde_json::from_str::<Json>(&text).is_ok() => value.clone(),
                     _ => Value::from(text),
                 }
             }
-            _ => bare(value),
+            _ => unmarked(value),
         }
     }
 }
@@ -297,7 +297,7 @@ impl Pack {
 pub(crate) fn result(function: &str, args: &[Value], result: Value) -> Value {
     // A newline from the template itself means that the call does layout, as `indent` does.
     let lays_out = |value: &Value| match value {
-        Value::String(text) => text.contains('\n') && !has_marks(text),
+        Value::String(text) => text.contains('\n') && !has_markers(text),
         _ => false,
     };
     let is_text = TRANSFORMING_FUNCTIONS.contains(&function)
@@ -312,17 +312,17 @@ fn is_code(text: &str) -> bool {
 }
 
 /// Unquotes the numbers that [`Pack::data`] left as marked strings in JSON text.
-pub(crate) fn numbers(json: String) -> String {
-    if !json.contains(PLAIN) {
+pub(crate) fn unquote_numbers(json: String) -> String {
+    if !json.contains(MARK_PLAIN) {
         return json;
     }
-    json.replace(&format!("\"{PLAIN}"), "").replace(&format!("{END}\""), "")
+    json.replace(&format!("\"{MARK_PLAIN}"), "").replace(&format!("{MARK_END}\""), "")
 }
 
 /// Strips the markers from a string. Other values are unchanged.
-fn bare(value: &Value) -> Value {
+fn unmarked(value: &Value) -> Value {
     match value {
-        Value::String(text) if has_marks(text) => Value::from(without_marks(text)),
+        Value::String(text) if has_markers(text) => Value::from(without_markers(text)),
         _ => value.clone(),
     }
 }
@@ -334,13 +334,13 @@ fn scalar(value: &Value) -> Value {
         Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::Float(_) => {
             Value::from(value.to_string())
         }
-        _ => bare(value),
+        _ => unmarked(value),
     }
 }
 
 fn is_marked(value: &Value) -> bool {
     match value {
-        Value::String(text) => has_marks(text),
+        Value::String(text) => has_markers(text),
         Value::List(items) => items.iter().any(is_marked),
         _ => false,
     }
@@ -348,7 +348,7 @@ fn is_marked(value: &Value) -> bool {
 
 fn mark_all(value: Value) -> Value {
     match value {
-        Value::String(text) if !has_marks(&text) => marked(TEXT, &text),
+        Value::String(text) if !has_markers(&text) => marked(MARK_TEXT, &text),
         Value::List(items) => Value::List(items.iter().cloned().map(mark_all).collect()),
         Value::Map(entries) => Value::Map(Arc::new(
             entries.iter().map(|(key, value)| (key.clone(), mark_all(value.clone()))).collect(),
@@ -380,7 +380,7 @@ fn entry<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// Returns the mapping's own spelling of a key that differs only in case.
-fn spelled(value: &Value, name: Value) -> Value {
+fn existing_spelling(value: &Value, name: Value) -> Value {
     let (Value::Map(entries), Some(wanted)) = (value, name.as_str()) else { return name };
     if entries.contains_key(wanted) {
         return name;

@@ -24,13 +24,13 @@ pub(crate) struct Scanned {
     /// The substitute for the closing delimiter.
     pub(crate) right: String,
     /// The original delimiters that `left` and `right` replace.
-    pub(crate) written: (&'static str, &'static str),
+    pub(crate) original: (&'static str, &'static str),
 }
 
 impl Scanned {
     /// Returns whether the text uses pack delimiters.
     pub(crate) fn is_pack(&self) -> bool {
-        self.written.0 == "{{"
+        self.original.0 == "{{"
     }
 }
 
@@ -65,8 +65,8 @@ pub(crate) fn scan(text: &str, delimiters: Delimiters) -> Result<Option<Scanned>
     if scanner.edits.is_empty() {
         return Ok(None);
     }
-    let (left, right) = spare_pair(text).ok_or_else(|| {
-        syntax(
+    let (left, right) = unused_delimiters(text).ok_or_else(|| {
+        syntax_error(
             text,
             0,
             "the text contains all the control characters reserved for internal delimiters",
@@ -85,18 +85,18 @@ pub(crate) fn scan(text: &str, delimiters: Delimiters) -> Result<Option<Scanned>
         }
     }
     let source = String::from_utf8(output)
-        .map_err(|_| syntax(text, 0, "an expression boundary splits a character"))?;
-    Ok(Some(Scanned { source, left, right, written }))
+        .map_err(|_| syntax_error(text, 0, "an expression boundary splits a character"))?;
+    Ok(Some(Scanned { source, left, right, original: written }))
 }
 
 /// Picks two 2-byte control characters that do not occur in the text.
-fn spare_pair(text: &str) -> Option<(String, String)> {
+fn unused_delimiters(text: &str) -> Option<(String, String)> {
     let mut unused = ('\u{80}'..='\u{9f}')
         .filter(|candidate| *candidate != '\u{85}' && !text.contains(*candidate));
     Some((unused.next()?.to_string(), unused.next()?.to_string()))
 }
 
-fn syntax(text: &str, offset: usize, message: impl Into<String>) -> Error {
+fn syntax_error(text: &str, offset: usize, message: impl Into<String>) -> Error {
     let (line, column) = position(text, offset);
     Error::new(line, column, ErrorKind::Syntax { message: message.into() })
 }
@@ -147,7 +147,7 @@ impl Scanner<'_> {
     }
 
     fn error(&self, offset: usize, message: impl Into<String>) -> Error {
-        syntax(self.text, offset, message)
+        syntax_error(self.text, offset, message)
     }
 
     /// Scans the expression that opens at `open` and returns the offset after it.
@@ -168,7 +168,7 @@ impl Scanner<'_> {
         }
         let close = self.closing(open, start)?;
         self.edits.push(Edit::Right(close));
-        self.structure(open, self.text[start..close].trim_end_matches('-'))?;
+        self.track_block(open, self.text[start..close].trim_end_matches('-'))?;
         Ok(close + 2)
     }
 
@@ -245,7 +245,7 @@ impl Scanner<'_> {
     }
 
     /// Tracks the keywords that open, continue and end blocks.
-    fn structure(&mut self, offset: usize, expression: &str) -> Result<(), Error> {
+    fn track_block(&mut self, offset: usize, expression: &str) -> Result<(), Error> {
         let mut words = expression.split_ascii_whitespace();
         let first = words.next().unwrap_or_default();
         let word_end = first
@@ -257,7 +257,7 @@ impl Scanner<'_> {
             "with" => self.open(offset, "with"),
             "define" => self.open(offset, "define"),
             "block" => self.open(offset, "block"),
-            "else" => self.otherwise(offset, words.next()),
+            "else" => self.else_branch(offset, words.next()),
             "end" => match self.blocks.pop() {
                 Some(_) => Ok(()),
                 None => Err(self.error(offset, "`end` without a matching block")),
@@ -278,10 +278,10 @@ impl Scanner<'_> {
             return Err(self.error(offset, "`define` inside of another block"));
         }
         self.blocks.push(Block { keyword, offset, has_else: false, links: 0 });
-        self.depth(offset)
+        self.check_depth(offset)
     }
 
-    fn otherwise(&mut self, offset: usize, condition: Option<&str>) -> Result<(), Error> {
+    fn else_branch(&mut self, offset: usize, condition: Option<&str>) -> Result<(), Error> {
         let stray = self.error(offset, "`else` without an `if`, `with` or `range`");
         let Some(block) = self.blocks.last_mut() else { return Err(stray) };
         if block.has_else || !matches!(block.keyword, "if" | "range" | "with") {
@@ -291,10 +291,10 @@ impl Scanner<'_> {
             Some(_) => block.links += 1,
             None => block.has_else = true,
         }
-        self.depth(offset)
+        self.check_depth(offset)
     }
 
-    fn depth(&self, offset: usize) -> Result<(), Error> {
+    fn check_depth(&self, offset: usize) -> Result<(), Error> {
         let depth: usize = self.blocks.iter().map(|block| 1 + block.links).sum();
         if depth > MAX_BLOCKS {
             return Err(self.error(offset, format!("more than {MAX_BLOCKS} nested blocks")));

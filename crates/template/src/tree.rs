@@ -14,13 +14,13 @@ use crate::pack::own;
 use crate::reference::Reference;
 
 /// Internal function that counts a step and records the position. Templates cannot call it.
-pub(crate) const STEP: &str = "@step";
+pub(crate) const STEP_FN: &str = "@step";
 /// Internal function that records the position of literal text without counting a step.
-pub(crate) const TEXT: &str = "@text";
-/// Variable that takes the result of [`STEP`], so that nothing is printed.
+pub(crate) const TEXT_FN: &str = "@text";
+/// Variable that takes the result of [`STEP_FN`], so that nothing is printed.
 const STEP_RESULT: &str = "$@";
 /// Functions that the engine recognises by name and evaluates lazily.
-const LAZY: [&str; 2] = ["and", "or"];
+const LAZY_FUNCTIONS: [&str; 2] = ["and", "or"];
 /// Engine built-ins that are not replaced. Their arguments pass through a guard instead.
 pub(crate) const BUILTINS: [&str; 15] = [
     "call", "eq", "ge", "gt", "html", "index", "js", "le", "len", "lt", "ne", "not", "print",
@@ -93,13 +93,13 @@ impl Walker<'_> {
 
     fn list(&mut self, list: &mut ListNode) -> Result<(), Problem> {
         let mut counted = Vec::with_capacity(list.nodes.len() * 2 + 1);
-        counted.push(step(list.pos, STEP));
+        counted.push(step(list.pos, STEP_FN));
         for mut node in std::mem::take(&mut list.nodes) {
             if let Some(pos) = self.node(&mut node)? {
-                counted.push(step(pos, STEP));
+                counted.push(step(pos, STEP_FN));
             }
             if let (Node::Text(text), true) = (&node, self.of_pack) {
-                counted.push(step(text.pos, TEXT));
+                counted.push(step(text.pos, TEXT_FN));
             }
             counted.push(node);
         }
@@ -118,7 +118,7 @@ impl Walker<'_> {
             Node::Action(action) => {
                 self.pipe(&mut action.pipe)?;
                 if action.pipe.decl.is_empty() {
-                    self.then(&mut action.pipe, own::PRINTED);
+                    self.append_call(&mut action.pipe, own::PRINTED);
                 }
                 return Ok(Some(action.pos));
             }
@@ -148,7 +148,7 @@ impl Walker<'_> {
     fn branch(&mut self, branch: &mut BranchNode, moves_dot: bool) -> Result<(), Problem> {
         self.scopes.push(Vec::new());
         self.pipe(&mut branch.pipe)?;
-        self.then(&mut branch.pipe, own::TRUTH);
+        self.append_call(&mut branch.pipe, own::TRUTH);
         let at_root = self.at_root;
         self.scopes.push(Vec::new());
         self.at_root = at_root && !moves_dot;
@@ -165,7 +165,7 @@ impl Walker<'_> {
     }
 
     /// In packs, appends an internal function to a pipeline.
-    fn then(&mut self, pipe: &mut PipeNode, function: &str) {
+    fn append_call(&mut self, pipe: &mut PipeNode, function: &str) {
         if self.of_pack {
             let bound = self.bind(function, pipe.pos);
             pipe.commands.push(guard_command(pipe.pos, &bound, None));
@@ -185,7 +185,7 @@ impl Walker<'_> {
         pipe.commands = commands;
         for name in &pipe.decl {
             if pipe.is_assign {
-                self.declared(name, pipe.pos)?;
+                self.check_declared(name, pipe.pos)?;
             } else if let Some(scope) = self.scopes.last_mut() {
                 scope.push(name.clone());
             }
@@ -243,7 +243,7 @@ impl Walker<'_> {
             self.expression(argument)?;
         }
         let Some((pos, name)) = function else { return Ok(None) };
-        if self.of_pack && LAZY.contains(&name.as_str()) {
+        if self.of_pack && LAZY_FUNCTIONS.contains(&name.as_str()) {
             // All arguments but the last are conditions, and the deciding one is also the result.
             let conditions = command.args.len().saturating_sub(if piped { 1 } else { 2 });
             for argument in command.args.iter_mut().skip(1).take(conditions) {
@@ -294,7 +294,7 @@ impl Walker<'_> {
             Expr::Identifier(pos, name) => {
                 (self.known)(name).map_err(|kind| (pos.offset, kind.into()))?;
                 let is_ours = !BUILTINS.contains(&name.as_str()) || self.replaces(name);
-                if !LAZY.contains(&name.as_str()) && is_ours {
+                if !LAZY_FUNCTIONS.contains(&name.as_str()) && is_ours {
                     *name = SmolStr::from(self.bind(name, *pos));
                 }
             }
@@ -312,7 +312,7 @@ impl Walker<'_> {
                 }
             }
             Expr::Variable(pos, name, fields) => {
-                self.declared(name, *pos)?;
+                self.check_declared(name, *pos)?;
                 if name == "$" {
                     self.facts.paths.insert(fields.iter().map(ToString::to_string).collect());
                 }
@@ -362,7 +362,7 @@ impl Walker<'_> {
         self.facts.fields.extend(fields.iter().map(|field| (pos.offset, field.to_string())));
     }
 
-    fn declared(&self, name: &SmolStr, pos: Pos) -> Result<(), Problem> {
+    fn check_declared(&self, name: &SmolStr, pos: Pos) -> Result<(), Problem> {
         if self.scopes.iter().any(|scope| scope.contains(name)) {
             return Ok(());
         }

@@ -6,9 +6,9 @@ use gotmpl::Value;
 use serde_json::Value as Json;
 
 use super::{
-    Environment, Failure, Function, MAX_ITEMS, Outcome, argument, exactly, string, text, wrong_type,
+    Environment, Failure, Function, MAX_ITEMS, Outcome, argument_error, exactly, string, text, wrong_type,
 };
-use crate::pack::numbers;
+use crate::pack::unquote_numbers;
 use crate::value::{from_json, to_json};
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -38,11 +38,11 @@ fn to_int(_: &Environment, arguments: &[Value]) -> Outcome {
     match &arguments[0] {
         Value::Int(number) => Ok(Value::Int(*number)),
         Value::Uint(number) => {
-            i64::try_from(*number).map(Value::Int).map_err(|_| argument("the number is too large"))
+            i64::try_from(*number).map(Value::Int).map_err(|_| argument_error("the number is too large"))
         }
         Value::Float(number) => Ok(Value::Int(*number as i64)),
         Value::String(digits) => {
-            digits.parse().map(Value::Int).map_err(|_| argument("the string is not a whole number"))
+            digits.parse().map(Value::Int).map_err(|_| argument_error("the string is not a whole number"))
         }
         other => Err(wrong_type(0, "an int, a float64 or a string", other)),
     }
@@ -51,7 +51,7 @@ fn to_int(_: &Environment, arguments: &[Value]) -> Outcome {
 fn to_float(_: &Environment, arguments: &[Value]) -> Outcome {
     match &arguments[0] {
         Value::String(digits) => {
-            digits.parse().map(Value::Float).map_err(|_| argument("the string is not a number"))
+            digits.parse().map(Value::Float).map_err(|_| argument_error("the string is not a number"))
         }
         other => other
             .as_float()
@@ -63,10 +63,10 @@ fn to_float(_: &Environment, arguments: &[Value]) -> Outcome {
 /// Encodes like Go's `json.Marshal`: keys are sorted, and `<`, `>` and `&` are escaped for use in
 /// HTML.
 pub(crate) fn encode(value: &Value, pretty: bool) -> Result<String, Failure> {
-    let json = to_json(value).ok_or_else(|| argument("the value cannot be encoded as JSON"))?;
+    let json = to_json(value).ok_or_else(|| argument_error("the value cannot be encoded as JSON"))?;
     let encoded =
         if pretty { serde_json::to_string_pretty(&json) } else { serde_json::to_string(&json) };
-    let encoded = numbers(encoded.map_err(|_| argument("the value cannot be encoded as JSON"))?);
+    let encoded = unquote_numbers(encoded.map_err(|_| argument_error("the value cannot be encoded as JSON"))?);
     if !encoded.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return Ok(encoded);
     }
@@ -91,7 +91,7 @@ fn from_json_text(_: &Environment, arguments: &[Value]) -> Outcome {
     }
     let json: Json = serde_json::from_str(encoded).map_err(|error| {
         // The error's own text can quote the input.
-        argument(format!("invalid JSON at line {}, column {}", error.line(), error.column()))
+        argument_error(format!("invalid JSON at line {}, column {}", error.line(), error.column()))
     })?;
     Ok(from_json(&json))
 }
@@ -100,8 +100,8 @@ fn decode(_: &Environment, arguments: &[Value]) -> Outcome {
     let mut encoded = text(arguments, 0)?.to_owned();
     encoded.retain(|character| !matches!(character, '\r' | '\n'));
     let bytes =
-        STANDARD.decode(encoded).map_err(|_| argument("the argument is not valid base64"))?;
+        STANDARD.decode(encoded).map_err(|_| argument_error("the argument is not valid base64"))?;
     String::from_utf8(bytes)
         .map(Value::from)
-        .map_err(|_| argument("the decoded bytes are not UTF-8 text"))
+        .map_err(|_| argument_error("the decoded bytes are not UTF-8 text"))
 }

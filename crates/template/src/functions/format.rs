@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gotmpl::{Template, TemplateError, Value};
 
-use super::{Environment, Failure, Function, MAX_VALUE, Outcome, argument, at_least, string, text};
+use super::{Environment, Failure, Function, MAX_VALUE, Outcome, argument_error, at_least, string, text};
 use crate::value::size;
 
 pub(super) const FUNCTIONS: &[Function] = &[at_least("printf", 1, printf)];
@@ -13,7 +13,7 @@ pub(super) const FUNCTIONS: &[Function] = &[at_least("printf", 1, printf)];
 /// Maximum field width that the engine pads to.
 const MAX_WIDTH: usize = u16::MAX as usize;
 /// Upper bound on the length of a number printed without a width.
-const NUMBER: usize = 512;
+const MAX_NUMBER_LEN: usize = 512;
 
 /// Formats through a single-expression template. Estimates the result size first, because widths
 /// and repeated `%[1]s` can multiply it.
@@ -25,7 +25,7 @@ fn printf(_: &Environment, arguments: &[Value]) -> Outcome {
         .map(|value| size(value, u64::MAX).map_or(usize::MAX, |size| size as usize))
         .max()
         .unwrap_or_default();
-    let bytes_per_verb = largest.saturating_mul(4).saturating_add(width(format, arguments) + NUMBER);
+    let bytes_per_verb = largest.saturating_mul(4).saturating_add(width(format, arguments) + MAX_NUMBER_LEN);
     if verbs.saturating_mul(bytes_per_verb).saturating_add(format.len()) > MAX_VALUE * 8 {
         return Err(Failure::TooLarge);
     }
@@ -39,7 +39,7 @@ fn printf(_: &Environment, arguments: &[Value]) -> Outcome {
     let formatted = Template::new("printf")
         .parse(&source)
         .and_then(|template| template.execute_to_string(&Value::from(values)))
-        .map_err(|_: TemplateError| argument("the format does not match its arguments"))?;
+        .map_err(|_: TemplateError| argument_error("the format does not match its arguments"))?;
     if formatted.len() > MAX_VALUE {
         return Err(Failure::TooLarge);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gotmpl::Value;
 
 use super::{
-    Environment, Failure, Function, Outcome, argument, at_least, exactly, text, wrong_type,
+    Environment, Failure, Function, Outcome, argument_error, at_least, exactly, text, wrong_type,
 };
 
 type Dict = BTreeMap<Arc<str>, Value>;
@@ -40,7 +40,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     exactly("compact", 1, |_, a| {
         Ok(list_value(
-            list(a, 0)?.iter().filter(|item| !super::logic::blank(item)).cloned().collect(),
+            list(a, 0)?.iter().filter(|item| !super::logic::is_blank(item)).cloned().collect(),
         ))
     }),
     at_least("dict", 0, new_dict),
@@ -80,7 +80,7 @@ fn dict(arguments: &[Value]) -> Result<&Dict, Failure> {
 
 fn new_dict(_: &Environment, arguments: &[Value]) -> Outcome {
     if !arguments.len().is_multiple_of(2) {
-        return Err(argument("expected key-value pairs, but the last key has no value"));
+        return Err(argument_error("expected key-value pairs, but the last key has no value"));
     }
     let mut entries = Dict::new();
     for (pair, item) in arguments.chunks_exact(2).enumerate() {

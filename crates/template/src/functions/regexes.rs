@@ -4,8 +4,8 @@ use gotmpl::Value;
 use regex::{Regex, RegexBuilder};
 
 use super::{
-    Environment, Failure, Function, MAX_ITEMS, MAX_VALUE, Outcome, Text, argument, exactly,
-    strings, text, whole,
+    Environment, Failure, Function, MAX_ITEMS, MAX_VALUE, Outcome, BoundedString, argument_error, exactly,
+    strings, text, integer,
 };
 
 /// Maximum size of a compiled expression in bytes.
@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// Declares a function that iterates over all matches. Its cost is quadratic, because each match
 /// may scan the rest of the text.
 const fn every_match(name: &'static str, run: fn(&Environment, &[Value]) -> Outcome) -> Function {
-    Function { name, least: 3, most: 3, quadratic: true, run }
+    Function { name, least: 3, max_args: 3, quadratic: true, run }
 }
 
 fn compile(arguments: &[Value]) -> Result<Regex, Failure> {
@@ -29,12 +29,12 @@ fn compile(arguments: &[Value]) -> Result<Regex, Failure> {
     RegexBuilder::new(text(arguments, 0)?)
         .size_limit(MAX_COMPILED)
         .build()
-        .map_err(|_| argument("argument 1 is not a valid regular expression, or is too large"))
+        .map_err(|_| argument_error("argument 1 is not a valid regular expression, or is too large"))
 }
 
 /// Reads the `n` argument of Go's regexp functions, where a negative value means all.
 fn count(arguments: &[Value], index: usize) -> Result<usize, Failure> {
-    Ok(usize::try_from(whole(arguments, index)?).unwrap_or(usize::MAX))
+    Ok(usize::try_from(integer(arguments, index)?).unwrap_or(usize::MAX))
 }
 
 fn find_all(_: &Environment, arguments: &[Value]) -> Outcome {
@@ -46,7 +46,7 @@ fn replace_all(_: &Environment, arguments: &[Value]) -> Outcome {
     let pattern = compile(arguments)?;
     let (replacement, subject) = (text(arguments, 1)?, text(arguments, 2)?);
     let references = replacement.bytes().filter(|byte| *byte == b'$').count();
-    let mut replaced = Text::default();
+    let mut replaced = BoundedString::default();
     let mut copied = 0;
     for captures in pattern.captures_iter(subject) {
         let Some(found) = captures.get(0) else { continue };

@@ -3,7 +3,7 @@
 use gotmpl::Value;
 
 use super::{
-    Environment, Failure, Function, Outcome, Text, argument, exactly, string, strings, text, whole,
+    Environment, Failure, Function, Outcome, BoundedString, argument_error, exactly, string, strings, text, integer,
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -24,7 +24,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     exactly("hasSuffix", 2, |_, a| Ok(Value::Bool(text(a, 0)?.ends_with(text(a, 1)?)))),
     exactly("split", 2, split),
     exactly("join", 2, join),
-    exactly("replace", 4, |_, a| replace(text(a, 3)?, text(a, 0)?, text(a, 1)?, whole(a, 2)?)),
+    exactly("replace", 4, |_, a| replace(text(a, 3)?, text(a, 0)?, text(a, 1)?, integer(a, 2)?)),
     exactly("replaceAll", 3, |_, a| replace(text(a, 2)?, text(a, 0)?, text(a, 1)?, -1)),
     exactly("quote", 1, |_, a| string(quote(text(a, 0)?))),
     exactly("squote", 1, |_, a| string(format!("'{}'", text(a, 0)?))),
@@ -63,10 +63,10 @@ fn join(_: &Environment, arguments: &[Value]) -> Outcome {
     let Value::List(items) = &arguments[1] else {
         return Err(super::wrong_type(1, "a list of strings", &arguments[1]));
     };
-    let mut joined = Text::default();
+    let mut joined = BoundedString::default();
     for (index, item) in items.iter().enumerate() {
         let Value::String(item) = item else {
-            return Err(argument(format!(
+            return Err(argument_error(format!(
                 "item {index} of the list must be a string, not {}: use `toStrings` first",
                 item.type_name()
             )));
@@ -83,7 +83,7 @@ fn join(_: &Environment, arguments: &[Value]) -> Outcome {
 /// character and at the end.
 fn replace(subject: &str, old: &str, new: &str, count: i64) -> Outcome {
     let limit = usize::try_from(count).unwrap_or(usize::MAX);
-    let mut replaced = Text::default();
+    let mut replaced = BoundedString::default();
     let mut copied = 0;
     for (start, found) in subject.match_indices(old).take(limit) {
         replaced.push(&subject[copied..start])?;
@@ -123,7 +123,7 @@ pub(super) fn quote(subject: &str) -> String {
 }
 
 fn substr(_: &Environment, arguments: &[Value]) -> Outcome {
-    let (start, length) = (whole(arguments, 0)?, whole(arguments, 1)?);
+    let (start, length) = (integer(arguments, 0)?, integer(arguments, 1)?);
     let subject = text(arguments, 2)?;
     let (Ok(start), Ok(length)) = (usize::try_from(start), usize::try_from(length)) else {
         return string("");
@@ -135,18 +135,18 @@ fn substr(_: &Environment, arguments: &[Value]) -> Outcome {
     subject
         .get(start..end)
         .map(Value::from)
-        .ok_or_else(|| argument("the byte offsets split a character"))
+        .ok_or_else(|| argument_error("the byte offsets split a character"))
 }
 
 fn indent(before: &str, arguments: &[Value]) -> Outcome {
-    let width = whole(arguments, 0)?;
+    let width = integer(arguments, 0)?;
     let subject = text(arguments, 1)?;
-    let width = usize::try_from(width).map_err(|_| argument("the indent is negative"))?;
+    let width = usize::try_from(width).map_err(|_| argument_error("the indent is negative"))?;
     if width > 4096 {
         return Err(Failure::TooLarge);
     }
     let padding = " ".repeat(width);
-    let mut indented = Text::default();
+    let mut indented = BoundedString::default();
     indented.push(before)?;
     for (index, line) in subject.split('\n').enumerate() {
         if index > 0 {

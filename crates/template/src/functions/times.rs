@@ -8,7 +8,7 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, Zoned};
 
 use super::layout::format;
-use super::{Failure, Function, Outcome, argument, exactly, string, text, wrong_type};
+use super::{Failure, Function, Outcome, argument_error, exactly, string, text, wrong_type};
 
 /// The layout in which Go prints a time.
 const GO_FORM: &str = "2006-01-02 15:04:05.999999999 -0700 MST";
@@ -33,9 +33,9 @@ fn time(arguments: &[Value], index: usize) -> Result<Zoned, Failure> {
     match &arguments[index] {
         Value::Int(seconds) => Timestamp::from_second(*seconds)
             .map(|time| time.to_zoned(TimeZone::UTC))
-            .map_err(|_| argument("the Unix time is out of range")),
+            .map_err(|_| argument_error("the Unix time is out of range")),
         Value::String(text) => parse(text).ok_or_else(|| {
-            argument(format!(
+            argument_error(format!(
                 "argument {} is not a time: use `now`, RFC 3339 text or Unix seconds",
                 index + 1
             ))
@@ -93,6 +93,6 @@ fn zone(name: &str) -> Result<TimeZone, Failure> {
         return Ok(TimeZone::UTC);
     }
     fixed(name).or_else(|| TimeZone::get(name).ok()).ok_or_else(|| {
-        argument("unknown time zone: use `UTC`, an offset such as `+02:00`, or a zone of this host")
+        argument_error("unknown time zone: use `UTC`, an offset such as `+02:00`, or a zone of this host")
     })
 }

@@ -3,7 +3,7 @@
 //! This parses only enough YAML to tell whether a value is in a plain or quoted scalar, a block
 //! scalar or a comment. Unmarked text is copied verbatim.
 
-use super::{DATA, ELSE, END, PLAIN, TEXT, is_mark};
+use super::{MARK_DATA, MARK_ALT, MARK_END, MARK_PLAIN, MARK_TEXT, is_marker};
 
 /// A map from offsets in the rendered text to template lines.
 #[derive(Default)]
@@ -11,7 +11,7 @@ pub(crate) struct Lines(Vec<(usize, u32)>);
 
 impl Lines {
     /// Records that the rendered text from `offset` onwards comes from template line `line`.
-    pub(crate) fn note(&mut self, offset: usize, line: u32) {
+    pub(crate) fn record(&mut self, offset: usize, line: u32) {
         match self.0.last_mut() {
             Some(last) if last.0 == offset => last.1 = line,
             _ => self.0.push((offset, line)),
@@ -26,76 +26,76 @@ impl Lines {
 
 /// Returns the definition without markers, and the template line of each of its lines.
 pub(crate) fn quote_marked_values(raw: &str, lines: &Lines) -> (String, Vec<u32>) {
-    let mut placer = Placer {
+    let mut placer = Quoter {
         raw,
         lines,
-        at: 0,
+        offset: 0,
         out: String::with_capacity(raw.len()),
         origins: vec![lines.line(0)],
-        flow: 0,
-        node: 0,
-        parent: -1,
+        flow_depth: 0,
+        node_column: 0,
+        parent_column: -1,
     };
     placer.run();
     // Strip markers left where no value can be, such as directly after `|`.
     let out =
-        if super::has_marks(&placer.out) { super::without_marks(&placer.out) } else { placer.out };
+        if super::has_markers(&placer.out) { super::without_markers(&placer.out) } else { placer.out };
     (out, placer.origins)
 }
 
-struct Placer<'a> {
+struct Quoter<'a> {
     raw: &'a str,
     lines: &'a Lines,
-    at: usize,
+    offset: usize,
     out: String,
     origins: Vec<u32>,
     /// Nesting depth of flow brackets.
-    flow: usize,
+    flow_depth: usize,
     /// Column of the last scalar, which may turn out to be a key.
-    node: isize,
+    node_column: isize,
     /// Column of the key or `-` that encloses the next scalar. Deeper lines belong to it.
-    parent: isize,
+    parent_column: isize,
 }
 
 /// A part of a scalar: literal template text, or a variable's value with its marker.
 type ScalarPart<'a> = (Option<char>, &'a str);
 
-impl<'a> Placer<'a> {
+impl<'a> Quoter<'a> {
     fn run(&mut self) {
-        while let Some(character) = self.raw[self.at..].chars().next() {
-            let is_line_start = self.at == 0 || self.raw[..self.at].ends_with('\n');
-            let rest = &self.raw[self.at..];
+        while let Some(character) = self.raw[self.offset..].chars().next() {
+            let is_line_start = self.offset == 0 || self.raw[..self.offset].ends_with('\n');
+            let rest = &self.raw[self.offset..];
             match character {
                 '-' | '.' if is_line_start && (rest.starts_with("---") || rest.starts_with("...")) => {
-                    self.parent = -1;
+                    self.parent_column = -1;
                     self.copy(3);
                 }
-                '#' if is_line_start || self.raw[..self.at].ends_with([' ', '\t']) => self.comment(),
+                '#' if is_line_start || self.raw[..self.offset].ends_with([' ', '\t']) => self.comment(),
                 '"' | '\'' => self.quoted(character),
                 '[' | '{' => {
-                    self.flow += 1;
+                    self.flow_depth += 1;
                     self.copy(1);
                 }
-                ']' | '}' if self.flow > 0 => {
-                    self.flow -= 1;
+                ']' | '}' if self.flow_depth > 0 => {
+                    self.flow_depth -= 1;
                     self.copy(1);
                 }
-                ',' if self.flow > 0 => self.copy(1),
-                ':' if self.flow > 0 || is_apart(&rest[1..]) => {
-                    if self.flow == 0 {
-                        self.parent = self.node;
+                ',' if self.flow_depth > 0 => self.copy(1),
+                ':' if self.flow_depth > 0 || is_separated(&rest[1..]) => {
+                    if self.flow_depth == 0 {
+                        self.parent_column = self.node_column;
                     }
                     self.copy(1);
                 }
-                '-' | '?' if is_apart(&rest[1..]) => {
-                    if self.flow == 0 {
-                        self.parent = self.column(self.at);
+                '-' | '?' if is_separated(&rest[1..]) => {
+                    if self.flow_depth == 0 {
+                        self.parent_column = self.column(self.offset);
                     }
                     self.copy(1);
                 }
-                '|' | '>' if self.flow == 0 => self.block(),
+                '|' | '>' if self.flow_depth == 0 => self.block(),
                 '&' | '*' | '!' => {
-                    let is_terminator = |c: char| c.is_whitespace() || (self.flow > 0 && is_flow(c));
+                    let is_terminator = |c: char| c.is_whitespace() || (self.flow_depth > 0 && is_flow_indicator(c));
                     self.copy(rest.find(is_terminator).unwrap_or(rest.len()));
                 }
                 _ if character.is_whitespace() => self.copy(character.len_utf8()),
@@ -112,34 +112,34 @@ impl<'a> Placer<'a> {
 
     /// Records the column where a scalar begins. Skipped in flow context, where columns do not
     /// matter and lines may be long.
-    fn begin(&mut self) {
-        if self.flow == 0 {
-            self.node = self.column(self.at);
+    fn begin_scalar(&mut self) {
+        if self.flow_depth == 0 {
+            self.node_column = self.column(self.offset);
         }
     }
 
     /// Copies template text verbatim.
     fn copy(&mut self, length: usize) {
-        let end = self.at + length;
-        self.push(&self.raw[self.at..end], Some(self.at));
-        self.at = end;
+        let end = self.offset + length;
+        self.push(&self.raw[self.offset..end], Some(self.offset));
+        self.offset = end;
     }
 
     /// Writes text that came from offset `from`, or else from the variable at the current position.
     fn push(&mut self, text: &str, from: Option<usize>) {
         self.out.push_str(text);
         for (index, _) in text.match_indices('\n') {
-            self.origins.push(self.lines.line(from.map_or(self.at, |from| from + index + 1)));
+            self.origins.push(self.lines.line(from.map_or(self.offset, |from| from + index + 1)));
         }
     }
 
     /// Returns the marker, text and end offset of the marked value at an offset.
     fn marked(&self, at: usize) -> Option<(char, &'a str, usize)> {
         let rest = &self.raw[at..];
-        let marker = rest.chars().next().filter(|character| is_mark(*character))?;
+        let marker = rest.chars().next().filter(|character| is_marker(*character))?;
         let inner = &rest[marker.len_utf8()..];
-        let length = inner.find(END).unwrap_or(inner.len());
-        let end = at + marker.len_utf8() + length + END.len_utf8();
+        let length = inner.find(MARK_END).unwrap_or(inner.len());
+        let end = at + marker.len_utf8() + length + MARK_END.len_utf8();
         Some((marker, &inner[..length], end.min(self.raw.len())))
     }
 
@@ -148,10 +148,10 @@ impl<'a> Placer<'a> {
         let mut parts = Vec::new();
         while from < to {
             if let Some((marker, text, end)) = self.marked(from) {
-                parts.push((Some(marker), inside(text)));
+                parts.push((Some(marker), string_form(text)));
                 from = end;
             } else {
-                let length = self.raw[from..to].find(is_mark).unwrap_or(to - from);
+                let length = self.raw[from..to].find(is_marker).unwrap_or(to - from);
                 parts.push((None, &self.raw[from..from + length]));
                 from += length;
             }
@@ -161,8 +161,8 @@ impl<'a> Placer<'a> {
 
     /// Handles a plain scalar, quoting it if YAML would misread it.
     fn plain(&mut self) {
-        self.begin();
-        let (mut at, mut end) = (self.at, self.at);
+        self.begin_scalar();
+        let (mut at, mut end) = (self.offset, self.offset);
         while let Some(character) = self.raw[at..].chars().next() {
             if let Some((_, _, next)) = self.marked(at) {
                 (at, end) = (next, next);
@@ -174,9 +174,9 @@ impl<'a> Placer<'a> {
                     Some(next) => at = next,
                     None => break,
                 },
-                ':' if is_apart(after) || (self.flow > 0 && after.starts_with(is_flow)) => break,
+                ':' if is_separated(after) || (self.flow_depth > 0 && after.starts_with(is_flow_indicator)) => break,
                 '#' if self.raw[..at].ends_with([' ', '\t', '\n']) => break,
-                _ if self.flow > 0 && is_flow(character) => break,
+                _ if self.flow_depth > 0 && is_flow_indicator(character) => break,
                 ' ' | '\t' => at += 1,
                 _ => {
                     at += character.len_utf8();
@@ -184,41 +184,41 @@ impl<'a> Placer<'a> {
                 }
             }
         }
-        let parts = self.parts(self.at, end);
+        let parts = self.parts(self.offset, end);
         match parts.as_slice() {
             // This character cannot begin a scalar. Leave it for the YAML parser to reject.
-            [] => return self.copy(self.raw[self.at..].chars().next().map_or(0, char::len_utf8)),
-            [(None, _)] => return self.copy(end - self.at),
-            [(Some(DATA), _)] => {
-                let data = self.marked(self.at).and_then(|(_, text, _)| text.split_once(ELSE));
+            [] => return self.copy(self.raw[self.offset..].chars().next().map_or(0, char::len_utf8)),
+            [(None, _)] => return self.copy(end - self.offset),
+            [(Some(MARK_DATA), _)] => {
+                let data = self.marked(self.offset).and_then(|(_, text, _)| text.split_once(MARK_ALT));
                 self.push(data.map_or("", |(json, _)| json), None);
             }
             _ => {
                 let text: String = parts.iter().map(|(_, text)| *text).collect();
-                let is_text = matches!(parts.as_slice(), [(Some(TEXT), _)]);
+                let is_text = matches!(parts.as_slice(), [(Some(MARK_TEXT), _)]);
                 let breaks = |(marker, text): &ScalarPart<'_>| marker.is_some() && text.contains('\n');
-                if !parts.iter().any(breaks) && is_plain(&text, self.flow > 0, is_text) {
+                if !parts.iter().any(breaks) && is_plain(&text, self.flow_depth > 0, is_text) {
                     self.push(&text, None);
                 } else {
                     self.write_quoted(&parts, |own| escaped(own, true));
                 }
             }
         }
-        self.at = end;
+        self.offset = end;
     }
 
     /// Returns the offset at which a plain scalar continues after a newline, if it does.
     fn continuation(&self, at: usize) -> Option<usize> {
         let rest = &self.raw[at..];
         let next = at + rest.find(|c: char| !c.is_whitespace())?;
-        let deeper = self.flow > 0 || self.column(next) > self.parent;
+        let deeper = self.flow_depth > 0 || self.column(next) > self.parent_column;
         (deeper && !self.raw[next..].starts_with('#')).then_some(next)
     }
 
     /// Handles a quoted scalar.
     fn quoted(&mut self, quote: char) {
-        self.begin();
-        let start = self.at + 1;
+        self.begin_scalar();
+        let start = self.offset + 1;
         let mut at = start;
         let end = loop {
             let Some(character) = self.raw[at..].chars().next() else { break at };
@@ -241,7 +241,7 @@ impl<'a> Placer<'a> {
         let parts = self.parts(start, end);
         let closed = (end + 1).min(self.raw.len());
         if parts.iter().all(|(marker, _)| marker.is_none()) {
-            return self.copy(closed - self.at);
+            return self.copy(closed - self.offset);
         }
         let is_printable =
             |(marker, text): &ScalarPart<'_>| marker.is_none() || !text.contains(char::is_control);
@@ -257,7 +257,7 @@ impl<'a> Placer<'a> {
         } else {
             self.write_quoted(&parts, |own| escaped(&own.replace("''", "'"), true));
         }
-        self.at = closed;
+        self.offset = closed;
     }
 
     /// Writes the parts in double quotes, which can represent any string.
@@ -271,44 +271,44 @@ impl<'a> Placer<'a> {
     }
 
     fn comment(&mut self) {
-        let length = self.raw[self.at..].find('\n').unwrap_or(self.raw.len() - self.at);
-        let mut end = self.at + length;
+        let length = self.raw[self.offset..].find('\n').unwrap_or(self.raw.len() - self.offset);
+        let mut end = self.offset + length;
         // A newline in a variable's value must not end the template's comment.
-        while let Some((_, _, next)) = self.last_marked_over(end) {
+        while let Some((_, _, next)) = self.marked_value_crossing(end) {
             let rest = &self.raw[next..];
             end = next + rest.find('\n').unwrap_or(rest.len());
         }
-        for (marker, text) in self.parts(self.at, end) {
+        for (marker, text) in self.parts(self.offset, end) {
             match marker {
                 Some(_) => self.push(&text.replace('\n', " "), None),
                 None => self.push(text, None),
             }
         }
-        self.at = end;
+        self.offset = end;
     }
 
     /// Returns the marked value that starts between the current position and `end` and extends past
     /// `end`.
-    fn last_marked_over(&self, end: usize) -> Option<(char, &'a str, usize)> {
-        let start = self.raw[self.at..end].rfind([TEXT, PLAIN, DATA])? + self.at;
+    fn marked_value_crossing(&self, end: usize) -> Option<(char, &'a str, usize)> {
+        let start = self.raw[self.offset..end].rfind([MARK_TEXT, MARK_PLAIN, MARK_DATA])? + self.offset;
         self.marked(start).filter(|(_, _, next)| *next > end)
     }
 
     /// Handles a block scalar (`|` or `>`), indenting every line of a value to the block's depth.
     fn block(&mut self) {
-        let header = self.raw[self.at..].find('\n').map_or(self.raw.len() - self.at, |end| end + 1);
-        let digit = self.raw[self.at..self.at + header].chars().find_map(|c| c.to_digit(10));
+        let header = self.raw[self.offset..].find('\n').map_or(self.raw.len() - self.offset, |end| end + 1);
+        let digit = self.raw[self.offset..self.offset + header].chars().find_map(|c| c.to_digit(10));
         self.copy(header);
-        let first = self.raw[self.at..].lines().find(|line| !line.trim().is_empty());
+        let first = self.raw[self.offset..].lines().find(|line| !line.trim().is_empty());
         let first = first.map_or(0, |line| line.len() - line.trim_start_matches(' ').len());
         let depth = digit.map_or(first, |digit| {
-            usize::try_from(self.parent.max(0)).unwrap_or_default() + digit as usize
+            usize::try_from(self.parent_column.max(0)).unwrap_or_default() + digit as usize
         });
-        if depth.cast_signed() <= self.parent {
+        if depth.cast_signed() <= self.parent_column {
             return;
         }
-        while self.at < self.raw.len() {
-            let rest = &self.raw[self.at..];
+        while self.offset < self.raw.len() {
+            let rest = &self.raw[self.offset..];
             let spaces = rest.len() - rest.trim_start_matches(' ').len();
             if spaces < depth && !rest[spaces..].starts_with('\n') && spaces < rest.len() {
                 return;
@@ -318,32 +318,32 @@ impl<'a> Placer<'a> {
     }
 
     fn block_line(&mut self, depth: usize) {
-        while let Some(character) = self.raw[self.at..].chars().next() {
-            if let Some((_, text, next)) = self.marked(self.at) {
-                let deeper = inside(text).replace('\n', &format!("\n{}", " ".repeat(depth)));
+        while let Some(character) = self.raw[self.offset..].chars().next() {
+            if let Some((_, text, next)) = self.marked(self.offset) {
+                let deeper = string_form(text).replace('\n', &format!("\n{}", " ".repeat(depth)));
                 self.push(&deeper, None);
-                self.at = next;
+                self.offset = next;
             } else if character == '\n' {
                 return self.copy(1);
             } else {
-                let rest = &self.raw[self.at..];
-                self.copy(rest.find(|c| c == '\n' || is_mark(c)).unwrap_or(rest.len()));
+                let rest = &self.raw[self.offset..];
+                self.copy(rest.find(|c| c == '\n' || is_marker(c)).unwrap_or(rest.len()));
             }
         }
     }
 }
 
 /// Returns the form of a marked value that is used inside a string.
-fn inside(marked: &str) -> &str {
-    marked.split_once(ELSE).map_or(marked, |(_, printed)| printed)
+fn string_form(marked: &str) -> &str {
+    marked.split_once(MARK_ALT).map_or(marked, |(_, printed)| printed)
 }
 
 /// Returns whether an indicator followed by `after` stands alone.
-fn is_apart(after: &str) -> bool {
+fn is_separated(after: &str) -> bool {
     after.is_empty() || after.starts_with([' ', '\t', '\n'])
 }
 
-fn is_flow(character: char) -> bool {
+fn is_flow_indicator(character: char) -> bool {
     matches!(character, ',' | '[' | ']' | '{' | '}')
 }
 
@@ -356,10 +356,10 @@ fn is_plain(text: &str, in_flow: bool, is_text: bool) -> bool {
     let structure = [": ", ":\t", " #", "\t#"].iter().any(|inner| text.contains(inner))
         || text.ends_with(':')
         || text.starts_with(FIRST)
-        || (text.starts_with(['-', '?', ':']) && is_apart(&text[1..]))
+        || (text.starts_with(['-', '?', ':']) && is_separated(&text[1..]))
         || text.starts_with("---")
         || text.starts_with("...")
-        || (in_flow && text.contains(is_flow));
+        || (in_flow && text.contains(is_flow_indicator));
     let invisible = text.trim() != text
         || text.contains(|c: char| (c.is_control() && c != '\n') || c == '\u{feff}')
         || text.contains(['\u{2028}', '\u{2029}']);
