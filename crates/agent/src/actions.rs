@@ -15,11 +15,11 @@ use tokio::{
 };
 
 use crate::{
+    convert::{observed_container, problem},
     image_source::{ImageSource, NeededImage, local_name},
     network::NodeNetwork,
     past_logs::PastLogs,
     probes,
-    seen::{observed_container, problem},
     volume_seeds::VolumeSeeds,
     volumes,
 };
@@ -163,7 +163,10 @@ impl Executor {
         }
         volumes::check_known(engine, key, &spec).await?;
         self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
-        let id = engine.create(&spec, &ownership).await.map_err(|it| volumes::creation_error(key, &spec, it))?;
+        let id = engine
+            .create(&spec, &ownership)
+            .await
+            .map_err(|it| volumes::creation_error(key, &spec, it))?;
         Ok(ObservedContainer {
             id,
             state: smr_model::EngineState::Created,

@@ -31,8 +31,8 @@ use crate::{
     container_routes::ContainerRoutes,
     debug_log::DebugLog,
     endpoint_publisher::EndpointPublisher,
+    image_digests::ImageDigestCache,
     image_source::ImageSource,
-    images::ImageDigestCache,
     infrastructure::Desired,
     network::NodeNetwork,
     one_offs,
@@ -153,7 +153,8 @@ impl ControlLoop {
     ) {
         let mut changes = self.watch();
         let mut caught_up = std::pin::pin!(caught_up(self.deps.control.store().clone()));
-        let mut resync = tokio::time::interval_at(Instant::now() + RESYNC_INTERVAL, RESYNC_INTERVAL);
+        let mut resync =
+            tokio::time::interval_at(Instant::now() + RESYNC_INTERVAL, RESYNC_INTERVAL);
         loop {
             // Apply all queued messages before planning.
             while let Ok(message) = inbox.try_recv() {
@@ -281,7 +282,9 @@ impl ControlLoop {
 
     fn handle(&mut self, message: Message) {
         match message {
-            Message::ActionFinished { key, kind, outcome } => self.action_finished(&key, kind, outcome),
+            Message::ActionFinished { key, kind, outcome } => {
+                self.action_finished(&key, kind, outcome)
+            }
             Message::Started(container) => {
                 if let Some(container) = self.listed_container(&container) {
                     self.controller.container_started(&container);
@@ -305,7 +308,9 @@ impl ControlLoop {
             Message::EngineUp => self.list(),
             Message::EngineDown(why) => self.engine_down(&why),
             Message::Engine(event) => self.engine_event(&event),
-            Message::Listed { change_counter, containers } => self.apply_list(change_counter, containers),
+            Message::Listed { change_counter, containers } => {
+                self.apply_list(change_counter, containers)
+            }
         }
     }
 

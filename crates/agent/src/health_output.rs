@@ -18,7 +18,8 @@ pub(crate) fn describe(output: &str, spec: &EngineSpec) -> String {
         return "the health check failed with no output".to_owned();
     };
     let line = masked(line, spec);
-    let mut excerpt: String = line.chars().filter(|c| !c.is_control()).take(MAX_OUTPUT_CHARS).collect();
+    let mut excerpt: String =
+        line.chars().filter(|c| !c.is_control()).take(MAX_OUTPUT_CHARS).collect();
     if line.chars().count() > MAX_OUTPUT_CHARS {
         excerpt.push_str("...");
     }

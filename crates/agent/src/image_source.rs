@@ -23,7 +23,7 @@ use smr_reconcile::{ActionError, ActionErrorKind};
 
 use self::choice::{Choice, choose};
 pub use self::offers::image_offers;
-use crate::seen::{error_chain, problem};
+use crate::convert::{error_chain, problem};
 
 /// A node that has images.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -319,7 +319,10 @@ mod tests {
     fn what_a_registry_refuses_is_not_taken_from_another_node() {
         let failed = |image: &str, failure| {
             let source = "no".into();
-            may_copy_from_peers(image, &Error::PullFailed { image: image.to_owned(), failure, source })
+            may_copy_from_peers(
+                image,
+                &Error::PullFailed { image: image.to_owned(), failure, source },
+            )
         };
         assert!(failed("r.io/app:1", PullFailure::NotFound));
         assert!(failed("r.io/app:1", PullFailure::Network));

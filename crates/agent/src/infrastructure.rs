@@ -1,7 +1,7 @@
 //! Reconciles networks and volumes: creates those that objects define and removes obsolete ones.
 
 mod inventory_reporter;
-mod make;
+mod provisioner;
 mod reconciler;
 mod work_queue;
 

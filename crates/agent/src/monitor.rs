@@ -7,7 +7,7 @@ use smr_engine::ContainerEngine;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 
-use crate::{control_loop::Message, seen::error_chain};
+use crate::{control_loop::Message, convert::error_chain};
 
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);

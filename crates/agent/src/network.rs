@@ -150,7 +150,9 @@ impl Resolver {
                 networks.push(attachment.network.clone());
             }
         }
-        let Some(listen_address) = networks.iter().find_map(|network| self.listen_addresses.get(network)) else {
+        let Some(listen_address) =
+            networks.iter().find_map(|network| self.listen_addresses.get(network))
+        else {
             return;
         };
         // On user-defined networks, the engine's resolver tries the servers in order. Elsewhere
@@ -208,9 +210,13 @@ mod tests {
     fn resolver() -> Resolver {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         Resolver {
-            listen_addresses: [("bridge", "172.17.0.1"), ("cluster", "10.10.1.1"), ("inner", "172.20.0.1")]
-                .map(|(network, address)| (network.to_owned(), ip(address)))
-                .into(),
+            listen_addresses: [
+                ("bridge", "172.17.0.1"),
+                ("cluster", "10.10.1.1"),
+                ("inner", "172.20.0.1"),
+            ]
+            .map(|(network, address)| (network.to_owned(), ip(address)))
+            .into(),
             domain: "private".to_owned(),
             search: vec!["example.com".to_owned()],
             fallback: vec![ip("192.0.2.53")],

@@ -25,7 +25,7 @@ use crate::{
     actions::Executor,
     container_routes::ContainerRoutes,
     control_loop::Message,
-    seen::{error_chain, problem},
+    convert::{error_chain, problem},
 };
 
 /// Identifies this process's containers. Stored in the digest label.
@@ -104,8 +104,12 @@ impl Runner {
     ) -> Result<ObservedContainer, ActionError> {
         let Request { key, command, entrypoint, .. } = request;
         let mut spec = one_off.spec.clone();
-        spec.name =
-            format!("{}.run-{}-{}", spec.name, *PROCESS_TOKEN, NEXT_ID.fetch_add(1, Ordering::Relaxed));
+        spec.name = format!(
+            "{}.run-{}-{}",
+            spec.name,
+            *PROCESS_TOKEN,
+            NEXT_ID.fetch_add(1, Ordering::Relaxed)
+        );
         spec.command.clone_from(&command.command);
         if let Some(entrypoint) = entrypoint {
             spec.entrypoint = vec![entrypoint.clone()];

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use smr_engine::{Channel, Chunk, ContainerEngine, LogRequest, Role};
 use smr_model::{EngineState, ReplicaKey};
 
-use crate::{replica_files::ReplicaFiles, seen::error_chain};
+use crate::{convert::error_chain, replica_files::ReplicaFiles};
 
 /// Maximum number of lines and bytes kept.
 const MAX_LINES: u64 = 5000;
@@ -43,7 +43,8 @@ impl PastLogs {
         if !is_main || container.state == EngineState::Created {
             return;
         }
-        let request = LogRequest { tail: Some(MAX_LINES), timestamps: true, ..LogRequest::default() };
+        let request =
+            LogRequest { tail: Some(MAX_LINES), timestamps: true, ..LogRequest::default() };
         let read = async {
             let mut chunks = engine.logs(id, request).await?;
             let (mut kept, mut size) = (VecDeque::new(), 0);

@@ -8,8 +8,8 @@ use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Re
 use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
+    convert::{error_chain, problem},
     health_output,
-    seen::{error_chain, problem},
 };
 
 /// Initial and maximum delay between attempts.
@@ -183,7 +183,10 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError
     }
 }
 
-async fn running_container(engine: &dyn ContainerEngine, id: &str) -> Result<Container, ProbeError> {
+async fn running_container(
+    engine: &dyn ContainerEngine,
+    id: &str,
+) -> Result<Container, ProbeError> {
     let gone = |message: String| {
         ProbeError::ContainerGone(ActionError {
             kind: ActionErrorKind::NotFound,

@@ -56,7 +56,9 @@ impl LocalReplicas {
         let is_managed =
             |own: &smr_engine::Ownership| own.cluster == owner.cluster && own.node == owner.node;
         match found {
-            Some(container) if container.ownership.as_ref().is_some_and(is_managed) => Ok(container.id),
+            Some(container) if container.ownership.as_ref().is_some_and(is_managed) => {
+                Ok(container.id)
+            }
             _ => Err(ApiError::new(Code::NotFound, format!("container `{name}` not found"))
                 .hint("run `smrctl ps` to see the replica's state")),
         }
@@ -147,7 +149,8 @@ impl ReplicaStreams for LocalReplicas {
     ) -> Result<BoxStream<'static, Bytes>, ApiError> {
         let (mut history, feed) = self.debug.read(replica);
         if let Some(tail) = query.tail {
-            history.drain(..history.len().saturating_sub(usize::try_from(tail).unwrap_or(usize::MAX)));
+            history
+                .drain(..history.len().saturating_sub(usize::try_from(tail).unwrap_or(usize::MAX)));
         }
         let lines = stream::iter(history).map(|line| Bytes::from(line + "\n"));
         if !query.follow {

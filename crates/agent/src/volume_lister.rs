@@ -13,7 +13,7 @@ use smr_model::{ListedVolume, NodeVolumes, is_directory, is_on_one_node};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::seen::error_chain;
+use crate::convert::error_chain;
 
 /// Maximum number of volumes in a list. Searched volumes come first, so that every search is answered.
 const MAX_VOLUMES: usize = 2000;
@@ -125,7 +125,8 @@ impl VolumeLister {
     /// Checks whether a volume contains data. If the check fails it assumes so, to keep a replica
     /// from starting empty while its data exists.
     async fn check_for_data(&self, name: String) -> (String, bool) {
-        let has_data = match timeout(EMPTY_CHECK_TIMEOUT, self.engine.volume_is_empty(&name)).await {
+        let has_data = match timeout(EMPTY_CHECK_TIMEOUT, self.engine.volume_is_empty(&name)).await
+        {
             Ok(Ok(is_empty)) => !is_empty,
             Ok(Err(error)) if error.class() == ErrorClass::NotFound => false,
             Ok(Err(error)) => {

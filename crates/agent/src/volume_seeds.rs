@@ -21,7 +21,7 @@ use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount, MountKind, Repl
 use tokio::sync::Mutex;
 
 use self::changes::{Changes, SeededFiles};
-use crate::{replica_files::ReplicaFiles, seen::error_chain};
+use crate::{convert::error_chain, replica_files::ReplicaFiles};
 
 /// Maximum number of skipped files named in a warning.
 const MAX_LISTED_FILES: usize = 3;

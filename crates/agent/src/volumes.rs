@@ -10,7 +10,7 @@ use smr_reconcile::{
     ActionError, ActionErrorKind, DATA_ELSEWHERE, NOT_CLAIMED, Outcome, image_volume,
 };
 
-use crate::seen::{error_chain, problem};
+use crate::convert::{error_chain, problem};
 
 /// Adds named mounts for image-declared volume paths that have no mount yet.
 pub(crate) async fn mount_declared(

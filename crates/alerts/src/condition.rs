@@ -85,7 +85,12 @@ impl ClusterView {
         evaluation
     }
 
-    fn evaluate_replicas(&self, evaluation: &mut Evaluation, active: &BTreeSet<String>, now: Timestamp) {
+    fn evaluate_replicas(
+        &self,
+        evaluation: &mut Evaluation,
+        active: &BTreeSet<String>,
+        now: Timestamp,
+    ) {
         let down: BTreeSet<u64> =
             self.nodes.iter().filter(|node| is_down(node)).map(|node| node.status.id).collect();
         for status in &self.replicas {
@@ -109,7 +114,11 @@ impl ClusterView {
             // Report a rollout's first failure, preferring the rollout's own condition to those of
             // its replicas.
             let object = rollout.unwrap_or(own);
-            if evaluation.conditions.get(&object).is_none_or(|known| known.is_waiting && !condition.is_waiting) {
+            if evaluation
+                .conditions
+                .get(&object)
+                .is_none_or(|known| known.is_waiting && !condition.is_waiting)
+            {
                 evaluation.conditions.insert(object, condition);
             }
         }
@@ -184,7 +193,8 @@ impl ClusterView {
             if left > 0 {
                 let replicas =
                     if left == 1 { "replica is waiting" } else { "replicas are waiting" };
-                let names = stranded.take(MAX_LISTED_REPLICAS).map(|replica| replica.key.generated_name());
+                let names =
+                    stranded.take(MAX_LISTED_REPLICAS).map(|replica| replica.key.generated_name());
                 let names = names.collect::<Vec<_>>().join(", ");
                 let more = if left > MAX_LISTED_REPLICAS { ", ..." } else { "" };
                 condition.reason += &format!("; {left} {replicas} for it: {names}{more}");
@@ -237,8 +247,10 @@ impl ClusterView {
         for (_, it) in newest.into_iter().filter(|(id, _)| is_member(id)) {
             let left = seconds(now, it.not_after);
             if left * LIFETIME_DIVISOR < seconds(it.issued, it.not_after) {
-                let reason =
-                    format!("it expires at {} and has not been renewed", format_minute(it.not_after));
+                let reason = format!(
+                    "it expires at {} and has not been renewed",
+                    format_minute(it.not_after)
+                );
                 let mut expiring = condition("ends", reason, "smrctl cert ls");
                 expiring.node.clone_from(&it.name);
                 found.insert(format!("certificate/{}", it.name), expiring);

@@ -10,10 +10,10 @@ use smr_wire::{AlertAnswer, AlertReceiver, AlertTest, ReplicaQuery};
 use tokio::task::{JoinError, JoinSet};
 
 use crate::{
-    book::{AlertState, Delivery, Notifications, Timing},
     condition::ClusterView,
     deliver::{Failure, deliver},
     message::Message,
+    state::{AlertState, Delivery, Notifications, Timing},
 };
 
 /// The initial retry delay for a receiver; it doubles with each failure.
@@ -136,7 +136,8 @@ impl Driver {
     fn open(alerting: Alerting, term: u64) -> Result<Self, Error> {
         let persisted = alerting.control.stored_alerts()?;
         let now = Timestamp::now();
-        let error = |name: &str| persisted.receivers.iter().find(|it| it.name == name)?.error.clone();
+        let error =
+            |name: &str| persisted.receivers.iter().find(|it| it.name == name)?.error.clone();
         let state = |receiver: &Receiver| {
             let error = error(&receiver.name);
             let receiver = receiver.clone();
@@ -159,7 +160,10 @@ impl Driver {
 
     /// Schedules an evaluation after a change in the keyspace.
     fn schedule_evaluation(&mut self) {
-        let next = self.last_evaluation.saturating_add(self.alerting.batch_window()).unwrap_or(Timestamp::MIN);
+        let next = self
+            .last_evaluation
+            .saturating_add(self.alerting.batch_window())
+            .unwrap_or(Timestamp::MIN);
         self.next_evaluation = self.next_evaluation.min(next.max(Timestamp::now()));
     }
 
@@ -266,7 +270,9 @@ impl Driver {
                 Delivery::Accepted
             }
             Err(Failure { message, delivery: outcome }) => {
-                let delay = INITIAL_RETRY_DELAY.saturating_mul(1 << state.failures.min(16)).min(MAX_RETRY_DELAY);
+                let delay = INITIAL_RETRY_DELAY
+                    .saturating_mul(1 << state.failures.min(16))
+                    .min(MAX_RETRY_DELAY);
                 state.next = after(now, delay);
                 state.failures = state.failures.saturating_add(1);
                 if state.error.as_ref() != Some(&message) {
@@ -289,7 +295,8 @@ impl Driver {
                 None => Op::delete(keyspace::alert(object)),
             })
             .collect();
-        let receivers: Vec<AlertReceiver> = self.receivers.values().map(ReceiverState::state).collect();
+        let receivers: Vec<AlertReceiver> =
+            self.receivers.values().map(ReceiverState::state).collect();
         if receivers != self.stored {
             let key = keyspace::ALERT_RECEIVERS;
             ops.push(Op::put(key, value(serde_json::to_vec(&receivers))));

@@ -7,7 +7,7 @@ use smr_config::{Receiver, ReceiverType, Source};
 use smr_control::Control;
 use smr_model::{Kind, ObjectKey, Spec};
 
-use crate::{book::Delivery, form::Post, mail, message::Message};
+use crate::{mail, message::Message, state::Delivery, webhook::Post};
 
 /// The timeout for a webhook request and for connecting to a mail server.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,7 +111,8 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
         Failure { message, delivery: outcome }
     })?;
     let status = response.status();
-    let summary = if status.is_success() { String::new() } else { first_line(response, &secrets).await };
+    let summary =
+        if status.is_success() { String::new() } else { first_line(response, &secrets).await };
     let summary = format!("responded with {status}{summary}");
     if status.is_success() { Ok(summary) } else { Err(Failure::refused(summary)) }
 }
@@ -121,7 +122,8 @@ async fn post(mut url: Url, authorities: Option<&[u8]>, post: Post) -> Result<St
 async fn first_line(mut response: reqwest::Response, url: &Url) -> String {
     let Ok(Some(chunk)) = response.chunk().await else { return String::new() };
     let text = String::from_utf8_lossy(&chunk);
-    let line: String = text.lines().next().unwrap_or_default().chars().take(MAX_RESPONSE_CHARS).collect();
+    let line: String =
+        text.lines().next().unwrap_or_default().chars().take(MAX_RESPONSE_CHARS).collect();
     let mut parts = url.path_segments().into_iter().flatten().chain(url.query());
     let is_shown = !line.trim().is_empty()
         && !line.contains(char::is_control)

@@ -15,12 +15,12 @@
 //! - Nothing is queued; each message is built from the stored state when it is sent.
 //! - No URL, token or password appears in a status, an error or the log.
 
-mod book;
 mod condition;
 mod controller;
 mod deliver;
-mod form;
 mod mail;
 mod message;
+mod state;
+mod webhook;
 
 pub use controller::Alerting;

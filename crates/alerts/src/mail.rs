@@ -23,9 +23,9 @@ use smr_config::Receiver;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    book::Delivery,
-    deliver::{Failure, REQUEST_TIMEOUT, root_cause, is_loopback},
+    deliver::{Failure, REQUEST_TIMEOUT, is_loopback, root_cause},
     message::Message,
+    state::Delivery,
 };
 
 /// The submission port, with STARTTLS.
@@ -109,7 +109,8 @@ async fn connect(
         Tls::Required(tls) | Tls::Opportunistic(tls) => (None, Some(tls)),
     };
     let mut connection =
-        AsyncSmtpConnection::connect_tokio1(server, Some(REQUEST_TIMEOUT), hello, implicit, None).await?;
+        AsyncSmtpConnection::connect_tokio1(server, Some(REQUEST_TIMEOUT), hello, implicit, None)
+            .await?;
     if let Some(tls) = starttls {
         connection.starttls(tls, hello).await?;
     }

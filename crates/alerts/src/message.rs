@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 use smr_wire::Alert;
 
-use crate::{book::Notifications, condition::format_minute};
+use crate::{condition::format_minute, state::Notifications};
 
 /// The maximum number of alerts described in the text; the rest are only counted.
 const MAX_TEXT_ALERTS: usize = 10;
@@ -49,7 +49,8 @@ impl Message {
         }
         write_overflow(&mut text, begun.len());
         for alert in ended.iter().take(MAX_TEXT_ALERTS) {
-            let (since, end) = (format_minute(alert.since), alert.ended.map(format_minute).unwrap_or_default());
+            let (since, end) =
+                (format_minute(alert.since), alert.ended.map(format_minute).unwrap_or_default());
             let _ = writeln!(text, "{}: {}", object_label(alert), resolution(alert));
             let _ = writeln!(text, "  state was {} from {since} to {end}", alert.state);
         }
@@ -91,8 +92,11 @@ fn object_label(alert: &Alert) -> String {
 
 fn write_overflow(text: &mut String, total: usize) {
     if total > MAX_TEXT_ALERTS {
-        let _ =
-            writeln!(text, "and {} more; run `smrctl alerts` to list active alerts", total - MAX_TEXT_ALERTS);
+        let _ = writeln!(
+            text,
+            "and {} more; run `smrctl alerts` to list active alerts",
+            total - MAX_TEXT_ALERTS
+        );
     }
 }
 

@@ -102,7 +102,10 @@ pub fn sources(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates
 }
 
-fn with_prefix(current: &OsStr, names: impl IntoIterator<Item = String>) -> Vec<CompletionCandidate> {
+fn with_prefix(
+    current: &OsStr,
+    names: impl IntoIterator<Item = String>,
+) -> Vec<CompletionCandidate> {
     let current = current.to_string_lossy();
     let names = names.into_iter().filter(|name| name.starts_with(&*current));
     names.map(CompletionCandidate::new).collect()

@@ -1,14 +1,14 @@
 //! Command errors and how they are reported.
 
 mod hint;
-mod words;
+mod wording;
 
 use std::{error::Error as StdError, fmt::Write as _, io, path::PathBuf};
 
 use smr_wire::{ApiError, Code, ErrorDetail};
 
-pub use self::words::count;
-use self::words::{after_colon, config_message, definition_errors, join_names, upgrade_progress};
+pub use self::wording::count;
+use self::wording::{after_colon, config_message, definition_errors, join_names, upgrade_progress};
 
 /// Exit codes. Scripts depend on these.
 pub mod exit {

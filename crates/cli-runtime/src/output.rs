@@ -4,7 +4,7 @@ mod age;
 mod cluster_tables;
 mod gitops_state;
 mod gitops_tables;
-mod older_tables;
+mod legacy_tables;
 mod printer;
 mod qr;
 mod table;
@@ -17,7 +17,7 @@ pub use cluster_tables::{
 };
 pub use gitops_state::gitops_state;
 pub use gitops_tables::{definitions_table, gitops_table, repositories_table, syncs_table};
-pub use older_tables::{legacy_gitops_table, legacy_replica_table};
+pub use legacy_tables::{legacy_gitops_table, legacy_replica_table};
 pub use printer::Printer;
 pub use qr::qr_code;
 pub use table::{CellColour, Table};

@@ -16,7 +16,7 @@ use smr_pki::ContextStore;
 use super::{
     DONE, Outcome, block_on, local::LocalNode, manager::container, node, relaunch, upgrade,
 };
-use crate::running;
+use crate::lock_file;
 
 /// The message that the original simplecontainer printed after accepting a command.
 const ACCEPTED_MESSAGE: &str = "controls batch applied";
@@ -115,12 +115,16 @@ async fn drain(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
 fn restart(settings: &Settings, args: &AgentDrainArgs) -> Outcome {
     let local = LocalNode::find(settings, &args.local)?;
     let dir = local.config.data.dir.clone();
-    let Some(process) = running::find_process(&dir)? else { return Err(Error::NotRunning { dir }) };
+    let Some(process) = lock_file::find_process(&dir)? else {
+        return Err(Error::NotRunning { dir });
+    };
     let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
     let failing_before = block_on(async { Ok(local.failing_checks(settings).await) })?;
     let drained = block_on(local.drain(settings, false, args.timeout.0))?;
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, READY_TIMEOUT);
-    let healthy = restarted.and_then(|()| block_on(local.wait_until_healthy(settings, &failing_before, READY_TIMEOUT)));
+    let healthy = restarted.and_then(|()| {
+        block_on(local.wait_until_healthy(settings, &failing_before, READY_TIMEOUT))
+    });
     // Reactivate even an unhealthy node, so that it does not stay drained forever.
     if drained {
         block_on(local.activate(settings, READY_TIMEOUT))?;

@@ -24,7 +24,7 @@ use smr_wire::BackupInfo;
 use super::{DONE, Outcome, block_on, node};
 use crate::{
     hooks::{BackupKeys, Failure, Hooks, RestoreOptions},
-    running::DataDirLock,
+    lock_file::DataDirLock,
 };
 
 /// Runs a `backup` subcommand.
@@ -113,7 +113,8 @@ async fn write(
             return Err(err);
         }
     };
-    fs::rename(&temp_path, path).map_err(|source| Error::Write { path: path.to_owned(), source })?;
+    fs::rename(&temp_path, path)
+        .map_err(|source| Error::Write { path: path.to_owned(), source })?;
     Ok(info)
 }
 
@@ -170,11 +171,7 @@ fn restore(settings: &Settings, args: BackupRestoreArgs, hooks: Hooks) -> Outcom
 ///
 /// `--force` does not override this, because it only concerns the data directory. The user must
 /// stop the other nodes first.
-fn ensure_cluster_is_down(
-    settings: &Settings,
-    config: &Config,
-    hooks: Hooks,
-) -> Result<(), Error> {
+fn ensure_cluster_is_down(settings: &Settings, config: &Config, hooks: Hooks) -> Result<(), Error> {
     let dir = &config.data.dir;
     let failed = |source: Failure| Error::NotRestored { dir: dir.clone(), source };
     let Some(stored) = (hooks.last_known_cluster)(config).map_err(failed)? else { return Ok(()) };
@@ -212,8 +209,8 @@ fn resolve_passphrase(
     if provided.is_some() || data.join("pki/data.key").exists() || !passphrase::can_ask() {
         return Ok(provided);
     }
-    let has_encrypted_key =
-        (hooks.has_encrypted_key)(file).map_err(|source| Error::Backup { path: file.to_owned(), source })?;
+    let has_encrypted_key = (hooks.has_encrypted_key)(file)
+        .map_err(|source| Error::Backup { path: file.to_owned(), source })?;
     if !has_encrypted_key {
         return Ok(None);
     }

@@ -21,7 +21,8 @@ pub(crate) fn run(settings: &Settings, command: ConfigCommand) -> Outcome {
     match command {
         ConfigCommand::Init(args) => return init(settings, &args),
         ConfigCommand::Check(args) => {
-            let file = args.file.or(args.config).unwrap_or_else(|| node::default_config_path(settings));
+            let file =
+                args.file.or(args.config).unwrap_or_else(|| node::default_config_path(settings));
             Config::load(&file, &settings.host())?;
             printer.line(format_args!("{} is valid", file.display()))?;
         }

@@ -11,10 +11,10 @@ mod config;
 mod generate;
 mod hooks;
 mod local;
+mod lock_file;
 mod manager;
 mod node;
 mod relaunch;
-mod running;
 mod upgrade;
 mod user;
 
@@ -40,7 +40,7 @@ use smr_cli_runtime::{
 pub use self::{
     generate::pages,
     hooks::{
-        BackupKeys, Failure, Hooks, RestoreOptions, StoredNodeState, StoredMember,
+        BackupKeys, Failure, Hooks, RestoreOptions, StoredMember, StoredNodeState,
         UninstallOptions, UninstalledVolumes,
     },
 };

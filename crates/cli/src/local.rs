@@ -156,7 +156,9 @@ impl LocalNode {
         loop {
             let response = async { Ok::<_, Error>(self.client(settings)?.health().await?) }.await;
             match response {
-                Ok(health) if failing_check_names(&health).is_subset(failing_before) => return Ok(()),
+                Ok(health) if failing_check_names(&health).is_subset(failing_before) => {
+                    return Ok(());
+                }
                 response if Instant::now() + RETRY_DELAY >= deadline => {
                     return Err(response.err().unwrap_or(Error::Unhealthy));
                 }

@@ -31,7 +31,7 @@ use super::{
     local::{self, LocalNode},
     node, upgrade,
 };
-use crate::{hooks::Hooks, running};
+use crate::{hooks::Hooks, lock_file};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -100,7 +100,8 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
             unsaved.extend(token.as_deref().map(token_file_override));
             let config = loaded.clone().override_with(&unsaved)?;
             let timeout = args.timeout.0;
-            let run = container::start(settings, &config, file.as_deref(), &unsaved, image, timeout);
+            let run =
+                container::start(settings, &config, file.as_deref(), &unsaved, image, timeout);
             let started = block_on(run);
             if let Some(token) = token {
                 let _ = fs::remove_file(token);
@@ -141,11 +142,11 @@ fn token_file_override(path: &Path) -> Override {
 
 /// Returns whether the configured node is running, as a process or in a container.
 fn is_running(config: &Config) -> Result<bool, Error> {
-    match running::find_process(&config.data.dir) {
+    match lock_file::find_process(&config.data.dir) {
         Ok(running) => Ok(running.is_some()),
         // The data may belong to a node in a container, which this user can still check through
         // Docker.
-        Err(err) if running::is_denied(&err) => {
+        Err(err) if lock_file::is_denied(&err) => {
             Ok(block_on(async { Ok(container::running(config).await.is_some()) })?)
         }
         Err(err) => Err(err),

@@ -21,7 +21,7 @@ use smr_pki::ContextStore;
 use super::{DONE, Outcome, block_on, manager::container, relaunch};
 use crate::{
     hooks::Hooks,
-    running::{self, DataDirLock},
+    lock_file::{self, DataDirLock},
 };
 
 /// Timeout for a node to exit.
@@ -162,8 +162,8 @@ pub(crate) fn stop_node(settings: &Settings, args: &NodeStopArgs, hooks: Hooks) 
 pub(crate) fn stop(settings: &Settings, args: &StopArgs) -> Outcome {
     let config = load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let dir = config.data.dir.clone();
-    let node = match running::find_process(&dir) {
-        Err(err) if running::is_denied(&err) => {
+    let node = match lock_file::find_process(&dir) {
+        Err(err) if lock_file::is_denied(&err) => {
             let container = block_on(async { Ok(container::running(&config).await) })?;
             return stop_container(settings, &container.ok_or(err)?, args);
         }
@@ -223,7 +223,10 @@ struct Status {
 
 /// Handles a data directory that belongs to another user. A response from the node is then enough;
 /// without one, the status is unknown.
-fn tolerate_denied<T>(running: Result<Option<T>, Error>, is_responding: bool) -> Result<Option<T>, Error> {
+fn tolerate_denied<T>(
+    running: Result<Option<T>, Error>,
+    is_responding: bool,
+) -> Result<Option<T>, Error> {
     match running {
         Err(Error::Read { path, source })
             if source.kind() == std::io::ErrorKind::PermissionDenied =>
@@ -242,7 +245,7 @@ fn tolerate_denied<T>(running: Result<Option<T>, Error>, is_responding: bool) ->
 pub(crate) fn status(settings: &Settings, args: &StatusArgs) -> Outcome {
     let config = load_with_data(settings, &args.config, args.data_dir.as_deref())?;
     let data = config.data.dir.clone();
-    let running = running::find_process(&data);
+    let running = lock_file::find_process(&data);
     let health = block_on(async { Ok(local_client(settings, &config)?.health().await?) });
     let node = tolerate_denied(running, health.is_ok())?;
     let printer = settings.printer;

@@ -18,7 +18,7 @@ use super::{
     block_on,
     manager::{background, container},
 };
-use crate::running::NodeProcess;
+use crate::lock_file::NodeProcess;
 
 /// Environment variables that are specific to one process or must not be passed on.
 const DROPPED_VARIABLES: [&str; 5] =
@@ -233,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_unit_is_a_service_and_not_a_session() {
-        let unit = |path: &str| unit(&format!("0::{path}\n")).map(|unit| (unit.name, unit.is_user_unit));
+        let unit =
+            |path: &str| unit(&format!("0::{path}\n")).map(|unit| (unit.name, unit.is_user_unit));
         assert_eq!(unit("/system.slice/smr.service"), Some(("smr.service".to_owned(), false)));
         assert_eq!(
             unit("/user.slice/user-1.slice/user@1.service/app.slice/smr.service"),

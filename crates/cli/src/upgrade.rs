@@ -12,7 +12,7 @@ use std::{
 use smr_cli_runtime::{args::UpgradeArgs, error::Error, settings::Settings};
 
 use super::{DONE, Outcome, block_on, local::LocalNode, node, relaunch};
-use crate::running;
+use crate::lock_file;
 
 /// Runs `upgrade`.
 pub(crate) fn run(settings: &Settings, args: &UpgradeArgs) -> Outcome {
@@ -30,7 +30,9 @@ pub(crate) fn upgrade(
     timeout: Duration,
 ) -> Result<(), Error> {
     let dir = local.config.data.dir.clone();
-    let Some(process) = running::find_process(&dir)? else { return Err(Error::NotRunning { dir }) };
+    let Some(process) = lock_file::find_process(&dir)? else {
+        return Err(Error::NotRunning { dir });
+    };
     let launched = relaunch::LaunchParameters::from_pid(process.pid, &local.config)?;
     if launched.container.is_some() {
         return Err(Error::usage(
@@ -45,7 +47,8 @@ pub(crate) fn upgrade(
     let swapped = ReplacedBinary::install(file, &launched.program)?;
     printer.note(format_args!("{} is now {version}", launched.program.display()));
     let restarted = relaunch::restart(settings, &launched, &process, &local.config, timeout);
-    let healthy = restarted.and_then(|()| block_on(local.wait_until_healthy(settings, &before, timeout)));
+    let healthy =
+        restarted.and_then(|()| block_on(local.wait_until_healthy(settings, &before, timeout)));
     let Err(err) = healthy else {
         printer.line(format_args!("node {} runs {version}", local.name))?;
         let before = swapped.backup.display();
@@ -54,11 +57,13 @@ pub(crate) fn upgrade(
     };
     printer.note("the node failed with the new binary; restoring the previous one");
     swapped.roll_back()?;
-    let rolled_back = match running::find_process(&dir)? {
+    let rolled_back = match lock_file::find_process(&dir)? {
         Some(process) => relaunch::restart(settings, &launched, &process, &local.config, timeout),
         None => relaunch::start(settings, &launched, &dir, timeout),
     };
-    let works_again = rolled_back.and_then(|()| block_on(local.wait_until_healthy(settings, &before, timeout))).is_ok();
+    let works_again = rolled_back
+        .and_then(|()| block_on(local.wait_until_healthy(settings, &before, timeout)))
+        .is_ok();
     Err(Error::NotUpgraded { version, works_again, source: Box::new(err) })
 }
 

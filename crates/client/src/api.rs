@@ -186,8 +186,8 @@ impl Client {
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
         let mut request = self.request(Method::GET, routes::BACKUP);
         if let Some(lock) = lock {
-            let mut value = HeaderValue::from_str(&lock.expose_encoded())
-                .expect("a lock is one word of ASCII");
+            let mut value =
+                HeaderValue::from_str(&lock.expose_encoded()).expect("a lock is one word of ASCII");
             value.set_sensitive(true);
             request = request.header(routes::BACKUP_LOCK, value);
         }

@@ -10,7 +10,7 @@ use smr_wire::{ApiError, Code, ErrorBody, ReadQuery};
 
 use crate::{
     error::{Error, transport_error},
-    within::{self, Connect},
+    in_process::{self, Connect},
 };
 
 /// Client timeouts.
@@ -152,7 +152,7 @@ impl Client {
             Transport::Network(_) => request.send().await.map_err(|err| self.request_error(err)),
             Transport::InProcess(connect) => {
                 let request = request.build().map_err(|err| self.request_error(err))?;
-                let result = within::send(connect(), request).await;
+                let result = in_process::send(connect(), request).await;
                 result.map_err(|err| transport_error(&self.url, err, false))
             }
         }
@@ -243,6 +243,9 @@ pub(crate) fn parse_error_body(url: &str, status: u16, body: &[u8]) -> Error {
         _ if first_line.is_empty() => {
             Error::Protocol { url: url.to_owned(), what: format!("status {status}") }
         }
-        _ => Error::Protocol { url: url.to_owned(), what: format!("status {status}, `{first_line}`") },
+        _ => Error::Protocol {
+            url: url.to_owned(),
+            what: format!("status {status}, `{first_line}`"),
+        },
     }
 }

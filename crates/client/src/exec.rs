@@ -209,6 +209,9 @@ impl ExecInput {
     }
 
     async fn send(&mut self, message: Message) -> Result<(), Error> {
-        self.sink.send(message).await.map_err(|err| transport_error(&self.url, Box::new(err), false))
+        self.sink
+            .send(message)
+            .await
+            .map_err(|err| transport_error(&self.url, Box::new(err), false))
     }
 }

@@ -12,15 +12,15 @@ mod exec;
 mod fetch;
 mod forward;
 mod images;
+mod in_process;
 mod names;
 mod stream;
 mod upload;
-mod within;
 
 pub use connection::{Client, Options};
 pub use error::Error;
 pub use exec::{Exec, ExecInput, ExecOutput};
 pub use fetch::{Download, fetch_text, fetch_text_or_archive};
 pub use forward::Forwarded;
+pub use in_process::Connect;
 pub use stream::{FrameDecoder, LineDecoder, LogChunk, LogFrame, LogSource};
-pub use within::Connect;

@@ -107,8 +107,10 @@ impl BudgetMeter {
     }
 
     fn limit_error(&self) -> LimitExceeded {
-        let message =
-            format!("the expanded project exceeds {} here", format_size(self.limits.produced_bytes));
+        let message = format!(
+            "the expanded project exceeds {} here",
+            format_size(self.limits.produced_bytes)
+        );
         let hint = "variables, anchors, `extends`, port ranges and files multiply its size; split the project";
         LimitExceeded::new(message, hint)
     }

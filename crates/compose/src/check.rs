@@ -6,9 +6,9 @@ use smr_model::field_path;
 
 use crate::{
     collection::Table,
+    location::{Located, SourceLocation},
     model::Project,
-    normal::did_you_mean,
-    place::{Located, SourceLocation},
+    normalize::did_you_mean,
     port::parse_range,
     report::Report,
     service::{Grants, Service},

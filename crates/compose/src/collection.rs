@@ -8,7 +8,7 @@ use serde_json::Value;
 use smr_model::tree::{Content, Node};
 
 use crate::{
-    place::Located,
+    location::Located,
     reader::{MergeTags, Read, Reader, describe_node, is_service},
 };
 
@@ -302,13 +302,17 @@ impl Read for Pairs {
                         Some((key, value)) => (key, Some(value.to_owned())),
                         None => (text, None),
                     };
-                    pairs
-                        .put(key.to_owned(), Located { location: reader.location(item.position), value });
+                    pairs.put(
+                        key.to_owned(),
+                        Located { location: reader.location(item.position), value },
+                    );
                 }
             }
             Content::Map(entries) => {
                 for entry in entries {
-                    if reader.report.should_stop() || !reader.charge::<(String, String)>(&entry.value) {
+                    if reader.report.should_stop()
+                        || !reader.charge::<(String, String)>(&entry.value)
+                    {
                         break;
                     }
                     if entry.value.tag() == Some("!reset") {

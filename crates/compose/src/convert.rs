@@ -23,8 +23,8 @@ use crate::{
     budget::LimitExceeded,
     document::{Line, Map, Writer, Yaml},
     files::Files,
+    location::{Located, SourceLocation},
     model::Project,
-    place::{Located, SourceLocation},
     report::Report,
     service::Service,
 };

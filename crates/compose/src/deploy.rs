@@ -4,7 +4,7 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::{Item, Labels, List, RawValue},
-    place::Located,
+    location::Located,
     reader::{Read, Reader, fields, plain_fields},
     scalar::{Count, Int, Number, Period, Size},
 };

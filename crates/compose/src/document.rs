@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::place::SourceLocation;
+use crate::location::SourceLocation;
 
 /// Maximum width of a mapping or list written on one line.
 const MAX_FLOW_WIDTH: usize = 96;
@@ -161,7 +161,9 @@ impl Writer {
         indent: usize,
         location: Option<&SourceLocation>,
     ) {
-        let at = |it: &Yaml| flow_style(it, location).filter(|it| start.len() + it.len() < MAX_FLOW_WIDTH);
+        let at = |it: &Yaml| {
+            flow_style(it, location).filter(|it| start.len() + it.len() < MAX_FLOW_WIDTH)
+        };
         match value {
             Yaml::Text(text) if is_block(text) => {
                 self.push(format!("{start} |{}", block_header(text)), location);
@@ -372,7 +374,7 @@ mod tests {
     use smr_model::{SourceName, tree};
 
     use super::*;
-    use crate::place::SourceFile;
+    use crate::location::SourceFile;
 
     fn place(text: &str, line: usize, column: usize) -> SourceLocation {
         let source = SourceFile::new("a".into(), PathBuf::new(), text.into());

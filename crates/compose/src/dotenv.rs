@@ -35,7 +35,15 @@ pub(crate) fn parse(
     meter: &mut BudgetMeter,
 ) -> Result<(Assignments, Vec<UnsetVariable>), DotenvError> {
     let (done, last) = (Vec::new(), BTreeMap::new());
-    let mut parser = Parser { rest: text, line: 1, assignments: done, latest: last, unset: Vec::new(), outside: outer_lookup, meter };
+    let mut parser = Parser {
+        rest: text,
+        line: 1,
+        assignments: done,
+        latest: last,
+        unset: Vec::new(),
+        outside: outer_lookup,
+        meter,
+    };
     // Parsing takes time even without variables, and many services may reference the file.
     if let Err(excess) = parser.meter.charge(text.len()) {
         return Err(parser.error(excess.message, excess.hint));

@@ -12,7 +12,7 @@ use crate::{
     budget::{LimitExceeded, MAX_DEPTH},
     collection::Table,
     load::{Loader, parent_dir},
-    place::Located,
+    location::Located,
     reader::Read as _,
     service::{Extends, Service},
     variables::Variables,

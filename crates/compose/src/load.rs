@@ -18,9 +18,9 @@ use crate::{
     dotenv,
     extend::ExtendsResolver,
     files::{Entry, Files, resolve},
+    location::{Located, SourceFile, SourceLocation},
     model::{Include, Model, Project},
-    normal,
-    place::{Located, SourceFile, SourceLocation},
+    normalize,
     reader::{Read, Reader},
     report::Report,
     variables::{InterpolationError, Lookup, Variables, interpolate_tree},
@@ -91,7 +91,7 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
         let from_env = variables.get("COMPOSE_PROFILES").unwrap_or_default();
         profiles = from_env.split(',').map(|name| name.trim().to_owned()).collect();
     }
-    let project = normal::project(name, model, &profiles, &variables, &mut loader);
+    let project = normalize::project(name, model, &profiles, &variables, &mut loader);
     (project, loader.report)
 }
 
@@ -299,7 +299,12 @@ impl<'a> Loader<'a> {
     }
 
     /// Interpolates variables and warns about unset ones.
-    fn interpolate(&mut self, document: &mut Node, source: &Arc<SourceFile>, variables: &Variables) {
+    fn interpolate(
+        &mut self,
+        document: &mut Node,
+        source: &Arc<SourceFile>,
+        variables: &Variables,
+    ) {
         let get = |name: &str| variables.get(name).map(str::to_owned);
         let mut meter = mem::take(&mut self.report.meter);
         let mut lookup = Lookup::new(&get, &mut meter);
@@ -308,7 +313,9 @@ impl<'a> Loader<'a> {
             let Position { line, column } = node.position;
             let location = SourceLocation { source: Arc::clone(source), line, column };
             match found {
-                Err(InterpolationError::Limit(excess)) => report.report_limit(&location, "", excess),
+                Err(InterpolationError::Limit(excess)) => {
+                    report.report_limit(&location, "", excess)
+                }
                 Err(fault) => {
                     let (message, hint) = fault.message_and_hint();
                     report.error(&location, "", &message, &hint);
@@ -410,7 +417,8 @@ impl<'a> Loader<'a> {
                 self.report.error(&include.location, "include", &message, "");
                 continue;
             }
-            if let Some((source, documents)) = self.parse_yaml(path, &dir, Some(&include.location)) {
+            if let Some((source, documents)) = self.parse_yaml(path, &dir, Some(&include.location))
+            {
                 chain.push(path.clone());
                 model = model.merge(self.model(path, &source, documents, &variables, chain));
                 chain.pop();
@@ -454,7 +462,12 @@ impl<'a> Loader<'a> {
             Ok(None) => {
                 if let Some(location) = required_at {
                     let hint = "create it, or set `required: false` next to its path";
-                    self.report.error(location, "env_file", &format!("`{name}` does not exist"), hint);
+                    self.report.error(
+                        location,
+                        "env_file",
+                        &format!("`{name}` does not exist"),
+                        hint,
+                    );
                 }
                 return Vec::new();
             }

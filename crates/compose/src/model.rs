@@ -5,7 +5,7 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::{Labels, List, RawValue, Table},
-    place::Located,
+    location::Located,
     reader::{Read, Reader, fields, plain_fields},
     scalar::FilePath,
     service::Service,

@@ -5,7 +5,7 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::{Item, Labels},
-    place::Located,
+    location::Located,
     reader::{Read, Reader, fields, plain_fields},
     scalar::{FilePath, Mode, Size},
 };

@@ -4,7 +4,7 @@ use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::Item,
-    place::Located,
+    location::Located,
     reader::{Read, Reader, fields, plain_fields},
     scalar::Int,
 };
@@ -23,7 +23,8 @@ fields! {
 }
 plain_fields!(Port);
 
-const SYNTAX_HINT: &str = "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or `\"53:53/udp\"`";
+const SYNTAX_HINT: &str =
+    "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or `\"53:53/udp\"`";
 
 impl Port {
     /// Returns the value of a field, or the empty string.
@@ -75,7 +76,10 @@ impl Item for Port {
                 let at = |text: String| Located { location: location.clone(), value: text };
                 let non_empty = |text: String| (!text.is_empty()).then(|| at(text));
                 let port = |short: ShortPort| Self {
-                    target: Some(Located { location: location.clone(), value: Int(short.target.into()) }),
+                    target: Some(Located {
+                        location: location.clone(),
+                        value: Int(short.target.into()),
+                    }),
                     published: non_empty(short.published),
                     host_ip: non_empty(short.address),
                     protocol: Some(at(short.protocol)),

@@ -13,7 +13,7 @@ use smr_model::{
 
 use crate::{
     files,
-    place::{Located, SourceFile, SourceLocation},
+    location::{Located, SourceFile, SourceLocation},
     report::Report,
 };
 
@@ -291,7 +291,7 @@ macro_rules! fields {
         pub struct $type {
             $(
                 #[doc = concat!("`", $crate::reader::fields!(@name $field $($name)?), "`.")]
-                pub $field: Option<$crate::place::Located<$of>>,
+                pub $field: Option<$crate::location::Located<$of>>,
             )*
             /// The fields tagged `!reset` or `!override`.
             pub marks: $crate::reader::MergeTags,

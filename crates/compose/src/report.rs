@@ -9,7 +9,7 @@ use smr_model::{
 
 use crate::{
     budget::{Budget, BudgetMeter, LimitExceeded},
-    place::SourceLocation,
+    location::SourceLocation,
 };
 
 /// Maximum number of errors, of warnings and of notes that are listed.
@@ -134,7 +134,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::place::SourceFile;
+    use crate::location::SourceFile;
 
     #[test]
     fn what_is_said_has_an_end() {

@@ -102,8 +102,8 @@ pub(crate) fn expand(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Inte
             filled.push('$');
             rest = after;
         } else if rest.starts_with('{') {
-            let end =
-                closing_brace(rest).ok_or_else(|| InterpolationError::Syntax(format!("${rest}")))?;
+            let end = closing_brace(rest)
+                .ok_or_else(|| InterpolationError::Syntax(format!("${rest}")))?;
             let value = expand_braced(&rest[1..end], lookup)?;
             lookup.charge(value.len())?;
             filled.push_str(&value);

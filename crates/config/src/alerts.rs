@@ -215,7 +215,10 @@ fn secret_source(text: &str) -> Option<Source> {
 }
 
 fn recipients(text: &str) -> Vec<String> {
-    text.split(',').map(|address| address.trim().to_owned()).filter(|address| !address.is_empty()).collect()
+    text.split(',')
+        .map(|address| address.trim().to_owned())
+        .filter(|address| !address.is_empty())
+        .collect()
 }
 
 /// Validates the tables of `alerts.receivers`. Errors never quote a URL, which may contain a token.

@@ -92,7 +92,8 @@ pub(crate) fn value(
             Ok(Value::Text(text.trim().to_owned()))
         }
         Kind::Receivers => {
-            let table = found.as_table().ok_or_else(|| written.type_error("a table of receivers"))?;
+            let table =
+                found.as_table().ok_or_else(|| written.type_error("a table of receivers"))?;
             alerts::receivers(table).map(Value::Tables)
         }
         Kind::Labels => {
@@ -285,7 +286,9 @@ fn url(text: &str) -> Result<String, String> {
         return Err(format!("{} is not an https address{more}; write e.g. {example}", quote(text)));
     };
     match host_and_port(rest.strip_suffix('/').unwrap_or(rest)) {
-        Some((host, port)) => Ok(format!("https://{}", join_host_port(&host, port.unwrap_or(PORT)))),
+        Some((host, port)) => {
+            Ok(format!("https://{}", join_host_port(&host, port.unwrap_or(PORT))))
+        }
         None => Err(format!("{} has no valid host; write e.g. {example}", quote(text))),
     }
 }
@@ -348,7 +351,8 @@ fn ip(text: &str) -> Result<String, String> {
 }
 
 /// Private and shared address ranges (RFC 1918, RFC 6598).
-const PRIVATE_RANGES: [&str; 4] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"];
+const PRIVATE_RANGES: [&str; 4] =
+    ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"];
 
 /// Parses an overlay range with the same rules as `overlay.cidr`.
 ///

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    Alerts, ConfigErrors, Dashboard, Problem, cross,
+    Alerts, ConfigErrors, Dashboard, Problem, cross_check,
     gitops::{Gitops, Packs},
     network::{Dns, Etcd, Overlay},
     parse,
@@ -368,7 +368,7 @@ impl Config {
             },
             cluster: Cluster {
                 listen: s.addresses("cluster.listen").to_vec(),
-                address: cross::peer_address(s).unwrap_or_default(),
+                address: cross_check::peer_address(s).unwrap_or_default(),
                 join: s.texts("cluster.join").to_vec(),
                 token_file: s.optional_text("cluster.token_file").map(PathBuf::from),
                 role: match s.text("cluster.role") {

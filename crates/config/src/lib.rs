@@ -8,7 +8,7 @@ mod alerts;
 mod amend;
 mod check;
 mod config;
-mod cross;
+mod cross_check;
 mod dashboard;
 mod error;
 mod field;

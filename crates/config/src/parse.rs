@@ -7,7 +7,7 @@ use toml::{
 };
 
 use crate::{
-    ConfigErrors, Override, Problem, check, cross, field,
+    ConfigErrors, Override, Problem, check, cross_check, field,
     field::Kind,
     setting::{Origin, Settings},
     syntax,
@@ -27,7 +27,7 @@ pub(crate) fn file(text: &str, name: &str, settings: &mut Settings) -> Result<()
         return ConfigErrors::check(problems);
     }
     walk(&document, table.get_ref(), "", settings, &mut problems);
-    cross::check(settings, &mut problems);
+    cross_check::check(settings, &mut problems);
     ConfigErrors::check(problems)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn overrides(
             })),
         }
     }
-    cross::check(settings, &mut problems);
+    cross_check::check(settings, &mut problems);
     ConfigErrors::check(problems)
 }
 

@@ -45,7 +45,8 @@ pub(crate) struct Setting {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Settings(BTreeMap<&'static str, Setting>);
 
-const EXPECT_DEFAULT: &str = "the table of fields gives the key a default of this kind, which a test reads";
+const EXPECT_DEFAULT: &str =
+    "the table of fields gives the key a default of this kind, which a test reads";
 
 impl Settings {
     pub(crate) fn defaults(host: &Host) -> Self {

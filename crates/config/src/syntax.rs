@@ -30,8 +30,9 @@ fn add_quotes(value: &str) -> Option<String> {
     }
     if let Some(items) = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         let items = items.split(',').map(str::trim).filter(|item| !item.is_empty());
-        let items: Vec<String> =
-            items.map(|item| if is_value(item) { item.to_owned() } else { requote(item) }).collect();
+        let items: Vec<String> = items
+            .map(|item| if is_value(item) { item.to_owned() } else { requote(item) })
+            .collect();
         let list = format!("[{}]", items.join(", "));
         return is_value(&list).then_some(list);
     }

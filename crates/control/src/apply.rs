@@ -52,7 +52,8 @@ impl Control {
         dry_run: bool,
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
-        let (digests, image_warnings) = self.resolve_digests(&definitions, None, ResolvePolicy::OnApply).await?;
+        let (digests, image_warnings) =
+            self.resolve_digests(&definitions, None, ResolvePolicy::OnApply).await?;
         let home = HomePolicy::Applied(options);
         let done = self.propose(definitions, None, dry_run, home, actor, digests).await?;
         warnings.extend(in_place_warnings(&done.results));
@@ -97,7 +98,8 @@ impl Control {
         actor: &Actor,
     ) -> Result<ApplyResponse, Error> {
         let warnings = Documents::check(&definitions)?;
-        let (digests, image_warnings) = self.resolve_digests(&definitions, owner, ResolvePolicy::IfChanged).await?;
+        let (digests, image_warnings) =
+            self.resolve_digests(&definitions, owner, ResolvePolicy::IfChanged).await?;
         let done = self.propose(definitions, owner, dry_run, home, actor, digests).await?;
         Ok(done.response(warnings, image_warnings))
     }
@@ -134,7 +136,8 @@ impl Control {
             return Err(Error::invalid(key, "meta", message, hint));
         }
         let definitions = vec![definition];
-        let (digests, image_warnings) = self.resolve_digests(&definitions, None, ResolvePolicy::IfChanged).await?;
+        let (digests, image_warnings) =
+            self.resolve_digests(&definitions, None, ResolvePolicy::IfChanged).await?;
         let done =
             self.propose(definitions, None, dry_run, HomePolicy::Kept, actor, digests).await?;
         Ok(done.response(warnings, image_warnings))

@@ -131,13 +131,18 @@ impl Control {
     }
 
     fn encrypt_authorities(&self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
-        let encrypted = set
-            .encrypt(&self.inner.data_key)
-            .map_err(|source| Error::Encryption { key: keyspace::AUTHORITIES.to_owned(), source })?;
+        let encrypted = set.encrypt(&self.inner.data_key).map_err(|source| Error::Encryption {
+            key: keyspace::AUTHORITIES.to_owned(),
+            source,
+        })?;
         Ok(encode(&encrypted))
     }
 
-    fn describe_authorities(&self, set: &AuthoritySet, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
+    fn describe_authorities(
+        &self,
+        set: &AuthoritySet,
+        now: Timestamp,
+    ) -> Result<AuthoritiesInfo, Error> {
         let trust = set.trust();
         let hashes = trust.hashes();
         let current: BTreeSet<String> = hashes.iter().cloned().collect();
@@ -207,6 +212,9 @@ fn check_renewed(info: &AuthoritiesInfo, force: bool) -> Result<(), Error> {
     Err(ClusterError::OldCertificates { nodes, users }.into())
 }
 
-fn node_names_where(info: &AuthoritiesInfo, predicate: impl Fn(&&TrustInfo) -> bool) -> Vec<String> {
+fn node_names_where(
+    info: &AuthoritiesInfo,
+    predicate: impl Fn(&&TrustInfo) -> bool,
+) -> Vec<String> {
     info.nodes.iter().filter(predicate).map(|node| node.name.clone()).collect()
 }

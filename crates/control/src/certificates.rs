@@ -14,7 +14,7 @@ use smr_wire::{
 
 use crate::{
     Actor, ClusterError, Control, Error,
-    cluster::{MAX_ATTEMPTS, encode, parse, unchanged, prefix_unchanged},
+    cluster::{MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
     dashboard::{self, LinkRecord},
     keyspace,
     members::subject,

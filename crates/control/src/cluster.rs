@@ -86,7 +86,11 @@ impl Control {
     }
 
     /// Commits a transaction together with its event. Returns `None` if a compare failed.
-    pub(crate) async fn commit_with_event(&self, txn: Txn, event: Event) -> Result<Option<Revision>, Error> {
+    pub(crate) async fn commit_with_event(
+        &self,
+        txn: Txn,
+        event: Event,
+    ) -> Result<Option<Revision>, Error> {
         let txn = txn.then(self.event_op(&[event]).await?);
         let outcome = self.inner.store.txn(txn).await?;
         Ok(outcome.succeeded.then_some(outcome.revision))

@@ -78,7 +78,8 @@ impl Control {
         let data_key = data_key.into();
         let ring = EventRing::new(options.node_id);
         let (registries, read) = (OnceLock::new(), Mutex::default());
-        let inner = Inner { store, data_key, options, event_ring: ring, registries, object_cache: read };
+        let inner =
+            Inner { store, data_key, options, event_ring: ring, registries, object_cache: read };
         Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer }
     }
 

@@ -59,7 +59,11 @@ impl Control {
             return Err(Error::Parameter { name: "ttlSeconds", value, allowed });
         }
         self.linearizable().await?;
-        let url = resolve_link_target(&request.at, &self.node_dashboards()?, &self.inner.options.node_name)?;
+        let url = resolve_link_target(
+            &request.at,
+            &self.node_dashboards()?,
+            &self.inner.options.node_name,
+        )?;
         let end = now.checked_add(Duration::from_secs(request.ttl_seconds));
         let pass = Pass {
             user: caller.name.clone(),
@@ -254,8 +258,11 @@ mod tests {
     use super::*;
 
     fn nodes() -> Vec<NodeDashboard> {
-        let node =
-            |id, name: &str, url: &str| NodeDashboard { id, name: name.to_owned(), url: url.to_owned() };
+        let node = |id, name: &str, url: &str| NodeDashboard {
+            id,
+            name: name.to_owned(),
+            url: url.to_owned(),
+        };
         vec![
             node(1, "one", "https://one.example.com:8443"),
             node(2, "two", ""),
@@ -291,7 +298,10 @@ mod tests {
     #[test]
     fn a_link_names_one_address_of_the_host() {
         let own = |ip: &str| Some(ip.parse().unwrap());
-        assert_eq!(replace_wildcard("https://0.0.0.0:8443", own("192.0.2.7")), "https://192.0.2.7:8443");
+        assert_eq!(
+            replace_wildcard("https://0.0.0.0:8443", own("192.0.2.7")),
+            "https://192.0.2.7:8443"
+        );
         assert_eq!(
             replace_wildcard("https://[::]:8443", own("2001:db8::1")),
             "https://[2001:db8::1]:8443"

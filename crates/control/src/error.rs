@@ -3,7 +3,7 @@
 mod cluster;
 
 use smr_model::{Kind, ObjectKey, Owner, RolloutState};
-use smr_pki::{JoinTokenError, PkiError, RotationError, EncryptionError};
+use smr_pki::{EncryptionError, JoinTokenError, PkiError, RotationError};
 use smr_wire::{ApiError, Code, ErrorDetail, Parameter};
 
 pub use cluster::{ClusterError, LinkProblem, TokenProblem};

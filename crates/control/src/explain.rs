@@ -84,18 +84,19 @@ impl Control {
         for (key, object) in &objects {
             let rollout = rollouts.get(&(key.group.clone(), key.name.clone()));
             let mut replicas = Vec::new();
-            let locate = |replica: &ReplicaKey, definition: &Definition, to: Option<&Assignment>| {
-                let is_usable = |id| nodes.iter().any(|it| it.id == id && it.keeps_replicas());
-                let unlocated = UnlocatedReplica {
-                    key: replica,
-                    definition,
-                    home: if object.home == 0 { first } else { object.home },
-                    search: to.and_then(|it| it.search.as_ref()),
-                    node: to.and_then(|it| it.node).filter(|node| is_usable(*node)),
-                    pinned_to: None,
+            let locate =
+                |replica: &ReplicaKey, definition: &Definition, to: Option<&Assignment>| {
+                    let is_usable = |id| nodes.iter().any(|it| it.id == id && it.keeps_replicas());
+                    let unlocated = UnlocatedReplica {
+                        key: replica,
+                        definition,
+                        home: if object.home == 0 { first } else { object.home },
+                        search: to.and_then(|it| it.search.as_ref()),
+                        node: to.and_then(|it| it.node).filter(|node| is_usable(*node)),
+                        pinned_to: None,
+                    };
+                    volumes.place(unlocated, &members, revision, now)
                 };
-                volumes.place(unlocated, &members, revision, now)
-            };
             for (replica, (assignment, _)) in assignments_of(&assignments, key) {
                 let rollout = rollout.map(|(rollout, _)| rollout);
                 let previous = self.previous_definition(object, assignment, rollout).await?;
@@ -137,8 +138,9 @@ impl Control {
             let missing: Vec<u32> = (1..=count).filter(is_new).collect();
             for index in missing {
                 let replica = ReplicaKey::new(&key.group, &key.name, index);
-                let VolumePlacement { data_on, blocked_reason: hold, creates_volumes: makes, .. } =
-                    locate(&replica, &object.definition, None);
+                let VolumePlacement {
+                    data_on, blocked_reason: hold, creates_volumes: makes, ..
+                } = locate(&replica, &object.definition, None);
                 replicas.push(Replica {
                     index,
                     data_on,
@@ -331,7 +333,12 @@ impl Control {
     }
 
     /// Replaces an object's workload in the view with `definition`.
-    fn replace_workload(&self, view: &mut ClusterView, definition: &Definition, result: &ApplyResult) {
+    fn replace_workload(
+        &self,
+        view: &mut ClusterView,
+        definition: &Definition,
+        result: &ApplyResult,
+    ) {
         let key = &result.key;
         if result.action == ApplyAction::Unchanged {
             return;

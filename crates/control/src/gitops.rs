@@ -34,7 +34,8 @@ impl Control {
         let found = self.scan(RangeQuery::prefix(prefix))?;
         // Skip the replica scan if possible: dashboards poll this, and most clusters have no
         // repository.
-        let running = if found.kvs.is_empty() { ReplicaCounts::new() } else { self.replica_counts()? };
+        let running =
+            if found.kvs.is_empty() { ReplicaCounts::new() } else { self.replica_counts()? };
         let mut items = Vec::new();
         for kv in &found.kvs {
             let Some(key) = keyspace::parse_object(&kv.key) else { continue };

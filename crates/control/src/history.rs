@@ -6,8 +6,8 @@ use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::HistoryEntry;
 
 use crate::{
-    Control, DecryptedObject, Error, decode_assignment, diff, images, keyspace, mark::Versions,
-    record::StoredRecord,
+    Control, DecryptedObject, Error, decode_assignment, diff, generation_inputs::Versions, images,
+    keyspace, record::StoredRecord,
 };
 
 /// Number of generations kept per object, including the current one. More are kept while replicas

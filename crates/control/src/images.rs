@@ -125,7 +125,8 @@ impl Control {
             let (Ok(rendered), _) = render(&replica, &definition, &known, &node, now()) else {
                 continue;
             };
-            let init = rendered.init.map(|init| (init.image, rendered.init_auth, rendered.init_pull));
+            let init =
+                rendered.init.map(|init| (init.image, rendered.init_auth, rendered.init_pull));
             let main = (rendered.main.image, rendered.auth, rendered.pull);
             for (image, auth, policy) in std::iter::once(main).chain(init) {
                 let is_unresolved = !image.contains('@') && !pushed_digests.contains_key(&image);

@@ -20,7 +20,9 @@ use smr_reconcile::{NodeFacts, Objects, Rendered, render};
 use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
 use smr_wire::FieldChange;
 
-use crate::{Control, DecryptedObject, Error, KEPT_GENERATIONS, keyspace, mark::Versions};
+use crate::{
+    Control, DecryptedObject, Error, KEPT_GENERATIONS, generation_inputs::Versions, keyspace,
+};
 
 /// A change to an object that `containers` may look up.
 pub(crate) struct LookupChange {
@@ -82,8 +84,9 @@ fn same_containers(left: &Result<Rendered, Reason>, right: &Result<Rendered, Rea
 impl LookupImpact {
     /// Returns the changed lookups in the form of field changes.
     pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, LookupChange>) -> Vec<FieldChange> {
-        let relevant =
-            changed.iter().filter(|(key, _)| self.old_versions.contains_key(&keyspace::object(key)));
+        let relevant = changed
+            .iter()
+            .filter(|(key, _)| self.old_versions.contains_key(&keyspace::object(key)));
         let change = |(key, it): (&ObjectKey, &LookupChange)| FieldChange {
             op: "replace".to_owned(),
             path: key.to_string(),
@@ -199,7 +202,8 @@ impl Control {
                 let used: Versions =
                     used.map(|(key, it)| (keyspace::object(key), it.from)).collect();
                 // The change may be to a key that this replica does not use.
-                let is_same = !used.is_empty() && same_containers(&rendered, &render_with(&after).0);
+                let is_same =
+                    !used.is_empty() && same_containers(&rendered, &render_with(&after).0);
                 if is_same { Versions::new() } else { used }
             };
             for (index, node, generation) in replicas {

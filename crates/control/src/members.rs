@@ -21,7 +21,7 @@ use smr_wire::{JoinRequest, JoinResponse, Secret};
 use crate::{
     Actor, ClusterError, Control, Error,
     certificates::CertificateRecord,
-    cluster::{MAX_ATTEMPTS, encode, fresh_id, parse, unchanged, prefix_unchanged},
+    cluster::{MAX_ATTEMPTS, encode, fresh_id, parse, prefix_unchanged, unchanged},
     keyspace,
     tokens::TokenRecord,
 };
@@ -386,7 +386,8 @@ impl Control {
                 return Err(ClusterError::AlreadyMember { id, name }.into());
             }
             let (peer, api) = (request.peer.clone(), request.api.clone());
-            let mut pending = PendingMember { member: Member { peer, api, ..old.clone() }, compares };
+            let mut pending =
+                PendingMember { member: Member { peer, api, ..old.clone() }, compares };
             pending.compares.push(Compare::exists(keyspace::member(old.id)));
             return Ok(pending);
         }

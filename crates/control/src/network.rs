@@ -1,11 +1,11 @@
 //! The overlay's state in the keyspace: configuration, subnet leases and link reports. It uses the
 //! flannel-compatible formats of [`smr_mesh`].
 
-mod ground;
+mod conflict_check;
+mod host_reservations;
 mod isolated;
 mod keys;
 mod range;
-mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,11 +22,11 @@ use crate::{
     keyspace,
 };
 
-pub use ground::{HostReservations, Listening};
+pub(crate) use conflict_check::ConflictCheck;
+pub use host_reservations::{HostReservations, Listening};
 pub use isolated::{OverlayNetwork, network_objects};
 pub use keys::{OwnAnnouncement, PendingPeers};
 pub use range::RangeChangePlan;
-pub(crate) use survey::ConflictCheck;
 
 /// A snapshot of the overlay's state at one revision.
 #[derive(Debug, Clone, Default)]

@@ -72,7 +72,11 @@ impl NodeStates {
 
     /// Marks a replica as not ready if its node is down, whatever that node last reported. Finished
     /// and stopped replicas are left unchanged.
-    pub(crate) fn mark_if_down(&self, mut status: ReplicaStatus, why: Option<&Reason>) -> ReplicaStatus {
+    pub(crate) fn mark_if_down(
+        &self,
+        mut status: ReplicaStatus,
+        why: Option<&Reason>,
+    ) -> ReplicaStatus {
         let inactive = status.state.is_inactive();
         let Some(cause) = self.down.get(&status.node_id).filter(|_| !inactive) else {
             return status;
@@ -118,8 +122,10 @@ mod tests {
         assert_eq!((lost.state, lost.ready, lost.node_down), (ReplicaState::Running, false, true));
         assert_eq!(reason.code, "NodeUnavailable");
         assert_eq!(reason.message, "node `berta` is down: no response for 5 s");
-        let kept =
-            Reason::new(NODE_UNAVAILABLE, "node `berta` is down and holds the replica's volume data");
+        let kept = Reason::new(
+            NODE_UNAVAILABLE,
+            "node `berta` is down and holds the replica's volume data",
+        );
         let lost = nodes.mark_if_down(on(2, ReplicaState::Running), Some(&kept));
         assert_eq!(lost.reason, Some(kept));
         let ended = on(2, ReplicaState::Completed);

@@ -13,7 +13,7 @@ use smr_wire::{CertificateInfo, NodeList, NodePatch, NodeView};
 use crate::{
     Actor, ClusterError, Control, Error, RemovedMember,
     certificates::CertificateRecord,
-    cluster::{MAX_ATTEMPTS, Consensus, encode, parse, unchanged, prefix_unchanged},
+    cluster::{Consensus, MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
     keyspace,
     record::StoredRecord,
 };

@@ -105,8 +105,10 @@ fn first_bind_mount(spec: &ContainersSpec) -> Option<(usize, &str)> {
 
 /// Returns the warning that an updated object stays on its node.
 pub(crate) fn stays_warning(key: &ObjectKey, node: u64, nodes: &BTreeMap<u64, String>) -> Warning {
-    let message =
-        format!("`{key}` stays on {}, where it was applied; `--here` moves it", describe_node(nodes, node));
+    let message = format!(
+        "`{key}` stays on {}, where it was applied; `--here` moves it",
+        describe_node(nodes, node)
+    );
     Warning { message }
 }
 

@@ -69,7 +69,11 @@ impl Control {
     }
 
     /// Commits one transaction. Returns `None` if a compare fails.
-    async fn write_object_txn(&self, term: u64, pack: ObjectTxn) -> Result<Option<Revision>, Error> {
+    async fn write_object_txn(
+        &self,
+        term: u64,
+        pack: ObjectTxn,
+    ) -> Result<Option<Revision>, Error> {
         let mut txn = pack.txn;
         if !pack.events.is_empty() {
             txn.then.push(self.event_op(&pack.events).await?);

@@ -19,7 +19,7 @@ use crate::{
     lookups::{LookupChange, LookupImpact, is_looked_up, version_ops},
     network::ConflictCheck,
     origin::{self, ApplyOptions, Origin},
-    owners::{revert_warning, check_owner, recreation_warning},
+    owners::{check_owner, recreation_warning, revert_warning},
     record::{to_value, unmask},
     steps::{MAX_STEP_BYTES, Step, merge_linked, op_bytes},
 };
@@ -154,8 +154,17 @@ impl Control {
             let nodes = OnceLock::new();
             let count = definitions.len();
             let digests = &digests;
-            let mut request =
-                Request { asked: count, home, actor, names, digests, changed, affected, conflicts, nodes };
+            let mut request = Request {
+                asked: count,
+                home,
+                actor,
+                names,
+                digests,
+                changed,
+                affected,
+                conflicts,
+                nodes,
+            };
             for (_, it) in &comparisons {
                 if let Some(Origin::StaysOn(node)) = self.origin(it, &request)? {
                     let key = it.wanted.key();
@@ -170,7 +179,8 @@ impl Control {
                 Some(steps) => steps,
                 None => {
                     request.pin_new_versions();
-                    let (replanned, steps) = self.plan_all(&comparisons, definitions.len(), &request)?;
+                    let (replanned, steps) =
+                        self.plan_all(&comparisons, definitions.len(), &request)?;
                     planned = replanned;
                     order_pins_first(steps)
                 }
@@ -364,7 +374,8 @@ impl Control {
             planned.push((*index, result));
             steps.extend(step);
         }
-        let requested: BTreeSet<ObjectKey> = comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
+        let requested: BTreeSet<ObjectKey> =
+            comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
         let others = request.affected.keys().filter(|key| !requested.contains(key));
         for (index, key) in others.enumerate() {
             let Some(kv) = self.inner.store.get(&keyspace::object(key))? else { continue };
@@ -497,7 +508,12 @@ impl Control {
                 _ => stored.home,
             },
             updated_by: request.actor.name.clone(),
-            inputs: stored.inputs.next(result.generation, (&stored.definition, wanted), impact, resolved),
+            inputs: stored.inputs.next(
+                result.generation,
+                (&stored.definition, wanted),
+                impact,
+                resolved,
+            ),
             ..stored.clone()
         };
         let event = self.event("changed", key, &verb, request.actor);
@@ -568,10 +584,15 @@ impl Control {
             step.links.insert(key.clone());
         }
         if let Some(impact) = request.affected.get(&key) {
-            step.links.extend(impact.old_versions.keys().filter_map(|path| keyspace::parse_object(path)));
+            step.links
+                .extend(impact.old_versions.keys().filter_map(|path| keyspace::parse_object(path)));
         }
         if step.bytes > MAX_STEP_BYTES {
-            return Err(Error::TooLarge { key: key.to_string(), bytes: step.bytes, limit: MAX_STEP_BYTES });
+            return Err(Error::TooLarge {
+                key: key.to_string(),
+                bytes: step.bytes,
+                limit: MAX_STEP_BYTES,
+            });
         }
         let is_service = request.home.is_compose_service(&key);
         self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;

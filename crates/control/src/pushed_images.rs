@@ -88,7 +88,8 @@ impl Control {
         let mut outdated = Vec::new();
         for object in self.objects().await?.objects {
             let wanted = pushed_digests_of(&object.definition, &all);
-            if wanted.iter().all(|(image, digest)| object.inputs.images.get(image) == Some(digest)) {
+            if wanted.iter().all(|(image, digest)| object.inputs.images.get(image) == Some(digest))
+            {
                 continue;
             }
             let key = object.key();

@@ -16,7 +16,7 @@ use smr_pki::{DataKey, ExposeSecret as _, Role};
 use smr_state::{KeyValue, Revision};
 use smr_wire::Object;
 
-use crate::{Error, keyspace, mark::GenerationInputs};
+use crate::{Error, generation_inputs::GenerationInputs, keyspace};
 
 /// How much of a definition a response reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -64,7 +64,13 @@ impl Reflector {
     /// Creates a reflector whose first notification is [`Change::Everything`].
     pub fn new(store: &Store, ranges: impl IntoIterator<Item = KeyRange>) -> Self {
         let ranges = ranges.into_iter().collect();
-        Self { store: store.clone(), ranges, watches: Vec::new(), read_revision: None, last_resync: None }
+        Self {
+            store: store.clone(),
+            ranges,
+            watches: Vec::new(),
+            read_revision: None,
+            last_resync: None,
+        }
     }
 
     /// Creates a reflector that reports changes after `revision`, for a caller that has already

@@ -33,7 +33,9 @@ impl Control {
         let addresses = self.service_addresses()?.into_iter();
         let addresses = addresses.filter(|(object, _)| objects.contains(object));
         let service_addresses = addresses
-            .map(|((group, name), it)| (format!("{group}/{name}"), endpoint_mode::format_addresses(it)))
+            .map(|((group, name), it)| {
+                (format!("{group}/{name}"), endpoint_mode::format_addresses(it))
+            })
             .collect();
         Ok(ReplicaList { revision, stale: self.is_stale(), items, service_addresses })
     }

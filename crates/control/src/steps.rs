@@ -122,7 +122,8 @@ impl Control {
             let (mut txn, mut events) = (Txn::new(), Vec::new());
             let (mut ops, mut bytes, mut count) = (0, 0, 0);
             while let Some(step) = steps.next_if(|step| {
-                ops == 0 || (ops + step.ops.len() <= OPS_PER_TXN && bytes + step.bytes <= MAX_STEP_BYTES)
+                ops == 0
+                    || (ops + step.ops.len() <= OPS_PER_TXN && bytes + step.bytes <= MAX_STEP_BYTES)
             }) {
                 ops += step.ops.len();
                 bytes += step.bytes;

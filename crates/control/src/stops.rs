@@ -23,7 +23,8 @@ impl Control {
             self.linearizable().await?;
             let replica = self.find_replica(group, name).await.map(|status| status.key);
             let requested = ObjectKey::new(Kind::Containers, group, name);
-            let key = replica.as_ref().map_or_else(|_| requested.clone(), |replica| replica.object());
+            let key =
+                replica.as_ref().map_or_else(|_| requested.clone(), |replica| replica.object());
             let object_path = keyspace::object(&key);
             let Some(object) = self.inner.store.get(&object_path)? else {
                 return Err(replica.err().unwrap_or(Error::NoObject { key }));

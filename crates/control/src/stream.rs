@@ -99,7 +99,9 @@ async fn next<T: Translate>(mut state: State<T>) -> Option<(StreamItem, State<T>
             state.idle_since = None;
             return Some((StreamItem::Progress(revision), state));
         }
-        let wake = state.next_poll.map_or(since + PROGRESS_INTERVAL, |due| due.min(since + PROGRESS_INTERVAL));
+        let wake = state
+            .next_poll
+            .map_or(since + PROGRESS_INTERVAL, |due| due.min(since + PROGRESS_INTERVAL));
         match timeout_at(wake, state.watch.next()).await {
             Err(_) => {}
             Ok(None) => return None,

@@ -221,8 +221,12 @@ fn check(request: &TokenCreate) -> Result<(), Error> {
         return invalid("uses", request.uses.to_string(), format!("1 to {MAX_USES}"));
     }
     if !TTL_RANGE.contains(&request.ttl_seconds) {
-        let allowed =
-            format!("{} to {} seconds ({} days)", TTL_RANGE.start(), TTL_RANGE.end(), TTL_RANGE.end() / 86_400);
+        let allowed = format!(
+            "{} to {} seconds ({} days)",
+            TTL_RANGE.start(),
+            TTL_RANGE.end(),
+            TTL_RANGE.end() / 86_400
+        );
         return invalid("ttlSeconds", request.ttl_seconds.to_string(), allowed);
     }
     if request.description.len() > 200 {

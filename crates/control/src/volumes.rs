@@ -112,7 +112,8 @@ impl Control {
             if known.volumes.len() == before {
                 return Ok(true);
             }
-            let mut txn = Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
+            let mut txn =
+                Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
             if if_gone {
                 txn = txn.when(Compare::absent(object.clone()));
             }
@@ -184,7 +185,8 @@ impl Control {
                 if done {
                     break;
                 }
-                let txn = Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
+                let txn =
+                    Txn::new().when(unchanged(key.clone(), seen)).then(put_or_delete(&key, &known));
                 // The node keeps reporting the volumes while they exist, so mark them as forgotten.
                 let txn = self.set_forgotten(txn, &removed, true)?;
                 let object = smr_model::ObjectKey::new(

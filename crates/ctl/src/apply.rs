@@ -15,7 +15,7 @@ use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, R
 use super::{DONE, Outcome, inventory, pack, waiting};
 use crate::{
     source::{self, Body, ReadOptions, Source},
-    wait::ReadinessWait,
+    wait_state::ReadinessWait,
 };
 
 /// Runs `apply`.
@@ -50,7 +50,9 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
                     printer.note(format_args!("{}: {}", result.key, action_label(result.action)));
                 }
                 printer.line(match (args.dry_run, settings.persona) {
-                    (true, _) => format!("{}: would be {}", result.key, action_label(result.action)),
+                    (true, _) => {
+                        format!("{}: would be {}", result.key, action_label(result.action))
+                    }
                     (false, Persona::Smr) => format!("object applied: {}", result.key.kind),
                     (false, _) => format!("object proposed for apply: {}", result.key.kind),
                 })?;
@@ -120,7 +122,10 @@ async fn remove_orphans(
 }
 
 /// Returns the addresses of the objects' published ports: `web: http://node-2:8080`.
-async fn published_addresses(client: &Client, applied: &[&ObjectKey]) -> Result<Vec<String>, Error> {
+async fn published_addresses(
+    client: &Client,
+    applied: &[&ObjectKey],
+) -> Result<Vec<String>, Error> {
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
     let nodes = client.nodes().await?.items;
     let mut lines = Vec::new();

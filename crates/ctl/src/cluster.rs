@@ -194,8 +194,9 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
                 let duration = match value {
                     "default" => Duration::ZERO,
                     _ => {
-                        let seconds: Seconds =
-                            value.parse().map_err(|_| invalid("`5s`, up to `10m`, or `default`"))?;
+                        let seconds: Seconds = value
+                            .parse()
+                            .map_err(|_| invalid("`5s`, up to `10m`, or `default`"))?;
                         seconds.0
                     }
                 };

@@ -248,7 +248,8 @@ pub fn import(settings: &Settings, args: &ImportArgs) -> Outcome {
     if settings.contexts.contains(&name) && !args.yes {
         confirm_overwrite(settings, &name)?;
     }
-    let nodes = if args.offline { Vec::new() } else { block_on(check_connection(settings, &context))? };
+    let nodes =
+        if args.offline { Vec::new() } else { block_on(check_connection(settings, &context))? };
     settings.contexts.save(&context)?;
     remember_nodes(&settings.contexts, &context, &nodes);
     settings.contexts.switch(&name)?;

@@ -54,7 +54,11 @@ pub(crate) async fn run(settings: &Settings, args: DashboardArgs) -> Outcome {
     if !opened {
         printer.note(format_args!(
             "to open it from another machine, first run: {}",
-            link::tunnel_command(address.port(), std::env::var("SSH_CONNECTION").ok().as_deref(), settings)
+            link::tunnel_command(
+                address.port(),
+                std::env::var("SSH_CONNECTION").ok().as_deref(),
+                settings
+            )
         ));
     }
     let more = print_links_on_enter(settings, Arc::clone(&dashboard), address, &page);

@@ -1,8 +1,8 @@
 //! `events`: follows events or waits for one.
 
+mod current_state;
 mod follow;
-mod holds;
-mod of_nodes;
+mod node_state;
 
 use smr_cli_runtime::{
     args::{EventOutput, EventsArgs},
@@ -24,10 +24,12 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
     match &args.wait {
         Some(kind) => {
             let node =
-                of_nodes::NodeCondition::from_event_type(kind).filter(|_| resource.is_none());
+                node_state::NodeCondition::from_event_type(kind).filter(|_| resource.is_none());
             let wait = async {
                 match node {
-                    Some(what) => of_nodes::wait(settings, what, kind, args.node.as_deref()).await,
+                    Some(what) => {
+                        node_state::wait(settings, what, kind, args.node.as_deref()).await
+                    }
                     None => wait(settings, &args, kind, resource.as_ref()).await,
                 }
             };
@@ -46,8 +48,8 @@ pub async fn run(settings: &Settings, args: EventsArgs) -> Outcome {
 
 /// Returns whether this event type signals that a node has started.
 pub fn is_start(kind: Option<&str>) -> bool {
-    kind.and_then(of_nodes::NodeCondition::from_event_type)
-        == Some(of_nodes::NodeCondition::Started)
+    kind.and_then(node_state::NodeCondition::from_event_type)
+        == Some(node_state::NodeCondition::Started)
 }
 
 /// The type of deletion events.
@@ -76,7 +78,9 @@ impl Target {
             && object.group == self.group
             && object.prefix == self.prefix
             && (object.name == self.name
-                || (wanted != DELETED && self.kind == Kind::Containers && self.has_replica_named(&object.name)))
+                || (wanted != DELETED
+                    && self.kind == Kind::Containers
+                    && self.has_replica_named(&object.name)))
     }
 
     /// Returns whether `generated` is the generated name of a replica of this object.
@@ -111,7 +115,7 @@ async fn wait(
     if let Some(target) = target
         && from.is_none()
     {
-        let (holds, revision) = holds::is_reached(&client, target, kind).await?;
+        let (holds, revision) = current_state::is_reached(&client, target, kind).await?;
         if holds {
             return Ok(DONE);
         }

@@ -32,7 +32,9 @@ pub(crate) async fn run(settings: &Settings, command: GitopsCommand) -> Outcome 
         GitopsCommand::Diff(args) => diff(settings, &args).await,
         GitopsCommand::History(args) => history(settings, &args).await,
         GitopsCommand::Sync(args) => request_action(settings, &args, GitopsAction::Sync).await,
-        GitopsCommand::Refresh(args) => request_action(settings, &args, GitopsAction::Refresh).await,
+        GitopsCommand::Refresh(args) => {
+            request_action(settings, &args, GitopsAction::Refresh).await
+        }
         GitopsCommand::Commit(args) => commit(settings, args).await,
     }
 }

@@ -202,7 +202,9 @@ pub(super) async fn wait_until_created(
         } else {
             Some(*failing.get_or_insert_with(Instant::now))
         };
-        if since.is_some_and(|since| since.elapsed() >= FAILURE_GRACE_PERIOD) && !now.failed.is_empty() {
+        if since.is_some_and(|since| since.elapsed() >= FAILURE_GRACE_PERIOD)
+            && !now.failed.is_empty()
+        {
             return Err(Error::CreationFailed { failed: now.failed });
         }
         if started.elapsed() >= timeout {

@@ -38,7 +38,7 @@ mod top;
 pub mod upgrade;
 pub mod version;
 mod volume;
-mod wait;
+mod wait_state;
 mod waiting;
 
 use futures_util::future::Either;
@@ -82,7 +82,9 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
             None => Either::Left(gitops::list(settings, args.output.output)),
             Some(command) => Either::Right(gitops::run(settings, command)),
         }),
-        ClientCommand::Sync(args) => block_on(gitops::request_action(settings, &args, GitopsAction::Sync)),
+        ClientCommand::Sync(args) => {
+            block_on(gitops::request_action(settings, &args, GitopsAction::Sync))
+        }
         ClientCommand::Refresh(args) => {
             block_on(gitops::request_action(settings, &args, GitopsAction::Refresh))
         }

@@ -14,7 +14,7 @@ use smr_wire::{ReplicaQuery, RestartQuery, StopResponse};
 
 use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
 use crate::{
-    wait::{ReadinessWait, has_failed_permanently, is_ready},
+    wait_state::{ReadinessWait, has_failed_permanently, is_ready},
     waiting::Check,
 };
 
@@ -50,7 +50,8 @@ pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
     if !args.waiting.wait {
         return Ok(DONE);
     }
-    wait_until_ready(settings, &settings.client()?, &response.replicas, |_| true, &args.waiting).await
+    wait_until_ready(settings, &settings.client()?, &response.replicas, |_| true, &args.waiting)
+        .await
 }
 
 async fn set_stopped(

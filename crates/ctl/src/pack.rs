@@ -24,7 +24,7 @@ use smr_registry::{
     versions_of,
 };
 
-pub(super) use self::error::{reference_error, invalid_error, registry_error};
+pub(super) use self::error::{invalid_error, reference_error, registry_error};
 use super::{DONE, Outcome, with_progress_note};
 
 /// Runs a `pack` subcommand.
@@ -161,7 +161,8 @@ fn verification_message(verification: &Verification) -> Result<String, Error> {
 
 async fn inspect(settings: &Settings, args: InspectArgs) -> Outcome {
     let (client, reference) = client(settings, &args.reference, &args.registry).await?;
-    let inspection = with_progress_note(settings, "reading the pack", client.inspect(&reference)).await;
+    let inspection =
+        with_progress_note(settings, "reading the pack", client.inspect(&reference)).await;
     let inspection: Inspection = inspection.map_err(registry_error)?;
     let printer = settings.printer;
     match args.output {
@@ -240,8 +241,10 @@ async fn client_in(
 ) -> Result<(Client, Reference), Error> {
     let default = registry_name(&args.registry).map_err(reference_error)?;
     let reference = Reference::parse(text, &default).map_err(reference_error)?;
-    let files =
-        CredentialFiles { auth_file: Some(credentials_path(home)), docker: Some(docker_config(home)) };
+    let files = CredentialFiles {
+        auth_file: Some(credentials_path(home)),
+        docker: Some(docker_config(home)),
+    };
     let credential = files.find(&reference.registry).await.map_err(registry_error)?;
     let options = options(&reference.registry, args.ca.as_deref(), args.plain_http)?;
     let client = Client::new(&reference.registry, credential, &options).map_err(registry_error)?;

@@ -86,10 +86,11 @@ pub(crate) async fn plan(settings: &Settings, args: PlanArgs) -> Outcome {
     let client = settings.client()?;
     let query = ApplyQuery { source: Some(body.source.clone()), ..ApplyQuery::default() };
     let planning = client.plan(&query, body.text.clone());
-    let plan = with_progress_note(settings, "planning", planning).await.map_err(|err| match err {
-        smr_client::Error::Api(err) => Error::from(body.localize(*err)),
-        err => err.into(),
-    })?;
+    let plan =
+        with_progress_note(settings, "planning", planning).await.map_err(|err| match err {
+            smr_client::Error::Api(err) => Error::from(body.localize(*err)),
+            err => err.into(),
+        })?;
     let printer = settings.printer;
     for warning in &plan.warnings {
         printer.note(format_args!("warning: {}", body.localize_warning(warning)));

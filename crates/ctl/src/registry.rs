@@ -15,7 +15,7 @@ use smr_wire::{ApplyQuery, ObjectQuery};
 
 use super::{
     DONE, Outcome,
-    pack::{self, password, reference_error, invalid_error, registry_error},
+    pack::{self, invalid_error, password, reference_error, registry_error},
     with_progress_note,
 };
 

@@ -16,7 +16,7 @@ use smr_wire::{DeleteQuery, DeleteResponse};
 use super::{DONE, Outcome, inventory, object_key, waiting};
 use crate::{
     source::{self, Body, ReadOptions, Source},
-    wait::RemovalWait,
+    wait_state::RemovalWait,
 };
 
 /// Runs `remove`. Each source is a resource or anything that `apply` accepts.
@@ -110,7 +110,8 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     }
     if args.wait {
         let started = Instant::now();
-        waiting::removed(settings, &client, RemovalWait::new(deleted.clone()), args.timeout.0).await?;
+        waiting::removed(settings, &client, RemovalWait::new(deleted.clone()), args.timeout.0)
+            .await?;
         let timeout = args.timeout.0.saturating_sub(started.elapsed());
         let removed = inventory::wait_until_removed(&client, &deleted, revision, timeout).await;
         removed.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;

@@ -40,7 +40,10 @@ pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome
 }
 
 /// Resolves an argument to the key of a `containers` object.
-pub(crate) fn containers_key(settings: &Settings, resource: &ObjectRef) -> Result<ObjectKey, Error> {
+pub(crate) fn containers_key(
+    settings: &Settings,
+    resource: &ObjectRef,
+) -> Result<ObjectKey, Error> {
     let key = object_key(settings, resource)?;
     match key.kind {
         Kind::Containers => Ok(key),

@@ -1,7 +1,7 @@
 //! Sources of definitions: files, directories, packs, Compose files, URLs and standard input.
 
 mod body;
-mod reading;
+mod options;
 
 use std::{
     fmt::Display,
@@ -12,7 +12,7 @@ use std::{
 };
 
 pub(crate) use body::Body;
-pub(crate) use reading::ReadOptions;
+pub(crate) use options::ReadOptions;
 use smr_cli_runtime::error::Error;
 use smr_client::Download;
 use smr_pack::{LoadedSources, SourceText};
@@ -57,7 +57,12 @@ pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source
     }
     if smr_pack::is_compose_file(path) {
         let paths: Vec<PathBuf> = names.iter().map(PathBuf::from).collect();
-        return Ok(into_source(smr_pack::read_project(&paths, set, &options.compose, &no_decrypt)?));
+        return Ok(into_source(smr_pack::read_project(
+            &paths,
+            set,
+            &options.compose,
+            &no_decrypt,
+        )?));
     }
     if path.exists() {
         let piece = smr_pack::read_file(path)?;
@@ -88,7 +93,10 @@ pub(crate) async fn project(names: &[&str], options: &ReadOptions) -> Result<Loa
     } else if names[0] == "-" || names[0].contains("://") {
         let piece = match names[0] {
             "-" => smr_pack::read_stdin()?,
-            url => SourceText::new(url.to_owned(), smr_client::fetch_text(url, DOWNLOAD_TIMEOUT).await?),
+            url => SourceText::new(
+                url.to_owned(),
+                smr_client::fetch_text(url, DOWNLOAD_TIMEOUT).await?,
+            ),
         };
         project_text(piece, options)?
     } else {

@@ -294,8 +294,9 @@ async fn upgrade(
     let sending = client.put_program(node, &query, stream::iter(chunks).boxed());
     let sent =
         with_progress_note(settings, "waiting for the node to install the binary", sending).await;
-    let version =
-        sent.map_err(|err| UpgradeFailure { state: state_after_error(&err), ..err.into() })?.version;
+    let version = sent
+        .map_err(|err| UpgradeFailure { state: state_after_error(&err), ..err.into() })?
+        .version;
     settings.printer.note(format_args!("{label}: restarting with v{version}"));
     match wait(client, node, &before, &file.sha256, timeout).await {
         Ok(kept) => Ok((version, kept)),
@@ -362,13 +363,15 @@ async fn wait(
             Ok(now) => match before.verdict(&now, sha256) {
                 Verdict::Waiting(missing) => missing,
                 Verdict::RolledBack(why) => return Err(vec![why]),
-                Verdict::Healthy { kept } => match client.end_trial(node, TrialEnd::Confirm).await {
-                    Ok(_) => return Ok(kept),
-                    // The trial is over, so an earlier confirmation succeeded and only its response
-                    // was lost.
-                    Err(_) if now.program.former.is_none() => return Ok(kept),
-                    Err(err) => vec![err.to_string()],
-                },
+                Verdict::Healthy { kept } => {
+                    match client.end_trial(node, TrialEnd::Confirm).await {
+                        Ok(_) => return Ok(kept),
+                        // The trial is over, so an earlier confirmation succeeded and only its response
+                        // was lost.
+                        Err(_) if now.program.former.is_none() => return Ok(kept),
+                        Err(err) => vec![err.to_string()],
+                    }
+                }
             },
         };
         if Instant::now() >= deadline {

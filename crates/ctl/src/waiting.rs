@@ -22,7 +22,7 @@ use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
 use super::{nodes::Evacuation, rollout};
-use crate::wait::{Progress, ReadinessWait, RemovalWait, line};
+use crate::wait_state::{Progress, ReadinessWait, RemovalWait, line};
 
 /// Rewrites a timeout error to report the user's total timeout instead of the remainder that
 /// expired.

@@ -90,16 +90,17 @@ pub(crate) fn respond(path: &str, headers: &HeaderMap) -> Response {
         .header(header::CONTENT_TYPE, kind)
         .header(header::CACHE_CONTROL, cache_control)
         .header(header::VARY, "accept-encoding");
-    let response = match compressed(name).filter(|_| header_contains(header::ACCEPT_ENCODING, "gzip")) {
-        Some(packed) if header_contains(header::IF_NONE_MATCH, &packed.tag) => {
-            response.status(StatusCode::NOT_MODIFIED).body(Body::empty())
-        }
-        Some(packed) => response
-            .header(header::ETAG, format!("\"{}\"", packed.tag))
-            .header(header::CONTENT_ENCODING, "gzip")
-            .body(packed.gzip.as_slice().into()),
-        None => response.body(Body::from(plain.into_owned())),
-    };
+    let response =
+        match compressed(name).filter(|_| header_contains(header::ACCEPT_ENCODING, "gzip")) {
+            Some(packed) if header_contains(header::IF_NONE_MATCH, &packed.tag) => {
+                response.status(StatusCode::NOT_MODIFIED).body(Body::empty())
+            }
+            Some(packed) => response
+                .header(header::ETAG, format!("\"{}\"", packed.tag))
+                .header(header::CONTENT_ENCODING, "gzip")
+                .body(packed.gzip.as_slice().into()),
+            None => response.body(Body::from(plain.into_owned())),
+        };
     response.expect("all headers are ASCII")
 }
 
@@ -202,7 +203,8 @@ mod tests {
 
     #[test]
     fn the_page_has_script_and_style_and_asks_for_files_that_stay() {
-        let page = served_content("index.html", FILES.iter().find(|it| it.0 == "index.html").unwrap().1);
+        let page =
+            served_content("index.html", FILES.iter().find(|it| it.0 == "index.html").unwrap().1);
         let page = str::from_utf8(&page).unwrap();
         for (tag, name, file) in INLINED_FILES {
             let content = text(file);

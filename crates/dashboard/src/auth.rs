@@ -44,7 +44,11 @@ impl LoopbackAuth {
     pub(crate) fn issue_code(&self, now: Instant) -> String {
         let text = random_token();
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
-        codes.push_back(OneTimeCode { text: text.clone(), expires: now + LINK_LIFETIME, used_by: None });
+        codes.push_back(OneTimeCode {
+            text: text.clone(),
+            expires: now + LINK_LIFETIME,
+            used_by: None,
+        });
         if codes.len() > MAX_CODES {
             codes.pop_front();
         }
@@ -79,7 +83,9 @@ impl LoopbackAuth {
         let token = authorization.and_then(|value| value.strip_prefix("Bearer "));
         match token {
             Some(token) if self.is_valid_token(token) => Ok(()),
-            Some(_) => Err(unauthenticated("the dashboard has restarted since this page signed in")),
+            Some(_) => {
+                Err(unauthenticated("the dashboard has restarted since this page signed in"))
+            }
             None => Err(unauthenticated("this page is not signed in")),
         }
     }
@@ -120,7 +126,8 @@ mod tests {
         assert_eq!(again.message, "this single-use link has already been used");
         assert!(again.hint.unwrap().contains("smrctl dashboard"));
         let late = gate.issue_code(now);
-        let late = gate.exchange(&late, "", now + LINK_LIFETIME + Duration::from_secs(1)).unwrap_err();
+        let late =
+            gate.exchange(&late, "", now + LINK_LIFETIME + Duration::from_secs(1)).unwrap_err();
         assert_eq!(late.message, "this link expired after 5 minutes");
     }
 

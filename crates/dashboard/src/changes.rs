@@ -10,7 +10,7 @@ use crate::{
     cluster::Stream,
     relay::{Relay, Source, State},
     table::List,
-    upstream::{POLL_INTERVAL, RETRY_DELAY, get_or_stale, escape},
+    upstream::{POLL_INTERVAL, RETRY_DELAY, escape, get_or_stale},
 };
 
 /// The revisions from which the watches resume.

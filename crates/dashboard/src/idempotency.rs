@@ -52,7 +52,11 @@ pub(crate) struct ResponseCache(Mutex<HashMap<String, ResponseReceiver>>);
 impl ResponseCache {
     /// Looks up the response to a change. For a new change, also returns the sender: the caller
     /// must then run the request.
-    fn find(&self, key: String, now: Instant) -> Result<(ResponseReceiver, Option<ResponseSender>), ApiError> {
+    fn find(
+        &self,
+        key: String,
+        now: Instant,
+    ) -> Result<(ResponseReceiver, Option<ResponseSender>), ApiError> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|_, entry| match &*entry.borrow() {
             Some(entry) => now.duration_since(entry.created) < RESPONSE_TTL,

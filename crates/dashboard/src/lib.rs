@@ -11,21 +11,21 @@
 //! Invariants: no cluster data is sent without the token; a page can reach only the control API
 //! routes listed in `forward`; the cluster is not queried unless a page is open or about to open.
 
+mod access;
+mod allowlist;
+mod api_cluster;
 mod assets;
 mod attempts;
 mod auth;
 mod changes;
 mod cluster;
-mod door;
-mod forward;
-mod front;
 mod guard;
 mod idempotency;
+mod listener;
 mod log_feed;
 mod logs;
 mod names;
-mod owner;
-mod reached;
+mod peer_uid;
 mod relay;
 mod rollouts;
 mod server;
@@ -33,12 +33,12 @@ mod socket;
 mod table;
 mod upstream;
 
+pub use access::ServingNode;
+pub use api_cluster::{ApiCluster, to_api_error};
 pub use cluster::{
     ApiResponse, Cluster, ClusterSession, Contexts, LogChunk, Request, RunOutput, Stream,
 };
-pub use door::ServingNode;
-pub use front::DashboardListener;
+pub use listener::DashboardListener;
 pub use names::Names;
-pub use reached::{ApiCluster, to_api_error};
 pub use server::{Dashboard, Options};
 pub use smr_listener::Tls;

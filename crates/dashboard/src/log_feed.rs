@@ -15,7 +15,7 @@ use smr_wire::{ApiError, Code, LogQuery};
 use tokio::{sync::Notify, task::JoinSet};
 
 use crate::{
-    logs::{Line, ReorderBuffer, Origin, Splitter},
+    logs::{Line, Origin, ReorderBuffer, Splitter},
     relay::Relay,
 };
 
@@ -126,7 +126,9 @@ impl Shared {
 /// Compiles a case-insensitive search. Input that is not a valid regex is matched literally.
 fn pattern(search: &str) -> Regex {
     let build = |text: &str| RegexBuilder::new(text).case_insensitive(true).build();
-    build(search).or_else(|_| build(&regex::escape(search))).expect("an escaped text is an expression")
+    build(search)
+        .or_else(|_| build(&regex::escape(search)))
+        .expect("an escaped text is an expression")
 }
 
 /// The reader of one replica's log.

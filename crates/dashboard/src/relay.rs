@@ -182,7 +182,12 @@ impl State {
     }
 
     /// Records a source's error, and whether it has completed its initial sync.
-    pub(crate) fn set_source_status(&mut self, source: Source, problem: Option<ApiError>, synced: bool) {
+    pub(crate) fn set_source_status(
+        &mut self,
+        source: Source,
+        problem: Option<ApiError>,
+        synced: bool,
+    ) {
         self.problems[source as usize] = problem;
         self.synced[source as usize] |= synced;
         let synced = self.synced.iter().all(|done| *done);

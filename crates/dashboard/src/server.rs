@@ -32,12 +32,12 @@ use smr_wire::{ApiError, Code, ErrorBody};
 use tokio::net::TcpListener;
 
 use crate::{
-    assets,
+    access::{AccessMode, Principal, ServingNode},
+    allowlist, assets,
     attempts::Attempts,
     auth::LoopbackAuth,
     cluster::{ClusterSession, Contexts, Request, RunOutput},
-    door::{AccessMode, Principal, ServingNode},
-    forward, guard, idempotency, owner,
+    guard, idempotency, peer_uid,
     relay::Relay,
     socket,
 };
@@ -86,7 +86,7 @@ impl Connected<IncomingStream<'_, TcpListener>> for ConnectionInfo {
     fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
         let (server, from) = (stream.io().local_addr().ok(), *stream.remote_addr());
         Self {
-            uid: server.and_then(|server| owner::client_uid(from, server)),
+            uid: server.and_then(|server| peer_uid::client_uid(from, server)),
             remote_ip: from.ip(),
             local_ip: server.map_or(Ipv4Addr::LOCALHOST.into(), |server| server.ip()),
         }
@@ -165,7 +165,11 @@ impl Dashboard {
     }
 
     /// Returns the relay for a context.
-    pub(crate) fn relay(&self, principal: &Principal, context: &str) -> Result<Arc<Relay>, ApiError> {
+    pub(crate) fn relay(
+        &self,
+        principal: &Principal,
+        context: &str,
+    ) -> Result<Arc<Relay>, ApiError> {
         self.open_session(principal, context).map(|(_, relay)| relay)
     }
 
@@ -238,7 +242,7 @@ async fn guarded(
 
 /// Admits only the owner of this process and root, if the uid is known.
 fn check_local_user(user: Option<u32>) -> Result<(), ApiError> {
-    match (user, owner::process_uid()) {
+    match (user, peer_uid::process_uid()) {
         (Some(user), Some(own)) if user != own && user != 0 => {
             let message = format!("this dashboard belongs to user {own}, but you are user {user}");
             Err(ApiError::new(Code::Forbidden, message).hint("run `smrctl dashboard` yourself"))
@@ -296,7 +300,14 @@ async fn idempotent(
     if dashboard.access.authenticate(value).is_err() {
         return next.run(request).await;
     }
-    let result = idempotency::run_once(&dashboard.responses, &dashboard.epoch, MAX_BODY_BYTES, request, next).await;
+    let result = idempotency::run_once(
+        &dashboard.responses,
+        &dashboard.epoch,
+        MAX_BODY_BYTES,
+        request,
+        next,
+    )
+    .await;
     result.unwrap_or_else(|error| ErrorResponse(error).into_response())
 }
 
@@ -345,7 +356,7 @@ async fn api(
 ) -> Result<Response, ErrorResponse> {
     // Use the raw path, so that names stay percent-encoded.
     let path = uri.path().splitn(5, '/').nth(4).unwrap_or_default();
-    forward::check(&method, path, uri.query(), dashboard.access.read_only(&principal))?;
+    allowlist::check(&method, path, uri.query(), dashboard.access.read_only(&principal))?;
     let (opened, _) = dashboard.open_session(&principal, &context)?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);

@@ -9,7 +9,7 @@ use smr_wire::{ApiError, Code};
 use tokio::time::Instant;
 
 use crate::{
-    door::Principal,
+    access::Principal,
     log_feed::{Batch, LogFeed, LogRequest},
     relay::Relay,
     server::Dashboard,
@@ -69,7 +69,9 @@ async fn handshake(
     socket: &mut WebSocket,
     dashboard: &Dashboard,
 ) -> Result<Option<AuthenticatedPage>, ApiError> {
-    let Ok(Some(Ok(Message::Text(text)))) = tokio::time::timeout(HELLO_TIMEOUT, socket.recv()).await else {
+    let Ok(Some(Ok(Message::Text(text)))) =
+        tokio::time::timeout(HELLO_TIMEOUT, socket.recv()).await
+    else {
         return Ok(None);
     };
     let hello: Hello = serde_json::from_str(&text).map_err(|err| {

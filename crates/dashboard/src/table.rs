@@ -101,7 +101,10 @@ impl Table {
 
     /// Deletes all entries of a list except `keys`.
     pub(crate) fn retain(&mut self, list: List, keys: &HashSet<String>) {
-        let live = self.entries.iter().filter(|((entry_list, _), entry)| *entry_list == list && !entry.deleted);
+        let live = self
+            .entries
+            .iter()
+            .filter(|((entry_list, _), entry)| *entry_list == list && !entry.deleted);
         let extra: Vec<Arc<str>> = live
             .filter(|((_, key), _)| !keys.contains(&**key))
             .map(|((_, key), _)| Arc::clone(key))

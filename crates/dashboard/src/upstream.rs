@@ -47,7 +47,8 @@ async fn wait_until_idle(pages: &mut watch::Receiver<usize>) {
         if pages.wait_for(|pages| *pages == 0).await.is_err() {
             return;
         }
-        let reopened = tokio::time::timeout(IDLE_TIMEOUT, pages.wait_for(|pages| *pages > 0)).await.is_ok();
+        let reopened =
+            tokio::time::timeout(IDLE_TIMEOUT, pages.wait_for(|pages| *pages > 0)).await.is_ok();
         if !reopened {
             return;
         }
@@ -117,7 +118,10 @@ async fn repositories(relay: &Relay) {
 
 /// Queries the control API. Without a quorum, reads the node's local copy and also returns the
 /// quorum error.
-pub(crate) async fn get_or_stale(relay: &Relay, path: &str) -> Result<(Value, Option<ApiError>), ApiError> {
+pub(crate) async fn get_or_stale(
+    relay: &Relay,
+    path: &str,
+) -> Result<(Value, Option<ApiError>), ApiError> {
     match get(relay, path).await {
         Err(error) if matches!(error.code, Code::NoQuorum | Code::NoLeader) => {
             Ok((get(relay, &format!("{path}?stale=true")).await?, Some(error)))

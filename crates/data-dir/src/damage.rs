@@ -31,7 +31,11 @@ pub fn last_known_cluster(config: &Config) -> anyhow::Result<Option<LocalCopy>> 
     })
 }
 
-fn merge_sources(record: Option<NodeRecord>, log: Option<Inspection>, config: &Config) -> LocalCopy {
+fn merge_sources(
+    record: Option<NodeRecord>,
+    log: Option<Inspection>,
+    config: &Config,
+) -> LocalCopy {
     let id = record.as_ref().map(|it| it.id).or(log.as_ref().map(|it| it.node_id));
     let name = record.as_ref().map_or(&config.node.name, |it| &it.name).clone();
     let cluster = record.as_ref().map(|it| it.cluster.clone()).unwrap_or_default();
@@ -71,7 +75,8 @@ fn merge_sources(record: Option<NodeRecord>, log: Option<Inspection>, config: &C
 /// Returns advice for repairing a data directory, phrased to end a sentence.
 pub fn repair_advice(data: &Path) -> String {
     let record = read_if_intact(data);
-    let peers_in_record = record.as_ref().is_some_and(|it| it.members.keys().any(|id| *id != it.id));
+    let peers_in_record =
+        record.as_ref().is_some_and(|it| it.members.keys().any(|id| *id != it.id));
     let peers_in_log = smr_store::inspect(&data.join("store")).is_ok_and(|it| it.members.len() > 1);
     if !peers_in_record && !peers_in_log {
         return "restore a backup with `smr backup restore FILE --force`".to_owned();

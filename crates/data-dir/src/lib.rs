@@ -40,10 +40,12 @@ use std::path::PathBuf;
 
 use smr_config::Config;
 
-pub use backup::{RestoreParams, backup_has_data_key, complete_backup, restore_backup, verify_backup};
+pub use backup::{
+    RestoreParams, backup_has_data_key, complete_backup, restore_backup, verify_backup,
+};
 pub use damage::{last_known_cluster, repair_advice};
 pub use record::NodeRecord;
-pub use recover::{LocalCopy, MemberAddress, recover, inspect_local_copy};
+pub use recover::{LocalCopy, MemberAddress, inspect_local_copy, recover};
 
 /// The default node ID, that of a cluster's first node.
 pub const FIRST_NODE: u64 = 1;

@@ -80,7 +80,13 @@ fn write(
 }
 
 /// Appends `wanted` records of a set, starting at one chosen by `rotation`. Returns how many fit.
-fn push_rotated(out: &mut Vec<u8>, set: &RrSet, wanted: usize, rotation: usize, budget: usize) -> u16 {
+fn push_rotated(
+    out: &mut Vec<u8>,
+    set: &RrSet,
+    wanted: usize,
+    rotation: usize,
+    budget: usize,
+) -> u16 {
     let count = set.ends.len();
     let first = rotation_start(rotation, count);
     let offset = if first == 0 { 0 } else { set.ends[first - 1] as usize };

@@ -44,11 +44,13 @@ impl Cache {
     /// Caches a reply for its TTL, capped by the options. Returns the entry even if it is not
     /// cacheable, for the clients waiting for it.
     pub(crate) fn insert(&self, key: &[u8], reply: Reply, now: u64) -> Arc<Entry> {
-        let max_ttl = if reply.negative { self.options.max_negative_ttl } else { self.options.max_ttl };
+        let max_ttl =
+            if reply.negative { self.options.max_negative_ttl } else { self.options.max_ttl };
         let seconds = u64::from(reply.lifetime).min(max_ttl.as_secs());
         let expires = now + seconds * 1000;
         let stale = if seconds == 0 { 0 } else { self.options.max_stale.as_millis() as u64 };
-        let is_cacheable = seconds > 0 && reply.size() <= MAX_RESPONSE_BYTES && self.options.bytes > 0;
+        let is_cacheable =
+            seconds > 0 && reply.size() <= MAX_RESPONSE_BYTES && self.options.bytes > 0;
         let entry = Arc::new(Entry {
             reply,
             stored: now,

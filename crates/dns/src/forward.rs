@@ -282,7 +282,8 @@ impl Forwarder {
     fn attempt_order(&self) -> VecDeque<Arc<Upstream>> {
         let all = self.upstreams();
         let is_usable = |it: &&Arc<Upstream>| !it.is_looping() && !self.is_own(&it.address);
-        let (down, up): (Vec<_>, Vec<_>) = all.iter().filter(is_usable).partition(|it| it.is_down());
+        let (down, up): (Vec<_>, Vec<_>) =
+            all.iter().filter(is_usable).partition(|it| it.is_down());
         let round: Vec<_> = up.into_iter().chain(down).cloned().collect();
         (0..ATTEMPTS_PER_UPSTREAM).flat_map(|_| round.iter().cloned()).collect()
     }

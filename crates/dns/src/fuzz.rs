@@ -14,7 +14,7 @@ use crate::{
     access::Access,
     forward::Forwarder,
     reply::Reply,
-    server::answering::{FastOutcome, QueryHandler, ServerState, Transport},
+    server::handler::{FastOutcome, QueryHandler, ServerState, Transport},
     slow_path::{self, SlowPathOutcome},
     stats::Counters,
     wire::{self, Query, Scan},

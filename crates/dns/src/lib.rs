@@ -33,6 +33,6 @@ pub use options::{CacheOptions, ForwardOptions, Options, TcpOptions};
 pub use server::Server;
 pub use stats::Stats;
 pub use zone::{
-    ClientContainer, DEFAULT_DOMAIN, Port, Protocol, Replica, SVC_LABEL, Zone, ZoneBuilder, ZonePart,
-    headless_name, replica_name, search_domains,
+    ClientContainer, DEFAULT_DOMAIN, Port, Protocol, Replica, SVC_LABEL, Zone, ZoneBuilder,
+    ZonePart, headless_name, replica_name, search_domains,
 };

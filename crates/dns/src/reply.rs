@@ -203,7 +203,8 @@ impl RecordSummary {
                     summary.ttls.push(u16::try_from(at + 4).ok()?);
                     summary.has_answers |= section == 0;
                     if section < 2 {
-                        summary.min_ttl = Some(summary.min_ttl.map_or(ttl, |min_ttl| min_ttl.min(ttl)));
+                        summary.min_ttl =
+                            Some(summary.min_ttl.map_or(ttl, |min_ttl| min_ttl.min(ttl)));
                     }
                     if section == 1 && kind == kind::SOA {
                         summary.negative_ttl = Some(ttl.min(u32_at(packet, end.checked_sub(4)?)?));

@@ -1,6 +1,6 @@
 //! The server: listens, answers from the zone and the cache, and forwards the rest.
 
-pub(crate) mod answering;
+pub(crate) mod handler;
 mod short;
 mod sockets;
 mod tcp;
@@ -26,7 +26,7 @@ use crate::{
     name,
     stats::{Counters, Stats},
 };
-use answering::{QueryHandler, ServerState};
+use handler::{QueryHandler, ServerState};
 use udp::Worker;
 
 /// The default maximum number of UDP threads.

@@ -54,7 +54,9 @@ pub(crate) fn normalize(packet: &[u8]) -> SlowPathOutcome {
     }
     match normalized.to_vec() {
         // A query for an unsupported type is still odd after normalizing.
-        Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => SlowPathOutcome::Normalized(bytes),
+        Ok(bytes) if matches!(wire::scan(&bytes), Scan::Query(_)) => {
+            SlowPathOutcome::Normalized(bytes)
+        }
         _ => refuse(packet, rcode::FORMERR, edns),
     }
 }
@@ -63,7 +65,8 @@ pub(crate) fn normalize(packet: &[u8]) -> SlowPathOutcome {
 fn refuse(packet: &[u8], code: u16, edns: Option<Edns>) -> SlowPathOutcome {
     let mut out = packet[..2].to_vec();
     let query_flags = u16_at(packet, 2).unwrap_or_default();
-    let flags = flag::QR | flag::RA | (query_flags & (flag::OPCODE | flag::RD | flag::CD)) | (code & 15);
+    let flags =
+        flag::QR | flag::RA | (query_flags & (flag::OPCODE | flag::RD | flag::CD)) | (code & 15);
     out.extend_from_slice(&flags.to_be_bytes());
     out.extend_from_slice(&[0; 8]);
     if let Some(question) = question(packet) {

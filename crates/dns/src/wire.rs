@@ -92,7 +92,8 @@ impl Query {
         let name = &name[..name.len().min(MAX_NAME_LEN)];
         let mut key = [0; MAX_NAME_LEN + 3];
         key[..name.len()].copy_from_slice(name);
-        let mut query = Self { id, flags: flag::RD, kind, edns: None, key, name_len: name.len() as u8 };
+        let mut query =
+            Self { id, flags: flag::RD, kind, edns: None, key, name_len: name.len() as u8 };
         query.finish_key();
         query
     }
@@ -122,7 +123,8 @@ impl Query {
 
     /// Returns the maximum size of a UDP response.
     pub(crate) fn udp_limit(&self) -> usize {
-        let size = self.edns.map_or(NON_EDNS_UDP_SIZE, |it| it.size.clamp(NON_EDNS_UDP_SIZE, UDP_SIZE));
+        let size =
+            self.edns.map_or(NON_EDNS_UDP_SIZE, |it| it.size.clamp(NON_EDNS_UDP_SIZE, UDP_SIZE));
         usize::from(size)
     }
 
@@ -212,7 +214,13 @@ fn parse_edns(rest: &[u8]) -> Option<Edns> {
 }
 
 /// Writes the header and question of a response to `query`. [`set_counts`] fills in the counts.
-pub(crate) fn begin_response(out: &mut Vec<u8>, query: &Query, packet: &[u8], flags: u16, rcode: u16) {
+pub(crate) fn begin_response(
+    out: &mut Vec<u8>,
+    query: &Query,
+    packet: &[u8],
+    flags: u16,
+    rcode: u16,
+) {
     out.clear();
     out.extend_from_slice(&query.id.to_be_bytes());
     let flags = flag::QR | flag::RA | query.flags | flags | (rcode & 15);

@@ -172,7 +172,10 @@ impl Zone {
 /// Returns a container's search domains, most specific first. With them, `name` resolves in the
 /// same group and network, and `name.group` in another group.
 pub fn search_domains(domain: &str, network: &str, group: &str) -> Vec<String> {
-    vec![format!("{group}.{network}.{SVC_LABEL}.{domain}"), format!("{network}.{SVC_LABEL}.{domain}")]
+    vec![
+        format!("{group}.{network}.{SVC_LABEL}.{domain}"),
+        format!("{network}.{SVC_LABEL}.{domain}"),
+    ]
 }
 
 /// Returns the name for all ready replicas of an object on a network.

@@ -335,7 +335,8 @@ impl Endpoints {
         let (mut custom_dns, mut default_dns) = (HashSet::new(), HashSet::new());
         for ((key, _), status) in self.statuses.iter().filter(|((_, node), _)| *node == self.me) {
             let object = (key.group.clone(), key.name.clone());
-            let set = if self.with_dns.contains(&object) { &mut custom_dns } else { &mut default_dns };
+            let set =
+                if self.with_dns.contains(&object) { &mut custom_dns } else { &mut default_dns };
             set.extend(status.addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()));
         }
         // The address of an exited container may have been reused.

@@ -180,7 +180,8 @@ impl Services {
 
     /// Returns the objects that should have virtual addresses, each with its networks.
     fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
-        let is_supported = self.node_versions.values().all(|version| *version >= SERVICE_ADDRESSES.into());
+        let is_supported =
+            self.node_versions.values().all(|version| *version >= SERVICE_ADDRESSES.into());
         let needs_vip = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
             "dns" => false,
             "vip" if is_supported => true,
@@ -243,7 +244,8 @@ impl Services {
             records.extend(self.former.iter().filter_map(|(service, (former, revision))| {
                 let key = keyspace::former_service_addresses(&service.0, &service.1);
                 let is_expired = age(former.since) >= RESERVATION_PERIOD;
-                is_expired.then(|| Txn::new().when(unchanged(&key, *revision)).then(Op::delete(key)))
+                is_expired
+                    .then(|| Txn::new().when(unchanged(&key, *revision)).then(Op::delete(key)))
             }));
         }
         changes.txns.extend(records.chunks(MAX_RECORDS_PER_TXN).map(|chunk| {

@@ -126,7 +126,10 @@ impl DockerEngine {
         HashMap::from([("label", labels.iter().map(|(k, v)| format!("{k}={v}")).collect())])
     }
 
-    fn with_inspections<T>(&self, f: impl FnOnce(&mut HashMap<String, CachedInspection>) -> T) -> T {
+    fn with_inspections<T>(
+        &self,
+        f: impl FnOnce(&mut HashMap<String, CachedInspection>) -> T,
+    ) -> T {
         f(&mut self.inspections.lock().unwrap_or_else(PoisonError::into_inner))
     }
 

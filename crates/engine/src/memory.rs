@@ -399,7 +399,11 @@ impl ContainerEngine for MemoryEngine {
         if !self.owner.owns(&network.labels) {
             return Err(Error::NotOurs { what });
         }
-        if world.containers.values().any(|simulated| simulated.container.addresses.contains_key(name)) {
+        if world
+            .containers
+            .values()
+            .any(|simulated| simulated.container.addresses.contains_key(name))
+        {
             return Err(Error::Conflict {
                 operation: format!("remove {what}"),
                 conflict: Conflict::InUse(what),

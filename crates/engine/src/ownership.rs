@@ -58,14 +58,20 @@ pub struct Owner {
 impl Owner {
     /// Returns whether the labels identify this cluster and node as the creator.
     pub fn owns(&self, labels: &BTreeMap<String, String>) -> bool {
-        let has_label = |key: &str, value: &str| labels.get(key).is_some_and(|actual| actual == value);
-        has_label(MANAGED_LABEL.0, MANAGED_LABEL.1) && has_label(CLUSTER_LABEL, &self.cluster) && has_label(NODE_LABEL, &self.node)
+        let has_label =
+            |key: &str, value: &str| labels.get(key).is_some_and(|actual| actual == value);
+        has_label(MANAGED_LABEL.0, MANAGED_LABEL.1)
+            && has_label(CLUSTER_LABEL, &self.cluster)
+            && has_label(NODE_LABEL, &self.node)
     }
 
     /// Returns the labels for every resource of this node.
     pub fn labels(&self) -> BTreeMap<String, String> {
-        let pairs =
-            [(MANAGED_LABEL.0, MANAGED_LABEL.1), (CLUSTER_LABEL, self.cluster.as_str()), (NODE_LABEL, self.node.as_str())];
+        let pairs = [
+            (MANAGED_LABEL.0, MANAGED_LABEL.1),
+            (CLUSTER_LABEL, self.cluster.as_str()),
+            (NODE_LABEL, self.node.as_str()),
+        ];
         pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 }
@@ -120,7 +126,11 @@ impl Ownership {
         Some(Self {
             cluster: text(CLUSTER_LABEL)?,
             node: text(NODE_LABEL)?,
-            replica: ReplicaKey::new(text(GROUP_LABEL)?, text(NAME_LABEL)?, text(INDEX_LABEL)?.parse().ok()?),
+            replica: ReplicaKey::new(
+                text(GROUP_LABEL)?,
+                text(NAME_LABEL)?,
+                text(INDEX_LABEL)?.parse().ok()?,
+            ),
             role: match text(ROLE_LABEL)?.as_str() {
                 "main" => Role::Main,
                 "init" => Role::Init,

@@ -91,7 +91,8 @@ async fn deaths_health_and_disappearance_are_told() {
 #[tokio::test]
 async fn programs_end_by_themselves_and_a_later_run_is_another() {
     let engine = engine();
-    engine.set_program("app:1", Program::exits_after(Duration::from_millis(20), 5).with_output("hi"));
+    engine
+        .set_program("app:1", Program::exits_after(Duration::from_millis(20), 5).with_output("hi"));
     let id = run(&engine, "a").await;
     assert_eq!(engine.wait(&id).await.unwrap(), 5);
     engine.start(&id).await.unwrap();

@@ -40,7 +40,10 @@ pub(crate) fn connections(
     futures_util::stream::unfold((listener, permits), |(listener, permits)| async move {
         let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
         let (stream, _) = smr_listener::accept(&listener).await;
-        Some((Ok(Connection { stream, _permit: permit, _untrusted_permit: None }), (listener, permits)))
+        Some((
+            Ok(Connection { stream, _permit: permit, _untrusted_permit: None }),
+            (listener, permits),
+        ))
     })
 }
 

@@ -137,10 +137,12 @@ async fn serve(shared: Shared, connections: impl Stream<Item = io::Result<Connec
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .add_service(KvServer::new(KvService(shared.clone())).max_decoding_message_size(large))
         .add_service(
-            WatchServer::new(WatchService(shared.clone())).max_decoding_message_size(SMALL_MESSAGE_BYTES),
+            WatchServer::new(WatchService(shared.clone()))
+                .max_decoding_message_size(SMALL_MESSAGE_BYTES),
         )
         .add_service(
-            LeaseServer::new(LeaseService(shared.clone())).max_decoding_message_size(SMALL_MESSAGE_BYTES),
+            LeaseServer::new(LeaseService(shared.clone()))
+                .max_decoding_message_size(SMALL_MESSAGE_BYTES),
         )
         .add_service(
             ClusterServer::new(ClusterService(shared.clone()))
@@ -150,7 +152,9 @@ async fn serve(shared: Shared, connections: impl Stream<Item = io::Result<Connec
             MaintenanceServer::new(MaintenanceService(shared.clone()))
                 .max_decoding_message_size(SMALL_MESSAGE_BYTES),
         )
-        .add_service(AuthServer::new(AuthService(shared)).max_decoding_message_size(SMALL_MESSAGE_BYTES));
+        .add_service(
+            AuthServer::new(AuthService(shared)).max_decoding_message_size(SMALL_MESSAGE_BYTES),
+        );
     if let Err(error) = router.serve_with_incoming_shutdown(connections, stopped).await {
         tracing::error!(%error, "the etcd API server failed");
     }

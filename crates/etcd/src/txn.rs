@@ -168,7 +168,8 @@ pub(crate) fn response(shared: &Shared, request: &TxnRequest, outcome: TxnOutcom
     // The keyspace reports only the final revision; etcd reports the revision as of each operation.
     let base_revision = if has_changes(&outcome) { end - 1 } else { end };
     let mut changed = false;
-    let responses = op_responses(request, outcome.succeeded, outcome.responses, base_revision, &mut changed);
+    let responses =
+        op_responses(request, outcome.succeeded, outcome.responses, base_revision, &mut changed);
     TxnResponse { header: shared.header(end), succeeded: outcome.succeeded, responses }
 }
 

@@ -35,7 +35,8 @@ impl Watch for WatchService {
         let permit = self.0.stream_permit()?;
         let needs_leader = wants_leader(&request);
         let (responses, receiver) = mpsc::channel(RESPONSE_QUEUE_SIZE);
-        let stream = WatchStream::new(self.0.clone(), request.into_inner(), responses, needs_leader);
+        let stream =
+            WatchStream::new(self.0.clone(), request.into_inner(), responses, needs_leader);
         tokio::spawn(async move {
             stream.run().await;
             drop(permit);

@@ -93,7 +93,9 @@ impl RepoUrl {
         if text.chars().any(|c| c.is_control() || c == ' ') {
             return Err(AddressError::Character);
         }
-        let Some((scheme, rest)) = text.split_once("://") else { return Self::parse_scp_style(text) };
+        let Some((scheme, rest)) = text.split_once("://") else {
+            return Self::parse_scp_style(text);
+        };
         let name = scheme.to_ascii_lowercase();
         let known = Scheme::ALL.into_iter().find(|(known, _)| *known == name);
         let (_, scheme) = known.ok_or_else(|| AddressError::Scheme(scheme.to_owned()))?;

@@ -68,7 +68,8 @@ pub(crate) fn resolve(
         .map(|name| format!("`{name}`"))
         .collect();
     let more = branches.len().saturating_sub(MAX_LISTED_BRANCHES);
-    let mut known = branches.iter().take(MAX_LISTED_BRANCHES).cloned().collect::<Vec<_>>().join(", ");
+    let mut known =
+        branches.iter().take(MAX_LISTED_BRANCHES).cloned().collect::<Vec<_>>().join(", ");
     if more > 0 {
         known.push_str(&format!(" and {more} more"));
     }

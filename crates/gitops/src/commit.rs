@@ -66,7 +66,10 @@ impl Gitops {
             let inputs = Inputs { cancel: clone.cancel.clone(), ..inputs };
             let author = Author { name: BOT_AUTHOR.0.to_owned(), email: BOT_AUTHOR.1.to_owned() };
             let message = if request.message.is_empty() {
-                format!("applied patch on the definition {}\n\nAsked for by {requester}.", request.object)
+                format!(
+                    "applied patch on the definition {}\n\nAsked for by {requester}.",
+                    request.object
+                )
             } else {
                 request.message.clone()
             };

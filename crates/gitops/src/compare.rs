@@ -79,7 +79,8 @@ pub(crate) fn compare(
                         let paths: Vec<&str> = changes.iter().map(|it| it.path.as_str()).collect();
                         object.message = paths[..paths.len().min(3)].join(", ");
                         let for_status = if *is_secret { masked } else { truncated };
-                        object.changes = changes.into_iter().take(MAX_CHANGES).map(for_status).collect();
+                        object.changes =
+                            changes.into_iter().take(MAX_CHANGES).map(for_status).collect();
                     }
                 }
                 ApplyAction::Unchanged => {}
@@ -149,7 +150,9 @@ mod tests {
             new: Some(Value::from(text)),
         };
         assert_eq!(truncated(change("a".repeat(100))), change("a".repeat(100)));
-        let Some(Value::String(text)) = truncated(change("\u{e4}".repeat(5000))).new else { panic!() };
+        let Some(Value::String(text)) = truncated(change("\u{e4}".repeat(5000))).new else {
+            panic!()
+        };
         assert!(text.ends_with("... (10002 bytes)") && text.len() < 250, "{text}");
         assert_eq!(masked(change("from an encrypted file".to_owned())), change(MASK.to_owned()));
     }

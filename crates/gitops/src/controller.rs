@@ -73,7 +73,9 @@ impl Load {
         let mut load = Self::default();
         for entry in entries {
             match &entry.running {
-                Some(running) if entry.is_slow || running.started.elapsed() >= SLOW_THRESHOLD => load.slow += 1,
+                Some(running) if entry.is_slow || running.started.elapsed() >= SLOW_THRESHOLD => {
+                    load.slow += 1
+                }
                 Some(_) => load.quick += 1,
                 None => {}
             }
@@ -125,7 +127,8 @@ impl Gitops {
             });
             // Wake up when a reconciliation becomes slow, which frees its slot.
             let in_progress = entries.values().filter_map(|entry| entry.running.as_ref());
-            let until_slow = in_progress.filter_map(|it| SLOW_THRESHOLD.checked_sub(it.started.elapsed())).min();
+            let until_slow =
+                in_progress.filter_map(|it| SLOW_THRESHOLD.checked_sub(it.started.elapsed())).min();
             let pause = until_slow.map_or(pause, |until_slow| pause.min(until_slow));
             tokio::select! {
                 change = changes.next() => match change {
@@ -196,7 +199,11 @@ fn schedule_affected(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
 }
 
 /// Records the result of a reconciliation and schedules the next one.
-fn record_result(name: Name, reconciled: Result<Reconciled, Failure>, entries: &mut BTreeMap<Name, Entry>) {
+fn record_result(
+    name: Name,
+    reconciled: Result<Reconciled, Failure>,
+    entries: &mut BTreeMap<Name, Entry>,
+) {
     let Some(entry) = entries.get_mut(&name) else { return };
     // If the object changed during the run, the duration says nothing about the new version.
     let is_slow = |it: Running| it.started.elapsed() >= SLOW_THRESHOLD && !it.cancel.is_cancelled();

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     encrypted::Decryptor,
     failure::{Failure, describe},
-    parsed::{Parsed, ParsedFiles},
+    parse_cache::{Parsed, ParsedFiles},
 };
 
 /// Maximum number of warnings and notes kept per directory. `MAX_REMARK_CHARS` limits the length of each, in
@@ -187,7 +187,8 @@ pub(crate) fn read_all(
     let found = found.map_err(|error| {
         let code = if matches!(error, PackError::Encrypted { .. }) { "Encrypted" } else { "Pack" };
         let message = describe(&error).replace(&scratch_prefix, &top);
-        let message = decryptor.redact(message.replace(&scratch_prefix[..scratch_prefix.len() - 1], display_dir));
+        let message = decryptor
+            .redact(message.replace(&scratch_prefix[..scratch_prefix.len() - 1], display_dir));
         Failure::definitions(code, message.clone(), vec![message])
     })?;
     let sanitize = |message: String| decryptor.redact(message.replace(&scratch_prefix, &top));
@@ -212,8 +213,9 @@ pub(crate) fn read_all(
                 if size > MAX_EXPANDED_BYTES {
                     return Err(too_large(&file));
                 }
-                read.warnings
-                    .extend(warnings.into_iter().map(|it| Warning { message: sanitize(it.message) }));
+                read.warnings.extend(
+                    warnings.into_iter().map(|it| Warning { message: sanitize(it.message) }),
+                );
                 let with_file = |definition| SourcedDefinition {
                     definition,
                     file: file.clone(),
@@ -289,12 +291,7 @@ pub(crate) fn duplicate_errors(wanted: &[SourcedDefinition]) -> Vec<ErrorDetail>
         if let Some(first) = files.get(&key) {
             let message = format!("`{key}` is already defined in `{first}`");
             let hint = Some("keep one of the two, or give them different names".to_owned());
-            errors.push(ErrorDetail {
-                file: it.file.clone(),
-                message,
-                hint,
-                ..Default::default()
-            });
+            errors.push(ErrorDetail { file: it.file.clone(), message, hint, ..Default::default() });
         } else {
             files.insert(key, &it.file);
         }

@@ -43,11 +43,7 @@ impl Failure {
     }
 
     /// Creates a failure caused by definitions that cannot be applied.
-    pub(crate) fn definitions(
-        code: &str,
-        message: impl Into<String>,
-        errors: Vec<String>,
-    ) -> Self {
+    pub(crate) fn definitions(code: &str, message: impl Into<String>, errors: Vec<String>) -> Self {
         let reason = Reason::new(code, message.into());
         let state = GitopsState::DefinitionsInvalid;
         let details = Vec::new();
@@ -123,7 +119,9 @@ impl From<GitError> for Failure {
 impl From<RegistryError> for Failure {
     fn from(error: RegistryError) -> Self {
         let (code, hint) = match &error {
-            RegistryError::Unreachable { .. } | RegistryError::ConnectionLost { .. } => ("Unreachable", ""),
+            RegistryError::Unreachable { .. } | RegistryError::ConnectionLost { .. } => {
+                ("Unreachable", "")
+            }
             RegistryError::Tls { .. } => ("Unreachable", ""),
             RegistryError::Busy { .. } => ("Unreachable", ""),
             RegistryError::Timeout { .. } => ("TimedOut", ""),

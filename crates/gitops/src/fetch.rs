@@ -66,7 +66,8 @@ impl Gitops {
         host_key: &str,
         commit: &GitCommit,
     ) -> Result<LoadedDefinitions, Failure> {
-        let inputs = Inputs { parse_cache: self.comparisons.files(key), ..self.inputs(spec).await? };
+        let inputs =
+            Inputs { parse_cache: self.comparisons.files(key), ..self.inputs(spec).await? };
         if is_pack(spec) {
             return self.read_pack(key, spec, commit, inputs).await;
         }

@@ -16,10 +16,10 @@ use tokio::sync::Mutex as Turn;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    comparison_cache::ComparisonCache,
     definitions::{Inputs, LoadedDefinitions},
     failure::Failure,
     guarded_work, pack_source,
-    settled::ComparisonCache,
 };
 
 /// The GitOps settings of a node.

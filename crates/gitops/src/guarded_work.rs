@@ -34,7 +34,8 @@ pub(crate) async fn run<T: Send + 'static>(
         // The caller may have stopped waiting.
         let _ = sender.send(catch_unwind(AssertUnwindSafe(|| work(&work_token))));
     };
-    let started = thread::Builder::new().name("gitops".to_owned()).stack_size(STACK_BYTES).spawn(body);
+    let started =
+        thread::Builder::new().name("gitops".to_owned()).stack_size(STACK_BYTES).spawn(body);
     started.map_err(|error| Failure::internal(&format!("cannot start a thread: {error}")))?;
     tokio::select! {
         done = receiver => match done {

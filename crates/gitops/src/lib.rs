@@ -21,6 +21,7 @@
 mod apply_packs;
 mod commit;
 mod compare;
+mod comparison_cache;
 mod controller;
 mod definitions;
 mod edit;
@@ -32,14 +33,13 @@ mod guarded_work;
 mod inventory;
 mod manifests;
 mod pack_source;
-mod parsed;
+mod parse_cache;
 mod plan;
 mod reconcile;
-mod reread;
 mod schedule;
-mod settled;
 mod signature_policy;
 mod source;
+mod translation_drift;
 
 pub use gitops::{Gitops, Options};
 pub use manifests::keep_manifests;

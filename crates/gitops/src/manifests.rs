@@ -21,11 +21,11 @@ use smr_wire::GitopsObjectState;
 use tokio::sync::mpsc;
 
 use crate::{
+    comparison_cache::InSyncDefinitions,
     definitions::{SourcedDefinition, duplicate_errors},
     failure::Failure,
     inventory::Inventory,
     plan::{PlanContext, check_owners},
-    settled::InSyncDefinitions,
 };
 
 /// The delay before changed files are read, since editors write them in several steps.
@@ -152,8 +152,12 @@ impl Manifests {
         }
         earlier.extend(wanted.iter().map(|it| (it.definition.key(), it.clone())));
         let in_sync = InSyncDefinitions::default();
-        let context =
-            PlanContext { control: &self.control, owner: None, actor: &self.actor, in_sync: &in_sync };
+        let context = PlanContext {
+            control: &self.control,
+            owner: None,
+            actor: &self.actor,
+            in_sync: &in_sync,
+        };
         let objects = context.plan(&wanted, inventory).await?;
         check_owners(&objects)?;
         let out_of_sync = objects.into_iter().filter(|it| it.state != GitopsObjectState::Synced);
@@ -281,7 +285,8 @@ mod tests {
             names.collect::<Vec<_>>(),
             [(Path::new("b.YML"), "a: 1"), (Path::new("more/c.json"), "{}")]
         );
-        let told: Vec<_> = said.current.iter().map(|said| said.rsplit('/').next().unwrap()).collect();
+        let told: Vec<_> =
+            said.current.iter().map(|said| said.rsplit('/').next().unwrap()).collect();
         assert_eq!(
             told,
             [

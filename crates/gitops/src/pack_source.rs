@@ -141,8 +141,10 @@ impl Gitops {
             ..Options::default()
         };
         let ca_bundle = smr_git::system_ca_bundle().filter(|_| !is_loopback(registry));
-        let trusting =
-            Options { ca_certificates: ca_bundle.and_then(|it| fs::read(it).ok()), ..options.clone() };
+        let trusting = Options {
+            ca_certificates: ca_bundle.and_then(|it| fs::read(it).ok()),
+            ..options.clone()
+        };
         // One unusable certificate invalidates the whole bundle: fall back to the built-in CAs.
         let client = Client::new(registry, credential.clone(), &trusting)
             .or_else(|_| Client::new(registry, credential, &options));

@@ -7,10 +7,10 @@ use smr_wire::{GitopsObject, GitopsObjectState};
 
 use crate::{
     compare::{compare, other_owner},
+    comparison_cache::InSyncDefinitions,
     definitions::SourcedDefinition,
     failure::Failure,
     inventory::Inventory,
-    settled::InSyncDefinitions,
 };
 
 /// The context in which a source's definitions are planned.

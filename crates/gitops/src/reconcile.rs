@@ -12,15 +12,15 @@ use smr_wire::{
 use crate::{
     Gitops,
     compare::is_in_sync,
+    comparison_cache::{ComparisonInputs, InSyncDefinitions, ObjectsFingerprint},
     definitions::{LoadedDefinitions, SourcedDefinition},
     failure::Failure,
     fetch::redacted_url,
     inventory::{Inventory, ObjectMetadata},
     pack_source::is_pack,
     plan::{PlanContext, check_owners},
-    reread,
     schedule::{is_due, next_poll, next_retry},
-    settled::{ComparisonInputs, InSyncDefinitions, ObjectsFingerprint},
+    translation_drift,
 };
 
 /// Number of syncs kept in the history.
@@ -189,7 +189,11 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn comparison_inputs(&self, commit: &GitCommit, objects: ObjectsFingerprint) -> ComparisonInputs {
+    fn comparison_inputs(
+        &self,
+        commit: &GitCommit,
+        objects: ObjectsFingerprint,
+    ) -> ComparisonInputs {
         ComparisonInputs { commit: commit.id.clone(), generation: self.generation, objects }
     }
 
@@ -282,11 +286,11 @@ impl Round<'_> {
         };
         let inventory = Inventory::read(context.control).await?;
         let mut objects = context.plan(wanted, &inventory).await?;
-        // Record this before `reread::suppress_translation_drift` hides differences: a requested sync must apply them.
+        // Record this before `translation_drift::suppress_translation_drift` hides differences: a requested sync must apply them.
         let in_sync = InSyncDefinitions::from_comparison(&self.me, wanted, &objects, &inventory);
         self.gitops.comparisons.set_in_sync(&self.key, in_sync);
         if !is_requested && !is_new && self.is_applied_as_defined() {
-            reread::suppress_translation_drift(
+            translation_drift::suppress_translation_drift(
                 &mut objects,
                 &self.previous_status.objects,
                 &inventory,

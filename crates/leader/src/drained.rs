@@ -9,7 +9,7 @@ use smr_placement::parse;
 use smr_store::{RangeQuery, Revision};
 use smr_wire::EventQuery;
 
-use crate::{failure::ControllerError, term::Term};
+use crate::{error::ControllerError, term::Term};
 
 /// Polling interval while a node is draining.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,7 +49,8 @@ fn message(remaining: &BTreeSet<ReplicaKey>) -> String {
     if remaining.is_empty() {
         return "no replicas remain on the node".to_owned();
     }
-    let names: Vec<String> = remaining.iter().take(MAX_LISTED_REPLICAS).map(ReplicaKey::generated_name).collect();
+    let names: Vec<String> =
+        remaining.iter().take(MAX_LISTED_REPLICAS).map(ReplicaKey::generated_name).collect();
     let more = if remaining.len() > MAX_LISTED_REPLICAS { ", ..." } else { "" };
     format!("only replicas that cannot run on another node remain: {}{more}", names.join(", "))
 }

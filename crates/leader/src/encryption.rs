@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use smr_control::Error;
 
-use crate::{failure::ControllerError, term::Term};
+use crate::{error::ControllerError, term::Term};
 
 /// Delay after a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

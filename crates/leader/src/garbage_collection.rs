@@ -7,7 +7,7 @@ use smr_placement::{Nodes, Removal, garbage};
 use smr_store::Error;
 use tokio::time::MissedTickBehavior;
 
-use crate::{failure::ControllerError, term::Term};
+use crate::{error::ControllerError, term::Term};
 
 /// Delay after a deletion before collecting, so that several deletions are handled together.
 const DEBOUNCE: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, timeout},
 };
 
-use crate::{PeerProbe, PingStatus, failure::ControllerError, term::Term};
+use crate::{PeerProbe, PingStatus, error::ControllerError, term::Term};
 
 /// How often node health is evaluated between pings.
 const EVALUATE_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,8 +27,7 @@ enum Outcome {
 pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let detector = FailureDetector::new(term.control().node_id(), Duration::ZERO);
-    let mut health =
-        HealthLoop { term, started: Instant::now(), detector, tasks: JoinSet::new() };
+    let mut health = HealthLoop { term, started: Instant::now(), detector, tasks: JoinSet::new() };
     let settings = health.term.options.settings.clone();
     let mut ping = tokio::time::interval(settings.ping_interval);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -9,8 +9,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    drained, encryption, failure::ControllerError, garbage_collection, health, members, options::Options,
-    placement, service_addresses, term::Term,
+    drained, encryption, error::ControllerError, garbage_collection, health, members,
+    options::Options, placement, service_addresses, term::Term,
 };
 
 /// Delay before restarting stopped controllers.
@@ -68,7 +68,9 @@ async fn watch_leadership(options: Options, stop: CancellationToken) {
                 () = run_controllers(term) => None,
             };
             match outcome {
-                Some(true) => tracing::info!(term = current.term, "this node is no longer the leader"),
+                Some(true) => {
+                    tracing::info!(term = current.term, "this node is no longer the leader")
+                }
                 Some(false) => return,
                 None => tokio::select! {
                     () = stop.cancelled() => return,

@@ -14,7 +14,7 @@
 mod disk_space;
 mod drained;
 mod encryption;
-mod failure;
+mod error;
 mod garbage_collection;
 mod health;
 mod leader;

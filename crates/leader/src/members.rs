@@ -8,7 +8,7 @@ use smr_placement::{Nodes, RaftMembers};
 use smr_store::{Error, Member, MemberStatus};
 use tokio::time::MissedTickBehavior;
 
-use crate::{disk_space, failure::ControllerError, term::Term};
+use crate::{disk_space, error::ControllerError, term::Term};
 
 /// Maximum log lag, in entries, for a learner to be promoted.
 const MAX_PROMOTION_LAG: u64 = 1000;

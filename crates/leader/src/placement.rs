@@ -14,7 +14,7 @@ use smr_store::{EventKind, KeyRange, RangeQuery, WatchBatch};
 use smr_wire::Rebalance;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::{failure::ControllerError, term::Term};
+use crate::{error::ControllerError, term::Term};
 
 /// Delay before reloading the keyspace after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

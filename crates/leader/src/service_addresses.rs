@@ -11,7 +11,7 @@ use smr_endpoints::{AddressRange, Services};
 use smr_store::Revision;
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
-use crate::{failure::ControllerError, term::Term};
+use crate::{error::ControllerError, term::Term};
 
 /// Interval for expiring released addresses.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
@@ -58,7 +58,9 @@ async fn follow(term: &Term) -> Result<Infallible, ControllerError> {
                     changes.update(&mut services).await;
                 }
             };
-            timeout(WRITE_ECHO_TIMEOUT, caught_up).await.map_err(|_| ControllerError::StaleCache)?;
+            timeout(WRITE_ECHO_TIMEOUT, caught_up)
+                .await
+                .map_err(|_| ControllerError::StaleCache)?;
         }
         is_due = tokio::select! {
             () = changes.update(&mut services) => false,

@@ -30,7 +30,13 @@ pub(crate) struct Term {
 impl Term {
     pub(crate) fn new(options: Options, number: u64) -> Self {
         let nodes = watch::Sender::new(Arc::new(Nodes::default()));
-        Self { options, number, nodes, gc_trigger: Arc::new(Notify::new()), unwritable: Arc::default() }
+        Self {
+            options,
+            number,
+            nodes,
+            gc_trigger: Arc::new(Notify::new()),
+            unwritable: Arc::default(),
+        }
     }
 
     /// Records whether a node's disk would allow it to act as leader.

@@ -25,7 +25,11 @@ impl<S> Abortable<S> {
     }
 
     fn check(&self) -> io::Result<()> {
-        if self.abort.is_cancelled() { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+        if self.abort.is_cancelled() {
+            Err(io::ErrorKind::ConnectionAborted.into())
+        } else {
+            Ok(())
+        }
     }
 }
 

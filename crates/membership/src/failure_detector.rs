@@ -180,7 +180,12 @@ impl FailureDetector {
     }
 
     /// Applies the response to a request and returns the immediate follow-up actions.
-    pub fn record_response(&mut self, now: Duration, request: u64, answer: CheckResult) -> Vec<Step> {
+    pub fn record_response(
+        &mut self,
+        now: Duration,
+        request: u64,
+        answer: CheckResult,
+    ) -> Vec<Step> {
         let mut steps = Vec::new();
         match self.requests.pending.remove(&request) {
             Some(Purpose::Ping(node)) => {

@@ -126,7 +126,9 @@ impl Trial {
     ) {
         let via = self.candidate;
         match (&mut self.stage, purpose) {
-            (Stage::SharedPeers { .. }, Purpose::SharedPeer) if !is_reached => self.stage = Stage::Failed,
+            (Stage::SharedPeers { .. }, Purpose::SharedPeer) if !is_reached => {
+                self.stage = Stage::Failed
+            }
             (Stage::SharedPeers { missing, unreachable }, Purpose::SharedPeer) => {
                 *missing -= 1;
                 if *missing > 0 {
@@ -135,7 +137,9 @@ impl Trial {
                 let unreachable = std::mem::take(unreachable);
                 for node in unreachable.iter().copied() {
                     let probe = Check::IndirectPing { via, target: node };
-                    steps.push(requests.register_handoff(Check::Reach(node), Purpose::LeaderReach(node)));
+                    steps.push(
+                        requests.register_handoff(Check::Reach(node), Purpose::LeaderReach(node)),
+                    );
                     steps.push(requests.register_handoff(probe, Purpose::ExtraPeer(node)));
                 }
                 let comparisons = unreachable.into_iter().map(|node| (node, Comparison::default()));

@@ -136,7 +136,11 @@ pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -
     if let Some(me) = observations.nodes.get(&observations.me) {
         match (me.health, view.engine_down_message(observations.me, me)) {
             (Some(Health::Ready), Some(message)) => {
-                actions.push(Action::Down { node: observations.me, cause: DownCause::Engine, message });
+                actions.push(Action::Down {
+                    node: observations.me,
+                    cause: DownCause::Engine,
+                    message,
+                });
             }
             (Some(Health::Ready), None) => {}
             (Some(Health::Down), _) if me.down_by_engine && me.engine_down_since.is_some() => {}
@@ -146,7 +150,9 @@ pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -
     if now < observations.leading_since + settings.down_after - head_start(settings) {
         return actions;
     }
-    for (&node, observation) in observations.nodes.iter().filter(|(node, _)| **node != observations.me) {
+    for (&node, observation) in
+        observations.nodes.iter().filter(|(node, _)| **node != observations.me)
+    {
         let stalled = observation.disk_stalled;
         match observation.health {
             Some(Health::Down) if !stalled.is_zero() => {}
@@ -214,10 +220,16 @@ pub fn leader_candidates(
 
 /// Returns the nodes that respond to the leader. A better leader must reach all of them.
 #[must_use]
-pub fn responsive_nodes(now: Duration, settings: &Settings, observations: &Observations) -> BTreeSet<u64> {
+pub fn responsive_nodes(
+    now: Duration,
+    settings: &Settings,
+    observations: &Observations,
+) -> BTreeSet<u64> {
     let view = HealthEvaluator { now, settings, seen: observations };
-    let is_responsive = |it: &Observation| it.last_pong.is_some() && view.silence(it) < settings.down_after;
-    observations.nodes
+    let is_responsive =
+        |it: &Observation| it.last_pong.is_some() && view.silence(it) < settings.down_after;
+    observations
+        .nodes
         .iter()
         .filter(|(node, it)| **node != observations.me && is_responsive(it))
         .map(|(node, _)| *node)
@@ -322,7 +334,9 @@ impl HealthEvaluator<'_> {
     fn intermediaries(&self, target: u64) -> Vec<u64> {
         let eligible = |(&node, observation): (&u64, &Observation)| {
             let is_third_node = node != target && node != self.seen.me;
-            let is_responsive = observation.last_pong.is_some_and(|is_responsive| is_responsive >= self.seen.leading_since)
+            let is_responsive = observation
+                .last_pong
+                .is_some_and(|is_responsive| is_responsive >= self.seen.leading_since)
                 && self.silence(observation) < self.settings.down_after / 2;
             (is_third_node && is_responsive).then_some(node)
         };

@@ -56,7 +56,10 @@ pub fn voters(now: Timestamp, settings: &Settings, state: &MembershipState) -> O
         return Some(Change::Remove(*id));
     }
     let new = |id: &&u64| {
-        known(id) && !state.voters.contains(id) && !state.learners.contains(id) && !state.is_down(**id)
+        known(id)
+            && !state.voters.contains(id)
+            && !state.learners.contains(id)
+            && !state.is_down(**id)
     };
     if let Some(id) = state.members.keys().find(new) {
         return Some(Change::AddLearner(*id));
@@ -69,13 +72,15 @@ pub fn voters(now: Timestamp, settings: &Settings, state: &MembershipState) -> O
         return state.has_ready_majority(&desired).then_some(Change::SetVoters(desired));
     }
     // The leader is demoted last, and only once another voter can take over.
-    let successor = desired.iter().copied().find(|id| state.voters.contains(id) && !state.is_down(*id));
+    let successor =
+        desired.iter().copied().find(|id| state.voters.contains(id) && !state.is_down(*id));
     if let Some(successor) = successor {
         return Some(Change::Transfer(successor));
     }
     let mut with_leader = desired;
     with_leader.insert(state.leader);
-    (with_leader != state.voters && state.has_ready_majority(&with_leader)).then_some(Change::SetVoters(with_leader))
+    (with_leader != state.voters && state.has_ready_majority(&with_leader))
+        .then_some(Change::SetVoters(with_leader))
 }
 
 impl MembershipState {

@@ -172,12 +172,18 @@ impl NetworkConfig {
         if self.first_subnet_start() > self.last_subnet_start() {
             return invalid(
                 "SubnetMax",
-                format!("is below the first subnet `{}`", Ipv4Addr::from(self.first_subnet_start())),
+                format!(
+                    "is below the first subnet `{}`",
+                    Ipv4Addr::from(self.first_subnet_start())
+                ),
             );
         }
         if self.enable_ipv6 {
             let Some(network) = self.ipv6_network else {
-                return invalid("IPv6Network", "is missing, although EnableIPv6 is true".to_owned());
+                return invalid(
+                    "IPv6Network",
+                    "is missing, although EnableIPv6 is true".to_owned(),
+                );
             };
             let len = self.ipv6_subnet_len();
             if len <= network.prefix_len() || len > 126 {
@@ -277,7 +283,10 @@ mod tests {
         let config =
             NetworkConfig::parse(br#"{"Network":"10.10.0.0/16","Backend":{"Type":"wireguard"}}"#)
                 .unwrap();
-        assert_eq!((config.subnet_len(), config.subnet_count(), config.peer_port()), (24, 255, 51820));
+        assert_eq!(
+            (config.subnet_len(), config.subnet_count(), config.peer_port()),
+            (24, 255, 51820)
+        );
         let small = NetworkConfig::parse(br#"{"Network":"10.10.0.0/25"}"#).unwrap();
         assert_eq!((small.subnet_len(), small.subnet_count()), (26, 1));
     }

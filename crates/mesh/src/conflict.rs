@@ -56,8 +56,10 @@ pub struct Conflict {
 /// link-local and multicast networks are ignored.
 pub fn conflicts(cidr: IpNet, routes: &[HostRoute], own_interfaces: &[&str]) -> Vec<Conflict> {
     let foreign = routes.iter().filter(|route| {
-        let own =
-            route.interface.as_deref().is_some_and(|name| own_interfaces.contains(&name) || name == "lo");
+        let own = route
+            .interface
+            .as_deref()
+            .is_some_and(|name| own_interfaces.contains(&name) || name == "lo");
         !own && route.network.prefix_len() > 0 && !is_special(route.network.network())
     });
     let mut found: Vec<Conflict> = foreign
@@ -68,7 +70,9 @@ pub fn conflicts(cidr: IpNet, routes: &[HostRoute], own_interfaces: &[&str]) -> 
             Conflict { cidr, route: route.clone(), severity }
         })
         .collect();
-    found.sort_by(|conflict, next| next.severity.cmp(&conflict.severity).then_with(|| conflict.route.cmp(&next.route)));
+    found.sort_by(|conflict, next| {
+        next.severity.cmp(&conflict.severity).then_with(|| conflict.route.cmp(&next.route))
+    });
     // An interface address implies a route: report only the address.
     let addresses: Vec<HostRoute> = found
         .iter()
@@ -78,7 +82,8 @@ pub fn conflicts(cidr: IpNet, routes: &[HostRoute], own_interfaces: &[&str]) -> 
     found.retain(|conflict| {
         conflict.route.origin == Origin::Address
             || !addresses.iter().any(|other| {
-                other.interface == conflict.route.interface && other.network == conflict.route.network
+                other.interface == conflict.route.interface
+                    && other.network == conflict.route.network
             })
     });
     found
@@ -97,9 +102,12 @@ impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cidr, route, severity } = self;
         match route.origin {
-            Origin::Address => {
-                write!(f, "interface {} has an address in `{}`", interface_label(route), route.network)?
-            }
+            Origin::Address => write!(
+                f,
+                "interface {} has an address in `{}`",
+                interface_label(route),
+                route.network
+            )?,
             Origin::Route => {
                 write!(f, "there is a route to `{}` ", route.network)?;
                 match (route.gateway, &route.interface) {

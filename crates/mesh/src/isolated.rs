@@ -99,7 +99,10 @@ fn restrict_to_pool(config: &NetworkConfig, pool: Ipv4Net) -> Option<NetworkConf
         return None;
     }
     let last = u32::from(pool.broadcast()) - (config.subnet_size() - 1);
-    let (first, last) = (config.first_subnet_start().max(u32::from(pool.network())), config.last_subnet_start().min(last));
+    let (first, last) = (
+        config.first_subnet_start().max(u32::from(pool.network())),
+        config.last_subnet_start().min(last),
+    );
     (first <= last).then(|| NetworkConfig {
         subnet_min: Some(first.into()),
         subnet_max: Some(last.into()),
@@ -178,8 +181,8 @@ pub fn choose_isolated(
     let mut narrowed = config.clone();
     if let Some(pool) = pool {
         check_pool(config, leases, pools, name, pool)?;
-        narrowed =
-            restrict_to_pool(config, pool).ok_or(PoolError::TooSmall { pool, len: config.subnet_len() })?;
+        narrowed = restrict_to_pool(config, pool)
+            .ok_or(PoolError::TooSmall { pool, len: config.subnet_len() })?;
     }
     let taken = reserved(leases, pools, Some(name));
     // Ignore `previous` if it is now leased to another node or for another network.
@@ -343,7 +346,10 @@ mod tests {
             [("smr0", "a-very-long-name"), ("smr0", "a.b"), ("interface-12", "backend")]
         {
             let bridge = isolated_bridge(interface, name);
-            assert!(bridge.len() <= MAX_INTERFACE_NAME_LEN && is_isolated_bridge(interface, &bridge), "{bridge}");
+            assert!(
+                bridge.len() <= MAX_INTERFACE_NAME_LEN && is_isolated_bridge(interface, &bridge),
+                "{bridge}"
+            );
             assert!(!bridge.contains('.'), "{bridge}");
         }
         assert_ne!(

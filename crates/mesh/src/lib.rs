@@ -21,7 +21,7 @@ mod change;
 mod config;
 mod conflict;
 mod error;
-mod ground;
+mod essential_addresses;
 mod isolated;
 mod key;
 mod lease;
@@ -37,7 +37,7 @@ pub use change::{ChangeEffects, ChangeRejected, FixedRange, RangeUsers, check_ch
 pub use config::{Backend, DEFAULT_PORT, NetworkConfig};
 pub use conflict::{Conflict, HostRoute, Origin, Severity, conflicts};
 pub use error::ParseError;
-pub use ground::{AddressOwner, EssentialAddress, RangeConflict, occupied, overlaps};
+pub use essential_addresses::{AddressOwner, EssentialAddress, RangeConflict, occupied, overlaps};
 pub use isolated::{
     NoSubnet, PoolError, Pools, check_pool, choose_isolated, is_isolated_bridge, isolated_bridge,
     reserved,

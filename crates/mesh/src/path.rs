@@ -64,7 +64,9 @@ pub(crate) fn next_hops(
         })
         .collect();
     let mut hops = BTreeMap::new();
-    while let Some(nearest) = (0..unvisited.len()).min_by_key(|index| (unvisited[*index].1, unvisited[*index].0)) {
+    while let Some(nearest) =
+        (0..unvisited.len()).min_by_key(|index| (unvisited[*index].1, unvisited[*index].0))
+    {
         let (node, distance, via) = unvisited.swap_remove(nearest);
         if distance == u64::MAX {
             break;

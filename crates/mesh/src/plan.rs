@@ -270,7 +270,9 @@ fn choose_endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -
         let report = view.reports.get(from);
         let observed = report.and_then(|report| report.endpoints.get(&node)).copied();
         let is_unreachable = report.is_some_and(|report| report.unreachable.contains(&node));
-        if let Some(vote) = observed.or((!is_unreachable && !view.down.contains(from)).then_some(leased)) {
+        if let Some(vote) =
+            observed.or((!is_unreachable && !view.down.contains(from)).then_some(leased))
+        {
             *votes.entry(vote).or_default() += 1;
         }
     }
@@ -285,7 +287,10 @@ fn choose_endpoint(view: &PlanInput<'_>, nodes: &BTreeSet<u64>, lease: &Lease) -
 
 /// Returns the other nodes' leases for this backend, and a problem for each lease of another
 /// backend. Leases of isolated networks name no backend and inherit their node's.
-fn peer_leases<'a>(view: &PlanInput<'a>, backend: &str) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
+fn peer_leases<'a>(
+    view: &PlanInput<'a>,
+    backend: &str,
+) -> (Vec<(SubnetKey, &'a Lease)>, Vec<Problem>) {
     let (leases, mut problems) = usable_leases(view);
     let others = leases.into_iter().filter(|(_, lease)| lease.node() != Some(view.me));
     let (isolated, shared): (Vec<_>, Vec<_>) =

@@ -48,11 +48,14 @@ impl LinkReport {
         for lease in view.leases.values() {
             let Some(node) = lease.node().filter(|node| *node != view.me) else { continue };
             let observed = seen.get(&node).copied().unwrap_or_default();
-            let was_unreachable = previous.is_some_and(|previous| previous.unreachable.contains(&node));
-            if !view.down.contains(&node) && observed.alive.map_or(was_unreachable, |alive| !alive) {
+            let was_unreachable =
+                previous.is_some_and(|previous| previous.unreachable.contains(&node));
+            if !view.down.contains(&node) && observed.alive.map_or(was_unreachable, |alive| !alive)
+            {
                 report.unreachable.insert(node);
             }
-            let differs_from_lease = |endpoint: &SocketAddr| *endpoint != lease.endpoint(view.config);
+            let differs_from_lease =
+                |endpoint: &SocketAddr| *endpoint != lease.endpoint(view.config);
             let endpoint = match observed.alive {
                 Some(true) => observed.endpoint,
                 _ => previous.and_then(|previous| previous.endpoints.get(&node).copied()),

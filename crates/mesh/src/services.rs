@@ -169,7 +169,8 @@ impl<'a> Subnets<'a> {
             return true;
         }
         let offset = u32::from(address).checked_sub(config.first_subnet_start());
-        let offset = offset.map(|it| it / config.subnet_size()).filter(|it| *it < config.subnet_count());
+        let offset =
+            offset.map(|it| it / config.subnet_size()).filter(|it| *it < config.subnet_count());
         offset.is_some_and(|offset| self.lease(offset))
     }
 
@@ -244,7 +245,11 @@ impl<'a> AddressSpace<'a> {
 
     /// Adds the free addresses of a subnet, except the first and last, which some programs reject.
     fn add_subnet(&mut self, subnet: Ipv4Net) {
-        for address in subnet.hosts().take(MAX_ADDRESSES_PER_SUBNET).filter(|address| !self.taken.contains(address)) {
+        for address in subnet
+            .hosts()
+            .take(MAX_ADDRESSES_PER_SUBNET)
+            .filter(|address| !self.taken.contains(address))
+        {
             let block = service_block(self.config, address);
             match self.blocks.get(&block) {
                 Some(network) => self.free.entry(network.clone()).or_default().insert(address),

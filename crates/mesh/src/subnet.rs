@@ -45,7 +45,10 @@ impl SubnetKey {
 
     /// Parses a key with or without [`SUBNETS_PREFIX`].
     pub fn parse(key: &str) -> Result<Self, ParseError> {
-        key.rsplit('/').next().and_then(parse_key).ok_or_else(|| ParseError::Key { key: key.to_owned() })
+        key.rsplit('/')
+            .next()
+            .and_then(parse_key)
+            .ok_or_else(|| ParseError::Key { key: key.to_owned() })
     }
 
     /// Returns the full key of the lease in the keyspace.

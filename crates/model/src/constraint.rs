@@ -221,22 +221,27 @@ fn read_value(
             return Ok(Value::Number(bytes.0));
         }
         Attribute::Id if operator.is_ordered() => {
-            return text.parse().map(Value::Number).map_err(|_| invalid("a node ID must be a number"));
+            return text
+                .parse()
+                .map(Value::Number)
+                .map_err(|_| invalid("a node ID must be a number"));
         }
         Attribute::Ip => {
             return network(text).ok_or_else(|| {
-                invalid("expected an IP address or range, such as `10.0.0.1` or \
-                `10.0.0.0/8`")
+                invalid(
+                    "expected an IP address or range, such as `10.0.0.1` or \
+                `10.0.0.0/8`",
+                )
             });
         }
         _ => {}
     }
     let value = text_or_regex(text, column)?;
     match (&value, attribute) {
-        (Value::Regex(_), _) if operator.is_ordered() => {
-            Err(invalid("a regular expression cannot be used with <, <=, > \
-            or >="))
-        }
+        (Value::Regex(_), _) if operator.is_ordered() => Err(invalid(
+            "a regular expression cannot be used with <, <=, > \
+            or >=",
+        )),
         (Value::Text(role), Attribute::Role)
             if !role.contains('*')
                 && !["voter", "worker", "manager"].contains(&role.to_lowercase().as_str()) =>

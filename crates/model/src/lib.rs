@@ -52,8 +52,8 @@ pub use diff::{Change, ChangeOp, diff, is_scale_only};
 pub use digest::canonical_json;
 pub use explain::{Explanation, FieldSummary, UnknownPath, explain, explainable_paths};
 pub use image::{
-    ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name, full_image_name,
-    registry_login, registry_of, registry_of_login,
+    ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name,
+    full_image_name, registry_login, registry_of, registry_of_login,
 };
 pub use inventory::{Inventory, Made, MadeState};
 pub use issue::{Issue, Problem, Severity, SourceName};

@@ -49,7 +49,8 @@ pub struct VolumeSearch {
 
 /// Returns whether a volume's data is local to one node, as opposed to shared storage.
 pub fn is_on_one_node(driver: &str, options: &BTreeMap<String, String>) -> bool {
-    let is_remote = options.get("type").is_some_and(|it| NETWORK_FILESYSTEMS.contains(&it.as_str()));
+    let is_remote =
+        options.get("type").is_some_and(|it| NETWORK_FILESYSTEMS.contains(&it.as_str()));
     matches!(driver, "" | "local") && !is_remote
 }
 

@@ -4,12 +4,12 @@
 //! scalars become strings exactly as written (`tag: 8.0` stays `8.0`), unknown fields are warnings,
 //! and server-owned fields are ignored.
 
+mod anomaly;
 mod canonical;
 mod document;
 mod foreign;
 mod load;
 pub(crate) mod node;
-mod oddity;
 mod report;
 mod scalar;
 mod syntax;

@@ -126,7 +126,11 @@ fn protocol(text: &str) -> Result<Protocol, PortError> {
     }
 }
 
-fn range(text: &str, lowest: u16, invalid: impl Fn() -> PortError) -> Result<(u16, u16), PortError> {
+fn range(
+    text: &str,
+    lowest: u16,
+    invalid: impl Fn() -> PortError,
+) -> Result<(u16, u16), PortError> {
     let port = |text: &str| match text.parse::<u16>() {
         Ok(port) if port >= lowest && text.chars().all(|c| c.is_ascii_digit()) => Ok(port),
         _ => Err(invalid()),

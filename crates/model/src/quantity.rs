@@ -128,7 +128,8 @@ impl FromStr for Bytes {
         };
         // Parse integers exactly; `f64` would lose precision on large ones.
         if let Ok(integer) = trimmed[..split].parse::<u64>()
-            && let Some(bytes) = integer.checked_mul(1 << shift).filter(|b| i64::try_from(*b).is_ok())
+            && let Some(bytes) =
+                integer.checked_mul(1 << shift).filter(|b| i64::try_from(*b).is_ok())
         {
             return Ok(Self(bytes));
         }

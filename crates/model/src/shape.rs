@@ -299,7 +299,8 @@ fn choices(schema: &Value) -> Vec<Choice> {
     let description = text(schema, "description");
     let constant = schema.get("const").into_iter();
     let variants = schema.get("enum").and_then(Value::as_array).into_iter().flatten();
-    constant.chain(variants)
+    constant
+        .chain(variants)
         .filter_map(Value::as_str)
         .map(|word| Choice { word: word.to_owned(), description: description.clone() })
         .collect()

@@ -59,7 +59,8 @@ impl DnsListener {
         let sockets = server.listening();
         let is_open = |it: &SocketAddr| sockets.contains(it);
         let bound_directly = self.direct.iter().map(with_port(DNS_PORT)).filter(is_open);
-        let advertised: BTreeSet<SocketAddr> = redirected.iter().map(with_port(DNS_PORT)).chain(bound_directly).collect();
+        let advertised: BTreeSet<SocketAddr> =
+            redirected.iter().map(with_port(DNS_PORT)).chain(bound_directly).collect();
         server.set_aliases(advertised.clone());
         errors.retain(|it| !advertised.iter().any(|at| at.ip() == it.address().ip()));
         (DnsAddresses { advertised, sockets }, errors)

@@ -63,7 +63,11 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
 }
 
 /// Returns the host ports that containers on these networks need, given the resolver's sockets.
-fn required_rules(config: &Config, resolver: &BTreeSet<SocketAddr>, networks: &Networks) -> Vec<Ingress> {
+fn required_rules(
+    config: &Config,
+    resolver: &BTreeSet<SocketAddr>,
+    networks: &Networks,
+) -> Vec<Ingress> {
     let etcd = (config.etcd.enabled && config.etcd.containers).then_some(etcd_api::PORT);
     let ports = |to: Ipv4Addr| {
         let own = resolver.iter().filter(move |it| it.ip() == IpAddr::V4(to)).map(SocketAddr::port);
@@ -76,10 +80,11 @@ fn required_rules(config: &Config, resolver: &BTreeSet<SocketAddr>, networks: &N
         Some((subnets.map(|it| it.trunc()).find(|it| it.contains(&to))?, to))
     };
     let bridges = networks.values().filter_map(subnet_and_gateway);
-    bridges.flat_map(|(from, to)| {
-        ports(to).map(move |(protocol, port)| Ingress { from, to, protocol, port })
-    })
-    .collect()
+    bridges
+        .flat_map(|(from, to)| {
+            ports(to).map(move |(protocol, port)| Ingress { from, to, protocol, port })
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -191,7 +191,11 @@ pub(crate) fn publish_subnet(context: &NetworkContext, node_subnet: &NodeSubnet)
 
 /// Returns the network's range: the cluster's, else the configured one, else the first free
 /// fallback. Fails if it conflicts with the host.
-async fn choose_range(config: &Config, control: &Control, host: &HostNet) -> anyhow::Result<Ipv4Net> {
+async fn choose_range(
+    config: &Config,
+    control: &Control,
+    host: &HostNet,
+) -> anyhow::Result<Ipv4Net> {
     let known = control.network()?.config.map(|config| config.network);
     let range = known.unwrap_or(config.overlay.cidr);
     let Ok(mut routes) = host.routes().await else { return Ok(range) };

@@ -26,18 +26,18 @@
 //! Invariant: a feature that the machine lacks is reported in the status and never prevents the
 //! node from starting.
 
-mod answered;
-mod askers;
+mod applied_revisions;
 mod backend;
 mod container_routes;
+mod dns_clients;
 mod dns_listener;
+mod dns_service;
 mod endpoint_drain;
 mod etcd_api;
-mod ground;
+mod host_reservations;
 mod ingress;
 mod keys;
 mod lease;
-mod names;
 mod network;
 mod networks;
 mod overlay;
@@ -54,7 +54,7 @@ mod trace;
 mod trace_names;
 mod zone_diff;
 
-pub use answered::AppliedRevisions;
+pub use applied_revisions::AppliedRevisions;
 pub use network::Network;
 pub(crate) use network::NetworkContext;
 pub use own_network::has_own_network;

@@ -14,8 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     AppliedRevisions, NetworkShared, NodeClientFactory, container_routes, dns_listener,
-    endpoint_drain::DrainBarrier, etcd_api, ground, ingress, names, networks, overlay,
-    own_network::NO_HOST_NETWORK_MESSAGE, runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
+    dns_service, endpoint_drain::DrainBarrier, etcd_api, host_reservations, ingress, networks,
+    overlay, own_network::NO_HOST_NETWORK_MESSAGE, runtime::NodeNetworkControl, services,
+    zone_diff::ZoneDiff,
 };
 
 /// The network components of a node.
@@ -50,8 +51,7 @@ impl Network {
         } else {
             ClusterNetwork::Off
         };
-        let initial =
-            NodeNetwork { cluster, resolver_pending: has_dns, ..NodeNetwork::default() };
+        let initial = NodeNetwork { cluster, resolver_pending: has_dns, ..NodeNetwork::default() };
         let applied = AppliedRevisions::new(has_dns, !has_own_network);
         let _ = applied_cell.set(applied.clone());
         Self {
@@ -88,7 +88,7 @@ impl Network {
 
     /// Returns the handle that checks ranges against the host and restores deleted bridges.
     pub fn host(&self) -> Arc<dyn smr_agent::Host> {
-        Arc::new(ground::HostAccess {
+        Arc::new(host_reservations::HostAccess {
             config: self.config.clone(),
             control: self.control.clone(),
             shared: Arc::clone(&self.shared),
@@ -126,7 +126,7 @@ impl Network {
             }
             return;
         }
-        self.tasks.push(tokio::spawn(ground::run(context.clone())));
+        self.tasks.push(tokio::spawn(host_reservations::run(context.clone())));
         let services = services::Services {
             context: context.clone(),
             local: agent.local_endpoints(),
@@ -145,7 +145,7 @@ impl Network {
             self.tasks.push(tokio::spawn(isolated.run()));
         }
         if self.config.dns.enabled {
-            let names = names::DnsService {
+            let names = dns_service::DnsService {
                 context: context.clone(),
                 local: agent.local_endpoints(),
                 networks: agent.networks(),

@@ -114,7 +114,9 @@ impl IsolatedNetworks {
                 Err(error) => {
                     needs_retry = true;
                     held.extend(
-                        previous.filter(|it| is_own_lease(me, &state, it)).map(|it| (name.clone(), it)),
+                        previous
+                            .filter(|it| is_own_lease(me, &state, it))
+                            .map(|it| (name.clone(), it)),
                     );
                     self.missing.insert(name, super::overlay::error_chain(&error));
                 }
@@ -160,13 +162,15 @@ impl IsolatedNetworks {
             };
             Some((name.clone(), network))
         }));
-        let problems = missing.iter().map(|(name, why)| format!("network `{name}`: {why}")).collect();
+        let problems =
+            missing.iter().map(|(name, why)| format!("network `{name}`: {why}")).collect();
         self.context.shared.set_problems("networks", problems);
         let subnets_by_name = |name: &String| {
             let subnets = subnets_of(&state.leases, Some(name)).into_iter().collect();
             (name.clone(), subnets)
         };
-        let mut ranges: BTreeMap<String, BTreeSet<IpNet>> = held.keys().map(subnets_by_name).collect();
+        let mut ranges: BTreeMap<String, BTreeSet<IpNet>> =
+            held.keys().map(subnets_by_name).collect();
         for (network, block) in self.service_blocks(state) {
             // Skip isolated networks without a local subnet: no local container is on them.
             if held.contains_key(&network) || !networks.contains_key(&network) {
@@ -467,7 +471,8 @@ mod tests {
         };
         assert_eq!(bridges, [expected]);
         assert_eq!(
-            isolated_bridges("smr0", ["eth0", "smr0-back", "br-smr0"].into_iter()).collect::<Vec<_>>(),
+            isolated_bridges("smr0", ["eth0", "smr0-back", "br-smr0"].into_iter())
+                .collect::<Vec<_>>(),
             ["smr0-back"]
         );
     }

@@ -63,8 +63,8 @@ async fn run_overlay(configured: &NetworkContext, mut published: watch::Receiver
         };
         // Without a device, retry periodically: the missing module or port can become available
         // without notification.
-        let lacks_device =
-            mesh.tunnel.is_none() && backend::for_kind(context.config.overlay.backend).is_encrypted();
+        let lacks_device = mesh.tunnel.is_none()
+            && backend::for_kind(context.config.overlay.backend).is_encrypted();
         let deleted = Arc::clone(&mesh.deleted);
         let is_stopped = tokio::select! {
             () = stop.cancelled() => true,
@@ -119,7 +119,9 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
         tokio::time::sleep(RETRY_DELAY * 10).await;
     };
     let node_subnet = loop {
-        match lease::acquire_at_startup(&context.config, &context.control, host.as_deref(), &keys).await {
+        match lease::acquire_at_startup(&context.config, &context.control, host.as_deref(), &keys)
+            .await
+        {
             Ok(node_subnet) => break node_subnet,
             Err(error) => {
                 let text = format!("{error:#}");
@@ -322,13 +324,14 @@ impl Mesh {
     }
 
     async fn reconcile(&mut self) {
-        let (state, health) = match (self.context.control.network(), self.context.control.node_health()) {
-            (Ok(state), Ok(health)) => (state, health),
-            (Err(error), _) | (_, Err(error)) => {
-                tracing::warn!(%error, "the overlay cannot read the cluster state");
-                return;
-            }
-        };
+        let (state, health) =
+            match (self.context.control.network(), self.context.control.node_health()) {
+                (Ok(state), Ok(health)) => (state, health),
+                (Err(error), _) | (_, Err(error)) => {
+                    tracing::warn!(%error, "the overlay cannot read the cluster state");
+                    return;
+                }
+            };
         let down: BTreeSet<u64> = health
             .iter()
             .filter(|(_, health)| health.state == Health::Down)
@@ -427,7 +430,8 @@ impl Mesh {
     /// is still free.
     async fn ensure_lease(&mut self, state: &NetworkState) {
         let me = self.context.control.node_id();
-        let is_held = state.leases.get(&self.node_subnet.subnet).and_then(smr_mesh::Lease::node) == Some(me);
+        let is_held =
+            state.leases.get(&self.node_subnet.subnet).and_then(smr_mesh::Lease::node) == Some(me);
         let changed = state.config.as_ref().filter(|config| **config != self.node_subnet.network);
         if (is_held && changed.is_none()) || self.context.control.is_removed(me) {
             // An attempt that seemed to fail may have been committed after all.

@@ -152,7 +152,8 @@ pub(crate) async fn change(
 /// Parses and validates the range in a request.
 fn parse_range(range: &NetworkRange) -> Result<(Ipv4Net, Option<u8>), ApiError> {
     let bad_request = |text: String| ApiError::new(Code::BadRequest, text);
-    let cidr = overlay_range(&range.cidr).map_err(|text| bad_request(format!("the range {text}")))?;
+    let cidr =
+        overlay_range(&range.cidr).map_err(|text| bad_request(format!("the range {text}")))?;
     if let Some(len) = range.subnet_len.filter(|len| !(16..=29).contains(len)) {
         let text = format!("invalid subnet length {len}; expected 16 to 29");
         return Err(bad_request(text));

@@ -49,12 +49,20 @@ impl Rotation {
         tunnel: Option<Arc<TunnelDevice>>,
         applied: watch::Receiver<u64>,
     ) -> Self {
-        Self { part: context, keys, carrier: tunnel, applied, last_announcement: None, configured_keys: None }
+        Self {
+            part: context,
+            keys,
+            carrier: tunnel,
+            applied,
+            last_announcement: None,
+            configured_keys: None,
+        }
     }
 
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) {
-        let ranges = [NETWORK_PREFIX, keyspace::KEYS_APPLIED, keyspace::KEY_REQUESTS, keyspace::HEALTH];
+        let ranges =
+            [NETWORK_PREFIX, keyspace::KEYS_APPLIED, keyspace::KEY_REQUESTS, keyspace::HEALTH];
         let store = self.part.control.store();
         let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
         let mut pause = Duration::ZERO;
@@ -117,7 +125,8 @@ impl Rotation {
             waited: now - at,
         };
         let due = self.next_due();
-        let is_due = control.is_key_rotation_requested() || due.is_some_and(|due| due <= Timestamp::now());
+        let is_due =
+            control.is_key_rotation_requested() || due.is_some_and(|due| due <= Timestamp::now());
         self.configure_device(&own)?;
         self.publish_status(&own, &pending, due);
         match step(&keys, &own.keys, is_due, &progress) {
@@ -169,7 +178,9 @@ impl Rotation {
             Some(TunnelDevice::Userspace(device)) => device.set_keys(current, other),
             // A kernel device has only one key: it switches immediately, and peers establish new
             // sessions.
-            Some(TunnelDevice::Kernel(kernel)) if previous.map(|(key, _)| key) != Some(wanted.0) => {
+            Some(TunnelDevice::Kernel(kernel))
+                if previous.map(|(key, _)| key) != Some(wanted.0) =>
+            {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Err(error) = kernel.configure(&current, self.part.config.overlay.port) {
                     self.configured_keys = previous;
@@ -181,7 +192,12 @@ impl Rotation {
         Ok(())
     }
 
-    fn publish_status(&self, own: &OwnAnnouncement, pending: &PendingPeers, due: Option<Timestamp>) {
+    fn publish_status(
+        &self,
+        own: &OwnAnnouncement,
+        pending: &PendingPeers,
+        due: Option<Timestamp>,
+    ) {
         let stage = match (own.keys.next, own.keys.previous, self.keys.own().second) {
             (None, None, None) => "",
             (Some(_), ..) => "the new key has been announced",
@@ -198,6 +214,10 @@ impl Rotation {
                 .collect();
             change = format!("{change}; waiting for {}", names.join(", "));
         }
-        self.part.shared.set_key(KeyStatus { created_at: Some(self.keys.created_at()), due, stage: change });
+        self.part.shared.set_key(KeyStatus {
+            created_at: Some(self.keys.created_at()),
+            due,
+            stage: change,
+        });
     }
 }

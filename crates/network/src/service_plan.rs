@@ -87,7 +87,8 @@ fn services(
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
     let addresses = endpoints.service_addresses(group, name);
     let service = |(network, address): (&str, Ipv4Addr)| {
-        let on_network = endpoints.for_object(local, group, name).filter(|it| it.network == network);
+        let on_network =
+            endpoints.for_object(local, group, name).filter(|it| it.network == network);
         let replicas = on_network.filter_map(|it| match it.address {
             IpAddr::V4(replica) => Some(replica),
             IpAddr::V6(_) => None,

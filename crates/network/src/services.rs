@@ -88,22 +88,29 @@ impl Services {
         let mut installed: Option<ServiceRouting> = None;
         loop {
             let node_subnet = self.context.shared.node_subnet();
-            let cidr =
-                node_subnet.as_ref().map_or(self.context.config.overlay.cidr, |it| it.network.network);
+            let cidr = node_subnet
+                .as_ref()
+                .map_or(self.context.config.overlay.cidr, |it| it.network.network);
             endpoints.add_range(cidr.into());
             let local = Arc::clone(&self.local.borrow_and_update());
             planner.update(&mut endpoints, &local);
             let networks = self.networks.borrow_and_update().clone();
-            let device = node_subnet.iter().flat_map(|it| it.subnet.device_addresses()).find_map(|it| {
-                let interface = self.context.config.overlay.interface.clone();
-                if let IpAddr::V4(address) = it.addr() { Some((interface, address)) } else { None }
-            });
-            let interfaces = HostInterfaces { bridges: bridges(&self.context.config, &networks), device };
+            let device =
+                node_subnet.iter().flat_map(|it| it.subnet.device_addresses()).find_map(|it| {
+                    let interface = self.context.config.overlay.interface.clone();
+                    if let IpAddr::V4(address) = it.addr() {
+                        Some((interface, address))
+                    } else {
+                        None
+                    }
+                });
+            let interfaces =
+                HostInterfaces { bridges: bridges(&self.context.config, &networks), device };
             let plan = planner.plan(&interfaces);
             // Keep the previous process's rules until the engine's networks and the overlay are
             // known.
-            let is_loaded =
-                !networks.is_empty() && (node_subnet.is_some() || !self.context.config.overlay.enabled);
+            let is_loaded = !networks.is_empty()
+                && (node_subnet.is_some() || !self.context.config.overlay.enabled);
             if is_loaded && installed.as_ref() != Some(&plan) {
                 installed = self.apply(&mut rules, plan).await;
             }
@@ -172,7 +179,10 @@ mod tests {
             name: name.to_owned(),
             driver: driver.to_owned(),
             subnets: vec!["172.18.0.0/16".to_owned(), "fd00::/64".to_owned()],
-            options: bridge.map(|it| (BRIDGE_NAME_OPTION.to_owned(), it.to_owned())).into_iter().collect(),
+            options: bridge
+                .map(|it| (BRIDGE_NAME_OPTION.to_owned(), it.to_owned()))
+                .into_iter()
+                .collect(),
             ..Network::default()
         };
         let all = [

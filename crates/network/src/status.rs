@@ -309,11 +309,19 @@ impl NetworkShared {
                 || overlay.cidr.to_string(),
                 |node_subnet| node_subnet.network.network.to_string(),
             ),
-            subnet: node_subnet.map(|node_subnet| node_subnet.subnet.v4.to_string()).unwrap_or_default(),
-            gateway: node_subnet.map(|node_subnet| node_subnet.subnet.gateway().to_string()).unwrap_or_default(),
-            public_address: node_subnet.map(|node_subnet| node_subnet.public.to_string()).unwrap_or_default(),
-            port: backend::for_kind(overlay.backend)
-                .port(own.overlay_port.unwrap_or(overlay.port), node_subnet.map(|node_subnet| &node_subnet.network)),
+            subnet: node_subnet
+                .map(|node_subnet| node_subnet.subnet.v4.to_string())
+                .unwrap_or_default(),
+            gateway: node_subnet
+                .map(|node_subnet| node_subnet.subnet.gateway().to_string())
+                .unwrap_or_default(),
+            public_address: node_subnet
+                .map(|node_subnet| node_subnet.public.to_string())
+                .unwrap_or_default(),
+            port: backend::for_kind(overlay.backend).port(
+                own.overlay_port.unwrap_or(overlay.port),
+                node_subnet.map(|node_subnet| &node_subnet.network),
+            ),
             public_key: device
                 .as_ref()
                 .map(|it| it.public_key.to_string())

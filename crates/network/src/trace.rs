@@ -7,8 +7,8 @@ use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_wire::{NetworkPeer, NetworkTrace, TraceStep};
 
 use crate::{
-    status::{NetworkShared, never_replied, blocked_port_message},
-    trace_names::{Resolution, NameTracer},
+    status::{NetworkShared, blocked_port_message, never_replied},
+    trace_names::{NameTracer, Resolution},
 };
 
 /// Resolves a host name or address and traces the path to each target.
@@ -22,7 +22,8 @@ pub(crate) fn trace(
     let mut endpoints = Endpoints::new(control.node_id());
     read(control.store(), &mut endpoints)?;
     let routed = shared.routed_addresses().borrow().clone();
-    let mut resolution = NameTracer { endpoints: &endpoints, local, routed: &routed, domain }.explain(host);
+    let mut resolution =
+        NameTracer { endpoints: &endpoints, local, routed: &routed, domain }.explain(host);
     let is_service = !resolution.steps.is_empty() && endpoints.find_node(host).is_none();
     if let Some(node) = endpoints.find_node(host) {
         let state = control.network()?;
@@ -92,8 +93,9 @@ pub(crate) fn trace(
         let covers_address = |network: &String| {
             network.parse().is_ok_and(|network: ipnet::IpNet| network.contains(address))
         };
-        if let Some(peer) =
-            peers.iter().find(|it| it.public_key.is_empty() && it.allowed_ips.iter().any(covers_address))
+        if let Some(peer) = peers
+            .iter()
+            .find(|it| it.public_key.is_empty() && it.allowed_ips.iter().any(covers_address))
         {
             let text = format!("routed by the kernel to {}, not encrypted", peer.endpoint);
             step("route", text, true);
@@ -160,7 +162,9 @@ const HANDSHAKE_INITIATION_BYTES: u64 = 148;
 /// Returns whether a peer has sent only handshake initiations, which means that our responses do
 /// not reach it.
 fn sent_only_initiations(peer: &NetworkPeer) -> bool {
-    peer.alive == Some(true) && peer.rx_bytes > 0 && peer.rx_bytes.is_multiple_of(HANDSHAKE_INITIATION_BYTES)
+    peer.alive == Some(true)
+        && peer.rx_bytes > 0
+        && peer.rx_bytes.is_multiple_of(HANDSHAKE_INITIATION_BYTES)
 }
 
 /// Returns whether `node` reports `me` as unreachable, but not the other way round.

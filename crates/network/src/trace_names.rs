@@ -8,7 +8,7 @@ use std::{
 use smr_endpoints::{Endpoint, Endpoints, LocalEndpoints};
 use smr_wire::TraceStep;
 
-use crate::askers::in_search_order;
+use crate::dns_clients::in_search_order;
 
 /// The result of resolving a host, before tracing the paths to its addresses.
 #[derive(Debug, Default)]
@@ -234,7 +234,8 @@ mod tests {
     /// Returns whether all steps succeed, their text, and the targets.
     fn explain(host: &str, led: &BTreeSet<Ipv4Addr>) -> (bool, String, Vec<String>) {
         let (endpoints, own) = (endpoints(), LocalEndpoints::default());
-        let names = NameTracer { endpoints: &endpoints, local: &own, routed: led, domain: "private" };
+        let names =
+            NameTracer { endpoints: &endpoints, local: &own, routed: led, domain: "private" };
         let Resolution { steps, targets, .. } = names.explain(host);
         let text: Vec<&str> = steps.iter().map(|step| step.detail.as_str()).collect();
         let targets = targets.iter().map(ToString::to_string).collect();

@@ -64,8 +64,9 @@ impl ZoneDiff {
         let diff = match self.previous.take().filter(|(last, _)| is_same(last) && !changed.all) {
             Some((previous, previous_local)) => {
                 changed.members |= previous.listen_addresses != settings.listen_addresses;
-                let differs =
-                    |address| previous.routed.contains(&address) != settings.routed.contains(&address);
+                let differs = |address| {
+                    previous.routed.contains(&address) != settings.routed.contains(&address)
+                };
                 if previous.routed != settings.routed {
                     let services = endpoints.objects_with_vips();
                     let changes = services.filter(|(group, name)| {

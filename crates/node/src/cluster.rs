@@ -13,8 +13,8 @@ use smr_control::{Actor, Control, MemberFacts, Reflector, Registration, keyspace
 use smr_data_dir::{FIRST_NODE, NodeRecord, repair_advice, store_dir};
 use smr_network::AppliedRevisions;
 use smr_peer::{
-    ClientTls, Timeouts, Limits, Listener, ListenerConfig, Peers, PeersConfig, RegisterRequest,
-    Run, ServerTls,
+    ClientTls, Limits, Listener, ListenerConfig, Peers, PeersConfig, RegisterRequest, Run,
+    ServerTls, Timeouts,
 };
 use smr_pki::{ExpectedPeer, ExpiredPeers, TlsMaterial};
 use smr_runtime::OwnImages;
@@ -326,7 +326,11 @@ pub(crate) fn leader_settings(config: &Config) -> smr_leader::Settings {
 }
 
 /// Stops the node when a claim that it was removed is upheld.
-pub(crate) async fn stop_on_removal(claims: RemovalClaims, fatal: StopSender, stop: CancellationToken) {
+pub(crate) async fn stop_on_removal(
+    claims: RemovalClaims,
+    fatal: StopSender,
+    stop: CancellationToken,
+) {
     tokio::select! {
         () = stop.cancelled() => {}
         doom = claims.upheld() => drop(fatal.send_replace(Some(doom))),

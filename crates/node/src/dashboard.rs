@@ -27,7 +27,8 @@ use crate::{
 };
 
 /// The hint shown when a browser's session is no longer valid.
-const SIGN_IN_HINT: &str = "create a new link with `smrctl dashboard --at` and open it in this browser";
+const SIGN_IN_HINT: &str =
+    "create a new link with `smrctl dashboard --at` and open it in this browser";
 
 /// Loads the `[dashboard]` certificate, if one is configured. Called early, so that a configuration
 /// error prevents startup.
@@ -79,7 +80,8 @@ impl DashboardServer {
             own: identity.credentials().names(),
             files,
         };
-        let host = host(config, names.current().first().filter(|_| !is_own || names.is_configured()));
+        let host =
+            host(config, names.current().first().filter(|_| !is_own || names.is_configured()));
         let backend = DashboardBackend {
             control: control.clone(),
             revoked: identity.revoked.clone(),

@@ -35,7 +35,10 @@ pub(crate) fn reject_network_fs(dir: &Path) -> anyhow::Result<()> {
 
 /// Returns the name of a network file system type. The magic number may have been sign-extended.
 fn network_fs_name(kind: u64) -> Option<&'static str> {
-    NETWORK_FILE_SYSTEMS.iter().find(|(number, _)| *number == kind & 0xffff_ffff).map(|(_, name)| *name)
+    NETWORK_FILE_SYSTEMS
+        .iter()
+        .find(|(number, _)| *number == kind & 0xffff_ffff)
+        .map(|(_, name)| *name)
 }
 
 #[cfg(test)]

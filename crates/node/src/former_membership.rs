@@ -42,7 +42,9 @@ impl FormerMembership {
             Ok(Ok(others)) if others.is_empty() => true,
             // Do not delay startup for an unreachable engine.
             Ok(Err(_)) | Err(_) => false,
-            Ok(Ok(_)) => matches!(tokio::time::timeout(STARTUP_WAIT, self.clear()).await, Ok(Ok(()))),
+            Ok(Ok(_)) => {
+                matches!(tokio::time::timeout(STARTUP_WAIT, self.clear()).await, Ok(Ok(())))
+            }
         }
     }
 

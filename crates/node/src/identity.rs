@@ -215,7 +215,8 @@ impl Identity {
                 tracing::error!(error = format!("{error:#}"), "failed to renew certificates");
             }
             let is_due = || self.renew_at() <= Timestamp::now();
-            let not_before = if is_due() { Instant::now() + RENEWAL_RETRY_DELAY } else { Instant::now() };
+            let not_before =
+                if is_due() { Instant::now() + RENEWAL_RETRY_DELAY } else { Instant::now() };
             loop {
                 tokio::select! {
                     () = stop.cancelled() => return,

@@ -22,7 +22,7 @@ mod removal;
 mod removal_claims;
 mod repository;
 mod run;
-mod starting;
+mod start_timeout;
 mod telemetry;
 mod transport;
 mod uninstall;
@@ -31,8 +31,8 @@ mod web_certificate;
 pub use init::run_as_init;
 pub use run::run;
 pub use smr_data_dir::{
-    LocalCopy, MemberAddress, RestoreParams, backup_has_data_key, last_known_cluster, recover,
-    restore_backup, inspect_local_copy, verify_backup,
+    LocalCopy, MemberAddress, RestoreParams, backup_has_data_key, inspect_local_copy,
+    last_known_cluster, recover, restore_backup, verify_backup,
 };
 pub use smr_upgrade::Trial;
 pub use uninstall::{Volumes, purge_network, uninstall};

@@ -147,7 +147,10 @@ pub(crate) async fn run(
         };
         let mut stored = control.put_node(&node).await.map(drop);
         if stored.is_ok() && is_known && !start_reported {
-            stored = control.report(startup_report(&control, rollback_reason.as_deref())).await.map(drop);
+            stored = control
+                .report(startup_report(&control, rollback_reason.as_deref()))
+                .await
+                .map(drop);
             start_reported = stored.is_ok();
         }
         if let Err(error) = &stored {

@@ -49,7 +49,8 @@ struct RemovedNode {
 impl Roster {
     /// Returns the membership status of a node whose certificate the cluster's CA signed.
     fn membership_of(&self, id: u64, run: Option<&Run>) -> Membership {
-        if let Some(RemovedNode { text, dropped_by_recovery: is_outlived }) = self.removed.get(&id) {
+        if let Some(RemovedNode { text, dropped_by_recovery: is_outlived }) = self.removed.get(&id)
+        {
             let text = text.clone();
             return if *is_outlived {
                 Membership::Outlived(text)
@@ -361,7 +362,10 @@ mod tests {
 
     #[test]
     fn who_came_while_the_node_was_away_is_listened_to() {
-        let gone = |text: &str, is_outlived| RemovedNode { text: text.to_owned(), dropped_by_recovery: is_outlived };
+        let gone = |text: &str, is_outlived| RemovedNode {
+            text: text.to_owned(),
+            dropped_by_recovery: is_outlived,
+        };
         let run = |epoch, instance: &str| Run { epoch, instance: instance.to_owned() };
         let members = |ids: &[u64]| ids.iter().map(|id| (*id, String::new())).collect();
         let mut roster = Roster {

@@ -143,7 +143,8 @@ mod tests {
     use super::*;
 
     fn said(by: &[u64], refusal: Refusal) -> BTreeMap<u64, RemovalClaim> {
-        let removal = |by: &u64| (*by, RemovalClaim { claimant: *by, refusal, text: String::new() });
+        let removal =
+            |by: &u64| (*by, RemovalClaim { claimant: *by, refusal, text: String::new() });
         by.iter().map(removal).collect()
     }
 

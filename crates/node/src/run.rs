@@ -25,13 +25,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{apis::Apis, controllers::Controllers, workloads::Workloads};
 use crate::{
-    cluster::{self, StopSender, PeerNetwork},
+    cluster::{self, PeerNetwork, StopSender},
     dashboard,
     disk::reject_network_fs,
     former_membership::FormerMembership,
-    identity::{NODE_BUNDLE, Identity, NODE_KEY},
+    identity::{Identity, NODE_BUNDLE, NODE_KEY},
     known_members, logging, node_status, removal, repository,
-    starting::with_extended_start_timeout,
+    start_timeout::with_extended_start_timeout,
     transport::DeferredTransport,
     web_certificate::CertificateFiles,
 };
@@ -49,7 +49,8 @@ const MAX_WORKER_THREADS: usize = 4;
 pub fn run(config: Config) -> anyhow::Result<()> {
     logging::start(&config.telemetry);
     let program = Program::find(&config.data.dir)?;
-    let threads = std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
+    let threads =
+        std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .max_blocking_threads(32)
@@ -272,9 +273,17 @@ async fn serve(
             bound.clone(),
             stopped.clone(),
         )),
-        tokio::spawn(peer_network.membership.clone().follow(control.clone(), check_membership, stopped.clone())),
+        tokio::spawn(peer_network.membership.clone().follow(
+            control.clone(),
+            check_membership,
+            stopped.clone(),
+        )),
         tokio::spawn(cluster::register(control.clone(), facts, fatal.clone(), stopped.clone())),
-        tokio::spawn(cluster::stop_on_removal(peer_network.claims.clone(), fatal.clone(), stopped.clone())),
+        tokio::spawn(cluster::stop_on_removal(
+            peer_network.claims.clone(),
+            fatal.clone(),
+            stopped.clone(),
+        )),
         tokio::spawn(known_members::keep_updated(
             control.clone(),
             config.data.dir.clone(),

@@ -60,7 +60,11 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
         return Ok(Volumes::default());
     };
     if !force && !data.join(REMOVED_MARKER).exists() {
-        let others = inspect_local_copy(config)?.members.iter().filter(|member| member.id != record.id).count();
+        let others = inspect_local_copy(config)?
+            .members
+            .iter()
+            .filter(|member| member.id != record.id)
+            .count();
         if others > 0 {
             bail!(
                 "node `{0}` was a member of a cluster with {others} other node(s); if it is still listed there, \

@@ -144,7 +144,9 @@ async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRou
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .build();
     let added = kernel.route().add(message).replace().execute().await;
-    added.map_err(|error| netlink_error(format!("add route `{range}` for process `{process}`"), error))
+    added.map_err(|error| {
+        netlink_error(format!("add route `{range}` for process `{process}`"), error)
+    })
 }
 
 /// Returns all addresses with their interface indexes.

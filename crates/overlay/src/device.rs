@@ -81,7 +81,9 @@ impl Device {
     /// peers; the caller sets the interface's addresses and routes.
     pub fn start(options: DeviceOptions) -> Result<Self, Error> {
         let workers = match options.workers {
-            0 => std::thread::available_parallelism().map_or(1, usize::from).min(DEFAULT_MAX_WORKERS),
+            0 => {
+                std::thread::available_parallelism().map_or(1, usize::from).min(DEFAULT_MAX_WORKERS)
+            }
             workers => workers,
         };
         // With two cores the second is needed for receiving; waking a third thread costs more than
@@ -122,9 +124,9 @@ impl Device {
         let mut device = Self { context, interface, port, grace: options.grace, threads };
         device.threads = device.context.start(crypto_workers)?;
         if let Some(uapi) = uapi {
-            let thread = device
-                .context
-                .spawn("smr-wg-uapi", move |context| uapi.serve(&context.plane, port, &context.stop))?;
+            let thread = device.context.spawn("smr-wg-uapi", move |context| {
+                uapi.serve(&context.plane, port, &context.stop)
+            })?;
             device.threads.push(thread);
         }
         Ok(device)

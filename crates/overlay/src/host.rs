@@ -14,22 +14,22 @@
 //! touched.
 
 mod bridges;
+mod closed_port;
 mod conntrack;
 mod error;
-mod facts;
 mod firewall;
 mod foreign;
 mod ingress;
-mod input;
 mod ip;
-mod keep;
 mod legacy;
 mod netlink;
 mod nft;
 mod raw;
+mod reconcile;
 mod redirect;
 mod services;
 mod sysctl;
+mod uplink;
 mod vxlan;
 mod wireguard;
 
@@ -41,16 +41,16 @@ use std::{
 use ipnet::IpNet;
 use tokio::sync::Mutex;
 
+pub use closed_port::ClosedPort;
 pub use conntrack::has_busy_connections;
 pub use error::HostError;
-pub use facts::Uplink;
 pub use firewall::{DropCounter, Warning};
 pub use ingress::{Ingress, Protocol, keep_ingress};
-pub use input::ClosedPort;
 pub use ip::ROUTE_PROTOCOL;
 pub(crate) use ip::read_address;
 pub use redirect::{Redirect, Redirects};
 pub use services::{Service, ServiceBridge, ServiceRouting, ServiceRules};
+pub use uplink::Uplink;
 pub use vxlan::Vxlan;
 pub use wireguard::{KernelPeerStatus, KernelWireGuard, kernel_wireguard};
 
@@ -166,7 +166,7 @@ impl HostNet {
     ///
     /// The firewall and a blackhole route are installed first, so that no overlay packet leaves
     /// unencrypted while the device is missing. A device or bridge that does not exist yet results
-    /// in a warning; [`keep`](Self::keep) detects when it appears.
+    /// in a warning; [`reconcile`](Self::keep) detects when it appears.
     pub async fn ensure(&self, plan: &HostPlan) -> Result<EnsureOutcome, HostError> {
         let mut outcome = EnsureOutcome::default();
         let mut guard = self.firewall.lock().await;
@@ -223,7 +223,7 @@ impl HostNet {
     /// Removes everything that carries our tag, including leftovers of earlier processes: rules,
     /// routes and the links we created. The TUN device is removed with the process that holds it.
     ///
-    /// Stop [`keep`](Self::keep) first by dropping its sender, or it will recreate everything.
+    /// Stop [`reconcile`](Self::keep) first by dropping its sender, or it will recreate everything.
     pub async fn remove(&self) -> Result<(), HostError> {
         let mut guard = self.firewall.lock().await;
         self.ip.remove(&self.tag).await?;

@@ -8,8 +8,8 @@ use std::{
 use smr_compose::{Budget, ConvertOptions, Files, MemoryFiles, Options, convert, load};
 
 use crate::{
-    Error, LoadedSources, SourceText, directory::Decrypt, disk::Disk, file, folder::ConfinedDir,
-    project_files::ProjectFiles, render::parse_assignment,
+    Error, LoadedSources, SourceText, confined_dir::ConfinedDir, directory::Decrypt, disk::Disk,
+    file, project_files::ProjectFiles, render::parse_assignment,
 };
 
 /// Options for reading a Compose project.
@@ -51,8 +51,8 @@ pub fn is_compose(text: &str) -> bool {
 /// Returns whether a file is a Compose file, by its name or its content.
 pub fn is_compose_file(path: &Path) -> bool {
     let name = file::file_name(path);
-    let is_named =
-        smr_compose::DEFAULT_FILE_NAMES.contains(&name.as_str()) || name.contains("compose.override.");
+    let is_named = smr_compose::DEFAULT_FILE_NAMES.contains(&name.as_str())
+        || name.contains("compose.override.");
     path.is_file() && (is_named || file::read_text(path).is_ok_and(|text| is_compose(&text)))
 }
 
@@ -164,8 +164,9 @@ fn project(
         return Err(Error::Compose { issues: issues.map(ToString::to_string).collect() });
     }
     let file = paths.first().map(|path| files.name(path)).unwrap_or_default();
-    let sources =
-        definitions.into_iter().map(|it| (it.kind, it.name, SourceText::from_lines(&file, it.lines)));
+    let sources = definitions
+        .into_iter()
+        .map(|it| (it.kind, it.name, SourceText::from_lines(&file, it.lines)));
     Ok(LoadedSources {
         objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
         sources: sources.map(|(_, _, source)| source).collect(),

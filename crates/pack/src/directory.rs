@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::{
     Error, SourceText,
     compose::{ComposeOptions, read_project_in},
+    confined_dir::ConfinedDir,
     file,
-    folder::ConfinedDir,
     project_files::ProjectFiles,
     render::render,
 };
@@ -39,7 +39,8 @@ pub fn is_in_pack(path: &Path) -> bool {
     let definitions = path.parent().filter(|dir| dir.ends_with("definitions"));
     let pack = definitions.and_then(Path::parent);
     // For `definitions/web.yaml`, the pack is the current directory.
-    let or_current_dir = |dir: &Path| if dir.as_os_str().is_empty() { ".".into() } else { dir.to_owned() };
+    let or_current_dir =
+        |dir: &Path| if dir.as_os_str().is_empty() { ".".into() } else { dir.to_owned() };
     pack.is_some_and(|dir| is_pack(&or_current_dir(dir)))
 }
 

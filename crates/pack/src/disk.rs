@@ -10,7 +10,7 @@ use std::{
 
 use smr_compose::{Entry, Files, PrivatePermissions};
 
-use crate::{Error, SourceText, directory::Decrypt, folder::ConfinedDir};
+use crate::{Error, SourceText, confined_dir::ConfinedDir, directory::Decrypt};
 
 /// Maximum size of a file to read. Later stages would reject anything larger.
 pub(crate) const MAX_FILE_BYTES: u64 = 32 << 20;

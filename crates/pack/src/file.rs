@@ -32,7 +32,8 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
     let failed = |source| Error::Read { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
     // Check the size before reading: such a large file is probably a disk image.
-    if file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > MAX_INPUT_BYTES) {
+    if file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > MAX_INPUT_BYTES)
+    {
         return Err(Error::TooLarge { what: path.display().to_string() });
     }
     read(file, &path.display().to_string(), failed)

@@ -12,15 +12,15 @@
 //! caller named.
 
 mod compose;
+mod confined_dir;
 mod directory;
 mod disk;
 mod error;
 mod file;
-mod folder;
-mod piece;
 mod plain;
 mod project_files;
 mod render;
+mod source_text;
 
 pub use compose::{
     ComposeOptions, is_compose, is_compose_file, is_project, read_project, read_project_text,
@@ -28,7 +28,7 @@ pub use compose::{
 pub use directory::{Decrypt, LoadedSources, is_in_pack, is_pack, read_dir, read_encrypted_dir};
 pub use error::Error;
 pub use file::{read_source as read_file, read_stdin, read_text};
-pub use piece::{SourceText, origin};
 pub use plain::read_plain_files;
 pub use project_files::continues_project;
 pub use smr_compose::{Budget, DEFAULT_FILE_NAMES as COMPOSE_FILES};
+pub use source_text::{SourceText, origin};

@@ -13,8 +13,8 @@ use smr_model::{
 };
 
 use crate::{
-    ComposeOptions, Error, compose::options, directory::Decrypt, disk::Disk, file,
-    folder::ConfinedDir, is_compose_file,
+    ComposeOptions, Error, compose::options, confined_dir::ConfinedDir, directory::Decrypt,
+    disk::Disk, file, is_compose_file,
 };
 
 /// The Compose project of a directory.

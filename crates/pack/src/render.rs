@@ -11,7 +11,7 @@ use smr_template::{Context, Delimiters};
 use crate::{
     Error, LoadedSources, SourceText,
     directory::Decrypt,
-    file::{self, Listing, has_definitions, find_yaml},
+    file::{self, Listing, find_yaml, has_definitions},
 };
 
 const VARIABLES_FILE: &str = "variables";
@@ -43,7 +43,8 @@ fn render_within(
     };
     let size = path.as_ref().and_then(|path| path.metadata().ok()).map_or(0, |it| it.len());
     let mut variables = written.clone();
-    let assignments = set.iter().map(|text| parse_assignment(text)).collect::<Result<Vec<_>, _>>()?;
+    let assignments =
+        set.iter().map(|text| parse_assignment(text)).collect::<Result<Vec<_>, _>>()?;
     for (key, value) in &assignments {
         assign(&mut variables, key, value);
     }
@@ -133,7 +134,9 @@ struct UsedVariables(BTreeSet<Vec<String>>);
 impl UsedVariables {
     /// Returns whether a definition uses the variable, one of its parents or one of its children.
     fn has(&self, key: &[&str]) -> bool {
-        self.0.iter().any(|path| path.iter().zip(key).all(|(one, other)| eq_ignore_case(one, other)))
+        self.0
+            .iter()
+            .any(|path| path.iter().zip(key).all(|(one, other)| eq_ignore_case(one, other)))
     }
 
     /// Warns if an assignment probably does not do what the user intended.

@@ -13,8 +13,8 @@ use std::{
 use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_peer::{
-    Caller, Timeouts, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership,
-    Peers, PeersConfig, Ping, Pong, ProbeResult, RegisterRequest, Run, Service, ServiceError,
+    Caller, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership, Peers,
+    PeersConfig, Ping, Pong, ProbeResult, RegisterRequest, Run, Service, ServiceError, Timeouts,
 };
 use smr_pki::{Authority, Subject, TlsMaterial};
 use smr_store::{Member, Rpc, RpcKind, Transport as _};

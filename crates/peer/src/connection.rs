@@ -137,9 +137,7 @@ impl Connection {
         let mut connecting = {
             let mut state = self.state();
             match &state.phase {
-                Phase::Open(link)
-                    if !link.sender.is_closed() && !target.is_revoked(&link.info) =>
-                {
+                Phase::Open(link) if !link.sender.is_closed() && !target.is_revoked(&link.info) => {
                     return Ok(link.clone());
                 }
                 Phase::Backoff { until, error } if Instant::now() < *until => {

@@ -73,7 +73,9 @@ impl Target {
             Ok(caller) if caller.id == self.id => caller.identity.serial,
             Ok(caller) => return Err(self.wrong_peer(node(caller.id))),
             Err(_) => {
-                return Err(self.wrong_peer("a server that is not a node of this cluster".to_owned()));
+                return Err(
+                    self.wrong_peer("a server that is not a node of this cluster".to_owned())
+                );
             }
         };
         let info = Arc::new(ConnectionInfo { serial, ..ConnectionInfo::default() });

@@ -32,7 +32,7 @@ pub use listener::{Api, Limits, ListenError, Listener, ListenerConfig, ServerTls
 pub use message::{
     EnrolAnswer, EnrolRequest, OnBehalfOf, Ping, Pong, ProbeResult, RegisterRequest, Run,
 };
-pub use peers::{ClientTls, Timeouts, ImageStream, Peers, PeersConfig, RemovalClaim};
+pub use peers::{ClientTls, ImageStream, Peers, PeersConfig, RemovalClaim, Timeouts};
 pub use protocol::PROTOCOL;
 pub use service::{Membership, Service, ServiceError};
 pub use stats::PeerStats;

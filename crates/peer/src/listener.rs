@@ -20,8 +20,8 @@ use tower::{Service as TowerService, ServiceExt as _};
 
 use crate::{Body, BoxError, Peers, Service};
 
-mod answer;
 mod connection;
+mod handler;
 
 /// Provides the TLS configuration. Called for each new connection.
 pub type ServerTls = Tls;

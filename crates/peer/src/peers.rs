@@ -15,11 +15,11 @@ use crate::{
     RegisterRequest, Run, body, connection::Connection, protocol,
 };
 
-mod book;
+mod address_book;
 mod images;
 mod proxy;
 
-use book::{AddressBook, Peer};
+use address_book::{AddressBook, Peer};
 pub use images::ImageStream;
 
 /// Maximum size of a response that is read into memory.
@@ -295,8 +295,9 @@ impl Transport for Peers {
                 _ => &peer.raft,
             };
             let uri = inner.uri(rpc.kind);
-            let result =
-                inner.exchange(&peer, connection, uri, rpc.body, deadline, measures_rtt(rpc.kind)).await;
+            let result = inner
+                .exchange(&peer, connection, uri, rpc.body, deadline, measures_rtt(rpc.kind))
+                .await;
             result.map_err(|error| {
                 let is_unsent = error.is_unsent();
                 let source = Box::new(error);
@@ -401,7 +402,8 @@ impl Inner {
             known.get(&claimant).is_some_and(|removal| removal.refusal != Refusal::Copy)
         };
         if can_withdraw(&self.removals.borrow()) {
-            self.removals.send_if_modified(|known| can_withdraw(known) && known.remove(&claimant).is_some());
+            self.removals
+                .send_if_modified(|known| can_withdraw(known) && known.remove(&claimant).is_some());
         }
     }
 
@@ -455,7 +457,11 @@ impl Inner {
     fn refused(&self, target: u64, refusal: Option<Refusal>, text: String) -> PeerError {
         match refusal {
             Some(refusal @ (Refusal::Removed | Refusal::Outlived | Refusal::Copy)) => {
-                self.record_removal_claim(RemovalClaim { claimant: target, refusal, text: text.clone() });
+                self.record_removal_claim(RemovalClaim {
+                    claimant: target,
+                    refusal,
+                    text: text.clone(),
+                });
                 PeerError::Removed { target, text }
             }
             Some(refusal @ Refusal::Revoked) => {

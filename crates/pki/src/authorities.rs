@@ -9,8 +9,8 @@ use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Authority, Credentials, DataKey, JoinToken, JoinTokenError, NodeKey, NodeOutcome, PkiError,
-    EncryptionError, Subject, TrustBundle,
+    Authority, Credentials, DataKey, EncryptionError, JoinToken, JoinTokenError, NodeKey,
+    NodeOutcome, PkiError, Subject, TrustBundle,
     key::{certificate_to_pem, certificates_from_pem},
     trust::sha256_hex,
 };

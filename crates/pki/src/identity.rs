@@ -101,7 +101,8 @@ fn node_id(certificate: &X509Certificate<'_>, name: &str) -> Result<Option<u64>,
     let mut id = None;
     for general in &names.value.general_names {
         let GeneralName::URI(uri) = general else { continue };
-        let found: u64 = uri.strip_prefix(NODE_URI).and_then(|n| n.parse().ok()).ok_or_else(invalid)?;
+        let found: u64 =
+            uri.strip_prefix(NODE_URI).and_then(|n| n.parse().ok()).ok_or_else(invalid)?;
         if id.replace(found).is_some() || *uri != format!("{NODE_URI}{found}") {
             return Err(invalid());
         }

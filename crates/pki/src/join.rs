@@ -32,8 +32,8 @@ use zeroize::Zeroizing;
 pub use error::JoinTokenError;
 
 use crate::{
-    Authority, Credentials, PkiError, PrivateKey, Role, Subject, TrustBundle, context::normalize_url,
-    trust::sha256_hex,
+    Authority, Credentials, PkiError, PrivateKey, Role, Subject, TrustBundle,
+    context::normalize_url, trust::sha256_hex,
 };
 
 const TOKEN_PREFIX: &str = "smrjoin";

@@ -8,6 +8,7 @@ mod authorities;
 mod authority;
 mod context;
 mod credentials;
+mod data_key;
 mod error;
 mod files;
 mod handshake;
@@ -21,7 +22,6 @@ mod passphrase;
 mod request;
 mod revocation;
 mod role;
-mod seal;
 mod subject;
 mod tls;
 mod trust;
@@ -38,6 +38,7 @@ pub use context::{
     ensure_local_admin, generate_local_admin, local_api,
 };
 pub use credentials::{Credentials, NodeOutcome, node_credentials};
+pub use data_key::{DataKey, EncryptionError, SecretBytes};
 pub use error::PkiError;
 pub use files::{ensure_private_dir, read_private, write_private};
 pub use handshake::explain_handshake;
@@ -51,7 +52,6 @@ pub use passphrase::{KdfCosts, KeyLock, LockError, LockedKey};
 pub use request::{SigningRequest, request_key_id};
 pub use revocation::RevocationList;
 pub use role::Role;
-pub use seal::{DataKey, EncryptionError, SecretBytes};
 pub use secrecy::{ExposeSecret, SecretString};
 pub use subject::Subject;
 pub use tls::{

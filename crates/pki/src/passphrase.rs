@@ -259,7 +259,10 @@ mod tests {
         let locked = lock.encrypt(&key, "here").unwrap();
         assert!(locked.decrypt(&phrase("correct horse battery"), "here").is_ok());
         assert!(locked.decrypt(&phrase("\u{feff}correct horse battery"), "here").is_ok());
-        assert_eq!(locked.decrypt(&phrase("correct horse"), "here").unwrap_err(), LockError::Refused);
+        assert_eq!(
+            locked.decrypt(&phrase("correct horse"), "here").unwrap_err(),
+            LockError::Refused
+        );
     }
 
     #[test]

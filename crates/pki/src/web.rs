@@ -46,7 +46,11 @@ impl WebCertificate {
             rustls::Error::InconsistentKeys(_) => PkiError::KeyMismatch { origin },
             source => PkiError::Tls { origin, source },
         })?;
-        Ok(Self { config: tls::web_config(Arc::new(SingleCertResolver(Arc::new(key))))?, names, not_after })
+        Ok(Self {
+            config: tls::web_config(Arc::new(SingleCertResolver(Arc::new(key))))?,
+            names,
+            not_after,
+        })
     }
 
     /// Returns the DNS names and IP addresses in the certificate.

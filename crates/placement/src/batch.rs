@@ -87,7 +87,12 @@ impl AssignmentBatch {
     }
 
     /// Writes a replica's volume locations, replacing the record at revision `revision`.
-    pub fn put_location(&mut self, replica: &ReplicaKey, volumes: &ReplicaVolumes, revision: Revision) {
+    pub fn put_location(
+        &mut self,
+        replica: &ReplicaKey,
+        volumes: &ReplicaVolumes,
+        revision: Revision,
+    ) {
         let key = keyspace::location(replica);
         let writes = self.writes_for(&replica.group, &replica.name);
         if volumes.is_empty() {
@@ -173,7 +178,8 @@ impl ObjectWrites {
 
     fn delete(&mut self, key: String, revision: Option<Revision>) {
         let bytes = 2 * key.len();
-        let compare = revision.map(|revision| Compare::mod_revision(key.clone(), CmpOp::Equal, revision));
+        let compare =
+            revision.map(|revision| Compare::mod_revision(key.clone(), CmpOp::Equal, revision));
         self.writes.push(Write { compare, op: Op::delete(key), bytes });
     }
 
@@ -226,7 +232,10 @@ impl Size {
     }
 
     fn fits(self) -> bool {
-        self.ops <= MAX_OPS && self.compares <= MAX_OPS && self.events <= MAX_EVENTS && self.bytes <= MAX_BYTES
+        self.ops <= MAX_OPS
+            && self.compares <= MAX_OPS
+            && self.events <= MAX_EVENTS
+            && self.bytes <= MAX_BYTES
     }
 }
 

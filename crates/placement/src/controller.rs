@@ -16,9 +16,9 @@ use smr_state::{KeyValue, Revision};
 
 use crate::{
     AppliedObject, GroupName, NODE_PREFIXES, Nodes, VolumeDirectory,
-    blocked::PortConflicts,
     nodes::{Changed, parse},
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
+    port_conflicts::PortConflicts,
 };
 
 /// Decodes an object's record; returns `None` if it is unreadable.
@@ -420,14 +420,16 @@ impl Controller {
         let statuses = object.statuses.entry(replica.index).or_default();
         let before = statuses.remove(&node);
         let new = kv.and_then(parse::<ReplicaStatus>);
-        let ports_changed =
-            new.as_ref().is_some_and(|status| self.port_conflicts.observe(&name, node, status, now));
+        let ports_changed = new
+            .as_ref()
+            .is_some_and(|status| self.port_conflicts.observe(&name, node, status, now));
         let new =
             new.map(|status| ObservedStatus::new(&status, before.as_ref(), now, self.is_loading));
         let had_container = before.as_ref().is_some_and(|observed| observed.has_container);
         let has_container = new.as_ref().is_some_and(|observed| observed.has_container);
         let changed = before != new;
-        let finished = |observed: Option<&ObservedStatus>| observed.is_some_and(ObservedStatus::is_done);
+        let finished =
+            |observed: Option<&ObservedStatus>| observed.is_some_and(ObservedStatus::is_done);
         let done_changed = finished(before.as_ref()) != finished(new.as_ref());
         if let Some(new) = new {
             statuses.insert(node, new);

@@ -231,7 +231,8 @@ impl Controller {
                 Some(gained) => gained.placement,
                 None => self.find_volumes(name, *index, generation, false, now),
             };
-            let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } = found.take(*index, volumes);
+            let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
+                found.take(*index, volumes);
             replicas.push(Replica {
                 index: *index,
                 node: assignment.node.filter(|_| !is_elsewhere),
@@ -264,7 +265,8 @@ impl Controller {
                 let data_on = object.data_on(&self.nodes, index, generation);
                 VolumePlacement { data_on, ..VolumePlacement::default() }
             };
-            let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } = found.take(index, volumes);
+            let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
+                found.take(index, volumes);
             if data_on.is_some() || blocked_reason.is_some() || !creates_volumes.is_empty() {
                 replicas.push(Replica {
                     index,
@@ -335,8 +337,13 @@ impl Controller {
             }
             let mut node = placement.data_on;
             if node.is_none() {
-                let planned = placement.creates_volumes.iter().find_map(|volume| creating.get(volume)).copied();
-                node = planned.or_else(|| self.scheduler.node_creating_volumes(&placement.creates_volumes));
+                let planned = placement
+                    .creates_volumes
+                    .iter()
+                    .find_map(|volume| creating.get(volume))
+                    .copied();
+                node = planned
+                    .or_else(|| self.scheduler.node_creating_volumes(&placement.creates_volumes));
                 let created = placement.creates_volumes.iter().cloned();
                 let creator = node.or(before.node);
                 creating.extend(created.filter_map(|volume| Some((volume, creator?))));
@@ -535,7 +542,8 @@ impl Object {
     /// generations.
     fn retained_generations(&self) -> (BTreeSet<u64>, BTreeSet<u64>) {
         let retained = self.previous.iter().filter_map(|(id, it)| Some((*id, it.as_ref()?)));
-        let equivalent = retained.clone().filter(|(_, it)| it.is_equivalent).map(|(id, _)| id).collect();
+        let equivalent =
+            retained.clone().filter(|(_, it)| it.is_equivalent).map(|(id, _)| id).collect();
         let current = self.current().map(|it| it.generation);
         (equivalent, retained.map(|(id, _)| id).chain(current).collect())
     }
@@ -543,7 +551,10 @@ impl Object {
     /// Returns whether a previous generation has the current definition. A changed secret alone
     /// never moves a replica.
     fn has_equal_definition(&self, generation: u64) -> bool {
-        self.previous.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.has_equal_definition)
+        self.previous
+            .get(&generation)
+            .and_then(Option::as_ref)
+            .is_some_and(|it| it.has_equal_definition)
     }
 
     fn request(&self, generation: u64) -> Option<Request> {
@@ -558,7 +569,10 @@ impl Object {
     }
 }
 
-fn is_same_as_current(previous: &BTreeMap<u64, Option<PreviousGeneration>>, generation: u64) -> bool {
+fn is_same_as_current(
+    previous: &BTreeMap<u64, Option<PreviousGeneration>>,
+    generation: u64,
+) -> bool {
     previous.get(&generation).and_then(Option::as_ref).is_some_and(|it| it.is_equivalent)
 }
 
@@ -578,7 +592,12 @@ fn move_reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
 }
 
 /// Describes the image-declared volumes that a replica loses because its node was removed.
-fn abandoned_volumes_message(known: &ReplicaVolumes, kept: &ReplicaVolumes, nodes: &Nodes, to: u64) -> String {
+fn abandoned_volumes_message(
+    known: &ReplicaVolumes,
+    kept: &ReplicaVolumes,
+    nodes: &Nodes,
+    to: u64,
+) -> String {
     let left: Vec<_> = known.volumes.iter().filter(|it| !kept.volumes.contains(it)).collect();
     let paths: Vec<String> = left.iter().map(|it| format!("`{}`", it.mount_point)).collect();
     let from = left.first().map(|it| nodes.name_of(it.node)).unwrap_or_default();

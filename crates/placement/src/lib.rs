@@ -11,7 +11,6 @@
 //! stopped; every write compares the state it was based on.
 
 mod batch;
-mod blocked;
 mod claim;
 mod controller;
 mod decide;
@@ -19,6 +18,7 @@ mod garbage;
 mod membership;
 mod nodes;
 mod object;
+mod port_conflicts;
 mod volumes;
 
 pub use batch::{AssignmentBatch, ObjectTxn};

@@ -219,7 +219,8 @@ impl Object {
     /// Returns whether a replica has finished on a node at this generation.
     pub(crate) fn is_done(&self, index: u32, node: u64, generation: u64) -> bool {
         let observed = self.statuses.get(&index).and_then(|statuses| statuses.get(&node));
-        observed.is_some_and(|observed| observed.is_done() && observed.rollout.generation == generation)
+        observed
+            .is_some_and(|observed| observed.is_done() && observed.rollout.generation == generation)
     }
 }
 
@@ -229,16 +230,23 @@ impl PreviousGeneration {
         let Spec::Containers(spec, _) = &previous.definition.spec else { return None };
         let request = Request::from_spec(spec);
         let other = (&current.definition, current.inputs_generation);
-        let is_equivalent = is_equivalent_generation((&previous.definition, previous.inputs_generation), other);
+        let is_equivalent =
+            is_equivalent_generation((&previous.definition, previous.inputs_generation), other);
         let is_equal = previous.definition == current.definition && previous.home == current.home;
-        Some(Self { request, is_equivalent, has_equal_definition: is_equal, definition: previous.definition })
+        Some(Self {
+            request,
+            is_equivalent,
+            has_equal_definition: is_equal,
+            definition: previous.definition,
+        })
     }
 }
 
 impl CurrentGeneration {
     pub(crate) fn new(object: AppliedObject) -> Option<Self> {
         let Spec::Containers(spec, _) = &object.definition.spec else { return None };
-        let timeout = |probe: &Probe| probe.timeout.map_or(DEFAULT_READINESS_TIMEOUT, |timeout| timeout.0);
+        let timeout =
+            |probe: &Probe| probe.timeout.map_or(DEFAULT_READINESS_TIMEOUT, |timeout| timeout.0);
         let is_pinned = Self::build(&object.definition, object.home, spec).is_pinned();
         Some(Self {
             policy: spec.update.clone().unwrap_or_default(),

@@ -189,8 +189,9 @@ impl VolumeDirectory {
     pub(crate) fn unrecorded(&self, key: &ReplicaKey, definition: &Definition) -> Vec<String> {
         let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
         let mut named = named_volumes(key, definition, self);
-        named
-            .retain(|it| !has_per_node_volumes(spec) && !is_apart(spec, it) && !self.has_record(key, it));
+        named.retain(|it| {
+            !has_per_node_volumes(spec) && !is_apart(spec, it) && !self.has_record(key, it)
+        });
         named.into_iter().map(|volume| volume.source).collect()
     }
 
@@ -237,7 +238,9 @@ impl VolumeDirectory {
                 }
                 // The replica was placed here for this volume's data. Pin it, so that a move before
                 // its first start does not create a duplicate.
-                if placement.data_on.is_none() && self.has_data_on(it.key, &volume.source, node, nodes) {
+                if placement.data_on.is_none()
+                    && self.has_data_on(it.key, &volume.source, node, nodes)
+                {
                     placement.data_on = Some(node);
                 }
                 placement.creates_volumes.push(volume.source);
@@ -265,7 +268,9 @@ impl VolumeDirectory {
                     let is_member = nodes.iter().any(|node| node.id == it.home);
                     if is_member { VolumeLocation::On(it.home) } else { VolumeLocation::Anywhere }
                 }
-                VolumeLocation::Nowhere => self.locate_on_engines(volume, nodes, &search, is_published, now),
+                VolumeLocation::Nowhere => {
+                    self.locate_on_engines(volume, nodes, &search, is_published, now)
+                }
                 found => found,
             };
             match found {
@@ -394,7 +399,8 @@ impl VolumeDirectory {
         for node in nodes.iter().filter(|node| node.lists_volumes) {
             let list = self.lists.get(&node.id).filter(|list| list.revision > 0);
             let listed = self.listed(node.id, &volume.source);
-            let saw_search = is_published && list.is_some_and(|list| list.revision > search.revision);
+            let saw_search =
+                is_published && list.is_some_and(|list| list.revision > search.revision);
             let is_answer = saw_search && listed.is_none_or(|it| it.has_data.is_some());
             let may_answer = node.is_up && now < search.since + SEARCH_TIMEOUT;
             if list.is_none() {
@@ -411,7 +417,8 @@ impl VolumeDirectory {
             }
         }
         if !waiting.is_empty() {
-            let until = search.since + if never_listed.is_some() { FIRST_LIST_TIMEOUT } else { SEARCH_TIMEOUT };
+            let until = search.since
+                + if never_listed.is_some() { FIRST_LIST_TIMEOUT } else { SEARCH_TIMEOUT };
             let never_listed = never_listed.filter(|_| now >= until);
             return VolumeLocation::Waiting { nodes: waiting, never_listed, until };
         }

@@ -108,8 +108,10 @@ pub fn dependencies(
             matching.iter().filter(move |peer| self::progress(peer, condition) == standing)
         };
         if peers_in(DependencyProgress::Failed).next().is_some() {
-            let message =
-                format!("`{label}` has failed: {}", describe_peers(peers_in(DependencyProgress::Failed)));
+            let message = format!(
+                "`{label}` has failed: {}",
+                describe_peers(peers_in(DependencyProgress::Failed))
+            );
             return DependencyState::Failed { message };
         }
         if peers_in(DependencyProgress::Waits).next().is_some() {
@@ -121,7 +123,10 @@ pub fn dependencies(
             } else {
                 format!("waiting for `{label}`")
             };
-            return waiting(format!("{what}: {}", describe_peers(peers_in(DependencyProgress::Waits))), jobs);
+            return waiting(
+                format!("{what}: {}", describe_peers(peers_in(DependencyProgress::Waits))),
+                jobs,
+            );
         }
     }
     DependencyState::Solved
@@ -262,7 +267,8 @@ mod tests {
                 condition,
                 ..Dependency::default()
             };
-            let peer = Peer { status: in_state(state, 1, is_job).status, ..in_state(state, 1, is_job) };
+            let peer =
+                Peer { status: in_state(state, 1, is_job).status, ..in_state(state, 1, is_job) };
             match dependencies(&ReplicaKey::new("shop", "web", 1), &[on], &World(vec![peer])) {
                 DependencyState::Solved => "solved",
                 DependencyState::Waiting { .. } => "waits",

@@ -75,7 +75,8 @@ pub fn handover(
         return ReplicaRole::Leave;
     };
     if node == me {
-        let has_container = |other: &&OtherNode| other.node != me && !other.down && other.status.has_container;
+        let has_container =
+            |other: &&OtherNode| other.node != me && !other.down && other.status.has_container;
         return match others.iter().find(has_container) {
             // A container that already runs is not stopped just to restore the order.
             Some(other) if !runs_here && order() == UpdateOrder::StopFirst => {

@@ -30,11 +30,11 @@ mod backoff;
 mod dependencies;
 mod desired;
 mod handover;
+mod observed_container;
 mod one_off;
 mod plan;
 mod render;
 mod rollout;
-mod seen;
 mod spread;
 mod variables;
 mod volume_names;
@@ -46,6 +46,7 @@ pub use desired::{Desired, ReplicaView};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,
 };
+pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
 pub use plan::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
@@ -57,7 +58,6 @@ pub use rollout::{
     RolloutInput, RolloutReplica, RolloutReplicaStatus, RolloutStep, generation_of_new,
     is_equivalent_generation, rollout,
 };
-pub use seen::ObservedContainer;
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{

@@ -44,7 +44,12 @@ impl OneOff {
         spec.labels.clear();
         spec.networks.iter_mut().for_each(|network| network.aliases.clear());
         spec.healthcheck = Some(HealthCommand::default());
-        Ok(Self { spec, target, generation: wanted.generation, locations: replica.locations.clone() })
+        Ok(Self {
+            spec,
+            target,
+            generation: wanted.generation,
+            locations: replica.locations.clone(),
+        })
     }
 
     /// Returns the volume claims to persist before the container starts, since it may be the first

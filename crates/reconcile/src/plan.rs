@@ -1,12 +1,12 @@
 //! The per-replica planner: updates a replica's status and chooses its next action.
 //!
 //! [`plan`] is level-triggered: it looks at the replica's full state, not at the change that led to
-//! it. [`settle`] records the outcome of an action in the replica, and then `plan` runs again.
+//! it. [`outcome`] records the outcome of an action in the replica, and then `plan` runs again.
 
 mod action;
 mod observe;
+mod outcome;
 mod replace;
-mod settle;
 mod steps;
 mod stop;
 
@@ -17,12 +17,12 @@ use smr_model::{EngineState, Reason, ReplicaState, ReplicaStatus, spec::UpdateOr
 
 pub use action::{Action, ActionError, ActionErrorKind, ActionKind, Outcome, Role};
 pub use observe::{ContainerSlot, needs_relist};
+pub use outcome::record_outcome;
 pub use replace::{PREVIOUS_SUFFIX, is_previous};
-pub use settle::record_outcome;
 use steps::Planner;
 
 use crate::{
-    dependencies::DependencyState, render::Rendered, seen::ObservedContainer,
+    dependencies::DependencyState, observed_container::ObservedContainer, render::Rendered,
     volumes::VolumeLocations,
 };
 
@@ -392,7 +392,10 @@ impl Planner<'_> {
                 }
                 if !self.waits_for_retry() && !self.claim_volumes(target, Role::Main, &main) {
                     self.advance_to(ReplicaState::Start);
-                    self.start_action(Action::Start { role: Role::Main, id: main.id }, &target.main_hash);
+                    self.start_action(
+                        Action::Start { role: Role::Main, id: main.id },
+                        &target.main_hash,
+                    );
                 }
             }
             EngineState::Exited | EngineState::Dead | EngineState::Removing => {

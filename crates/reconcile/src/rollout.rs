@@ -324,7 +324,8 @@ impl RolloutPass<'_> {
             }
         }
         let outdated = self.input.replicas.keys().copied();
-        let outdated: Vec<u32> = outdated.filter(|index| self.generation(*index) != target).collect();
+        let outdated: Vec<u32> =
+            outdated.filter(|index| self.generation(*index) != target).collect();
         // Every replica has the target generation. Finish once none is pending or being monitored.
         if outdated.is_empty() {
             if waiting + monitored == 0 {

@@ -130,7 +130,9 @@ mod tests {
         let known: BTreeMap<ObjectKey, Definition> = all.collect();
         let key = ReplicaKey::new("shop", "db", 2);
         let found = named_volumes(&key, &known[&key.object()], &known);
-        let of = |it: &NamedVolume| (it.source.clone(), it.is_per_replica, it.is_directory, it.is_external);
+        let of = |it: &NamedVolume| {
+            (it.source.clone(), it.is_per_replica, it.is_directory, it.is_external)
+        };
         let found: Vec<_> = found.iter().map(of).collect();
         assert_eq!(
             found,

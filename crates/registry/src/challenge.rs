@@ -20,7 +20,8 @@ impl Challenge {
     /// Picks a challenge from the `WWW-Authenticate` headers, preferring Bearer over Basic.
     pub(crate) fn choose<'a>(headers: impl Iterator<Item = &'a str>) -> Option<Self> {
         let offers: Vec<Offer> = headers.flat_map(parse_offers).collect();
-        let find_scheme = |scheme: &str| offers.iter().find(|it| it.scheme.eq_ignore_ascii_case(scheme));
+        let find_scheme =
+            |scheme: &str| offers.iter().find(|it| it.scheme.eq_ignore_ascii_case(scheme));
         let bearer = find_scheme("bearer").and_then(|offer| {
             let [service, scope] = ["service", "scope"].map(|name| offer.parameter(name));
             Some(Self::Bearer { realm: offer.parameter("realm")?, service, scope })

@@ -204,7 +204,8 @@ impl Client {
             token: Option<String>,
             access_token: Option<String>,
         }
-        let mut url = Url::parse(realm).map_err(|_| self.protocol_error("invalid token endpoint URL"))?;
+        let mut url =
+            Url::parse(realm).map_err(|_| self.protocol_error("invalid token endpoint URL"))?;
         self.check_encryption(&url)?;
         {
             let mut query = url.query_pairs_mut();

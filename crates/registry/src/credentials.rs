@@ -1,9 +1,9 @@
 //! Registry credentials stored by this program, its predecessor, or Docker.
 
+mod auth_file;
 mod docker;
 mod expiry;
 mod helper;
-mod own;
 
 use std::{
     fs, io,
@@ -12,8 +12,8 @@ use std::{
 
 use secrecy::SecretString;
 
+pub use self::auth_file::{forget, store};
 use self::docker::Source;
-pub use self::own::{forget, store};
 use crate::Error;
 
 /// A user name and password.
@@ -41,7 +41,7 @@ impl CredentialFiles {
     /// Fails if a file is malformed or has only an identity token, or a credential helper fails.
     pub async fn find(&self, registry: &str) -> Result<Option<Credential>, Error> {
         if let Some(path) = &self.auth_file
-            && let Some(credential) = own::find(path, registry)?
+            && let Some(credential) = auth_file::find(path, registry)?
         {
             return Ok(Some(credential));
         }

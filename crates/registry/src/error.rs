@@ -267,7 +267,10 @@ impl Error {
     pub fn is_unreachable(&self) -> bool {
         matches!(
             self,
-            Self::Unreachable { .. } | Self::Tls { .. } | Self::ConnectionLost { .. } | Self::Timeout { .. }
+            Self::Unreachable { .. }
+                | Self::Tls { .. }
+                | Self::ConnectionLost { .. }
+                | Self::Timeout { .. }
         )
     }
 

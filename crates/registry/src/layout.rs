@@ -7,7 +7,9 @@ use serde_json::json;
 use crate::{
     Error, PackMetadata,
     digest::Digest,
-    manifest::{DOCKER_LAYER, Descriptor, IMAGE_CONFIG, IMAGE_MANIFEST, LAYER_MEDIA_TYPE, Manifest, to_json},
+    manifest::{
+        DOCKER_LAYER, Descriptor, IMAGE_CONFIG, IMAGE_MANIFEST, LAYER_MEDIA_TYPE, Manifest, to_json,
+    },
 };
 
 /// A fixed creation time, so that the same files always have the same digest.
@@ -63,7 +65,9 @@ fn annotations(metadata: &PackMetadata) -> BTreeMap<String, String> {
 pub(crate) fn layer<'a>(manifest: &'a Manifest, reference: &str) -> Result<&'a Descriptor, Error> {
     let not_a_pack = |why| Error::NotAPack { reference: reference.to_owned(), why };
     match manifest.layers.as_slice() {
-        [layer] if [LAYER_MEDIA_TYPE, DOCKER_LAYER].contains(&layer.media_type.as_str()) => Ok(layer),
+        [layer] if [LAYER_MEDIA_TYPE, DOCKER_LAYER].contains(&layer.media_type.as_str()) => {
+            Ok(layer)
+        }
         [_] => Err(not_a_pack("its layer is not a compressed tar archive")),
         _ => Err(not_a_pack("expected exactly one layer")),
     }

@@ -18,15 +18,15 @@ mod bundle;
 mod challenge;
 mod client;
 mod credentials;
-mod description;
 mod digest;
 mod error;
 mod key;
 mod layout;
 mod manifest;
-mod place;
+mod metadata;
 mod reference;
 mod signature;
+mod staging;
 mod transport;
 
 pub use archive::{Access, BadArchive, PackedFile, is_archive, unpack};
@@ -35,11 +35,11 @@ pub use client::{
     Client, Inspection, Pulled, Pushed, RawManifest, Verdict, Verification, versions_of,
 };
 pub use credentials::{Credential, CredentialFiles, forget, store};
-pub use description::PackMetadata;
 pub use digest::{Digest, NotADigest};
 pub use error::{Cause, Error, HelperFailure};
 pub use key::{KeyError, PrivateKey, PublicKey};
 pub use manifest::{Descriptor, Manifest};
+pub use metadata::PackMetadata;
 pub use reference::{
     DEFAULT_REGISTRY, Reference, ReferenceError, Version, is_loopback, registry_name,
 };

@@ -221,7 +221,8 @@ fn is_repository(repository: &str) -> bool {
 fn is_path_component(part: &str) -> bool {
     let is_word = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let between = part.split(is_word).filter(|text| !text.is_empty());
-    let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|b| b == b'-');
+    let is_separator =
+        |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|b| b == b'-');
     part.starts_with(is_word) && part.ends_with(is_word) && between.into_iter().all(is_separator)
 }
 

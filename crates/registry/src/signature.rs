@@ -83,8 +83,9 @@ pub fn verify_signatures<'a>(
     signatures: &[Signature],
     trusted: &'a [TrustedKey],
 ) -> SignatureStatus<'a> {
-    let has_signed =
-        |it: &&TrustedKey| signatures.iter().any(|candidate| is_signed_by(digest, candidate, &it.key));
+    let has_signed = |it: &&TrustedKey| {
+        signatures.iter().any(|candidate| is_signed_by(digest, candidate, &it.key))
+    };
     if let Some(key) = trusted.iter().find(has_signed) {
         return SignatureStatus::Signed(key);
     }

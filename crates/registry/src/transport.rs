@@ -44,8 +44,10 @@ impl Default for Options {
 impl Options {
     /// Returns whether a registry is accessed over plain HTTP.
     pub(crate) fn is_plain(&self, registry: &str) -> bool {
-        let is_this_registry = |name: &String| registry_name(name).is_ok_and(|name| name == registry);
-        self.plain_http.iter().any(is_this_registry) || (self.ca_certificates.is_none() && is_loopback(registry))
+        let is_this_registry =
+            |name: &String| registry_name(name).is_ok_and(|name| name == registry);
+        self.plain_http.iter().any(is_this_registry)
+            || (self.ca_certificates.is_none() && is_loopback(registry))
     }
 }
 

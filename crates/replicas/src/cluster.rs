@@ -113,7 +113,8 @@ impl Cluster {
             if before == Some(status) {
                 return Effect::Nothing;
             }
-            let affects_dependents = before.as_ref().map(dependency_view) != Some(dependency_view(&status));
+            let affects_dependents =
+                before.as_ref().map(dependency_view) != Some(dependency_view(&status));
             return Effect::Reported(replica, affects_dependents);
         }
         if let Some(replica) = keyspace::parse_assignment(&kv.key) {

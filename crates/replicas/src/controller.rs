@@ -19,8 +19,8 @@ use crate::{
     Command, Infrastructure, Records, Report,
     cluster::{Effect, dependency_view},
     engine::PULLING,
-    slot::{ReplicaEntry, stopped_by},
-    world::NodeState,
+    node_state::NodeState,
+    replica_entry::{ReplicaEntry, stopped_by},
 };
 
 /// Delay before listing containers, so that one list reads the addresses for a burst of starts.
@@ -356,7 +356,8 @@ impl<R: Records> Controller<R> {
         let before = RemoteStatus::from_status(&entry.replica.status);
         entry.replica.engine_down.clone_from(&self.engine_down);
         entry.adopt_unpinned();
-        let Plan { action, cancel, transitions, wake_at, is_removed } = plan(now, &mut entry.replica);
+        let Plan { action, cancel, transitions, wake_at, is_removed } =
+            plan(now, &mut entry.replica);
         if entry.wake_at != wake_at {
             if let Some(at) = std::mem::replace(&mut entry.wake_at, wake_at) {
                 self.wakeups.remove(&(at, key.clone()));
@@ -394,7 +395,9 @@ impl<R: Records> Controller<R> {
         let status = &entry.replica.status;
         let after = RemoteStatus::from_status(status);
         let is_transition = is_new || (before.ready, before.state) != (after.ready, after.state);
-        if is_transition && (status.state == ReplicaState::Running || status.state.needs_attention()) {
+        if is_transition
+            && (status.state == ReplicaState::Running || status.state.needs_attention())
+        {
             let reason = status.reason.as_ref().map_or("", |reason| reason.message.as_str());
             tracing::info!(target: "smr_agent", replica = %key, state = %status.state, reason,
                 "{key} is {}", status.state);

@@ -8,8 +8,8 @@ use smr_reconcile::{ActionKind, ContainerSlot, ObservedContainer, OneOff};
 
 use crate::{
     Command, Controller, Records,
-    controller::{LIST_RETRY_DELAY, LIST_DEBOUNCE, event},
-    slot::ReplicaEntry,
+    controller::{LIST_DEBOUNCE, LIST_RETRY_DELAY, event},
+    replica_entry::ReplicaEntry,
 };
 
 /// Reason code for image pull progress.
@@ -190,7 +190,9 @@ impl<R: Records> Controller<R> {
             ContainerChange::Removed => *entry.replica.container_mut(part) = None,
             ContainerChange::Paused => observed.state = EngineState::Paused,
             ContainerChange::Unpaused => observed.state = EngineState::Running,
-            ContainerChange::Connected if !is_expected && observed.state == EngineState::Running => {
+            ContainerChange::Connected
+                if !is_expected && observed.state == EngineState::Running =>
+            {
                 self.commands.push(Command::InstallRoutes(id.clone()));
             }
             ContainerChange::Connected | ContainerChange::Disconnected => {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use smr_model::{Definition, ObjectKey, Reason};
 use smr_reconcile::Objects;
 
-use crate::{Records, world::NodeState};
+use crate::{Records, node_state::NodeState};
 
 /// The objects as seen by one generation.
 pub(crate) struct GenerationObjects<'a, R: Records> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use smr_model::{EngineSpec, ImageState, ReplicaKey, spec::PullPolicy};
 use smr_reconcile::Rendered;
 
-use crate::{Records, slot::ReplicaEntry, world::NodeState};
+use crate::{Records, node_state::NodeState, replica_entry::ReplicaEntry};
 
 /// Pins images to their known digests and returns whether any was pinned. A pinned image that is
 /// already present is not pulled again.
@@ -47,7 +47,8 @@ impl ReplicaEntry {
     /// Sets the digests of a container's image and returns whether they changed.
     pub(crate) fn set_image(&mut self, container: &str, digests: Vec<String>) -> bool {
         let containers = [&self.replica.main, &self.replica.init, &self.replica.previous];
-        let ids: Vec<&str> = containers.into_iter().flatten().map(|observed| observed.id.as_str()).collect();
+        let ids: Vec<&str> =
+            containers.into_iter().flatten().map(|observed| observed.id.as_str()).collect();
         self.images.retain(|id, _| id == container || ids.contains(&id.as_str()));
         self.images.insert(container.to_owned(), digests.clone()) != Some(digests)
     }
@@ -56,12 +57,15 @@ impl ReplicaEntry {
     /// image.
     pub(crate) fn adopt_unpinned(&mut self) {
         let Some(rendering) = &self.rendering else { return };
-        let (Ok(target), Some(unpinned)) = (&rendering.target, &rendering.unpinned_hash) else { return };
+        let (Ok(target), Some(unpinned)) = (&rendering.target, &rendering.unpinned_hash) else {
+            return;
+        };
         let wanted = digest(&target.rendered.main.image);
         for observed in [&mut self.replica.main, &mut self.replica.previous].into_iter().flatten() {
             let images = self.images.get(&observed.id);
             // Keep the container while its image is unknown.
-            let has_digest = images.is_none_or(|images| images.iter().any(|it| digest(it) == wanted));
+            let has_digest =
+                images.is_none_or(|images| images.iter().any(|it| digest(it) == wanted));
             if observed.spec_hash == *unpinned && (has_digest || wanted.is_none()) {
                 observed.spec_hash.clone_from(&target.main_hash);
             }
@@ -98,7 +102,7 @@ mod tests {
     use smr_reconcile::{ObservedContainer, RenderedTarget};
 
     use super::*;
-    use crate::slot::Rendering;
+    use crate::replica_entry::Rendering;
 
     fn rendered() -> Rendered {
         let main = EngineSpec { image: "r.io/app:1".to_owned(), ..EngineSpec::default() };

@@ -18,19 +18,19 @@
 mod cluster;
 mod command;
 mod controller;
+mod desired;
 mod engine;
 mod generation;
 mod image;
+mod node_state;
 mod records;
 mod rejoin;
+mod replica_entry;
 mod seeds;
-mod slot;
-mod wanted;
-mod world;
 
 pub use cluster::{PREFIXES, is_volume, watch_range};
 pub use command::{Command, Report};
 pub use controller::Controller;
 pub use engine::{ContainerChange, ContainerEvent, ListedContainer};
+pub use node_state::Infrastructure;
 pub use records::{ObjectView, Records};
-pub use world::Infrastructure;

@@ -6,7 +6,8 @@ use smr_model::{EngineState, ObjectKey, Spec};
 use smr_reconcile::{ContainerSlot, RenderedTarget};
 
 use crate::{
-    Command, Controller, ListedContainer, Records, controller::LIST_RETRY_DELAY, world::NodeState,
+    Command, Controller, ListedContainer, Records, controller::LIST_RETRY_DELAY,
+    node_state::NodeState,
 };
 
 impl<R: Records> Controller<R> {
@@ -18,7 +19,8 @@ impl<R: Records> Controller<R> {
             let Some(entry) = self.state.entries.get(key) else { continue };
             let desired = entry.replica.wanted.as_ref();
             let target = desired.and_then(|desired| desired.target.as_ref().ok()).cloned();
-            let Some(target) = target.filter(|it| it.main_hash == container.observed.spec_hash) else {
+            let Some(target) = target.filter(|it| it.main_hash == container.observed.spec_hash)
+            else {
                 continue;
             };
             let networks = if entry.replica.is_changing() {
@@ -56,7 +58,8 @@ impl<R: Records> Controller<R> {
         if self.state.lost_bridges == *lost {
             return;
         }
-        let changed: Vec<ObjectKey> = self.state.lost_bridges.symmetric_difference(lost).cloned().collect();
+        let changed: Vec<ObjectKey> =
+            self.state.lost_bridges.symmetric_difference(lost).cloned().collect();
         self.state.lost_bridges.clone_from(lost);
         for object in changed {
             self.dirty.extend(self.state.affected_by(&object));
@@ -66,7 +69,11 @@ impl<R: Records> Controller<R> {
 
 impl<R: Records> NodeState<R> {
     /// Returns the managed networks that a running container should be connected to but is not.
-    fn disconnected_networks(&self, container: &ListedContainer, target: &RenderedTarget) -> Vec<String> {
+    fn disconnected_networks(
+        &self,
+        container: &ListedContainer,
+        target: &RenderedTarget,
+    ) -> Vec<String> {
         let mode = target.rendered.main.network_mode.as_str();
         let is_attachable = !matches!(mode, "host" | "none") && !mode.starts_with("container:");
         if container.observed.state != EngineState::Running || !is_attachable {

@@ -23,7 +23,11 @@ impl<R: Records> Controller<R> {
             main.state == EngineState::Running && main.spec_hash == target.main_hash
         });
         let is_done = entry.seeded.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
-        if target.rendered.main.seeds.is_empty() || !is_running || is_done || entry.replica.is_changing() {
+        if target.rendered.main.seeds.is_empty()
+            || !is_running
+            || is_done
+            || entry.replica.is_changing()
+        {
             return;
         }
         entry.seeded = Some(Arc::clone(target));
@@ -34,7 +38,12 @@ impl<R: Records> Controller<R> {
     /// Records the result of a seed sync. `warnings` holds warnings about files that were left
     /// unchanged. `None` means that the sync failed; it is retried when the replica is next
     /// reconciled.
-    pub fn seeds_synced(&mut self, now: Timestamp, key: &ReplicaKey, warnings: Option<Vec<String>>) {
+    pub fn seeds_synced(
+        &mut self,
+        now: Timestamp,
+        key: &ReplicaKey,
+        warnings: Option<Vec<String>>,
+    ) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         match warnings {
             None => entry.seeded = None,

@@ -53,7 +53,8 @@ impl OwnImages {
         let permit = Arc::clone(&self.export_permits).acquire_owned().await;
         let permit = permit.map_err(|_| ServiceError("the node is stopping".to_owned()))?;
         let skip_layers = usize::try_from(request.without).unwrap_or(0);
-        let chunks = self.engine.save_image(&request.id, skip_layers).await.map_err(service_error)?;
+        let chunks =
+            self.engine.save_image(&request.id, skip_layers).await.map_err(service_error)?;
         Ok(chunks
             .map(move |chunk| {
                 let _held = &permit;

@@ -96,7 +96,10 @@ impl UsageSampler {
                 for (name, reading) in readings {
                     known.series.entry(name).or_default().add(reading);
                 }
-                if known.last_request.is_none_or(|last_request| last_request.elapsed() > IDLE_TIMEOUT) {
+                if known
+                    .last_request
+                    .is_none_or(|last_request| last_request.elapsed() > IDLE_TIMEOUT)
+                {
                     *known = SamplerState::default();
                     return;
                 }
@@ -218,7 +221,10 @@ impl UsageSampler {
         let (client, _) = self.others.client(node.status.id)?;
         let query = UsageQuery { local: true, ..query.clone() };
         let timed_out = || ApiError::new(smr_wire::Code::Unavailable, "it is not responding");
-        timeout(NODE_TIMEOUT, client.usage(&query)).await.map_err(|_| timed_out())?.map_err(forwarded_error)
+        timeout(NODE_TIMEOUT, client.usage(&query))
+            .await
+            .map_err(|_| timed_out())?
+            .map_err(forwarded_error)
     }
 }
 

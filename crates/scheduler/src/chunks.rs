@@ -24,8 +24,11 @@ pub fn chunk_of(index: u32, replicas: u32, targets: usize) -> Option<usize> {
     }
     let (base, extra) = (replicas / count, replicas % count);
     let in_long_chunks = extra * (base + 1);
-    let position =
-        if index <= in_long_chunks { (index - 1) / (base + 1) } else { extra + (index - 1 - in_long_chunks) / base };
+    let position = if index <= in_long_chunks {
+        (index - 1) / (base + 1)
+    } else {
+        extra + (index - 1 - in_long_chunks) / base
+    };
     Some(position as usize)
 }
 

@@ -197,7 +197,8 @@ pub(crate) fn runs_on(node: &Node, platform: &str) -> bool {
         None if ["linux", "windows"].contains(&first) => (first, ""),
         None => ("", first),
     };
-    let is_match = |wanted: &str, actual: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(actual);
+    let is_match =
+        |wanted: &str, actual: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(actual);
     is_match(os, platform_os(&node.os)) && is_match(platform_arch(arch), platform_arch(&node.arch))
 }
 

@@ -156,7 +156,9 @@ impl RefusalFormatter<'_> {
             Refusal::Platform => {
                 format!("{is} not {}", truncate(&self.rules.platforms.join(" or ")))
             }
-            Refusal::DataElsewhere(node) => format!("{} not have its data (on node {node})", does_or_do(singular)),
+            Refusal::DataElsewhere(node) => {
+                format!("{} not have its data (on node {node})", does_or_do(singular))
+            }
             Refusal::Affinity(position) => {
                 let target = self.rules.affinity.get(usize::from(position));
                 let text = target.map_or("", |it| it.text.as_str());

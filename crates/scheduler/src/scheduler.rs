@@ -1,12 +1,12 @@
 //! The incremental scheduler and its state.
 
+mod evaluator;
 mod explain;
-mod jobs;
+mod load_index;
 mod nodes;
-mod order;
 mod rebalance;
 mod settle;
-mod view;
+mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,9 @@ use jiff::Timestamp;
 use smr_model::{Availability, Health, ReplicaKey};
 
 use self::{
-    jobs::{WorkloadTable, ReplicaEntry},
+    evaluator::Cache,
     nodes::Nodes,
-    view::Cache,
+    workloads::{ReplicaEntry, WorkloadTable},
 };
 use crate::{
     Cluster,

@@ -31,10 +31,10 @@ use tracing::Instrument as _;
 use crate::{
     ServerConfig,
     caller::{Caller, Peer, StreamEnd, unauthenticated},
-    openapi, remainder,
+    openapi,
     respond::Failure,
     route::{Access, Route},
-    routes,
+    routes, unread_body,
 };
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -100,7 +100,7 @@ pub(crate) fn router(
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
         .layer(middleware::from_fn_with_state(revoked, authenticate))
-        .layer(middleware::from_fn(remainder::discard))
+        .layer(middleware::from_fn(unread_body::discard))
         .layer(middleware::from_fn(trace))
         .with_state(api)
 }
@@ -139,7 +139,8 @@ async fn trace(request: Request, next: Next) -> Response {
             ("status", status.as_str().to_owned()),
         ];
         metrics::counter!("smr_api_requests_total", &labels).increment(1);
-        metrics::histogram!("smr_api_request_seconds", "route" => route).record(duration.as_secs_f64());
+        metrics::histogram!("smr_api_request_seconds", "route" => route)
+            .record(duration.as_secs_f64());
         if let Ok(id) = HeaderValue::from_str(&id) {
             response.headers_mut().insert(REQUEST_ID, id);
         }

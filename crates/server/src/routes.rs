@@ -12,7 +12,7 @@ mod node;
 mod objects;
 mod placement;
 mod programs;
-mod reached;
+mod reachability;
 mod replicas;
 mod streams;
 mod volumes;

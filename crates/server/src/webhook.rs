@@ -5,8 +5,8 @@
 //! The port may be publicly reachable, so it limits the time per request, the buffered bytes, and
 //! the concurrent requests in total and per address.
 
-mod message;
-mod proof;
+mod auth;
+mod payload;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -15,20 +15,21 @@ use std::{
     time::Duration,
 };
 
+use auth::{MAX_SKEW_SECONDS, Rejection, Verifier};
 use axum::{Router, body::Body, extract::State, middleware, response::Response, routing::post};
 use futures_util::StreamExt as _;
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
-use message::{PayloadBuffer, repository_urls, normalize_url};
-use proof::{Rejection, MAX_SKEW_SECONDS, Verifier};
+use payload::{PayloadBuffer, normalize_url, repository_urls};
 use serde_json::Value;
 use smr_control::{Actor, Control};
 use smr_listener::{Connection, Error, Http, Limits, Listener, limit_key};
 use smr_wire::{Code, GitopsAction};
 
 use crate::{
-    Telemetry, connection, remainder,
+    Telemetry, connection,
     respond::{Failure, json},
+    unread_body,
 };
 
 /// Maximum payload size in bytes, the same as GitHub's limit.
@@ -77,7 +78,7 @@ pub async fn start_webhook_with_timeout(
     let sockets = smr_listener::bind(&[address])?;
     let router = Router::new()
         .route("/", post(receive))
-        .layer(middleware::from_fn(remainder::discard))
+        .layer(middleware::from_fn(unread_body::discard))
         .with_state(WebhookState { control, secret: secret.into(), unmatched: Arc::default() });
     let limits = Limits {
         pending: MAX_CONNECTIONS,
@@ -205,7 +206,8 @@ async fn receive(
 /// Returns a note that no object matches the repository, and logs it once. This is not an error: an
 /// organization's webhook reports all its repositories, and Git hosts disable webhooks that fail.
 fn note_unmatched(state: &WebhookState, address: &str) -> String {
-    let address: String = address.chars().filter(|it| !it.is_control()).take(MAX_URL_CHARS).collect();
+    let address: String =
+        address.chars().filter(|it| !it.is_control()).take(MAX_URL_CHARS).collect();
     let note = format!(
         "no `gitops` object has the repository `{address}`; if it was renamed, update `repoURL`"
     );

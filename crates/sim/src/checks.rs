@@ -122,7 +122,8 @@ impl World {
         let fail = |message: String| Some(Failure { check: Check::ClusterConverges, message });
         let leader = self.nodes.values().filter(|it| it.up && it.raft.is_leader());
         let Some(leader) = leader.max_by_key(|it| it.raft.term) else {
-            let describe_node = |(id, node): (&u64, &Node)| format!("n{id}: {}", node.raft.describe(node.up));
+            let describe_node =
+                |(id, node): (&u64, &Node)| format!("n{id}: {}", node.raft.describe(node.up));
             let states: Vec<String> = self.nodes.iter().map(describe_node).collect();
             return fail(format!("nobody leads; {}", states.join("; ")));
         };
@@ -148,7 +149,8 @@ impl World {
         let eligible: BTreeSet<u64> = members.iter().filter(may_vote).copied().collect();
         let config = &leader.raft.config;
         let count = [0, 1, 1, 3, 3, 5][eligible.len().min(5)];
-        if config.is_joint() || !config.voters.is_subset(&eligible) || config.voters.len() != count {
+        if config.is_joint() || !config.voters.is_subset(&eligible) || config.voters.len() != count
+        {
             return fail(format!("of {eligible:?} {count} are to vote, and there is {config:?}"));
         }
         if config.all().collect::<BTreeSet<u64>>() != members {

@@ -80,7 +80,8 @@ impl World {
                 let container = containers.find(|it| it.address == endpoint.address);
                 if let Some(container) = container.filter(|it| it.awaits_check) {
                     let (client, id, key) = (client.id, &container.observed.id, endpoint.replica);
-                    let message = format!("n{client} leads to {id} of {key}, which was never ready");
+                    let message =
+                        format!("n{client} leads to {id} of {key}, which was never ready");
                     self.checker.fail(Check::RoutesOnlyToReady, message);
                 }
             }

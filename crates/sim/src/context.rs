@@ -11,7 +11,7 @@ use crate::{
     invariants::InvariantChecker,
     log::{LeaderResponse, Message},
     random::Random,
-    story::Trace,
+    trace::Trace,
 };
 
 /// An effect outside the node.

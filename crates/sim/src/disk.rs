@@ -160,8 +160,9 @@ impl Config {
 
     /// Returns whether the selected nodes are a majority of both the old and the new voters.
     pub(crate) fn majority(&self, agrees: impl Fn(u64) -> bool) -> bool {
-        let has_majority =
-            |voters: &BTreeSet<u64>| voters.iter().filter(|id| agrees(**id)).count() * 2 > voters.len();
+        let has_majority = |voters: &BTreeSet<u64>| {
+            voters.iter().filter(|id| agrees(**id)).count() * 2 > voters.len()
+        };
         has_majority(&self.voters) && (self.outgoing.is_empty() || has_majority(&self.outgoing))
     }
 }

@@ -138,8 +138,14 @@ impl Engine {
             let seen = ObservedContainer { state: EngineState::Running, ..fresh(&id, "") };
             let image = "postgres:17".to_owned();
             let (name, address) = (name.to_owned(), engine.address());
-            let container =
-                Container { name, image, labels: None, observed: seen, address, awaits_check: false };
+            let container = Container {
+                name,
+                image,
+                labels: None,
+                observed: seen,
+                address,
+                awaits_check: false,
+            };
             engine.containers.insert(id, container);
         }
         engine
@@ -319,7 +325,8 @@ impl Engine {
     /// Returns the running containers of a replica.
     pub(crate) fn running(&self, key: &ReplicaKey) -> impl Iterator<Item = &Container> {
         self.containers.values().filter(move |it| {
-            it.observed.is_running() && it.labels.as_ref().is_some_and(|labels| labels.replica == *key)
+            it.observed.is_running()
+                && it.labels.as_ref().is_some_and(|labels| labels.replica == *key)
         })
     }
 

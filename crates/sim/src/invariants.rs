@@ -167,7 +167,13 @@ impl InvariantChecker {
 
     /// Checks that a started container continued its volume's counter. Data on a removed node is
     /// allowed to be lost.
-    pub(crate) fn check_counter(&mut self, node: u64, replica: &ReplicaKey, volume: &str, count: u64) {
+    pub(crate) fn check_counter(
+        &mut self,
+        node: u64,
+        replica: &ReplicaKey,
+        volume: &str,
+        count: u64,
+    ) {
         // A removed node that has not been notified yet keeps writing to its own copy.
         if self.removed.contains(&node) {
             return;

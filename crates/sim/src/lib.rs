@@ -16,13 +16,12 @@ mod check;
 mod checks;
 mod connections;
 mod context;
-mod directed;
 mod disk;
 mod engine;
 mod faults;
 mod invariants;
 mod leader;
-pub mod linear;
+pub mod linearizability;
 mod log;
 mod mirror;
 mod network;
@@ -30,7 +29,8 @@ mod node;
 mod raft;
 mod random;
 mod replica;
-mod story;
+mod scenarios;
+mod trace;
 mod user;
 mod world;
 
@@ -38,7 +38,7 @@ use smr_model::keyspace;
 
 pub use bug::Bug;
 pub use check::{Check, Failure};
-pub use directed::{lost_link, lost_links, power_cut, stale_read};
+pub use scenarios::{lost_link, lost_links, power_cut, stale_read};
 
 use world::World;
 

@@ -1,7 +1,7 @@
 //! One simulated node: Raft, state, watch cache, agent and engine, plus the controllers while it is
 //! the leader.
 
-mod mistake;
+mod injected_bugs;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -265,7 +265,11 @@ impl Node {
             self.raft.propose(Payload::Config(config), None, cx);
         }
         for (kind, command) in writes {
-            self.send_request(Purpose::Leader(term, kind), LeaderRequest::Propose(command, Some(term)), cx);
+            self.send_request(
+                Purpose::Leader(term, kind),
+                LeaderRequest::Propose(command, Some(term)),
+                cx,
+            );
         }
     }
 
@@ -319,7 +323,7 @@ impl Node {
             for commit in &effect.commits {
                 self.mirror.apply(commit);
                 cx.checker.removed.extend(&self.mirror.removed);
-                let events = mistake::events(self.id, &commit.events, cx);
+                let events = injected_bugs::events(self.id, &commit.events, cx);
                 self.agent.apply_events(commit.revision, &events, &self.mirror);
                 let clock = self.clock(cx.now);
                 if let Some(leader) = &mut self.leader {

@@ -256,7 +256,8 @@ impl Raft {
     pub(crate) fn synced(&mut self, cx: &mut Context<'_>) {
         self.disk.sync_done();
         let durable = self.disk.synced();
-        let ready = self.deferred.extract_if(.., |(position, _)| *position <= durable).collect::<Vec<_>>();
+        let ready =
+            self.deferred.extract_if(.., |(position, _)| *position <= durable).collect::<Vec<_>>();
         for (_, action) in ready {
             self.release(action, cx);
         }
@@ -288,7 +289,8 @@ impl Raft {
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         if self.is_leader() {
             let is_responsive = |id| {
-                id == self.id || self.peers.get(&id).is_some_and(|it| it.last_contact + LEADER_LEASE > cx.now)
+                id == self.id
+                    || self.peers.get(&id).is_some_and(|it| it.last_contact + LEADER_LEASE > cx.now)
             };
             if cx.now > self.leader_since + LEADER_LEASE && !self.config.majority(is_responsive) {
                 let id = self.id;

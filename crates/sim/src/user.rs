@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use smr_state::{Command, Compare, Op, OpResponse, Response, Txn, TxnOutcome};
 
 use crate::{
-    linear::{History, Operation, OperationKind},
+    linearizability::{History, Operation, OperationKind},
     log::{LeaderRequest, LeaderResponse},
     node::Purpose,
     world::World,

@@ -18,7 +18,7 @@ use crate::{
     network::Network,
     node::Node,
     random::Random,
-    story::Trace,
+    trace::Trace,
     user::Users,
 };
 

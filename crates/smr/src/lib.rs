@@ -4,7 +4,7 @@ mod malloc_trim;
 
 use std::{io::Write as _, process::ExitCode};
 
-use smr_cli::{Hooks, StoredNodeState, StoredMember, UninstalledVolumes};
+use smr_cli::{Hooks, StoredMember, StoredNodeState, UninstalledVolumes};
 
 /// Runs the program with the process's arguments, reporting itself as `version`.
 pub fn run(version: &'static str) -> ExitCode {

@@ -81,11 +81,17 @@ fn parse_dotenv(text: &str) -> Result<Flat<'_>, Error> {
         }
     }
     let write = |value: &Value| Some(Zeroizing::new(value.text()?.replace('\n', "\\n")));
-    Ok(Flat { body: map(body, 1), header: unflatten(header, end.0), header_start: end.1, format_value: write })
+    Ok(Flat {
+        body: map(body, 1),
+        header: unflatten(header, end.0),
+        header_start: end.1,
+        format_value: write,
+    })
 }
 
 fn parse_ini(text: &str) -> Result<Flat<'_>, Error> {
-    let mut sections: Vec<(&str, usize, usize, Vec<Entry<'_>>)> = vec![(DEFAULT_SECTION, 0, 1, Vec::new())];
+    let mut sections: Vec<(&str, usize, usize, Vec<Entry<'_>>)> =
+        vec![(DEFAULT_SECTION, 0, 1, Vec::new())];
     let (mut header, mut end) = (Vec::new(), None);
     for (line, span, content) in lines(text) {
         let content = content.trim_end();
@@ -125,7 +131,12 @@ fn parse_ini(text: &str) -> Result<Flat<'_>, Error> {
         entry(name.into(), start, line, start..start, Content::Map(entries, false))
     });
     let write = |value: &Value| value.text().map(quote);
-    Ok(Flat { body: map(body.collect(), 1), header: unflatten(header, line), header_start: end, format_value: write })
+    Ok(Flat {
+        body: map(body.collect(), 1),
+        header: unflatten(header, line),
+        header_start: end,
+        format_value: write,
+    })
 }
 
 /// Strips the quotes from an INI value.

@@ -60,8 +60,11 @@ fn sealed_keys<'a>(node: &'a Node<'_>) -> Result<Vec<(&'a str, &'a str)>, Error>
         let pairs: Option<Vec<_>> = items.iter().map(pair).collect();
         return pairs.ok_or(Error::Header { field: "age", line: node.line });
     }
-    let services: Vec<_> =
-        OTHER_KEY_SERVICES.iter().filter(|(field, _)| has_entries(field)).map(|(_, name)| *name).collect();
+    let services: Vec<_> = OTHER_KEY_SERVICES
+        .iter()
+        .filter(|(field, _)| has_entries(field))
+        .map(|(_, name)| *name)
+        .collect();
     Err(if !services.is_empty() {
         Error::OtherServices { services }
     } else if has_entries("key_groups") {

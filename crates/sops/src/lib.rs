@@ -14,11 +14,11 @@
 //! them.
 
 mod change;
+mod cipher;
 mod error;
 mod flat;
 mod header;
 mod keys;
-mod seal;
 mod tree;
 mod value;
 mod walk;
@@ -29,10 +29,10 @@ pub use zeroize::Zeroizing;
 
 use std::{borrow::Cow, sync::LazyLock};
 
+use cipher::{DataKey, Decrypted};
 use flat::Flat;
 use header::Header;
 use regex::Regex;
-use seal::{DataKey, Decrypted};
 use tree::{Content, Node};
 use walk::{HEADER_KEY, Walk};
 
@@ -43,7 +43,7 @@ use walk::{HEADER_KEY, Walk};
 pub fn is_encrypted(text: &str) -> bool {
     // These substring checks rule out nearly all files without parsing.
     text.contains(HEADER_KEY)
-        && text.contains(seal::ENC_PREFIX)
+        && text.contains(cipher::ENC_PREFIX)
         && (flat::is_flat(text)
             || tree::read(text).is_ok_and(|documents| {
                 let mut headers = documents.iter().filter_map(|root| root.get(HEADER_KEY));
@@ -58,7 +58,7 @@ pub fn has_encrypted_value(text: &str) -> bool {
         let value = r"ENC\[AES256_GCM,data:[^,\]\s]*,iv:[^,\]\s]+,tag:[^,\]\s]+,type:[a-z]+\]";
         Regex::new(value).expect("a pattern of ours")
     });
-    text.contains(seal::ENC_PREFIX) && VALUE.is_match(text)
+    text.contains(cipher::ENC_PREFIX) && VALUE.is_match(text)
 }
 
 /// Decrypts a SOPS file. Every value stays on its original line.
@@ -123,7 +123,7 @@ fn envelope<'a, 'b>(name: &str, documents: &'a [Node<'b>]) -> Option<&'a Node<'b
     let Content::Map(entries, true) = &root.content else { return None };
     let is_other = ![".json", ".yaml", ".yml"].iter().any(|extension| name.ends_with(extension));
     let data = root.get("data").filter(|_| is_other && entries.len() == 2)?;
-    data.text().is_some_and(seal::is_encrypted_value).then_some(data)
+    data.text().is_some_and(cipher::is_encrypted_value).then_some(data)
 }
 
 /// Strips encrypted comments. They are not needed, and no ciphertext may remain.

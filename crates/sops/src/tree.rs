@@ -106,7 +106,8 @@ impl<'a> Reader<'a> {
                 if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded) {
                     // The parser's span starts at the first content line, not at the `|` or `>`.
                     let before = self.text.get(done..span.start).unwrap_or_default();
-                    span.start = block_scalar_start(before).map_or(span.start, |offset| done + offset);
+                    span.start =
+                        block_scalar_start(before).map_or(span.start, |offset| done + offset);
                 }
                 let has_tag =
                     |name: &str| tag.as_ref().is_some_and(|it| it.is_yaml_core_schema_tag(name));

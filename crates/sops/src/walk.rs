@@ -7,9 +7,9 @@ use zeroize::Zeroizing;
 
 use crate::{
     change::Change,
+    cipher::{DataKey, Decrypted, ValueError, is_encrypted_value},
     error::Error,
     header::Header,
-    seal::{DataKey, Decrypted, ValueError, is_encrypted_value},
     tree::{Content, Node},
     value::Value,
 };

@@ -35,7 +35,7 @@ use smr_state::{
 pub(crate) use self::memtable::StateView;
 use self::{
     history::{HistoryIndex, ObsoleteFiles, Writer},
-    memtable::{FlushBatch, Memtable, FlushUrgency},
+    memtable::{FlushBatch, FlushUrgency, Memtable},
 };
 
 use crate::{
@@ -553,10 +553,8 @@ fn write_batch(
     batch: &FlushBatch,
     marker: Option<&StoredMarker>,
 ) -> Result<history::Appended, Fault> {
-    let added = batch
-        .history
-        .iter()
-        .filter_map(|(key, change)| Some((key.as_slice(), change.as_deref()?)));
+    let added =
+        batch.history.iter().filter_map(|(key, change)| Some((key.as_slice(), change.as_deref()?)));
     let appended = writer.append(added)?;
     if let (Some((others, _)), Some(marker)) = (&batch.rest, marker) {
         // Each step must reach the file before the next one begins.

@@ -113,7 +113,8 @@ impl Cluster {
     /// Checks that this leader may send heartbeats to `target`. A leader without a quorum probes an
     /// unresponsive target first.
     pub(crate) async fn probe_if_suspended(&self, target: &Member) -> Result<(), TransportError> {
-        let is_silent = |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.leader_timeout());
+        let is_silent =
+            |at: Option<Instant>| at.is_none_or(|at| at.elapsed() > self.leader_timeout());
         if self.suspended.load(Ordering::Relaxed) && is_silent(self.contact(target.id).last_ack) {
             self.call(target, RpcKind::Probe, Vec::new()).await?;
         }

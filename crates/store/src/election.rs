@@ -80,7 +80,8 @@ impl Election {
             } else if sole_voter || last_contact.max(timer_start).elapsed() >= wait {
                 let campaigned = self.campaign().await;
                 // After a lost election, retry soon, with jitter to avoid a split vote.
-                wait = self.random_wait(self.cluster.election_timeout / if campaigned { 2 } else { 4 });
+                wait = self
+                    .random_wait(self.cluster.election_timeout / if campaigned { 2 } else { 4 });
                 timer_start = Instant::now();
             } else if last_contact > timer_start {
                 wait = self.random_wait(self.cluster.election_timeout);
@@ -88,8 +89,10 @@ impl Election {
             }
             let ready = leading.is_none_or(|term| *applied.borrow_and_update() >= term.start_index);
             // A sole voter cannot lose contact with other voters, so it can poll slowly.
-            let poll_interval = if sole_voter { self.cluster.propose_timeout } else { self.cluster.heartbeat };
-            let due = (last_contact.max(timer_start) + wait).saturating_duration_since(Instant::now());
+            let poll_interval =
+                if sole_voter { self.cluster.propose_timeout } else { self.cluster.heartbeat };
+            let due =
+                (last_contact.max(timer_start) + wait).saturating_duration_since(Instant::now());
             let pause = if electable { poll_interval.min(due) } else { poll_interval };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -109,7 +112,8 @@ impl Election {
         let mut now = Leadership { leader: None, term, is_me: false, ready: false };
         if is_leader {
             if leading.is_none_or(|known| known.term != term) {
-                *leading = Some(LeaderTerm { term, start_index: metrics.last_log_index.unwrap_or(0) });
+                *leading =
+                    Some(LeaderTerm { term, start_index: metrics.last_log_index.unwrap_or(0) });
             }
             let since = self.cluster.leading_since(term);
             let quorum = self.cluster.has_quorum(&metrics.membership_config, since);
@@ -165,7 +169,8 @@ impl Election {
                 let body = encode(&request);
                 async move {
                     let response = cluster.call(&voter, RpcKind::PreVote, body);
-                    let response = timeout(cluster.election_timeout / 2, response).await.ok()?.ok()?;
+                    let response =
+                        timeout(cluster.election_timeout / 2, response).await.ok()?.ok()?;
                     decode::<bool>(&response).ok()?.then_some(voter.id)
                 }
             })

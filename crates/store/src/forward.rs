@@ -94,10 +94,13 @@ impl Forwarder {
     /// Delivers a group of proposals, retrying across leader changes, and responds to their
     /// writers.
     pub(crate) async fn deliver(self: Arc<Self>, mut group: Vec<Proposal>) {
-        let Some(oldest_arrival) = group.iter().map(|proposal| proposal.queued_at).min() else { return };
+        let Some(oldest_arrival) = group.iter().map(|proposal| proposal.queued_at).min() else {
+            return;
+        };
         let began = Instant::now();
         let deadline = began + self.cluster.propose_timeout;
-        let give_up = oldest_arrival + self.cluster.leader_timeout() + self.cluster.election_timeout;
+        let give_up =
+            oldest_arrival + self.cluster.leader_timeout() + self.cluster.election_timeout;
         let unknown = || Error::Unknown { after: began.elapsed() };
         let done = loop {
             let route = self.cluster.route(&self.raft);
@@ -155,7 +158,8 @@ impl Forwarder {
             Route::NoQuorum => refuse(waiting.drain(..), &Error::NoQuorum),
             Route::NoLeader => {
                 let max_wait = self.cluster.leader_timeout() + self.cluster.election_timeout;
-                let expired = waiting.iter().take_while(|p| p.queued_at.elapsed() >= max_wait).count();
+                let expired =
+                    waiting.iter().take_while(|p| p.queued_at.elapsed() >= max_wait).count();
                 refuse(waiting.drain(..expired), &self.no_leader());
             }
             Route::Local { .. } | Route::To(_) => {}

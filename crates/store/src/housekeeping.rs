@@ -76,7 +76,9 @@ pub(crate) async fn run(
         if housekeeping.snapshot_due(index) {
             let bytes = housekeeping.wal.appended_bytes();
             housekeeping.snapshot_at_bytes.store(bytes + housekeeping.log_bytes, Ordering::Relaxed);
-            housekeeping.snapshot_at_index.store(index + housekeeping.log_entries, Ordering::Relaxed);
+            housekeeping
+                .snapshot_at_index
+                .store(index + housekeeping.log_entries, Ordering::Relaxed);
             if raft.trigger().snapshot().await.is_err() {
                 return;
             }

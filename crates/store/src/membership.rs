@@ -94,7 +94,8 @@ impl Store {
                 silent_since = Instant::now();
             }
             // Installing a snapshot is slow and reports no progress.
-            let limit = inner.cluster.propose_timeout * if alive { INSTALL_TIMEOUT_FACTOR } else { 1 };
+            let limit =
+                inner.cluster.propose_timeout * if alive { INSTALL_TIMEOUT_FACTOR } else { 1 };
             if silent_since.elapsed() > limit {
                 return Err(Error::Unreachable { id });
             }

@@ -107,7 +107,8 @@ pub(crate) async fn run(forwarder: Arc<Forwarder>, mut inbox: mpsc::Receiver<Pro
     let mut ticker = tokio::time::interval(forwarder.cluster.heartbeat);
     let mut open = true;
     while open || !waiting.is_empty() || !in_flight.is_empty() {
-        while !waiting.is_empty() && in_flight.len() < MAX_IN_FLIGHT && !*paused.borrow_and_update() {
+        while !waiting.is_empty() && in_flight.len() < MAX_IN_FLIGHT && !*paused.borrow_and_update()
+        {
             let group = take_group(&mut waiting);
             in_flight.push(Arc::clone(&forwarder).deliver(group));
         }

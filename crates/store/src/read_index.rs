@@ -74,7 +74,9 @@ async fn confirm_leadership(forwarder: &Forwarder) -> Result<Option<u64>, Error>
 async fn request_from_leader(forwarder: &Forwarder, leader: &Member) -> Result<Option<u64>, Error> {
     let cluster = &forwarder.cluster;
     let request = cluster.call(leader, RpcKind::ReadIndex, encode(&()));
-    let Ok(Ok(response)) = timeout(cluster.election_timeout, request).await else { return Ok(None) };
+    let Ok(Ok(response)) = timeout(cluster.election_timeout, request).await else {
+        return Ok(None);
+    };
     match decode::<Result<u64, Declined>>(&response)? {
         Ok(index) => Ok(Some(index)),
         Err(Declined::NoQuorum) => Err(Error::NoQuorum),

@@ -92,8 +92,8 @@ pub fn recover(dir: &Path, survivor: &Member) -> Result<RecoverInfo, OpenError> 
     let mut options = Options::new(dir);
     options.node_id = survivor.id;
     let disk = open_disk(&options)?;
-    let result =
-        force_single_member(&disk, survivor).map_err(|source| OpenError::Io { file: disk.dir.wal(), source });
+    let result = force_single_member(&disk, survivor)
+        .map_err(|source| OpenError::Io { file: disk.dir.wal(), source });
     let revision = disk.applied.head().meta.revision;
     let applied = disk.applied.head().marker.last_applied.map_or(0, |id| id.index);
     disk.snapshots.close();

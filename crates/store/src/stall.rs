@@ -50,7 +50,9 @@ impl Store {
     pub(crate) fn blame_disk(&self, error: Error) -> Error {
         let after = self.inner().wal.busy_for();
         match error {
-            Error::NoQuorum | Error::NoLeader { .. } if after >= self.inner().cluster.election_timeout => {
+            Error::NoQuorum | Error::NoLeader { .. }
+                if after >= self.inner().cluster.election_timeout =>
+            {
                 self.inner().forwarder.space.stalled(after)
             }
             _ => error,

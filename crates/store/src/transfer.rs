@@ -98,7 +98,8 @@ impl Store {
         drop(paused);
         // Wait until the change is published, so that callers see it when this returns.
         let mut published = cluster.leadership.subscribe();
-        let _ = timeout_at(deadline, published.wait_for(|seen| !seen.is_me || seen.term > term)).await;
+        let _ =
+            timeout_at(deadline, published.wait_for(|seen| !seen.is_me || seen.term > term)).await;
         match followed {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Error::Stopped),

@@ -8,7 +8,7 @@
 //! Markers are removed in arithmetic, comparisons and conditions. There, a variable is the number
 //! or boolean that YAML would parse it as.
 
-mod place;
+mod quoting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use gotmpl::Value;
 use serde_json::Value as Json;
 use smr_model::{Variable, Variables};
 
-pub(crate) use self::place::{Lines, quote_marked_values};
+pub(crate) use self::quoting::{Lines, quote_marked_values};
 use crate::error::ErrorKind;
 use crate::functions::encode;
 use crate::value::from_json;
@@ -252,7 +252,9 @@ impl Pack {
                 _ => value.clone(),
             }),
             _ if PASS_THROUGH_FUNCTIONS.contains(&function) => args.to_vec(),
-            _ if NUMERIC_FUNCTIONS.contains(&function) => convert_each(&|_, value| self.typed_value(value)),
+            _ if NUMERIC_FUNCTIONS.contains(&function) => {
+                convert_each(&|_, value| self.typed_value(value))
+            }
             _ if STRING_FUNCTIONS.contains(&function) => convert_each(&|_, value| scalar(value)),
             _ => convert_each(&|_, value| unmarked(value)),
         }

@@ -63,7 +63,8 @@ pub(crate) fn prepare(
 ) -> Result<Facts, Problem> {
     let names = defines.iter().map(|define| define.name.clone()).collect();
     let (facts, scopes) = (Facts::default(), Vec::new());
-    let mut walker = Walker { facts, names, known: check_function, scopes, at_root: true, of_pack: is_pack };
+    let mut walker =
+        Walker { facts, names, known: check_function, scopes, at_root: true, of_pack: is_pack };
     walker.body(tree)?;
     for define in defines {
         walker.at_root = false;

@@ -13,7 +13,7 @@
 //! compares the cluster's state with that before the upgrade and decides when the next node may
 //! follow.
 
-mod place;
+mod binary_file;
 mod program;
 mod trial;
 

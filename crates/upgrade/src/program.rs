@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    place,
+    binary_file,
     trial::{self, Trial, TrialMarker},
 };
 
@@ -59,7 +59,8 @@ impl Program {
                 marker.undone
             }
             (Some(marker), None) => {
-                if place::sha256_of(&marker.program).is_ok_and(|found| found == marker.sha256) {
+                if binary_file::sha256_of(&marker.program).is_ok_and(|found| found == marker.sha256)
+                {
                     let why = "the node exited before the upgrade was confirmed".to_owned();
                     let program = marker.roll_back(data, why)?;
                     tracing::warn!(program = %program.display(), "rolling back to the previous binary");
@@ -76,7 +77,8 @@ impl Program {
             (None, None) => None,
         };
         Ok(Arc::new(Self {
-            place: place::current_binary_path().context("cannot find the node's own binary")?,
+            place: binary_file::current_binary_path()
+                .context("cannot find the node's own binary")?,
             data_dir: data.to_owned(),
             sha256: OnceCell::new(),
             restart,
@@ -103,8 +105,10 @@ impl Program {
 
     /// `exec`s the binary now installed at this one's path. Returns only on failure.
     pub fn reexec(&self) -> anyhow::Error {
-        let marker =
-            TrialMarker::load(&self.data_dir).ok().flatten().filter(|marker| marker.undone.is_none());
+        let marker = TrialMarker::load(&self.data_dir)
+            .ok()
+            .flatten()
+            .filter(|marker| marker.undone.is_none());
         let marker = marker.map(|_| TrialMarker::path(&self.data_dir));
         let error = trial::exec(&self.place, marker.as_deref());
         anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))
@@ -114,7 +118,7 @@ impl Program {
     pub async fn info(&self, node: &str) -> Result<ProgramInfo, ApiError> {
         let sha256 = self.sha256.get_or_try_init(|| async {
             // Hash the running binary, not the file now at its path.
-            let read = || place::sha256_of(Path::new("/proc/self/exe"));
+            let read = || binary_file::sha256_of(Path::new("/proc/self/exe"));
             let read = tokio::task::spawn_blocking(read).await;
             read.map_err(std::io::Error::other)
                 .and_then(|read| read)
@@ -129,7 +133,7 @@ impl Program {
             machine: std::env::consts::ARCH.to_owned(),
             path: self.place.display().to_string(),
             sha256: sha256.await?.clone(),
-            refused: place::replacement_blocker(&self.place),
+            refused: binary_file::replacement_blocker(&self.place),
             note: is_contained.then(|| {
                 "the node runs in a container: the upgrade lasts only until the container is recreated from its image"
                     .to_owned()
@@ -171,7 +175,7 @@ impl Program {
             return Err(refused(Code::Conflict, message)
                 .hint("wait until the client that started it confirms it, or the node rolls back automatically"));
         }
-        let new = place::with_suffix(&self.place, ".new");
+        let new = binary_file::with_suffix(&self.place, ".new");
         let received = self.receive(&new, query, body).await;
         let installed = match received {
             Ok(version) => self.install(&new, query, version, confirm),
@@ -203,7 +207,8 @@ impl Program {
             let chunk = chunk?;
             length += chunk.len() as u64;
             if length > MAX_BINARY_BYTES {
-                let message = format!("the binary exceeds the limit of {} MiB", MAX_BINARY_BYTES >> 20);
+                let message =
+                    format!("the binary exceeds the limit of {} MiB", MAX_BINARY_BYTES >> 20);
                 return Err(refused(Code::TooLarge, message));
             }
             digest.update(&chunk);
@@ -213,7 +218,7 @@ impl Program {
         file.sync_all().await.map_err(failed)?;
         // Close the file: it cannot be executed while open for writing.
         drop(file.into_std().await);
-        if !place::hex(digest.finish().as_ref()).eq_ignore_ascii_case(&query.sha256) {
+        if !binary_file::hex(digest.finish().as_ref()).eq_ignore_ascii_case(&query.sha256) {
             let message = format!("SHA-256 mismatch in the uploaded file ({length} bytes)");
             return Err(refused(Code::BadRequest, message).hint("send the file again"));
         }
@@ -228,9 +233,9 @@ impl Program {
         if !has_header {
             return Err(invalid("it is too short".to_owned()));
         }
-        place::check_machine(&head, &self.place).map_err(invalid)?;
-        place::copy_permissions(new, &self.place).map_err(failed)?;
-        place::version(new).await.map_err(invalid)
+        binary_file::check_machine(&head, &self.place).map_err(invalid)?;
+        binary_file::copy_permissions(new, &self.place).map_err(failed)?;
+        binary_file::version(new).await.map_err(invalid)
     }
 
     /// Records the trial and installs the file in place of the running binary.
@@ -242,7 +247,7 @@ impl Program {
         confirm: u64,
     ) -> Result<String, ApiError> {
         let failed = |error: std::io::Error| internal("cannot replace the binary", error);
-        let previous = place::with_suffix(&self.place, ".before");
+        let previous = binary_file::with_suffix(&self.place, ".before");
         let marker = TrialMarker {
             program: self.place.clone(),
             former: previous.clone(),
@@ -252,9 +257,10 @@ impl Program {
             confirm,
             undone: None,
         };
-        marker.save(&self.data_dir)
+        marker
+            .save(&self.data_dir)
             .map_err(|error| internal("cannot record the pending upgrade", format!("{error:#}")))?;
-        place::replace(new, &self.place, &previous).map_err(|error| {
+        binary_file::replace(new, &self.place, &previous).map_err(|error| {
             let _ = TrialMarker::remove(&self.data_dir);
             failed(error)
         })?;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use smr_pki::{read_private, write_private};
 use tokio::sync::watch;
 
-use crate::{place, program::STOP_TIMEOUT};
+use crate::{binary_file, program::STOP_TIMEOUT};
 
 /// Name of the marker file in the data directory.
 const MARKER_FILE: &str = "upgrade.json";
@@ -79,7 +79,7 @@ impl TrialMarker {
     }
 
     fn roll_back_at(&self, path: &Path, why: String) -> anyhow::Result<PathBuf> {
-        place::restore_previous(&self.program, &self.former).with_context(|| {
+        binary_file::restore_previous(&self.program, &self.former).with_context(|| {
             format!("cannot restore `{}` as `{}`", self.former.display(), self.program.display())
         })?;
         let reason = Some(format!("v{}: {why}", self.to));
@@ -126,7 +126,8 @@ impl Trial {
             return None;
         }
         let path = PathBuf::from(path);
-        let marker = TrialMarker::read(&path).ok().flatten().filter(|marker| marker.undone.is_none())?;
+        let marker =
+            TrialMarker::read(&path).ok().flatten().filter(|marker| marker.undone.is_none())?;
         let limit = Duration::from_secs(marker.confirm);
         let trial = TRIAL.get_or_init(|| Self {
             path,

@@ -17,8 +17,8 @@ use anyhow::{Context, bail, ensure};
 use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_peer::{
-    Caller, Timeouts, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership,
-    Peers, PeersConfig, Ping, Pong, ProbeResult, RegisterRequest, Run, Service, ServiceError,
+    Caller, EnrolAnswer, EnrolRequest, Limits, Listener, ListenerConfig, Membership, Peers,
+    PeersConfig, Ping, Pong, ProbeResult, RegisterRequest, Run, Service, ServiceError, Timeouts,
 };
 use smr_pki::{Authority, Credentials, Subject, TlsMaterial};
 use smr_store::{Member, Options, Rpc, RpcKind, Store, Transport};

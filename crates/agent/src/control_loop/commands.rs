@@ -11,7 +11,7 @@ use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::{ControlLoop, Message};
-use crate::{infrastructure::Desired, one_offs, reporter::Item, seen::error_chain};
+use crate::{convert::error_chain, infrastructure::Desired, one_offs, reporter::Item};
 
 impl ControlLoop {
     pub(super) fn execute(&mut self, command: Command) {

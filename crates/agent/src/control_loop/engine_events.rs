@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::{ControlLoop, Message, RETRY_DELAY};
 use crate::{
     agent::EngineStatus,
+    convert::{error_chain, observed_container},
     one_offs,
-    seen::{error_chain, observed_container},
 };
 
 impl ControlLoop {
@@ -53,7 +53,11 @@ impl ControlLoop {
     }
 
     /// Handles a container list that was requested when the change counter was `change_counter`.
-    pub(super) fn apply_list(&mut self, change_counter: u64, containers: Result<Vec<Container>, Error>) {
+    pub(super) fn apply_list(
+        &mut self,
+        change_counter: u64,
+        containers: Result<Vec<Container>, Error>,
+    ) {
         let list_again = self.listing.take() == Some(true);
         let containers = match containers {
             Ok(containers) => containers,

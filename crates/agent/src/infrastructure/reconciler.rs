@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Desired, inventory_reporter,
-    make::Provisioner,
+    provisioner::Provisioner,
     work_queue::{Outcome, Request, Task, WorkQueue},
 };
-use crate::{agent::Networks, control_loop::Message, host::Host, seen::error_chain};
+use crate::{agent::Networks, control_loop::Message, convert::error_chain, host::Host};
 
 /// Concurrency limit per driver, so that an unresponsive driver blocks only its own objects.
 const MAX_CONCURRENT_PER_DRIVER: usize = 8;
@@ -109,17 +109,22 @@ impl Reconciler {
                     Request::Network(network) => format!("network {}", network.driver),
                     Request::Overlay(..) | Request::PendingCluster(_) => "spanning".to_owned(),
                 };
-                let limit = limits.entry(driver).or_insert_with(|| Arc::new(Semaphore::new(MAX_CONCURRENT_PER_DRIVER)));
+                let limit = limits
+                    .entry(driver)
+                    .or_insert_with(|| Arc::new(Semaphore::new(MAX_CONCURRENT_PER_DRIVER)));
                 let limit = Arc::clone(limit);
                 tasks.spawn(async move {
                     let _turn = limit.acquire().await;
-                    let provisioner = Provisioner { engine: engine.as_ref(), host: host.as_deref() };
+                    let provisioner =
+                        Provisioner { engine: engine.as_ref(), host: host.as_deref() };
                     let outcome = provisioner.ensure(&key, &request).await;
                     TaskResult::Ensured(key, outcome)
                 });
             }
             Task::List(revision) => {
-                tasks.spawn(async move { TaskResult::Listed(revision, list(engine.as_ref()).await) });
+                tasks.spawn(
+                    async move { TaskResult::Listed(revision, list(engine.as_ref()).await) },
+                );
             }
             Task::Remove(kind, name) => {
                 tasks.spawn(async move {
@@ -133,7 +138,11 @@ impl Reconciler {
         }
     }
 
-    fn task_finished(&self, queue: &mut WorkQueue, done: Result<TaskResult, tokio::task::JoinError>) {
+    fn task_finished(
+        &self,
+        queue: &mut WorkQueue,
+        done: Result<TaskResult, tokio::task::JoinError>,
+    ) {
         let now = Instant::now();
         match done {
             Ok(TaskResult::Ensured(key, outcome)) => {
@@ -187,7 +196,8 @@ async fn list(engine: &dyn ContainerEngine) -> Result<EngineListing, Error> {
     let volumes = engine.list_volumes().await?;
     let bridge = engine.network("bridge").await?;
     let names = networks.iter().map(|network| (Kind::Network, network.name.clone()));
-    let managed = names.chain(volumes.into_iter().map(|volume| (Kind::Volume, volume.name))).collect();
+    let managed =
+        names.chain(volumes.into_iter().map(|volume| (Kind::Volume, volume.name))).collect();
     let networks = networks.into_iter().chain(bridge);
     Ok(EngineListing { networks: networks.map(|it| (it.name.clone(), it)).collect(), managed })
 }

@@ -104,7 +104,9 @@ impl TaskSchedule {
         if std::mem::take(&mut self.rerun) {
             self.due_at = Some(now);
         } else if retry {
-            let delay = MIN_RETRY_DELAY.saturating_mul(1 << self.attempts.min(16)).min(max_delay(self.attempts));
+            let delay = MIN_RETRY_DELAY
+                .saturating_mul(1 << self.attempts.min(16))
+                .min(max_delay(self.attempts));
             self.attempts += 1;
             self.due_at = Some(now + delay);
         }
@@ -161,7 +163,8 @@ impl WorkQueue {
         if !self.is_enabled {
             return;
         }
-        let is_new_epoch = std::mem::replace(&mut self.epoch, desired.engine_epoch) != desired.engine_epoch;
+        let is_new_epoch =
+            std::mem::replace(&mut self.epoch, desired.engine_epoch) != desired.engine_epoch;
         self.revision = desired.revision;
         self.ignored.clone_from(&desired.ignored);
         self.unreadable.clone_from(&desired.unreadable);
@@ -236,7 +239,8 @@ impl WorkQueue {
     /// Returns when the next task is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let schedules = self.items.values().map(|it| &it.schedule);
-        let schedules = schedules.chain(self.leftovers.values().map(|it| &it.schedule)).chain([&self.list]);
+        let schedules =
+            schedules.chain(self.leftovers.values().map(|it| &it.schedule)).chain([&self.list]);
         schedules.filter(|_| self.is_enabled).filter(|it| !it.busy).filter_map(|it| it.due_at).min()
     }
 
@@ -281,13 +285,21 @@ impl WorkQueue {
     }
 
     /// Records the result of a removal. `why` is the error if it failed.
-    pub(super) fn record_removal(&mut self, kind: Kind, name: &str, why: Option<String>, now: Instant) {
+    pub(super) fn record_removal(
+        &mut self,
+        kind: Kind,
+        name: &str,
+        why: Option<String>,
+        now: Instant,
+    ) {
         let key = (kind, name.to_owned());
         match why {
             Some(why) => {
                 if let Some(leftover) = self.leftovers.get_mut(&key) {
                     leftover.error = why;
-                    let max_delay = |tries| if tries < FAST_RETRY_ATTEMPTS { FAST_RETRY_DELAY } else { MAX_RETRY_DELAY };
+                    let max_delay = |tries| {
+                        if tries < FAST_RETRY_ATTEMPTS { FAST_RETRY_DELAY } else { MAX_RETRY_DELAY }
+                    };
                     leftover.schedule.finish(now, true, max_delay);
                 }
             }

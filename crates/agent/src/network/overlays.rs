@@ -20,7 +20,8 @@ impl NodeNetwork {
     /// `cluster` if listed, otherwise the first isolated one by name.
     fn primary_network<'a>(&self, spec: &'a EngineSpec) -> Option<&'a str> {
         let listed = || spec.networks.iter().map(|it| it.network.as_str());
-        let is_overlay = |name: &&str| matches!(self.overlays.get(*name), Some(it) if it.is_configured());
+        let is_overlay =
+            |name: &&str| matches!(self.overlays.get(*name), Some(it) if it.is_configured());
         let first = listed().filter(is_overlay).min()?;
         Some(listed().find(|name| *name == CLUSTER).unwrap_or(first))
     }
@@ -128,7 +129,9 @@ mod tests {
         let mut resolver = Resolver::default();
         resolver.listen_addresses.insert("bridge".to_owned(), [172, 17, 0, 1].into());
         node.resolver = Some(resolver.clone());
-        assert!(node.is_resolver_ready(&listing(&[])) && !node.is_resolver_ready(&listing(&["back"])));
+        assert!(
+            node.is_resolver_ready(&listing(&[])) && !node.is_resolver_ready(&listing(&["back"]))
+        );
         resolver.listen_addresses.insert("back".to_owned(), [10, 10, 130, 1].into());
         node.resolver = Some(resolver);
         assert!(node.is_resolver_ready(&listing(&["back"])));

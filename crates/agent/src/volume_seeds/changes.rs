@@ -90,7 +90,8 @@ impl SeededFiles {
             match (found.get(path), wanted) {
                 (None, Some(file)) if last.is_none() || was_interrupted => changes.write.push(file),
                 (Some(VolumeFile::Text(bytes)), _)
-                    if last.is_some_and(|last| last.digest == digest(bytes)) || is_partial(bytes) =>
+                    if last.is_some_and(|last| last.digest == digest(bytes))
+                        || is_partial(bytes) =>
                 {
                     match wanted {
                         Some(file) => changes.write.push(file),

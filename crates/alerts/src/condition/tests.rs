@@ -4,7 +4,7 @@ use serde_json::json;
 use smr_model::{ObjectKey, Reason, ReplicaKey, Rollout};
 
 use super::*;
-use crate::book::{AlertState, Delivery, Timing};
+use crate::state::{AlertState, Delivery, Timing};
 
 fn now() -> Timestamp {
     "2026-12-21T21:04:00Z".parse().unwrap()

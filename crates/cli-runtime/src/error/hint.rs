@@ -63,7 +63,9 @@ impl Error {
             Self::StatusDenied { .. } => "run the command as the node's user or as root",
             Self::AlreadyRunning { .. } => "stop it with `smr stop`",
             Self::NotOurProcess { .. } => "if no node is running, remove the file",
-            Self::WaitTimeout { missing, .. } if missing.iter().any(|it| it.contains(PENDING_MARKER)) => {
+            Self::WaitTimeout { missing, .. }
+                if missing.iter().any(|it| it.contains(PENDING_MARKER)) =>
+            {
                 "`smrctl explain containers/GROUP/NAME` shows why each node rejects a pending replica; use `--timeout \
                  10m` to wait longer"
             }

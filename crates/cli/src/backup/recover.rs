@@ -1,6 +1,6 @@
 //! `recover`: turns a surviving node into a single-node cluster after the others are lost.
 
-mod ask;
+mod query;
 
 use std::io::{self, IsTerminal as _};
 
@@ -13,12 +13,12 @@ use smr_cli_runtime::{
 };
 use smr_config::Config;
 
-use self::ask::MemberResponse;
-pub(super) use self::ask::{MemberQuery, query_members};
+use self::query::MemberResponse;
+pub(super) use self::query::{MemberQuery, query_members};
 use super::super::{DONE, Outcome, block_on, node};
 use crate::{
     hooks::{Failure, Hooks, StoredNodeState},
-    running::DataDirLock,
+    lock_file::DataDirLock,
 };
 
 /// Runs `recover --survivor`.
@@ -116,7 +116,10 @@ fn table(stored: &StoredNodeState, responses: &[MemberQuery]) -> Table {
 
 /// Returns evidence from the members' responses that the cluster still works without the stopped
 /// node.
-pub(super) fn quorum_evidence(stored: &StoredNodeState, responses: &[MemberQuery]) -> Option<String> {
+pub(super) fn quorum_evidence(
+    stored: &StoredNodeState,
+    responses: &[MemberQuery],
+) -> Option<String> {
     let of_cluster = || responses.iter().filter(|it| it.is_in_cluster(&stored.cluster));
     let voters =
         of_cluster().filter(|it| it.id.is_some_and(|id| stored.voters.contains(&id))).count();
@@ -128,7 +131,8 @@ pub(super) fn quorum_evidence(stored: &StoredNodeState, responses: &[MemberQuery
     }
     // The voter set may have changed since. Ignore members that name this node as the leader: their
     // view is stale.
-    let with_leader = of_cluster().find(|it| it.leader().is_some_and(|leader| leader != stored.id))?;
+    let with_leader =
+        of_cluster().find(|it| it.leader().is_some_and(|leader| leader != stored.id))?;
     Some(format!("{} is responding and has a leader, so quorum is not lost", with_leader.name()))
 }
 
@@ -140,8 +144,10 @@ struct Verdict {
 
 fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
     let is_voter = |id: u64| stored.voters.contains(&id);
-    let responding: Vec<&MemberQuery> =
-        responses.iter().filter(|it| it.is_in_cluster(&stored.cluster) && it.id.is_some_and(is_voter)).collect();
+    let responding: Vec<&MemberQuery> = responses
+        .iter()
+        .filter(|it| it.is_in_cluster(&stored.cluster) && it.id.is_some_and(is_voter))
+        .collect();
     let unreachable: Vec<String> = stored
         .voters
         .iter()

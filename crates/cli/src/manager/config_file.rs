@@ -23,7 +23,8 @@ pub(super) fn write(
     config: &Config,
     overrides: Vec<Override>,
 ) -> Result<(Option<PathBuf>, Vec<Override>), Error> {
-    let read_from = explicit_path.map_or_else(|| node::default_config_path(settings), Path::to_owned);
+    let read_from =
+        explicit_path.map_or_else(|| node::default_config_path(settings), Path::to_owned);
     if overrides.is_empty() {
         return Ok((read_from.exists().then_some(read_from), overrides));
     }

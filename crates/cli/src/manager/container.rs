@@ -47,7 +47,8 @@ pub(super) async fn image(
     let engine = NodeContainer::at(&config.docker.host);
     // The name that `cargo xtask image` uses.
     let default_image = format!("smr:{}", smr_wire::program_version().replace('+', "-"));
-    let requested = args.image.as_deref().filter(|image| image.parse::<std::net::IpAddr>().is_err());
+    let requested =
+        args.image.as_deref().filter(|image| image.parse::<std::net::IpAddr>().is_err());
     let requested = requested.map(|image| match &args.tag {
         Some(tag) if !image.rsplit('/').next().unwrap_or(image).contains(':') => {
             format!("{image}:{tag}")

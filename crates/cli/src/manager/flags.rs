@@ -80,7 +80,8 @@ fn overrides_with_source_address(
     if let Some(target) = join_target(args, peer, base)? {
         // Unless an address is configured, advertise the source address used to reach the target.
         let hosts = flags.domains.iter().chain(&flags.ips).map(String::as_str);
-        let has_address = hosts.chain([host_of(&base.cluster.address)]).any(|host| !is_loopback_host(host));
+        let has_address =
+            hosts.chain([host_of(&base.cluster.address)]).any(|host| !is_loopback_host(host));
         if !has_address && !is_loopback_host(host_of(&target)) {
             let source = own_address(&target).filter(|address| !address.is_loopback());
             flags.ips.extend(source.map(|address| address.to_string()));
@@ -188,7 +189,9 @@ fn client_args(text: &str, flags: &mut OverrideArgs) -> Result<(), Error> {
         let value = value.ok_or_else(|| invalid(format!("`{flag}` needs a value")))?;
         match flag.as_str() {
             "--port.control" | "--listen" => flags.listen = vec![listen_address(&value)],
-            "--port.overlay" | "--overlayport" => flags.cluster_listen = vec![listen_address(&value)],
+            "--port.overlay" | "--overlayport" => {
+                flags.cluster_listen = vec![listen_address(&value)]
+            }
             // Ignored: the store has no external clients.
             "--port.etcd" => {}
             _ => return Err(invalid(format!("unknown flag `{flag}` in `{text}`"))),

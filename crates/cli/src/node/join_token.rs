@@ -102,8 +102,12 @@ fn write_token(path: &Path, token: &[u8]) -> Result<(), Error> {
     let mut temp_path: PathBuf = path.to_owned();
     temp_path.set_extension("part");
     let _ = fs::remove_file(&temp_path);
-    let mut file =
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path).map_err(failed)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temp_path)
+        .map_err(failed)?;
     file.write_all(token).and_then(|()| file.write_all(b"\n")).map_err(failed)?;
     fs::rename(&temp_path, path).map_err(failed)
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Converter;
-use crate::place::SourceLocation;
+use crate::location::SourceLocation;
 
 impl Converter<'_> {
     /// Reports an error if name resolution depends on such an address, and a warning if a value

@@ -3,7 +3,7 @@
 use super::{Converter, service_object_name};
 use crate::{
     document::{Map, Yaml},
-    place::{Located, SourceLocation},
+    location::{Located, SourceLocation},
     scalar::Count,
     service::{Healthcheck, Service},
 };

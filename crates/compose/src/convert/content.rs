@@ -14,8 +14,8 @@ use crate::{
     budget::LOOKUP_COST,
     document::Map,
     files::{Entry, Files, PrivatePermissions},
+    location::{Located, SourceLocation},
     model::FileObject,
-    place::{Located, SourceLocation},
 };
 
 /// Maximum size of an embedded file.
@@ -176,7 +176,10 @@ impl Directories {
 }
 
 /// Lists the files under a directory recursively, or returns which limit they exceed.
-fn list_recursively(dir: &Path, entry: &dyn Fn(&Path) -> Entry) -> Result<Vec<DirectoryFile>, String> {
+fn list_recursively(
+    dir: &Path,
+    entry: &dyn Fn(&Path) -> Entry,
+) -> Result<Vec<DirectoryFile>, String> {
     let mut found = Vec::new();
     let mut open = vec![(String::new(), 0)];
     while let Some((inner, depth)) = open.pop() {
@@ -341,7 +344,8 @@ impl Converter<'_> {
     pub(super) fn secret(&mut self, name: &str) -> Option<(String, String)> {
         let object = self.project.secrets.get(name)?;
         let is_external = object.external.as_ref().is_some_and(|it| it.is);
-        let object_name = object.name.as_ref().filter(|_| is_external).map_or(name, |it| it.as_str());
+        let object_name =
+            object.name.as_ref().filter(|_| is_external).map_or(name, |it| it.as_str());
         let (resource, is_new) = self.contents.name(&format!("secret {name}"), name);
         if !is_new {
             return Some((resource, name.to_owned()));

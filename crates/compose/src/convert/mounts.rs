@@ -8,17 +8,18 @@ use std::{
 use super::{
     Converter, Object, checks, content,
     content::Directories,
-    escape_template, fit_object_name, sanitized_name, object_name,
+    escape_template, fit_object_name, object_name,
     objects::is_node_local,
     placement::{is_absolute, is_common_host_path},
+    sanitized_name,
 };
 use crate::{
     collection::Item as _,
     document::{Map, Yaml},
     files::{Entry, Files, PrivatePermissions},
+    location::{Located, SourceLocation},
     model::Project,
     mount::Mount,
-    place::{Located, SourceLocation},
     service::{Grant, Service},
 };
 
@@ -214,7 +215,8 @@ impl Converter<'_> {
             return self.error(name, "volumes_from", &from.location, &message, hint);
         };
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
-            if !self.report.charge(&from.location, 2 * (size_of::<Located<Mount>>() + mount.size())) {
+            if !self.report.charge(&from.location, 2 * (size_of::<Located<Mount>>() + mount.size()))
+            {
                 return;
             }
             let mut mount = mount.clone();
@@ -244,7 +246,8 @@ impl Converter<'_> {
             }
             "bind" => {
                 let Some(path) = mount.path().cloned() else { return };
-                match destination(mount, self.convert_options.local, self.files, &self.directories) {
+                match destination(mount, self.convert_options.local, self.files, &self.directories)
+                {
                     Destination::Host { is_data } => {
                         let host = escape_template(&path.path.display().to_string());
                         map = map
@@ -274,7 +277,9 @@ impl Converter<'_> {
                             );
                         }
                         map = with_executable_mode(map.with("mountPoint", target), executable);
-                        if !self.convert_options.local && self.directories.is_written_within(&path.path) {
+                        if !self.convert_options.local
+                            && self.directories.is_written_within(&path.path)
+                        {
                             let message = format!(
                                 "`{}` is a copy, so changes that other services make there are not visible",
                                 path.written
@@ -299,7 +304,8 @@ impl Converter<'_> {
                         }
                     }
                     Destination::Volume { is_empty, executable } => {
-                        let volume = self.directory_volume(name, &path.path, &path.written, &mount.location);
+                        let volume =
+                            self.directory_volume(name, &path.path, &path.written, &mount.location);
                         map = map.with("type", "volume").with("name", volume.as_str());
                         map = map.with("mountPoint", target);
                         if mount.is_read_only() {
@@ -402,7 +408,10 @@ impl Converter<'_> {
                 let engine = external.and_then(|it| it.name.as_ref());
                 map = map.with(
                     "name",
-                    engine.map_or_else(|| fit_object_name(sanitized_name(key)), |it| it.value.clone()),
+                    engine.map_or_else(
+                        || fit_object_name(sanitized_name(key)),
+                        |it| it.value.clone(),
+                    ),
                 );
                 let service = self.project.services.get(name);
                 if volume.is_some_and(|it| !is_node_local(it)) {
@@ -433,8 +442,11 @@ impl Converter<'_> {
         if let Some(volume) = self.directory_volumes.get(&path) {
             return volume.clone();
         }
-        let volume =
-            fit_object_name(sanitized_name(&format!("{}-{}", object_name(name), sanitized_name(written))));
+        let volume = fit_object_name(sanitized_name(&format!(
+            "{}-{}",
+            object_name(name),
+            sanitized_name(written)
+        )));
         let object = Object {
             kind: "volume",
             name: volume.clone(),

@@ -4,7 +4,7 @@
 //! no hint suggests removing the field, because traffic would then bypass the tunnel.
 
 use super::{Converter, checks::explicit_replicas, service_object_name, unsupported::location_of};
-use crate::{document::Map, place::Located, service::Service};
+use crate::{document::Map, location::Located, service::Service};
 
 /// Returns the service whose network stack this one uses.
 pub(super) fn network_owner(service: &Service) -> Option<&str> {
@@ -46,7 +46,10 @@ impl Converter<'_> {
             ("ports", location_of(service.ports.as_ref().filter(|it| !it.0.is_empty()))),
             ("expose", location_of(service.expose.as_ref().filter(|it| !it.0.is_empty()))),
             ("dns", location_of(service.dns.as_ref().filter(|it| !it.0.is_empty()))),
-            ("extra_hosts", location_of(service.extra_hosts.as_ref().filter(|it| !it.0.is_empty()))),
+            (
+                "extra_hosts",
+                location_of(service.extra_hosts.as_ref().filter(|it| !it.0.is_empty())),
+            ),
         ];
         for (field, location) in conflicts {
             if let Some(location) = location {

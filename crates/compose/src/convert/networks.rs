@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Converter, LONGEST_NAME, object_name, service_object_name};
 use crate::{
     document::{Map, Yaml},
+    location::{Located, SourceLocation},
     model::Project,
-    place::{Located, SourceLocation},
     port::Port,
     service::Service,
 };
@@ -139,7 +139,10 @@ impl Converter<'_> {
         let ports = service.ports.iter().flat_map(|it| &it.0).collect::<Vec<_>>();
         let mut rest = ports.as_slice();
         while let [first, others @ ..] = rest {
-            let more = others.iter().zip(1..).take_while(|(port, offset)| is_at_offset(first, port, *offset));
+            let more = others
+                .iter()
+                .zip(1..)
+                .take_while(|(port, offset)| is_at_offset(first, port, *offset));
             let more = more.count();
             rest = &others[more..];
             let more = more as i64;
@@ -170,7 +173,13 @@ impl Converter<'_> {
             }
             if is_host_range {
                 let message = format!("only the first port of `{}` is used", first.host());
-                self.warning(name, "ports", &first.location, &message, "specify a single host port");
+                self.warning(
+                    name,
+                    "ports",
+                    &first.location,
+                    &message,
+                    "specify a single host port",
+                );
             } else if host.is_empty() {
                 let port = first.container();
                 let message = format!("port {port} is not published on the host");
@@ -203,7 +212,8 @@ fn is_at_offset(first: &Located<Port>, port: &Located<Port>, offset: i64) -> boo
         (None, None) => first.host().is_empty() && port.host().is_empty(),
         _ => false,
     };
-    let same_line = (first.location.line, first.location.column) == (port.location.line, port.location.column);
+    let same_line =
+        (first.location.line, first.location.column) == (port.location.line, port.location.column);
     same_line && published && port.container() == first.container() + offset
 }
 

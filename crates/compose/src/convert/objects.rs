@@ -4,8 +4,8 @@ use super::{Converter, Object, escape_template, fit_object_name, sanitized_name}
 use crate::{
     collection::Labels,
     document::{Map, Yaml},
+    location::Located,
     model::Volume,
-    place::Located,
 };
 
 impl Converter<'_> {
@@ -64,7 +64,12 @@ impl Converter<'_> {
                 }
                 if let Some((key, value)) = driver_options.iter().find(|(key, _)| *key != mtu) {
                     let message = format!("`{key}` has no effect on a cluster network");
-                    self.report.warning(&value.location, &format!("{path}.driver_opts"), &message, "");
+                    self.report.warning(
+                        &value.location,
+                        &format!("{path}.driver_opts"),
+                        &message,
+                        "",
+                    );
                 }
             }
             let name = self.network_name(key);
@@ -76,7 +81,12 @@ impl Converter<'_> {
                 let hint = format!("write `name: {name}` here and in the projects that use it");
                 self.report.warning(&written.location, &path, &message, &hint);
             }
-            objects.push(Object { kind: "network", name, location: network.location.clone(), spec });
+            objects.push(Object {
+                kind: "network",
+                name,
+                location: network.location.clone(),
+                spec,
+            });
         }
         objects
     }

@@ -16,9 +16,9 @@ use super::{
 use crate::{
     document::{Map, Yaml},
     files::Files,
+    location::Located,
     model::Project,
     mount::Mount,
-    place::Located,
     service::Service,
 };
 
@@ -174,7 +174,8 @@ impl Converter<'_> {
         }
         let constraints = rules.and_then(|it| it.constraints.as_ref());
         let preferences = rules.and_then(|it| it.preferences.as_ref());
-        let max_per_node = rules.and_then(|it| it.max_replicas_per_node.as_ref()).filter(|it| it.0 > 0);
+        let max_per_node =
+            rules.and_then(|it| it.max_replicas_per_node.as_ref()).filter(|it| it.0 > 0);
         let has_rules =
             is_global || constraints.is_some() || preferences.is_some() || max_per_node.is_some();
         if self.colocation.is_pinned(name) && !has_rules {

@@ -5,7 +5,7 @@ use smr_model::Bytes;
 use super::{Converter, escape_template, objects, service_object_name, string_list};
 use crate::{
     document::{Map, Yaml},
-    place::{Located, SourceLocation},
+    location::{Located, SourceLocation},
     scalar::Size,
     service::Service,
 };
@@ -36,7 +36,8 @@ impl Converter<'_> {
     pub(super) fn image(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let built = service.build.as_ref();
         let own = format!("{}-{}", self.project.name, name.to_lowercase());
-        let location = service.image.as_ref().map(|it| &it.location).or(built.map(|it| &it.location));
+        let location =
+            service.image.as_ref().map(|it| &it.location).or(built.map(|it| &it.location));
         let location = location.unwrap_or(&service.location);
         let image = service.image.as_ref().map_or(own.as_str(), |image| image.as_str());
         let (repository, tag) = split_reference(image);
@@ -200,7 +201,13 @@ impl Converter<'_> {
                 }
                 Some(_) => {
                     let message = "cannot be shared with another service";
-                    self.error(name, written, &mode.location, message, "remove it, or write `host`");
+                    self.error(
+                        name,
+                        written,
+                        &mode.location,
+                        message,
+                        "remove it, or write `host`",
+                    );
                 }
                 None => spec.put(field, mode.as_str(), &mode.location),
             }

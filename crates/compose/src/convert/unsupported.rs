@@ -3,7 +3,7 @@
 
 use super::Converter;
 use crate::{
-    place::{Located, SourceLocation},
+    location::{Located, SourceLocation},
     service::Service,
 };
 
@@ -30,7 +30,12 @@ impl Converter<'_> {
                 "block I/O limits are not supported",
                 "",
             ),
-            ("cpu_count", location_of(service.cpu_count.as_ref()), "applies only to Windows", "use `cpus`"),
+            (
+                "cpu_count",
+                location_of(service.cpu_count.as_ref()),
+                "applies only to Windows",
+                "use `cpus`",
+            ),
             (
                 "cpu_percent",
                 location_of(service.cpu_percent.as_ref()),
@@ -58,8 +63,18 @@ impl Converter<'_> {
                 "connect both to the same network and use the container name",
             ),
             ("isolation", location_of(service.isolation.as_ref()), "applies only to Windows", ""),
-            ("mac_address", location_of(service.mac_address.as_ref()), "the cluster assigns addresses", ""),
-            ("mem_swappiness", location_of(service.mem_swappiness.as_ref()), "is not supported", ""),
+            (
+                "mac_address",
+                location_of(service.mac_address.as_ref()),
+                "the cluster assigns addresses",
+                "",
+            ),
+            (
+                "mem_swappiness",
+                location_of(service.mem_swappiness.as_ref()),
+                "is not supported",
+                "",
+            ),
             (
                 "oom_kill_disable",
                 location_of(service.oom_kill_disable.as_ref()),

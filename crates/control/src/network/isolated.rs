@@ -123,22 +123,26 @@ impl Control {
             self.linearizable().await?;
             let state = self.network()?;
             let networks = self.overlay_networks()?;
-            let own =
-                state.leases.values().find(|it| it.node() == Some(own_id) && it.network().is_none());
+            let own = state
+                .leases
+                .values()
+                .find(|it| it.node() == Some(own_id) && it.network().is_none());
             let (Some(config), Some(own)) = (&state.config, own) else {
                 return Err(LeaseError::NoClusterSubnet);
             };
             let Some(network) = networks.get(name) else {
                 return Err(LeaseError::NoNetwork { name: name.to_owned() });
             };
-            let is_mine = |lease: &Lease| lease.node() == Some(own_id) && lease.network() == Some(name);
+            let is_mine =
+                |lease: &Lease| lease.node() == Some(own_id) && lease.network() == Some(name);
             let own_subnets: Vec<SubnetKey> = state
                 .leases
                 .iter()
                 .filter(|(_, it)| is_mine(it))
                 .map(|(subnet, _)| *subnet)
                 .collect();
-            let known = previous.filter(|it| own_subnets.contains(it)).or(own_subnets.first().copied());
+            let known =
+                previous.filter(|it| own_subnets.contains(it)).or(own_subnets.first().copied());
             let pools = pools(&networks);
             let subnet =
                 choose_isolated(config, &state.leases, &pools, name, known.or(previous), own_id)?;

@@ -10,7 +10,7 @@ use smr_state::{Op, Revision, Txn};
 use super::network_objects;
 use crate::{
     Actor, Control, Error,
-    cluster::{unchanged, prefix_unchanged},
+    cluster::{prefix_unchanged, unchanged},
     error::ClusterError,
     keyspace,
 };
@@ -89,7 +89,8 @@ impl Control {
         plan: &RangeChangePlan,
         actor: &Actor,
     ) -> Result<Revision, Error> {
-        let RangeChangePlan { current, wanted, reasons, config_revision: seen, revision, .. } = plan;
+        let RangeChangePlan { current, wanted, reasons, config_revision: seen, revision, .. } =
+            plan;
         if !reasons.is_empty() {
             let rejection = ChangeRejected { network: current.network, reasons: reasons.clone() };
             return Err(ClusterError::from(rejection).into());
@@ -108,7 +109,8 @@ impl Control {
             wanted.network,
             wanted.subnet_len()
         );
-        let event = self.cluster_event("network_changed", "network", CLUSTER_NETWORK.1, &what, actor);
+        let event =
+            self.cluster_event("network_changed", "network", CLUSTER_NETWORK.1, &what, actor);
         match self.commit_with_event(txn, event).await? {
             Some(revision) => Ok(revision),
             None => Err(Error::Contended { key: CONFIG_KEY.to_owned() }),
@@ -121,8 +123,10 @@ impl Control {
         for object in self.objects().await?.objects {
             let definition = &object.definition;
             let Spec::Containers(spec, _) = &definition.spec else { continue };
-            let is_attached =
-                spec.networks.iter().any(|it| (it.group.as_str(), it.name.as_str()) == CLUSTER_NETWORK);
+            let is_attached = spec
+                .networks
+                .iter()
+                .any(|it| (it.group.as_str(), it.name.as_str()) == CLUSTER_NETWORK);
             if !is_attached {
                 continue;
             }
@@ -146,7 +150,9 @@ impl Control {
             let Spec::Network(spec) = &definition.spec else { continue };
             let Ok(range) = spec.ipv4_address_pool.parse::<Ipv4Net>() else { continue };
             let key = definition.key();
-            if key.kind == Kind::Network && (key.group.as_str(), key.name.as_str()) != CLUSTER_NETWORK {
+            if key.kind == Kind::Network
+                && (key.group.as_str(), key.name.as_str()) != CLUSTER_NETWORK
+            {
                 let is_inside = spec.driver == OVERLAY_DRIVER;
                 found.push(FixedRange { name: key.name, range, is_inside });
             }

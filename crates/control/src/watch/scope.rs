@@ -25,7 +25,8 @@ impl Scope {
         let (what, marked) = match query.what.as_deref() {
             None | Some("" | "all") => ([Watched::Objects, Watched::Replicas].into(), false),
             Some(words) => {
-                let what = words.split(',').map(parse_watched).collect::<Option<BTreeSet<Watched>>>();
+                let what =
+                    words.split(',').map(parse_watched).collect::<Option<BTreeSet<Watched>>>();
                 let what = what.ok_or_else(|| Error::Parameter {
                     name: "what",
                     value: words.to_owned(),
@@ -37,7 +38,13 @@ impl Scope {
             }
         };
         let kind = kind_parameter(query.kind.as_deref())?;
-        Ok(Self { what, is_tagged: marked, names_only: query.names, kind, group: query.group.clone() })
+        Ok(Self {
+            what,
+            is_tagged: marked,
+            names_only: query.names,
+            kind,
+            group: query.group.clone(),
+        })
     }
 
     pub(super) fn includes(&self, what: Watched) -> bool {
@@ -70,7 +77,8 @@ impl Scope {
     pub(super) fn has_replica(&self, path: &str) -> bool {
         let replica = keyspace::parse_assignment(path)
             .or_else(|| keyspace::parse_status(path).map(|(replica, _)| replica));
-        self.includes(Watched::Replicas) && replica.is_some_and(|replica| self.has_group(&replica.group))
+        self.includes(Watched::Replicas)
+            && replica.is_some_and(|replica| self.has_group(&replica.group))
     }
 
     /// Returns the object of a rollout key, if it is in scope.

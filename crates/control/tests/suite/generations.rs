@@ -245,8 +245,9 @@ async fn a_tag_that_was_pushed_counts_with_the_next_apply_or_restart() {
     let image = async || mark(&it, "web").await.images.get("web:1").cloned();
     apply(&it, &web).await;
     assert_eq!(image().await, None);
-    let push =
-        async |name: &str, digest: &str| it.record_pushed_image(name, digest, &kim()).await.unwrap();
+    let push = async |name: &str, digest: &str| {
+        it.record_pushed_image(name, digest, &kim()).await.unwrap()
+    };
     let pushed = push("docker.io/library/web:1", "sha256:a").await;
     let key = object(Kind::Containers, "web");
     assert_eq!(it.outdated_by(&pushed).await.unwrap(), std::slice::from_ref(&key));

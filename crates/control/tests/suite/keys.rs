@@ -131,7 +131,10 @@ async fn a_range_is_judged_and_changed_once() {
                    kind: network\nmeta: {group: g, name: lan}\nspec: {ipv4AddressPool: 10.20.9.0/24}\n";
     it.apply(objects, "1.yaml", false, &kim()).await.unwrap();
     let judged = it.plan_range_change("10.30.0.0/16".parse().unwrap(), Some(25)).await.unwrap();
-    assert_eq!((judged.moved_nodes.as_slice(), judged.reasons.len()), (&["node-1".to_owned()][..], 0));
+    assert_eq!(
+        (judged.moved_nodes.as_slice(), judged.reasons.len()),
+        (&["node-1".to_owned()][..], 0)
+    );
     let mut there = status("web", 1);
     there.container_id = "abc".to_owned();
     it.report(Report { put: vec![there], ..Report::default() }).await.unwrap();

@@ -2,7 +2,9 @@
 
 use crate::support::{Fixture, control, kim, open, status};
 use futures_util::StreamExt as _;
-use smr_control::{ApplyOptions, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report, keyspace};
+use smr_control::{
+    ApplyOptions, AssignmentBatch, Control, Error, KEPT_GENERATIONS, Report, keyspace,
+};
 use smr_model::{
     Assignment, EngineState, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus,
     Rollout, RolloutState,
@@ -183,7 +185,8 @@ async fn a_change_at_another_node_moves_an_object_only_when_it_says_so() {
 
     // `here` moves the object even if nothing else changes.
     let site = ApplyOptions { here: true, ..ApplyOptions::default() };
-    let applied = second.apply_with_options(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
+    let applied =
+        second.apply_with_options(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
     assert_eq!(home().await, 2);
     assert_eq!((applied.results[0].generation, applied.results[0].changes.len()), (4, 1));
     let again = second.apply_with_options(&web("2"), "t.yaml", site, false, &kim()).await.unwrap();
@@ -505,7 +508,8 @@ async fn what_left_a_project_is_named_until_it_is_removed() {
     let service = |name: &str| crate::support::containers("shop", name);
     let options = ApplyOptions { is_project: true, ..ApplyOptions::default() };
     let apply = async |text: &str, dry_run: bool| {
-        let applied = it.apply_with_options(text, "compose.yaml", options, dry_run, &kim()).await.unwrap();
+        let applied =
+            it.apply_with_options(text, "compose.yaml", options, dry_run, &kim()).await.unwrap();
         applied.left.into_iter().map(|key| key.name).collect::<Vec<_>>()
     };
     let data = "kind: volume\nmeta: {group: shop, name: data}\n";

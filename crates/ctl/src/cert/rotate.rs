@@ -109,7 +109,11 @@ async fn wait(
 }
 
 /// Returns the nodes that have not completed the step.
-fn pending_nodes(info: &AuthoritiesInfo, force: bool, done: impl Fn(&TrustInfo) -> bool) -> Vec<String> {
+fn pending_nodes(
+    info: &AuthoritiesInfo,
+    force: bool,
+    done: impl Fn(&TrustInfo) -> bool,
+) -> Vec<String> {
     let pending = info.nodes.iter().filter(|node| !done(node) && (node.ready || !force));
     let names = pending.map(|node| match node.ready {
         true => node.name.clone(),

@@ -62,7 +62,14 @@ impl StreamPosition {
 
 impl EventFollower {
     pub(super) fn new(client: Client, printer: Printer, query: EventQuery) -> Self {
-        Self { client, printer, query, stream: None, position: StreamPosition::default(), backoff: None }
+        Self {
+            client,
+            printer,
+            query,
+            stream: None,
+            position: StreamPosition::default(),
+            backoff: None,
+        }
     }
 
     /// Returns the next event. Fails if the first connection fails or the cluster rejects the

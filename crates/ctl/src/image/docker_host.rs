@@ -24,23 +24,28 @@ pub(super) fn find(home: &Path) -> Result<String, Error> {
     let set = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
     let dir = set("DOCKER_CONFIG").map_or_else(|| home.join(".docker"), Into::into);
     let config = std::fs::read_to_string(dir.join("config.json")).ok();
-    let address = match selected_engine(set("DOCKER_HOST"), set("DOCKER_CONTEXT"), config.as_deref()) {
-        EngineRef::Address(address) => address,
-        EngineRef::Context(name) => {
-            let id = hex::encode(digest(&SHA256, name.as_bytes()));
-            let path = dir.join("contexts/meta").join(id).join("meta.json");
-            let text = std::fs::read_to_string(&path)
-                .map_err(|source| Error::Read { path: path.clone(), source })?;
-            address_in(&text).ok_or_else(|| {
-                let message = format!("Docker context `{name}` has no engine endpoint");
-                Error::usage(message, "choose another one with `docker context use`")
-            })?
-        }
-    };
+    let address =
+        match selected_engine(set("DOCKER_HOST"), set("DOCKER_CONTEXT"), config.as_deref()) {
+            EngineRef::Address(address) => address,
+            EngineRef::Context(name) => {
+                let id = hex::encode(digest(&SHA256, name.as_bytes()));
+                let path = dir.join("contexts/meta").join(id).join("meta.json");
+                let text = std::fs::read_to_string(&path)
+                    .map_err(|source| Error::Read { path: path.clone(), source })?;
+                address_in(&text).ok_or_else(|| {
+                    let message = format!("Docker context `{name}` has no engine endpoint");
+                    Error::usage(message, "choose another one with `docker context use`")
+                })?
+            }
+        };
     ensure_supported(address)
 }
 
-fn selected_engine(host: Option<String>, context: Option<String>, config: Option<&str>) -> EngineRef {
+fn selected_engine(
+    host: Option<String>,
+    context: Option<String>,
+    config: Option<&str>,
+) -> EngineRef {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Config {
@@ -88,7 +93,10 @@ mod tests {
         let config = Some(r#"{"currentContext": "rootless", "auths": {}}"#);
         let named_so = selected_engine(text("tcp://h:1"), text("other"), config);
         assert_eq!(named_so, EngineRef::Address("tcp://h:1".into()));
-        assert_eq!(selected_engine(None, text("other"), config), EngineRef::Context("other".into()));
+        assert_eq!(
+            selected_engine(None, text("other"), config),
+            EngineRef::Context("other".into())
+        );
         assert_eq!(selected_engine(None, None, config), EngineRef::Context("rootless".into()));
         let usual = EngineRef::Address(DEFAULT_HOST.into());
         assert_eq!(selected_engine(None, text("default"), config), usual);

@@ -157,8 +157,8 @@ impl Splitter {
         let line = Some(std::mem::take(&mut self.pending[index])).filter(|it| !it.is_empty())?;
         let (time, rest) = split_timestamp(&line);
         let content = if self.keeps_timestamps { &line[..] } else { rest };
-        let text =
-            [self.prefix.as_bytes(), content.strip_suffix(b"\n").unwrap_or(content), b"\n"].concat();
+        let text = [self.prefix.as_bytes(), content.strip_suffix(b"\n").unwrap_or(content), b"\n"]
+            .concat();
         Some(Line { time: time.unwrap_or_default(), source: Self::SOURCES[index], text })
     }
 }

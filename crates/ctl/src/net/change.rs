@@ -37,7 +37,8 @@ pub(super) async fn rotate_key(settings: &Settings, args: NetRotateKeyArgs) -> O
 }
 
 fn rotation_lines(rotation: &KeyRotation) -> Vec<String> {
-    let rotating = rotation.nodes.iter().map(|name| format!("node {name} is rotating its WireGuard key"));
+    let rotating =
+        rotation.nodes.iter().map(|name| format!("node {name} is rotating its WireGuard key"));
     let deferred = rotation.down.iter().map(|name| {
         format!("node {name} is down and will rotate its WireGuard key when it is back")
     });
@@ -86,7 +87,10 @@ fn summary(preview: &NetworkChanged) -> Vec<String> {
         [] => "no node gets a new subnet".to_owned(),
         moves => format!("nodes that get a new subnet: {}", moves.join(", ")),
     };
-    vec![format!("the network changes from {} to {}", range(&preview.from), range(&preview.to)), moves]
+    vec![
+        format!("the network changes from {} to {}", range(&preview.from), range(&preview.to)),
+        moves,
+    ]
 }
 
 fn confirm(settings: &Settings, preview: &NetworkChanged) -> Result<(), Error> {
@@ -100,7 +104,11 @@ fn confirm(settings: &Settings, preview: &NetworkChanged) -> Result<(), Error> {
 }
 
 /// Waits for the nodes' new subnets and prints them.
-async fn wait_for_subnets(settings: &Settings, client: &Client, changed: &NetworkChanged) -> Outcome {
+async fn wait_for_subnets(
+    settings: &Settings,
+    client: &Client,
+    changed: &NetworkChanged,
+) -> Outcome {
     let started = Instant::now();
     let printer = settings.printer;
     loop {

@@ -11,7 +11,7 @@ use smr_client::Client;
 use smr_model::{Assignment, Availability, ReplicaState, ReplicaStatus};
 use smr_wire::{Code, NodePatch, NodeView, ReplicaQuery, WatchEvent, WatchKind};
 
-use crate::{wait::line, waiting, with_progress_note};
+use crate::{wait_state::line, waiting, with_progress_note};
 
 /// Drains a node and, if `wait` is set, waits until it is empty. With `stop`, replicas that cannot
 /// run elsewhere are also stopped, in preparation for a power-off.
@@ -116,7 +116,8 @@ impl Evacuation {
 
     /// Returns a line for each replica that is still on the node or not yet ready elsewhere.
     pub(crate) fn missing(&self) -> Vec<String> {
-        let is_pending = |replica: &&ReplicaStatus| !self.has_left(replica) && !self.must_stay(replica);
+        let is_pending =
+            |replica: &&ReplicaStatus| !self.has_left(replica) && !self.must_stay(replica);
         let describe = |replica: &ReplicaStatus| match replica.node_id == self.node {
             true => format!("{}: still on the node: {}", replica.key, replica.state),
             false => format!("{} (on {})", line(replica), replica.node),

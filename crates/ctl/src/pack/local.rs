@@ -21,15 +21,17 @@ pub(super) fn init(dir: &Path) -> Result<(), Error> {
         fs::create_dir_all(parent).map_err(|err| failed(parent, err))?;
     }
     fs::create_dir(dir).map_err(|err| match err.kind() {
-        io::ErrorKind::AlreadyExists => {
-            invalid_error(format!("`{}` exists", dir.display()), "choose another name, or move it away")
-        }
+        io::ErrorKind::AlreadyExists => invalid_error(
+            format!("`{}` exists", dir.display()),
+            "choose another name, or move it away",
+        ),
         _ => failed(dir, err),
     })?;
     let definitions = dir.join("definitions");
     fs::create_dir(&definitions).map_err(|err| failed(&definitions, err))?;
     let metadata = smr_model::value_to_yaml(&json!({"name": name, "version": "0.0.1"}));
-    for (path, text) in [(dir.join("Pack.yaml"), &*metadata), (definitions.join("variables.yaml"), "")]
+    for (path, text) in
+        [(dir.join("Pack.yaml"), &*metadata), (definitions.join("variables.yaml"), "")]
     {
         fs::write(&path, text).map_err(|err| failed(&path, err))?;
     }

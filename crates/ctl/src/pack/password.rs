@@ -11,7 +11,11 @@ const MAX_LENGTH: u64 = 64 << 10;
 /// Prompts for the user name.
 pub(crate) fn ask_name() -> Result<String, Error> {
     let name = terminal("Username: ", false)?.trim().to_owned();
-    if name.is_empty() { Err(missing_error("name", "specify it with `--username NAME`")) } else { Ok(name) }
+    if name.is_empty() {
+        Err(missing_error("name", "specify it with `--username NAME`"))
+    } else {
+        Ok(name)
+    }
 }
 
 /// Prompts for the password without echo.

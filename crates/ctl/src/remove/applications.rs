@@ -15,7 +15,10 @@ const MAX_LISTED: usize = 20;
 
 /// Lists the objects that would also be removed and asks for confirmation. Does nothing without a
 /// terminal.
-pub(super) async fn confirm_removal(settings: &Settings, applications: &[ObjectKey]) -> Result<(), Error> {
+pub(super) async fn confirm_removal(
+    settings: &Settings,
+    applications: &[ObjectKey],
+) -> Result<(), Error> {
     if applications.is_empty() || !io::stdin().is_terminal() {
         return Ok(());
     }

@@ -76,7 +76,8 @@ impl Baseline {
     pub(super) fn verdict(&self, now: &CurrentState, sha256: &str) -> Verdict {
         let id = self.node.status.id;
         let found = now.nodes.iter().find(|node| node.status.id == id);
-        let restarted = found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
+        let restarted =
+            found.is_some_and(|node| node.status.started_at > self.node.status.started_at);
         if now.program.sha256 == self.program.sha256 && sha256 != self.program.sha256 && restarted {
             let why = now.program.undone.clone();
             return Verdict::RolledBack(

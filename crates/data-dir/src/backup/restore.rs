@@ -13,7 +13,7 @@ use smr_config::Config;
 use smr_pki::{DataKey, SecretString, ensure_private_dir};
 use smr_wire::BackupInfo;
 
-use super::{authenticate, backup_info, data_key_path, file, ensure_node_stopped};
+use super::{authenticate, backup_info, data_key_path, ensure_node_stopped, file};
 use crate::{
     FIRST_NODE,
     record::{self, NodeRecord},
@@ -134,7 +134,8 @@ fn require_authentic(
 /// Returns whether `key` is the node's current data key.
 fn is_current_data_key(key: &DataKey, config: &Config) -> anyhow::Result<bool> {
     let digest = |key: &DataKey| key.fingerprint("same", b"");
-    Ok(DataKey::load(&data_key_path(config))?.is_some_and(|current| digest(&current) == digest(key)))
+    Ok(DataKey::load(&data_key_path(config))?
+        .is_some_and(|current| digest(&current) == digest(key)))
 }
 
 /// Builds the restored node's record. A member of the same cluster keeps its ID. Any other node
@@ -146,7 +147,8 @@ fn restored_record(
     options: &RestoreParams<'_>,
 ) -> NodeRecord {
     let origin = backup.origin.as_ref();
-    let is_same_cluster = |record: &&NodeRecord| origin.is_none_or(|origin| origin.cluster == record.cluster);
+    let is_same_cluster =
+        |record: &&NodeRecord| origin.is_none_or(|origin| origin.cluster == record.cluster);
     let previous = previous.filter(is_same_cluster);
     let id = config.node.id.or(previous.map(|it| it.id)).or(origin.map(|it| it.node));
     let name = options.name.clone().or_else(|| previous.map(|it| it.name.clone()));

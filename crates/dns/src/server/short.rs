@@ -15,7 +15,7 @@ use std::{
 use hickory_proto::{op::Message, rr::RData};
 use tokio::time::timeout;
 
-use super::answering::{QueryHandler, ServerState, Transport};
+use super::handler::{QueryHandler, ServerState, Transport};
 use crate::{
     answer::answer_short,
     name::MAX_NAME_LEN,
@@ -65,7 +65,8 @@ impl ServerState {
         if !query.has_flag(flag::RD) {
             return false;
         }
-        let is_searched = !self.search.is_empty() && is_single_label(query) && !self.is_cluster_only(source);
+        let is_searched =
+            !self.search.is_empty() && is_single_label(query) && !self.is_cluster_only(source);
         match self.client(source) {
             Some(_) => is_searched,
             None => {

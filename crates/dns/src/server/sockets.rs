@@ -38,7 +38,9 @@ pub(super) fn bind(requested: SocketAddr, count: usize) -> io::Result<BoundSocke
         attempt += 1;
         match bind_tcp(address) {
             Ok(tcp) => return Ok(BoundSockets { address, udp, tcp }),
-            Err(error) if requested.port() != 0 || attempt == MAX_BIND_ATTEMPTS => return Err(error),
+            Err(error) if requested.port() != 0 || attempt == MAX_BIND_ATTEMPTS => {
+                return Err(error);
+            }
             Err(_) => {}
         }
     }

@@ -19,7 +19,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::answering::{FastOutcome, QueryHandler, Transport};
+use super::handler::{FastOutcome, QueryHandler, Transport};
 
 /// The number of connections per client address.
 type ConnectionCounts = Arc<Mutex<HashMap<IpAddr, usize>>>;

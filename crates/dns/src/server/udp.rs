@@ -21,7 +21,7 @@ use socket2::SockRef;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
-use super::answering::{FastOutcome, QueryHandler, Transport, WaitPermit, source_of};
+use super::handler::{FastOutcome, QueryHandler, Transport, WaitPermit, source_of};
 use crate::stats::Counters;
 
 /// Datagrams per system call.
@@ -193,10 +193,14 @@ impl Inner {
                 match fast {
                     FastOutcome::Answered => batch.queue_response(index, source),
                     FastOutcome::Ignored => {}
-                    FastOutcome::Deferred => match self.answering.acquire_wait_permit(packet, out) {
-                        Some(permit) => self.spawn_slow(&bound.socket, packet.to_vec(), source, permit),
-                        None => batch.queue_response(index, source),
-                    },
+                    FastOutcome::Deferred => {
+                        match self.answering.acquire_wait_permit(packet, out) {
+                            Some(permit) => {
+                                self.spawn_slow(&bound.socket, packet.to_vec(), source, permit)
+                            }
+                            None => batch.queue_response(index, source),
+                        }
+                    }
                 }
             }
             let unsent = batch.send(&bound.socket);

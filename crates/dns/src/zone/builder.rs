@@ -227,7 +227,8 @@ impl ZoneBuilder {
     pub fn build_part(&self) -> ZonePart {
         let encoded = |names: &BTreeMap<Vec<u8>, Records>| {
             let entries = names.iter();
-            entries.map(|(path, it)| (path.as_slice().into(), it.encode(self.ttl, &self.apex)))
+            entries
+                .map(|(path, it)| (path.as_slice().into(), it.encode(self.ttl, &self.apex)))
                 .collect()
         };
         ZonePart {
@@ -299,7 +300,9 @@ impl ZoneBuilder {
     /// invalid.
     fn encode_path(&mut self, text: &str) -> Option<Vec<u8>> {
         match name::labels(text) {
-            Ok(path) if !path.is_empty() && path.len() + self.apex.len() <= MAX_NAME_LEN => Some(path),
+            Ok(path) if !path.is_empty() && path.len() + self.apex.len() <= MAX_NAME_LEN => {
+                Some(path)
+            }
             Ok(_) => {
                 self.record_problem(&NameError { text: format!("{text}.{}", self.domain) });
                 None

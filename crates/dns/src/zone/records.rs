@@ -54,7 +54,8 @@ pub(super) struct Records {
 type AddressRecord = (Vec<u8>, u16, Vec<u8>);
 
 /// The order in which the record types of a name are stored.
-const TYPE_ORDER: [u16; 7] = [kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::SOA, kind::NS, kind::TXT];
+const TYPE_ORDER: [u16; 7] =
+    [kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::SOA, kind::NS, kind::TXT];
 
 /// The TTL of a virtual address, in seconds. DNS is unavailable while the node restarts, so a proxy
 /// that resolved every few seconds would fail then. The long TTL is safe because the address is not
@@ -96,7 +97,10 @@ impl Records {
             let is_virtual = kind == kind::A && !self.service_addresses.is_empty();
             let ttl = if is_virtual { VIRTUAL_ADDRESS_TTL } else { ttl };
             if !datas.is_empty() {
-                sets.push(RrSet { pick_one: self.pick_one, ..RrSet::new(kind, ttl, &datas, &extra) });
+                sets.push(RrSet {
+                    pick_one: self.pick_one,
+                    ..RrSet::new(kind, ttl, &datas, &extra)
+                });
             }
         };
         let (services, empty) = (&self.service_addresses, &BTreeSet::new());
@@ -163,8 +167,16 @@ impl RrSet {
             (all.into_iter().flatten().copied().collect::<Box<[u8]>>(), ends)
         };
         let (bytes, ends) = joined(|set| split_records(&set.bytes, &set.ends));
-        let (extra, extra_ends) = joined(|set| split_records(&set.additional, &set.additional_ends));
-        Self { kind, bytes, ends, additional: extra, additional_ends: extra_ends, pick_one: sets.clone().any(|set| set.pick_one) }
+        let (extra, extra_ends) =
+            joined(|set| split_records(&set.additional, &set.additional_ends));
+        Self {
+            kind,
+            bytes,
+            ends,
+            additional: extra,
+            additional_ends: extra_ends,
+            pick_one: sets.clone().any(|set| set.pick_one),
+        }
     }
 }
 

@@ -162,9 +162,13 @@ impl Zone {
         let mut empty = None;
         for network in &client.networks {
             let node = match lookup {
-                Lookup::Service => {
-                    self.node_at(&[name, group, network, &[SVC_LABEL.len() as u8], SVC_LABEL.as_bytes()])
-                }
+                Lookup::Service => self.node_at(&[
+                    name,
+                    group,
+                    network,
+                    &[SVC_LABEL.len() as u8],
+                    SVC_LABEL.as_bytes(),
+                ]),
                 Lookup::Replicas => self.node_at(&[network, group, name]),
             };
             match node {

@@ -74,7 +74,8 @@ impl Table {
                 Owners::One(Arc::clone(part))
             }
             Owners::One(other) => {
-                let owners = vec![(other, std::mem::take(&mut entry.node)), (Arc::clone(part), node)];
+                let owners =
+                    vec![(other, std::mem::take(&mut entry.node)), (Arc::clone(part), node)];
                 entry.node = Node::merge(owners.iter().map(|(_, node)| node));
                 Owners::Several(owners)
             }

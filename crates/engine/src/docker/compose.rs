@@ -31,7 +31,11 @@ impl DockerEngine {
     }
 
     /// Adds the Compose project to a name conflict error if a Compose container holds the name.
-    pub(super) async fn explain_name_conflict(&self, context: &OperationContext, error: Error) -> Error {
+    pub(super) async fn explain_name_conflict(
+        &self,
+        context: &OperationContext,
+        error: Error,
+    ) -> Error {
         let Error::Conflict { conflict: Conflict::Name(name), .. } = &error else { return error };
         let Ok(all) = self.compose_containers(context, true).await else { return error };
         let holder = all.iter().find(|summary| container_name(summary) == *name);

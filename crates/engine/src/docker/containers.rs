@@ -23,7 +23,9 @@ use smr_model::{ContainerFile, EngineSpec, EngineState, Mount};
 use super::{
     DockerEngine,
     client::{Api, ApiVersion},
-    convert::{create_body, from_inspect, from_summary, network_plan, start_fingerprint, user_networks},
+    convert::{
+        create_body, from_inspect, from_summary, network_plan, start_fingerprint, user_networks,
+    },
     failure::{OperationContext, is_status},
     file_volume::{FILES_LABEL, is_helper},
     files,
@@ -67,9 +69,12 @@ impl DockerEngine {
         self.collect_file_volumes(&summaries).await;
         summaries.retain(|summary| !is_helper(summary));
         // Collected first: the compiler cannot prove a lazy stream of these futures `Send`.
-        let inspections: Vec<_> = summaries.iter().map(|summary| self.complete_summary(summary)).collect();
-        let containers: Vec<Option<Container>> =
-            stream::iter(inspections).buffer_unordered(MAX_CONCURRENT_INSPECTS).try_collect().await?;
+        let inspections: Vec<_> =
+            summaries.iter().map(|summary| self.complete_summary(summary)).collect();
+        let containers: Vec<Option<Container>> = stream::iter(inspections)
+            .buffer_unordered(MAX_CONCURRENT_INSPECTS)
+            .try_collect()
+            .await?;
         let mut containers: Vec<Container> = containers.into_iter().flatten().collect();
         containers.sort_by(|a, b| a.name.cmp(&b.name));
         let is_listed = |id: &String| summaries.iter().any(|s| s.id.as_ref() == Some(id));
@@ -79,7 +84,10 @@ impl DockerEngine {
 
     /// Adds the fields that the list call omits. Only containers that have exited, or were started
     /// since the last inspection, need an extra call.
-    async fn complete_summary(&self, summary: &ContainerSummary) -> Result<Option<Container>, Error> {
+    async fn complete_summary(
+        &self,
+        summary: &ContainerSummary,
+    ) -> Result<Option<Container>, Error> {
         let listed = from_summary(summary);
         if listed.state == EngineState::Created {
             self.with_owned_ids(|owned| owned.insert(listed.id.clone()));
@@ -128,7 +136,11 @@ impl DockerEngine {
 
     /// Returns the container's id if it exists, or an error if it has another owner. Labels are
     /// immutable, so verified ids are cached.
-    async fn owned_id(&self, context: &OperationContext, id: &str) -> Result<Option<String>, Error> {
+    async fn owned_id(
+        &self,
+        context: &OperationContext,
+        id: &str,
+    ) -> Result<Option<String>, Error> {
         if self.with_owned_ids(|owned| owned.contains(id)) {
             return Ok(Some(id.to_owned()));
         }
@@ -149,9 +161,8 @@ impl DockerEngine {
             return Err(context.not_ours());
         }
         if !is_name(&spec.name) {
-            return Err(
-                context.refused("a container name may contain only letters, digits, `.`, `_` and `-`")
-            );
+            return Err(context
+                .refused("a container name may contain only letters, digits, `.`, `_` and `-`"));
         }
         if !is_image_reference(&spec.image) {
             return Err(context.refused(format!("invalid image reference `{}`", spec.image)));
@@ -503,7 +514,9 @@ impl DockerEngine {
             Some(Err(ApiError::DockerContainerWaitError { code, error })) if error.is_empty() => {
                 Ok(code)
             }
-            Some(Err(ApiError::DockerContainerWaitError { error, .. })) => Err(context.other(error)),
+            Some(Err(ApiError::DockerContainerWaitError { error, .. })) => {
+                Err(context.other(error))
+            }
             Some(Err(error)) => {
                 self.connection.invalidate(&api);
                 Err(self.classify(&context, error))

@@ -72,8 +72,14 @@ impl DockerEngine {
         let exit_code = if timed_out {
             TIMED_OUT
         } else {
-            exit_code(&self.connection.endpoint, &context, &api, &exec_id, self.connection.limits.read)
-                .await?
+            exit_code(
+                &self.connection.endpoint,
+                &context,
+                &api,
+                &exec_id,
+                self.connection.limits.read,
+            )
+            .await?
         };
         output.drain(..output.len().saturating_sub(EXEC_OUTPUT_LIMIT));
         let output = String::from_utf8_lossy(&output).into_owned();

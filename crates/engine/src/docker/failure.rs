@@ -23,7 +23,12 @@ pub(super) struct OperationContext {
 impl OperationContext {
     fn new(verb: &str, kind: &str, name: &str) -> Self {
         let what = format!("{kind} `{name}`");
-        Self { operation: format!("{verb} {what}"), subject: what, name: name.to_owned(), image: None }
+        Self {
+            operation: format!("{verb} {what}"),
+            subject: what,
+            name: name.to_owned(),
+            image: None,
+        }
     }
 
     pub(super) fn container(verb: &str, id_or_name: &str) -> Self {
@@ -147,7 +152,10 @@ pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: A
         return conflict(Conflict::Port(port));
     }
     if let Some((_, path)) = message.split_once("bind source path does not exist: ") {
-        return Error::NoDirectory { path: path.trim().to_owned(), source: message_source(message) };
+        return Error::NoDirectory {
+            path: path.trim().to_owned(),
+            source: message_source(message),
+        };
     }
     if let Some(image) = context.image.as_ref().filter(|_| contains_any(&lower, &WRONG_PLATFORM)) {
         return Error::WrongPlatform { image: image.clone(), source: message_source(message) };
@@ -178,7 +186,9 @@ pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: A
             conflict(Conflict::Name(context.name.clone()))
         }
         400 | 403 => context.refused(message),
-        503 => Error::Unavailable { endpoint: endpoint.to_string(), source: message_source(message) },
+        503 => {
+            Error::Unavailable { endpoint: endpoint.to_string(), source: message_source(message) }
+        }
         _ if is_permanent(&lower) => context.refused(message),
         _ => context.other(message),
     }

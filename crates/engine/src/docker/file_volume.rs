@@ -116,7 +116,8 @@ pub(super) fn new_name() -> String {
 
 /// Returns whether the name's timestamp is old enough for an unused volume to be a leftover.
 fn is_old(name: &str, now: Timestamp) -> bool {
-    let created = name.strip_prefix(VOLUME_PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
+    let created =
+        name.strip_prefix(VOLUME_PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
     created.is_some_and(|created: i64| now.as_second() - created > LEFTOVER_AGE_SECS)
 }
 
@@ -169,7 +170,9 @@ impl DockerEngine {
             numbered.extend(it.files.iter().map(relocate));
         }
         let directories: Vec<String> = (0..spec.directories.len()).map(directory).collect();
-        if let Err(error) = self.fill_volume(context, &name, &spec.image, &directories, &numbered).await {
+        if let Err(error) =
+            self.fill_volume(context, &name, &spec.image, &directories, &numbered).await
+        {
             self.clear_file_volume(&name).await;
             return Err(error);
         }
@@ -247,7 +250,8 @@ impl DockerEngine {
         spec: &EngineSpec,
     ) -> Result<(), Error> {
         if let Some(mounts) = mounts::required_directories(spec) {
-            let helper = self.create_mount_helper(context, &new_name(), &spec.image, mounts).await?;
+            let helper =
+                self.create_mount_helper(context, &new_name(), &spec.image, mounts).await?;
             self.remove_helper(&helper).await;
         }
         Ok(())
@@ -299,8 +303,8 @@ impl DockerEngine {
         };
         let helper = self.create_mount_helper(context, volume, image, vec![mount]).await?;
         let helper = helper.as_str();
-        let archive =
-            files::private_archive(directories, files).map_err(|e| context.refused(e.to_string()))?;
+        let archive = files::private_archive(directories, files)
+            .map_err(|e| context.refused(e.to_string()))?;
         let filled = self.upload(context, helper, MOUNT_POINT, archive).await;
         self.remove_helper(helper).await;
         filled
@@ -375,7 +379,8 @@ impl DockerEngine {
             let removed: Vec<String> =
                 ids.filter(|id| !existing.contains(id.as_str())).cloned().collect();
             let used: BTreeSet<String> = file_volumes.by_container.values().cloned().collect();
-            let is_sweep_due = file_volumes.last_sweep.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL);
+            let is_sweep_due =
+                file_volumes.last_sweep.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL);
             if is_sweep_due {
                 file_volumes.last_sweep = Some(Instant::now());
             }
@@ -439,7 +444,11 @@ mod tests {
             spec.read_only = false;
             assert_eq!(delivery_for(&spec, path), expected, "{path}");
             spec.read_only = true;
-            assert_eq!(delivery_for(&spec, path), with_read_only_root, "{path} with a read-only root");
+            assert_eq!(
+                delivery_for(&spec, path),
+                with_read_only_root,
+                "{path} with a read-only root"
+            );
         }
     }
 

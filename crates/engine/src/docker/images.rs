@@ -74,7 +74,8 @@ impl DockerEngine {
         reference: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<String, Error> {
-        let context = OperationContext::engine(&format!("query the registry for image `{reference}`"));
+        let context =
+            OperationContext::engine(&format!("query the registry for image `{reference}`"));
         if !is_image_reference(reference) {
             return Err(context.refused("invalid image reference"));
         }
@@ -114,7 +115,11 @@ impl DockerEngine {
         let mut layers = Layers::default();
         loop {
             // Unpacking a large layer reports no progress until it is done.
-            let timeout = if layers.are_downloaded() { stall_timeout * UNPACK_TIMEOUT_FACTOR } else { stall_timeout };
+            let timeout = if layers.are_downloaded() {
+                stall_timeout * UNPACK_TIMEOUT_FACTOR
+            } else {
+                stall_timeout
+            };
             match tokio::time::timeout(timeout, steps.next()).await {
                 Err(_) => return Err(pull_stalled(reference, timeout)),
                 Ok(None) => return Ok(()),

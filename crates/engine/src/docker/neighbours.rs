@@ -31,7 +31,8 @@ impl DockerEngine {
             .await?;
         let networks =
             self.networks_where(&OperationContext::engine("list networks"), filters).await?;
-        let of_containers = containers.into_iter().filter_map(|it| it.labels?.get(NODE_LABEL).cloned());
+        let of_containers =
+            containers.into_iter().filter_map(|it| it.labels?.get(NODE_LABEL).cloned());
         let of_networks = networks.into_iter().filter_map(|it| it.labels.get(NODE_LABEL).cloned());
         Ok(of_containers.chain(of_networks).filter(|node| *node != self.owner.node).collect())
     }

@@ -75,9 +75,8 @@ impl DockerEngine {
     ) -> Result<NetworkOutcome, Error> {
         let context = OperationContext::network("create", &request.name);
         if !is_name(&request.name) {
-            return Err(
-                context.refused("a network name may contain only letters, digits, `.`, `_` and `-`")
-            );
+            return Err(context
+                .refused("a network name may contain only letters, digits, `.`, `_` and `-`"));
         }
         let limit = self.connection.limits.write;
         let work = async {

@@ -237,7 +237,9 @@ impl NodeContainer {
             image: Some(request.image.clone()),
             cmd: Some(request.arguments.clone()),
             env: Some(request.environment.clone()),
-            labels: Some([TITLE_LABEL, MADE_HERE].map(|(k, v)| (k.to_owned(), v.to_owned())).into()),
+            labels: Some(
+                [TITLE_LABEL, MADE_HERE].map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
+            ),
             host_config: Some(HostConfig {
                 binds: Some(request.binds.clone()),
                 network_mode: Some("host".to_owned()),

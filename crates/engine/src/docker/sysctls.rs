@@ -21,7 +21,9 @@ pub(super) fn move_sysctls_to_endpoint(body: &mut ContainerCreateBody, version: 
     let mut moved: Vec<String> = sysctls
         .iter()
         .filter(|(name, _)| name.starts_with("net.") && name.contains(FIRST_INTERFACE.0))
-        .map(|(name, value)| format!("{}={value}", name.replace(FIRST_INTERFACE.0, FIRST_INTERFACE.1)))
+        .map(|(name, value)| {
+            format!("{}={value}", name.replace(FIRST_INTERFACE.0, FIRST_INTERFACE.1))
+        })
         .collect();
     if moved.is_empty() {
         return;

@@ -176,7 +176,8 @@ impl DockerEngine {
     async fn keeps_blobs(&self) -> Result<bool, Error> {
         let context = OperationContext::engine("get system information");
         let limit = self.connection.limits.read;
-        let info = self.connection.call(&context, limit, |api| async move { api.docker.info().await });
+        let info =
+            self.connection.call(&context, limit, |api| async move { api.docker.info().await });
         let status = info.await?.driver_status.unwrap_or_default();
         Ok(status.iter().flatten().any(|it| it.starts_with("io.containerd.snapshotter")))
     }
@@ -237,7 +238,8 @@ mod tests {
     #[test]
     fn a_layer_that_is_used_twice_is_left_out_only_if_nobody_needs_it() {
         let (layers, places) = (texts(&["a", "e", "b", "e"]), texts(&["1", "2", "3", "4"]));
-        let out = |without| omitted_paths(&layers, &places, without).into_iter().collect::<Vec<_>>();
+        let out =
+            |without| omitted_paths(&layers, &places, without).into_iter().collect::<Vec<_>>();
         assert_eq!(out(2), ["1"]);
         assert_eq!(out(4), ["1", "2", "3", "4"]);
         assert!(omitted_paths(&layers, &places[1..], 2).is_empty(), "an archive of another kind");

@@ -90,8 +90,10 @@ impl DockerEngine {
     ) -> Result<(), Error> {
         let context = OperationContext::volume("write files to", volume);
         self.require_volume(&context, volume).await?;
-        let files: Vec<_> =
-            files.iter().map(|it| ContainerFile { path: helper_path(&it.path), ..it.clone() }).collect();
+        let files: Vec<_> = files
+            .iter()
+            .map(|it| ContainerFile { path: helper_path(&it.path), ..it.clone() })
+            .collect();
         let archive = files::archive(&files).map_err(|error| context.refused(error.to_string()))?;
         let helper = self.create_volume_helper(&context, volume, image).await?;
         let written = self.upload(&context, &helper, "/", archive).await;

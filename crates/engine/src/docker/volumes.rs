@@ -47,7 +47,9 @@ impl DockerEngine {
     /// Returns the named volumes of all owners.
     pub(super) async fn all_named_volumes(&self) -> Result<Vec<Volume>, Error> {
         let mut volumes = self.list_volumes(&HashMap::new()).await?;
-        volumes.retain(|volume| !is_image_declared(volume) && !volume.labels.contains_key(FILES_LABEL));
+        volumes.retain(|volume| {
+            !is_image_declared(volume) && !volume.labels.contains_key(FILES_LABEL)
+        });
         volumes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(volumes)
     }

@@ -151,7 +151,9 @@ impl MemoryEngine {
         let (run, obeys) = {
             let world = self.world();
             match world.containers.get(&id) {
-                Some(simulated) if simulated.container.is_running() => (simulated.run, simulated.program.exits_on_signal),
+                Some(simulated) if simulated.container.is_running() => {
+                    (simulated.run, simulated.program.exits_on_signal)
+                }
                 _ => return Ok(()),
             }
         };

@@ -84,7 +84,9 @@ impl Program {
             ["echo", text_words @ .., ">&2"] => {
                 self.output.push(chunk(Channel::Stderr, text_words.join(" ") + "\n"));
             }
-            ["echo", text_words @ ..] => self.output.push(chunk(Channel::Stdout, text_words.join(" ") + "\n")),
+            ["echo", text_words @ ..] => {
+                self.output.push(chunk(Channel::Stdout, text_words.join(" ") + "\n"))
+            }
             ["cat", path] => match files.get(path) {
                 Some(file) => self.output.push(chunk(Channel::Stdout, file.content.clone())),
                 None => self.fail(format!("cat: can't open '{path}'\n")),

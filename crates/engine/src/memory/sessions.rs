@@ -131,7 +131,8 @@ impl MemoryEngine {
 
     fn lines(&self, id: &str, skip: usize, request: LogRequest) -> Vec<Chunk> {
         let world = self.world();
-        let logs = world.containers.get(id).map(|simulated| simulated.logs.as_slice()).unwrap_or_default();
+        let logs =
+            world.containers.get(id).map(|simulated| simulated.logs.as_slice()).unwrap_or_default();
         logs.iter()
             .skip(skip)
             .filter(|(time, _)| request.since.is_none_or(|since| *time >= since))

@@ -174,7 +174,8 @@ impl World {
     pub(super) fn conflicting_port(&self, id: &str) -> Option<String> {
         let wanted = &self.containers.get(id)?.spec.ports;
         let others = self.containers.values();
-        let running = others.filter(|simulated| simulated.container.is_running() && simulated.container.id != id);
+        let running = others
+            .filter(|simulated| simulated.container.is_running() && simulated.container.id != id);
         let used_ports: BTreeSet<_> = running
             .flat_map(|simulated| &simulated.spec.ports)
             .filter_map(|port| Some((port.host.filter(|p| *p != 0)?, port.protocol)))
@@ -210,7 +211,8 @@ impl World {
     pub(super) fn join(&mut self, id: &str, network: &str) {
         let number = u64::from_str_radix(id, 16).unwrap_or(1);
         let assigned = self.address(network, number).zip(self.address(network, 0));
-        if let (Some(simulated), Some((address, gateway))) = (self.containers.get_mut(id), assigned) {
+        if let (Some(simulated), Some((address, gateway))) = (self.containers.get_mut(id), assigned)
+        {
             simulated.container.addresses.insert(network.to_owned(), address);
             simulated.container.gateways.insert(network.to_owned(), gateway);
         }

@@ -42,7 +42,14 @@ pub(super) struct Exchange {
 impl Exchange {
     pub(super) fn new(session: Arc<Session>, service: Service) -> io::Result<Self> {
         let client = client().map_err(|why| session.fail(session.unreachable(why)))?;
-        Ok(Self { session, client, service, body: Vec::new(), response: None, unread: Bytes::new() })
+        Ok(Self {
+            session,
+            client,
+            service,
+            body: Vec::new(),
+            response: None,
+            unread: Bytes::new(),
+        })
     }
 
     /// Sends the request. If the URL has a user but no password, tries anonymously first.
@@ -172,7 +179,9 @@ impl Exchange {
 
     /// Returns the base URL, after any redirect.
     fn base(&self) -> String {
-        if let Some(moved) = &*self.session.redirected_base.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(moved) =
+            &*self.session.redirected_base.lock().unwrap_or_else(PoisonError::into_inner)
+        {
             return moved.clone();
         }
         self.session.address()
@@ -198,7 +207,8 @@ impl Read for Exchange {
         let Some(response) = &mut self.response else { return Ok(0) };
         while self.unread.is_empty() {
             let more = session.wait(async {
-                let chunk = response.chunk().await.map_err(|it| session.unreachable(root_cause(it)))?;
+                let chunk =
+                    response.chunk().await.map_err(|it| session.unreachable(root_cause(it)))?;
                 session.charge_received(chunk.as_ref().map_or(0, Bytes::len))?;
                 Ok(chunk)
             })?;

@@ -30,7 +30,10 @@ async fn an_apply_at_another_node_moves_replicas_only_if_it_asks_for_that() {
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
     let apply = async |tag: &str, here: bool| {
         let site = ApplyOptions { here, ..ApplyOptions::default() };
-        second.apply_with_options(&containers("solo", tag, 2, ""), "t", site, false, &kim).await.unwrap();
+        second
+            .apply_with_options(&containers("solo", tag, 2, ""), "t", site, false, &kim)
+            .await
+            .unwrap();
     };
     apply("2", false).await;
     it.until("the change is assigned", || it.generations("solo").contains(&2)).await;

@@ -113,7 +113,8 @@ async fn new_services_of_compose_files_get_an_address_and_existing_ones_a_hint()
         ("old", 1, "", false),
     ] {
         let text = containers(name, "2", replicas, more);
-        let answer = it.control.apply_with_options(&text, "t.yaml", options, false, &kim).await.unwrap();
+        let answer =
+            it.control.apply_with_options(&text, "t.yaml", options, false, &kim).await.unwrap();
         assert_eq!(addresses(&it.control, name).is_some(), has_address, "{name}");
         let has_hint = answer.warnings.iter().any(|it| it.message.contains("endpoint_mode: vip"));
         assert_eq!(has_hint, name == "old", "{name}");

@@ -42,7 +42,8 @@ impl Story {
         self.now += SECOND;
         for (id, it) in &mut self.seen.nodes {
             let answered = !self.silent.contains(id) && !self.dead.contains(id);
-            it.engine_down_since = self.away.contains(id).then(|| it.engine_down_since.unwrap_or(self.now));
+            it.engine_down_since =
+                self.away.contains(id).then(|| it.engine_down_since.unwrap_or(self.now));
             if *id != self.seen.me {
                 it.record_ping(self.now, answered);
             }

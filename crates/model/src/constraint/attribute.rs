@@ -137,7 +137,8 @@ fn hint(name: &str) -> String {
     }
     let mut parts = name.splitn(3, '.');
     if let (Some(first), Some(second), Some(label)) = (parts.next(), parts.next(), parts.next())
-        && let Some(suggestion) = nearest(&format!("{first}.{second}"), LABEL_PREFIXES.iter().copied())
+        && let Some(suggestion) =
+            nearest(&format!("{first}.{second}"), LABEL_PREFIXES.iter().copied())
     {
         return format!("did you mean `{suggestion}.{label}`?");
     }

@@ -16,14 +16,17 @@ pub(super) enum Rewritten {
 /// Rewrites the value of `field` in an object of type `title`.
 pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
     match (title, field, &node.content) {
-        ("ContainersSpec", "envs", Content::Map(entries)) => {
-            Rewritten::To(with_content(node, Content::List(entries.iter().map(assignment).collect())))
-        }
+        ("ContainersSpec", "envs", Content::Map(entries)) => Rewritten::To(with_content(
+            node,
+            Content::List(entries.iter().map(assignment).collect()),
+        )),
         ("ContainersSpec", "envs", Content::List(items)) if items.iter().any(has_value_from) => {
             let message = "a variable cannot reference another object with this syntax".to_owned();
             Rewritten::Refused(message, "write `KEY=(( lookup \"secret/GROUP/NAME:KEY\" ))`")
         }
-        ("ContainersSpec", "envs", Content::List(items)) => rewrite_items(node, items, named_variable),
+        ("ContainersSpec", "envs", Content::List(items)) => {
+            rewrite_items(node, items, named_variable)
+        }
         ("ContainersSpec", "ports", Content::List(items)) => rewrite_items(node, items, port),
         ("ContainersSpec", "volumes", Content::List(items)) => rewrite_items(node, items, volume),
         ("ContainersSpec", "capabilities", Content::Map(entries)) => capabilities(entries),
@@ -110,21 +113,31 @@ fn port(item: &Node) -> Option<Node> {
         }
         Content::Map(entries) => {
             let mut entries = entries.clone();
-            let folded = merge_entries(&mut entries, &["protocol"], &CONTAINER_PORT_KEYS, |port, protocol| {
-                let protocol = protocol.to_ascii_lowercase();
-                match port.split_once('/') {
-                    None if protocol == "tcp" => Some(port.to_owned()),
-                    None => Some(format!("{port}/{protocol}")),
-                    Some((_, existing)) => (existing == protocol).then(|| port.to_owned()),
-                }
-            }) | merge_entries(&mut entries, &["hostIP", "ip"], &HOST_PORT_KEYS, |port, address| {
-                let address = address.trim_start_matches('[').trim_end_matches(']');
-                match address.contains(':') {
-                    _ if port.contains(':') => None,
-                    true => Some(format!("[{address}]:{port}")),
-                    false => Some(format!("{address}:{port}")),
-                }
-            });
+            let folded = merge_entries(
+                &mut entries,
+                &["protocol"],
+                &CONTAINER_PORT_KEYS,
+                |port, protocol| {
+                    let protocol = protocol.to_ascii_lowercase();
+                    match port.split_once('/') {
+                        None if protocol == "tcp" => Some(port.to_owned()),
+                        None => Some(format!("{port}/{protocol}")),
+                        Some((_, existing)) => (existing == protocol).then(|| port.to_owned()),
+                    }
+                },
+            ) | merge_entries(
+                &mut entries,
+                &["hostIP", "ip"],
+                &HOST_PORT_KEYS,
+                |port, address| {
+                    let address = address.trim_start_matches('[').trim_end_matches(']');
+                    match address.contains(':') {
+                        _ if port.contains(':') => None,
+                        true => Some(format!("[{address}]:{port}")),
+                        false => Some(format!("{address}:{port}")),
+                    }
+                },
+            );
             folded.then(|| with_content(item, Content::Map(entries)))
         }
         Content::List(_) => None,

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_saphyr::granit_parser::{Event, Marker, Parser, ScalarStyle, Span, StructureStyle, Tag};
 
 use super::{
+    anomaly::Anomaly,
     node::{Content, Entry, Node, Position},
-    oddity::Anomaly,
     report::Reporter,
     syntax::{self, LastToken, SyntaxError},
 };
@@ -188,7 +188,10 @@ impl Loader<'_> {
                 && (outer.line, outer.column + 1) == (start.line, start.column);
             let hint = if is_template { syntax::TEMPLATE_HINT } else { "" };
             let position = if is_template { *outer } else { start };
-            return Err(SyntaxError { hint: hint.to_owned(), ..syntax_error(position, KEY_NOT_STRING) });
+            return Err(SyntaxError {
+                hint: hint.to_owned(),
+                ..syntax_error(position, KEY_NOT_STRING)
+            });
         }
         let anomaly = tag.and_then(|tag| Anomaly::from_tag(tag, false));
         self.stack.push(Frame { start, anchor, anomaly, inner });

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Number, Value};
 
-use super::oddity::Anomaly;
+use super::anomaly::Anomaly;
 use crate::issue::Severity;
 
 /// Line and column, both counted from 1; 0 when unknown.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::{
+    anomaly::Anomaly,
     document::nearest_position,
     foreign::{self, Rewritten},
     node::{Content, Entry, Node, Position},
-    oddity::Anomaly,
     report::Reporter,
     syntax::missing_colon,
 };

@@ -56,7 +56,8 @@ fn check_probe(probe: &Probe, path: &str, problems: &mut Problems) {
         ("tcp", !probe.tcp.is_empty()),
         ("healthcheck", probe.healthcheck),
     ];
-    let checks: Vec<&str> = checks.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
+    let checks: Vec<&str> =
+        checks.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| *name).collect();
     match checks.as_slice() {
         [_] => {}
         [] => problems.error(

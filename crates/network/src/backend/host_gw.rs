@@ -39,7 +39,8 @@ impl Backend for HostGwBackend {
         host: &mut HostPlan,
     ) -> Vec<NetworkPeer> {
         let (routes, problems) = gateways(view);
-        let routed_peers = routes.iter().map(|(subnet, at)| routed_peer(view, subnet, at.to_string())).collect();
+        let routed_peers =
+            routes.iter().map(|(subnet, at)| routed_peer(view, subnet, at.to_string())).collect();
         plan.problems = problems;
         host.device.clear();
         host.addresses.clear();

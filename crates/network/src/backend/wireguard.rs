@@ -39,7 +39,8 @@ impl Backend for Wireguard {
     }
 
     fn lease(&self, input: &LeaseInput<'_>) -> Lease {
-        Lease::wireguard(input.node, input.public, input.port, input.keys.in_use).with_keys(&input.keys)
+        Lease::wireguard(input.node, input.public, input.port, input.keys.in_use)
+            .with_keys(&input.keys)
     }
 
     async fn create_device(

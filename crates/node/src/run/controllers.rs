@@ -38,7 +38,12 @@ impl Controllers {
         Ok(Self { gitops, alerting, pack_keys })
     }
 
-    pub(super) fn start(&self, config: &Config, control: &Control, peer_network: &PeerNetwork) -> Leader {
+    pub(super) fn start(
+        &self,
+        config: &Config,
+        control: &Control,
+        peer_network: &PeerNetwork,
+    ) -> Leader {
         let (gitops, alerting) = (self.gitops.clone(), self.alerting.clone());
         let controller: smr_leader::Controller = Arc::new(move |term| {
             let gitops = gitops.clone();
@@ -51,7 +56,10 @@ impl Controllers {
         Leader::start(smr_leader::Options {
             controllers: vec![("gitops", controller), ("alerts", alerts)],
             control: control.clone(),
-            pings: Arc::new(Pings { peers: peer_network.peers.clone(), store: control.store().clone() }),
+            pings: Arc::new(Pings {
+                peers: peer_network.peers.clone(),
+                store: control.store().clone(),
+            }),
             settings: cluster::leader_settings(config),
         })
     }

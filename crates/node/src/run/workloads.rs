@@ -38,8 +38,13 @@ impl Workloads {
         control.set_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
         let _ = peer_network.images.set(OwnImages::new(Arc::clone(&engine)));
         let own_network = has_own_network(config).await;
-        let mut network =
-            Network::prepare(config, control, &peer_network.peers, &peer_network.dns_revisions, own_network);
+        let mut network = Network::prepare(
+            config,
+            control,
+            &peer_network.peers,
+            &peer_network.dns_revisions,
+            own_network,
+        );
         let past_logs = PastLogs::open(config.data.dir.join("logs"))
             .with_context(|| format!("cannot write to `{}`", config.data.dir.display()))?;
         let volume_seeds = VolumeSeeds::open(config.data.dir.join("seeds"))

@@ -77,9 +77,9 @@ impl CryptoWorkers {
     /// Returns whether a read for peer number `peer` goes to its worker: because it is bulk, or to
     /// preserve order.
     pub(super) fn should_dispatch(&self, peer: usize, length: usize) -> bool {
-        self.workers
-            .get(peer % self.workers.len().max(1))
-            .is_some_and(|worker| length >= BULK_THRESHOLD_BYTES || worker.pending.load(Ordering::Acquire) > 0)
+        self.workers.get(peer % self.workers.len().max(1)).is_some_and(|worker| {
+            length >= BULK_THRESHOLD_BYTES || worker.pending.load(Ordering::Acquire) > 0
+        })
     }
 
     /// Queues a read on the peer's worker. Returns a buffer for the next read.
@@ -109,7 +109,9 @@ impl WorkerTask {
             while let Some(TunRead { mut buffer, length }) = next.take() {
                 let now = Instant::now();
                 match Segments::from_read(&mut buffer[..length]) {
-                    Ok(mut segmented) => outbound.encrypt_packets(plane, &table, &mut segmented, now, out),
+                    Ok(mut segmented) => {
+                        outbound.encrypt_packets(plane, &table, &mut segmented, now, out)
+                    }
                     Err(_) => plane.drops.count(DropReason::Unreadable),
                 }
                 done += 1;

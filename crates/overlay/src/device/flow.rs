@@ -153,7 +153,10 @@ impl Flow {
     /// Returns whether `packet`, parsed as `next`, directly follows `own`, the packet coalesced so
     /// far.
     pub(super) fn continues(&self, own: &[u8], next: &Self, packet: &[u8]) -> bool {
-        if self.header_len != next.header_len || next.segment_len == 0 || next.segment_len > self.segment_len {
+        if self.header_len != next.header_len
+            || next.segment_len == 0
+            || next.segment_len > self.segment_len
+        {
             return false;
         }
         let ip = self.ip_header_len();
@@ -191,7 +194,8 @@ impl Flow {
     /// Returns whether the checksum of a single packet of this flow is valid.
     pub(super) fn has_valid_checksum(&self, packet: &[u8]) -> bool {
         let ip = self.ip_header_len();
-        let pseudo = checksum::pseudo_header(self.addresses(packet), self.protocol, packet.len() - ip);
+        let pseudo =
+            checksum::pseudo_header(self.addresses(packet), self.protocol, packet.len() - ip);
         checksum::fold(checksum::add(&packet[ip..], pseudo)) == [0xff, 0xff]
     }
 }

@@ -123,7 +123,8 @@ impl Gro {
         fill: impl FnOnce(&mut [u8]) -> Option<usize>,
         write: impl FnMut(&[u8]),
     ) {
-        let expected = self.growing.and_then(|at| Some((at, self.slots[at].in_place_offset(size)?)));
+        let expected =
+            self.growing.and_then(|at| Some((at, self.slots[at].in_place_offset(size)?)));
         let Some((at, (start, header))) = expected else {
             let spare = &mut self.slots[self.next].buffer[VIRTIO_NET_HDR_LEN..];
             if let Some(length) = fill(spare) {
@@ -265,8 +266,11 @@ fn finish_coalesced(flow: &Flow, packet: &mut [u8]) -> VirtioNetHdr {
         6
     };
     // Store the pseudo-header sum; the kernel completes the checksum.
-    let sum =
-        checksum::fold(checksum::pseudo_header(flow.addresses(packet), flow.protocol(), length - ip));
+    let sum = checksum::fold(checksum::pseudo_header(
+        flow.addresses(packet),
+        flow.protocol(),
+        length - ip,
+    ));
     packet[ip + offset..ip + offset + 2].copy_from_slice(&sum);
     VirtioNetHdr {
         flags: NEEDS_CHECKSUM,

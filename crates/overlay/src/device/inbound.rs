@@ -47,7 +47,9 @@ impl MessageKind {
     fn from_datagram(datagram: &[u8]) -> Self {
         let Some(kind) = u32_at(datagram, 0) else { return Self::Malformed };
         match (kind, u32_at(datagram, 4)) {
-            (DATA_MESSAGE_TYPE, Some(index)) if datagram.len() >= MIN_DATA_LEN => Self::Data(index >> 8),
+            (DATA_MESSAGE_TYPE, Some(index)) if datagram.len() >= MIN_DATA_LEN => {
+                Self::Data(index >> 8)
+            }
             (1..=3, _) => Self::Handshake,
             _ => Self::Malformed,
         }
@@ -132,7 +134,8 @@ impl Inbound {
             let reply = &mut self.reply[..];
             match identity.limiter.verify_packet(Some(from_ip), datagram, reply) {
                 Ok(packet) => {
-                    let Some(target) = HandshakeTarget::from_packet(table, identity, &packet) else {
+                    let Some(target) = HandshakeTarget::from_packet(table, identity, &packet)
+                    else {
                         continue;
                     };
                     self.process_handshake(plane, target, from, datagram, now, out);
@@ -221,7 +224,8 @@ impl<'a> HandshakeTarget<'a> {
     ) -> Option<Self> {
         let (index, kind) = match packet {
             Packet::HandshakeInit(init) => {
-                let half = parse_handshake_anon(&identity.secret, &identity.x25519_public, init).ok()?;
+                let half =
+                    parse_handshake_anon(&identity.secret, &identity.x25519_public, init).ok()?;
                 let peer = table.by_key(&PublicKey::new(half.peer_static_public))?;
                 let index = peer.state.lock().session_index(identity)?;
                 return Some(Self { peer, index, kind: HandshakeKind::Initiation });

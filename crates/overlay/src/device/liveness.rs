@@ -135,7 +135,8 @@ impl Liveness {
     }
 
     pub(super) fn may_initiate(&self, now: Instant) -> bool {
-        self.last_initiated_at.is_none_or(|at| now.saturating_duration_since(at) >= MIN_HANDSHAKE_INTERVAL)
+        self.last_initiated_at
+            .is_none_or(|at| now.saturating_duration_since(at) >= MIN_HANDSHAKE_INTERVAL)
     }
 
     pub(super) fn initiated(&mut self, now: Instant) {
@@ -178,8 +179,9 @@ impl Liveness {
     /// Marks the peer as silent after too many unanswered attempts. Returns true on that
     /// transition.
     pub(super) fn fell_silent(&mut self) -> bool {
-        let is_unanswered =
-            self.first_attempt_at.is_some_and(|first| self.last_received_at.is_none_or(|at| at < first));
+        let is_unanswered = self
+            .first_attempt_at
+            .is_some_and(|first| self.last_received_at.is_none_or(|at| at < first));
         let tries = if self.alive == Some(true) { SILENT_FAST_TRIES } else { SILENT_TRIES };
         if is_unanswered && self.attempts > tries && self.alive != Some(false) {
             self.alive = Some(false);
@@ -226,7 +228,8 @@ impl Liveness {
             // The old session may still work while a new handshake is pending.
         } else if self.handshake_requested
             || (!ready && (has_queue || keepalive.is_some()))
-            || (self.is_suspect(now) && has_elapsed(self.last_suspect_probe_at, self.suspect_probe_interval()))
+            || (self.is_suspect(now)
+                && has_elapsed(self.last_suspect_probe_at, self.suspect_probe_interval()))
         {
             return Due::Handshake;
         }

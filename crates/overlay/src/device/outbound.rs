@@ -33,7 +33,8 @@ pub(super) struct Outbound {
 impl Outbound {
     pub(super) fn new(segments: usize) -> Self {
         Self {
-            buffer: vec![0; MAX_UDP_PAYLOAD + MIN_OUTPUT_LEN + ENCRYPTION_OVERHEAD].into_boxed_slice(),
+            buffer: vec![0; MAX_UDP_PAYLOAD + MIN_OUTPUT_LEN + ENCRYPTION_OVERHEAD]
+                .into_boxed_slice(),
             length: 0,
             segment: 0,
             datagrams: 0,

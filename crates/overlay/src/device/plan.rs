@@ -35,7 +35,10 @@ impl PeerConfig {
     /// Returns the peers of a plan, plus an entry for the second key of each peer that is rotating
     /// ([`smr_mesh::rotation::secondary_keys`]). That entry has a session, but no traffic is routed to
     /// it.
-    pub fn with_secondary_keys(plan: &Plan, secondary_keys: &BTreeMap<MeshKey, MeshKey>) -> Vec<Self> {
+    pub fn with_secondary_keys(
+        plan: &Plan,
+        secondary_keys: &BTreeMap<MeshKey, MeshKey>,
+    ) -> Vec<Self> {
         let mut peers = Self::from_plan(plan);
         let others: Vec<Self> = secondary_keys
             .iter()

@@ -82,11 +82,9 @@ impl DeviceContext {
             })?);
         }
         for socket in 0..self.sockets.len() {
-            threads.push(
-                self.spawn(&format!("smr-wg-udp{socket}"), move |context| {
-                    read_network(context, socket)
-                })?,
-            );
+            threads.push(self.spawn(&format!("smr-wg-udp{socket}"), move |context| {
+                read_network(context, socket)
+            })?);
         }
         threads.push(self.spawn("smr-wg-timer", run_timers)?);
         Ok(threads)

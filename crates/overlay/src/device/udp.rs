@@ -74,7 +74,8 @@ impl Udp {
         loop {
             match Self::open(port, false) {
                 Err(error)
-                    if error.kind() == io::ErrorKind::AddrInUse && start.elapsed() < BIND_TIMEOUT =>
+                    if error.kind() == io::ErrorKind::AddrInUse
+                        && start.elapsed() < BIND_TIMEOUT =>
                 {
                     std::thread::sleep(RETRY_DELAY);
                 }
@@ -101,7 +102,9 @@ impl Udp {
         socket.set_reuse_port(shared)?;
         socket.bind(&address.into())?;
         // Exceeding the system-wide limit needs `CAP_NET_ADMIN`; without it, the size is capped.
-        if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, SOCKET_BUFFER_BYTES).is_err() {
+        if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, SOCKET_BUFFER_BYTES)
+            .is_err()
+        {
             socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
         }
         socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
@@ -191,7 +194,8 @@ impl Udp {
                     // Offload may just have been disabled, or the path MTU is smaller than a
                     // segment. Send the datagrams separately, so that the kernel can fragment each.
                     let is_too_long = Errno::from_io_error(&error) == Some(Errno::MSGSIZE);
-                    if let Some(segment) = segment_size.filter(|_| is_too_long || self.max_segments() == 1)
+                    if let Some(segment) =
+                        segment_size.filter(|_| is_too_long || self.max_segments() == 1)
                     {
                         for datagram in contents.chunks(segment) {
                             self.send_one(to, datagram, None, stop, drops);

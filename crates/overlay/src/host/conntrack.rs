@@ -82,7 +82,9 @@ fn parse_connection(body: &[u8]) -> Option<Connection> {
         protocol: *attribute(attribute(tuple, 2)?, 1)?.first()?,
         address: address(tuple, 2)?,
         replica: address(reply, 1)?,
-        is_answered: attribute(body, CTA_STATUS).and_then(number).unwrap_or_default() & IPS_SEEN_REPLY != 0,
+        is_answered: attribute(body, CTA_STATUS).and_then(number).unwrap_or_default()
+            & IPS_SEEN_REPLY
+            != 0,
         state: state.and_then(|state| state.first().copied()).unwrap_or_default(),
         timeout: attribute(body, CTA_TIMEOUT).and_then(number).unwrap_or_default(),
         identity: name,
@@ -151,7 +153,8 @@ impl Connections {
             // Linux before 5.8 ignores the filter and returns all entries.
             let source = Attributes::new().bytes(1, &replica.octets());
             let filter = Attributes::new().bytes(1, &[0; 4]).bytes(2, &SOURCE.to_ne_bytes());
-            let wanted = Attributes::new().nested(CTA_TUPLE_REPLY, Attributes::new().nested(1, source));
+            let wanted =
+                Attributes::new().nested(CTA_TUPLE_REPLY, Attributes::new().nested(1, source));
             body.extend(wanted.nested(CTA_FILTER, filter).as_slice());
         }
         let responses = self.0.dump(&Message { kind: GET, flags: REQUEST | DUMP, body })?;
@@ -215,7 +218,10 @@ impl Handshakes {
 /// Listing and deleting are separate steps. If a reply arrives between them, deleting breaks an
 /// established connection. So a handshake is deleted only if a second listing also finds it
 /// unanswered.
-fn stale_and_pending(connections: Vec<Connection>, overdue: &Handshakes) -> (Vec<Connection>, Handshakes) {
+fn stale_and_pending(
+    connections: Vec<Connection>,
+    overdue: &Handshakes,
+) -> (Vec<Connection>, Handshakes) {
     let open = connections.into_iter().filter(|it| it.protocol != TCP || !it.is_answered);
     let (stale, pending): (Vec<_>, Vec<_>) =
         open.partition(|it| it.protocol != TCP || overdue.0.contains(it.identity.as_slice()));

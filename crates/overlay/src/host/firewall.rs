@@ -263,9 +263,18 @@ fn rules_without_device(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
             || Expressions::new().interface(Side::From, name).not_interface(Side::To, name);
         let inward =
             || Expressions::new().interface(Side::To, name).not_interface(Side::From, name);
-        rules.push(Rule("forward", bridges.match_bridge(Side::To, outward()).counter().drop(), comment));
-        rules.push(Rule("forward", bridges.match_bridge(Side::From, inward()).counter().drop(), comment));
-        let drop_outsiders = |rule: Expressions, remote_side| rule.not_in_set(remote_side, set).counter().drop();
+        rules.push(Rule(
+            "forward",
+            bridges.match_bridge(Side::To, outward()).counter().drop(),
+            comment,
+        ));
+        rules.push(Rule(
+            "forward",
+            bridges.match_bridge(Side::From, inward()).counter().drop(),
+            comment,
+        ));
+        let drop_outsiders =
+            |rule: Expressions, remote_side| rule.not_in_set(remote_side, set).counter().drop();
         if internal {
             rules.push(Rule("forward", drop_outsiders(outward(), Side::To), comment));
             rules.push(Rule("forward", drop_outsiders(inward(), Side::From), comment));
@@ -274,7 +283,11 @@ fn rules_without_device(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
                 let outward = outward().within(Side::To, *cidr);
                 rules.push(Rule("forward", drop_outsiders(outward, Side::To), comment));
             }
-            rules.push(Rule("forward", drop_outsiders(inward().unsolicited(), Side::From), comment));
+            rules.push(Rule(
+                "forward",
+                drop_outsiders(inward().unsolicited(), Side::From),
+                comment,
+            ));
         }
     }
     for Bridge { name, subnets, .. } in plan.bridges.iter().filter(|_| plan.masquerade) {
@@ -346,10 +359,13 @@ impl InstalledFirewall {
         outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let mut socket = open()?;
-        let bridges = BridgeMatcher::detect(&mut socket, ip, plan, &mut self.supports_kinds).await?;
+        let bridges =
+            BridgeMatcher::detect(&mut socket, ip, plan, &mut self.supports_kinds).await?;
         let sets = set_names(plan, &bridges);
         let wanted = (firewall_inputs(plan), bridges);
-        if self.plan.as_ref() != Some(&wanted) || self.listing != list_table(&mut socket, tag, &sets)? {
+        if self.plan.as_ref() != Some(&wanted)
+            || self.listing != list_table(&mut socket, tag, &sets)?
+        {
             replace(&mut socket, tag, plan, &wanted.1)?;
             self.listing = list_table(&mut socket, tag, &sets)?;
             // Another program may have changed the table between writing and listing it. In that

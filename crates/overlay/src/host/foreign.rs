@@ -81,8 +81,9 @@ pub(super) fn pairs(plan: &HostPlan, v4: bool) -> Vec<Pair<'_>> {
     };
     let relayed = remote.iter().filter(|_| device.is_some()).map(|device| (*device, *device));
     let bridges = plan.bridges.iter().map(|bridge| RuleMatch::Interface(bridge.name.as_str()));
-    let bridge_pairs =
-        bridges.flat_map(|bridge| remote.iter().flat_map(move |remote| [(*remote, bridge), (bridge, *remote)]));
+    let bridge_pairs = bridges.flat_map(|bridge| {
+        remote.iter().flat_map(move |remote| [(*remote, bridge), (bridge, *remote)])
+    });
     relayed.chain(bridge_pairs).collect()
 }
 
@@ -159,7 +160,9 @@ fn ensure_family(
         // Docker's drop.
         match terminal_handle {
             Some(_) => nft::insert_rule(family, FILTER_TABLE, target, rule, terminal_handle, text),
-            None if target == FORWARD => nft::insert_rule(family, FILTER_TABLE, target, rule, None, text),
+            None if target == FORWARD => {
+                nft::insert_rule(family, FILTER_TABLE, target, rule, None, text)
+            }
             None => nft::append_rule(family, FILTER_TABLE, target, rule, text),
         }
     };
@@ -178,15 +181,17 @@ fn delete_outdated(
     if changes.is_empty() {
         return Ok(());
     }
-    outcome
-        .changes
-        .push(format!("{} outdated rules deleted from `{FILTER_TABLE}` ({family:?})", changes.len()));
+    outcome.changes.push(format!(
+        "{} outdated rules deleted from `{FILTER_TABLE}` ({family:?})",
+        changes.len()
+    ));
     commit(socket, "delete smr's outdated rules", changes)
 }
 
 /// Returns the chain for our rules, or `None` if no rules are needed.
 fn target_chain<'a>(chains: &'a [ChainInfo], rules: &[RuleInfo], tag: &str) -> Option<&'a str> {
-    let chain = |name: &str| chains.iter().find(|chain| chain.table == FILTER_TABLE && chain.name == name);
+    let chain =
+        |name: &str| chains.iter().find(|chain| chain.table == FILTER_TABLE && chain.name == name);
     let used = rules.iter().any(|rule| {
         rule.chain == FORWARD
             && rule.comment.as_deref().is_none_or(|text| !text.starts_with(&comment_prefix(tag)))
@@ -208,7 +213,8 @@ fn warn_foreign_drops(
 ) -> Result<(), HostError> {
     for (family, name) in [(Family::Inet, "inet"), (Family::V4, "ip"), (Family::V6, "ip6")] {
         for chain in or_list_error(nft::chains(socket, family))? {
-            let known = chain.table == tag || (family != Family::Inet && chain.table == FILTER_TABLE);
+            let known =
+                chain.table == tag || (family != Family::Inet && chain.table == FILTER_TABLE);
             if known || chain.hook.is_none_or(|(hook, _)| hook != FORWARD_HOOK) {
                 continue;
             }
@@ -216,7 +222,12 @@ fn warn_foreign_drops(
                 rules.last().is_some_and(|rule| rule.unconditional && rule.denies)
             };
             if chain.drops
-                || ends_with_drop(or_list_error(nft::rules(socket, family, &chain.table, Some(&chain.name)))?)
+                || ends_with_drop(or_list_error(nft::rules(
+                    socket,
+                    family,
+                    &chain.table,
+                    Some(&chain.name),
+                ))?)
             {
                 // Firewalld has several such chains and tables; report them as one warning.
                 let warning = if chain.table.starts_with(FIREWALLD_TABLE) && !device.is_empty() {

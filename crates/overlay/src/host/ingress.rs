@@ -16,10 +16,10 @@ use tokio::{
 use super::{
     HostError,
     firewall::{commit, nft_error},
-    keep::{self, RETRY_DELAY, POLL_INTERVAL},
     legacy,
     netlink::Netlink,
     nft::{self, ChainInfo, Change, Expressions, Family, RuleInfo, Side},
+    reconcile::{self, POLL_INTERVAL, RETRY_DELAY},
 };
 
 /// The netfilter hook number for packets to the host itself.
@@ -112,7 +112,7 @@ pub async fn keep_ingress(
     mut wanted: watch::Receiver<Vec<Ingress>>,
     mut report: impl FnMut(Result<Vec<String>, HostError>),
 ) -> Result<(), HostError> {
-    let mut changes = keep::listen_to_firewall()?;
+    let mut changes = reconcile::listen_to_firewall()?;
     let mut last = None;
     loop {
         let all = wanted.borrow_and_update().clone();
@@ -128,7 +128,7 @@ pub async fn keep_ingress(
             changed = wanted.changed() => if changed.is_err() {
                 return Ok(());
             },
-            heard = keep::wait_debounced(&mut changes) => heard?,
+            heard = reconcile::wait_debounced(&mut changes) => heard?,
             () = sleep_until(Instant::now() + delay) => {}
         }
     }
@@ -138,7 +138,9 @@ pub async fn keep_ingress(
 pub(super) async fn ensure(tag: &str, wanted: &[Ingress]) -> Result<Vec<String>, HostError> {
     let mut applied = ensure_nft(tag, wanted)?;
     if let Some(program) = legacy::filter_program().await {
-        applied.extend(legacy::ensure_ingress(program, &comment_prefix(tag), &iptables_rules(wanted)).await?);
+        applied.extend(
+            legacy::ensure_ingress(program, &comment_prefix(tag), &iptables_rules(wanted)).await?,
+        );
     }
     Ok(applied)
 }
@@ -248,7 +250,8 @@ mod tests {
         let input = chain("INPUT", Some(INPUT_HOOK), false);
         let chains =
             [input.clone(), chain("FORWARD", Some(2), true), chain("nixos-fw", None, false)];
-        let refuses = |chain: &ChainInfo, rules: &[RuleInfo]| denies_by_default(chain, &chains, rules);
+        let refuses =
+            |chain: &ChainInfo, rules: &[RuleInfo]| denies_by_default(chain, &chains, rules);
         assert!(!refuses(&input, &[rule("INPUT", true, false), rule("FORWARD", true, true)]));
         assert!(refuses(&input, &[rule("nixos-fw", true, true)]), "it may jump there");
         assert!(refuses(&chain("INPUT", Some(INPUT_HOOK), true), &[]));

@@ -1,7 +1,7 @@
 //! Links, addresses and routes of the host, managed through rtnetlink.
 
 mod bridge;
-mod filter;
+mod bridge_filter;
 mod gateways;
 mod rules;
 mod service_routes;
@@ -90,7 +90,8 @@ impl RouteNetlink {
         let mut messages = std::pin::pin!(self.handle.link().get().execute());
         let mut links = Vec::new();
         while let Some(message) = messages.next().await {
-            links.push(read_link(message.map_err(|error| netlink_error("list interfaces", error))?));
+            links
+                .push(read_link(message.map_err(|error| netlink_error("list interfaces", error))?));
         }
         Ok(links)
     }
@@ -313,12 +314,9 @@ impl RouteNetlink {
 
     async fn set_alias(&self, link: &Link, text: &str) -> Result<(), HostError> {
         let message = LinkUnspec::new_with_index(link.index).alias(text).build();
-        self.handle
-            .link()
-            .change(message)
-            .execute()
-            .await
-            .map_err(|error| netlink_error(format!("mark `{}` as managed by smr", link.name), error))
+        self.handle.link().change(message).execute().await.map_err(|error| {
+            netlink_error(format!("mark `{}` as managed by smr", link.name), error)
+        })
     }
 
     /// Creates a kernel WireGuard link if needed and marks it as ours.
@@ -344,7 +342,10 @@ impl RouteNetlink {
                 error => error,
             }
         })?;
-        let link = self.link(name).await?.ok_or(HostError::InvalidResponse { request: "new interface" })?;
+        let link = self
+            .link(name)
+            .await?
+            .ok_or(HostError::InvalidResponse { request: "new interface" })?;
         self.set_alias(&link, &wanted).await
     }
 

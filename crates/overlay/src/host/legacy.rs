@@ -134,8 +134,7 @@ async fn ensure_raw(
 ) -> Result<(), HostError> {
     let listing = run(program, &["-w", "10", "-t", raw::TABLE, "-S", raw::CHAIN]).await?;
     let rules: Vec<ListedRule> = listing.lines().filter_map(parse_rule).collect();
-    let plain: Vec<_> =
-        rules.iter().map(|rule| (rule.comment.as_deref(), rule.denies())).collect();
+    let plain: Vec<_> = rules.iter().map(|rule| (rule.comment.as_deref(), rule.denies())).collect();
     let (outdated, missing) = raw::compare(&plain, tag, paths);
     let delete = outdated.iter().map(|index| {
         let rule = &rules[*index];
@@ -300,7 +299,8 @@ fn parse_rule(line: &str) -> Option<ListedRule> {
 
 /// Splits a line of the listing: words may be in double quotes, with a backslash before quotes inside.
 fn split_args(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quoted, mut had_quotes) = (Vec::new(), String::new(), false, false);
+    let (mut words, mut word, mut quoted, mut had_quotes) =
+        (Vec::new(), String::new(), false, false);
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
         match character {

@@ -19,8 +19,8 @@ mod set;
 
 pub(super) use expression::{Expressions, Side};
 pub(super) use map::{
-    Kind as MembersKind, NamedSet, RoundRobinMap, add_members, add_round_robin_map, add_named_set, members,
-    remove_members,
+    Kind as MembersKind, NamedSet, RoundRobinMap, add_members, add_named_set, add_round_robin_map,
+    members, remove_members,
 };
 pub(super) use set::{Interfaces, Set, add_interfaces, add_set, elements};
 
@@ -211,7 +211,8 @@ pub(super) fn insert_first(
     comment: &str,
 ) -> Change {
     let attributes = Attributes::new().text(1, table).text(2, chain);
-    let attributes = attributes.nested(4, rule.into_attributes()).bytes(7, &encode_comment(comment));
+    let attributes =
+        attributes.nested(4, rule.into_attributes()).bytes(7, &encode_comment(comment));
     let attributes = match protocol {
         Some(protocol) => {
             attributes.nested(5, Attributes::new().number(1, protocol.into()).number(2, 0))
@@ -436,7 +437,10 @@ mod tests {
     fn comments_are_read_as_written() {
         assert_eq!(decode_comment(&encode_comment("smr")), Some("smr".to_owned()));
         assert_eq!(encode_comment("smr"), [0, 4, b's', b'm', b'r', 0]);
-        assert_eq!(decode_comment(&encode_comment(&"x".repeat(400))).map(|text| text.len()), Some(120));
+        assert_eq!(
+            decode_comment(&encode_comment(&"x".repeat(400))).map(|text| text.len()),
+            Some(120)
+        );
         assert_eq!(decode_comment(&[0, 9, 1]), None);
     }
 }

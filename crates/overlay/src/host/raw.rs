@@ -66,17 +66,20 @@ pub(super) fn compare<'a, 'b>(
     tag: &str,
     paths: &'b [InboundPath<'a>],
 ) -> (Vec<usize>, Vec<&'b InboundPath<'a>>) {
-    let is_ours = |comment: Option<&str>| comment.is_some_and(|text| text.starts_with(&comment_prefix(tag)));
+    let is_ours =
+        |comment: Option<&str>| comment.is_some_and(|text| text.starts_with(&comment_prefix(tag)));
     let first_deny = rules.iter().position(|(comment, refuses)| *refuses && !is_ours(*comment));
     let is_valid = |index: usize, path: &InboundPath<'_>| {
-        let found_at = rules.iter().position(|(comment, _)| *comment == Some(path.comment.as_str()));
+        let found_at =
+            rules.iter().position(|(comment, _)| *comment == Some(path.comment.as_str()));
         found_at == Some(index) && first_deny.is_some_and(|first_deny| index < first_deny)
     };
-    let outdated =
-        |index: &usize| is_ours(rules[*index].0) && !paths.iter().any(|path| is_valid(*index, path));
-    let missing = paths
-        .iter()
-        .filter(|path| first_deny.is_some() && !(0..rules.len()).any(|index| is_valid(index, path)));
+    let outdated = |index: &usize| {
+        is_ours(rules[*index].0) && !paths.iter().any(|path| is_valid(*index, path))
+    };
+    let missing = paths.iter().filter(|path| {
+        first_deny.is_some() && !(0..rules.len()).any(|index| is_valid(index, path))
+    });
     ((0..rules.len()).filter(outdated).collect(), missing.collect())
 }
 
@@ -88,8 +91,13 @@ fn target_chains(plan: Option<&HostPlan>) -> Vec<(&'static str, String, Option<H
         (DOCKER_TABLE, DOCKER_RAW_CHAIN.to_owned(), plan.cloned()),
     ];
     for bridge in plan.map(|plan| plan.bridges.as_slice()).unwrap_or_default() {
-        let bridge_plan = plan.map(|plan| HostPlan { bridges: vec![bridge.clone()], ..plan.clone() });
-        chains.push((DOCKER_TABLE, format!("{DOCKER_BRIDGE_CHAIN_PREFIX}{}", bridge.name), bridge_plan));
+        let bridge_plan =
+            plan.map(|plan| HostPlan { bridges: vec![bridge.clone()], ..plan.clone() });
+        chains.push((
+            DOCKER_TABLE,
+            format!("{DOCKER_BRIDGE_CHAIN_PREFIX}{}", bridge.name),
+            bridge_plan,
+        ));
     }
     chains
 }

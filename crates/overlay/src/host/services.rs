@@ -28,9 +28,9 @@ use super::{
     conntrack::{Connections, Handshakes},
     firewall::nft_error,
     ip::RouteNetlink,
-    keep::{DEBOUNCE, next_notification, listen_to_firewall},
     netlink::Netlink,
     nft::{self, Family},
+    reconcile::{DEBOUNCE, listen_to_firewall, next_notification},
     sysctl,
 };
 
@@ -121,8 +121,10 @@ impl ServiceRules {
         let masqueraded = self.prepare_bridges(plan).await?;
         let layout = TableLayout::new(plan, &masqueraded);
         let before = self.installed.take();
-        let known =
-            before.as_ref().filter(|(installed, _)| *installed == layout).map(|(_, services)| services);
+        let known = before
+            .as_ref()
+            .filter(|(installed, _)| *installed == layout)
+            .map(|(_, services)| services);
         let updated = match known {
             Some(services) => {
                 let changes = self.table.changes(&layout, services, &plan.services);
@@ -176,7 +178,8 @@ impl ServiceRules {
             pairs.copied().collect()
         });
         let is_service = |address: &Ipv4Addr| {
-            current.contains_key(address) || before.is_some_and(|before| before.contains_key(address))
+            current.contains_key(address)
+                || before.is_some_and(|before| before.contains_key(address))
         };
         let result = Connections::open().and_then(|mut connections| {
             let is_removed = |address: &Ipv4Addr, replica: &Ipv4Addr| {
@@ -244,7 +247,10 @@ impl ServiceRules {
                 self.needs_verify = true;
             }
             let end = Instant::now() + DEBOUNCE;
-            while tokio::time::timeout_at(end, next_notification(&mut self.notifications)).await.is_ok() {}
+            while tokio::time::timeout_at(end, next_notification(&mut self.notifications))
+                .await
+                .is_ok()
+            {}
             self.needs_verify = false;
             let Some((layout, services)) = &self.installed else { continue };
             let is_intact = self.table.is_intact(&mut self.socket, layout, services);

@@ -5,7 +5,10 @@ use std::fs;
 use super::{EnsureOutcome, firewall::Warning};
 
 /// Enables IPv4 forwarding on these interfaces only.
-pub(super) fn enable_forwarding<'a>(interfaces: impl Iterator<Item = &'a String>, outcome: &mut EnsureOutcome) {
+pub(super) fn enable_forwarding<'a>(
+    interfaces: impl Iterator<Item = &'a String>,
+    outcome: &mut EnsureOutcome,
+) {
     for interface in interfaces {
         let path = format!("/proc/sys/net/ipv4/conf/{interface}/forwarding");
         let Ok(value) = fs::read_to_string(&path) else { continue };

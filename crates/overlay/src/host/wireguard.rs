@@ -164,7 +164,8 @@ impl KernelWireGuard {
     pub fn status(&mut self) -> Result<Vec<KernelPeerStatus>, HostError> {
         let body = body(WireguardCmd::GetDevice, &[WireguardAttribute::IfName(self.name.clone())]);
         let request = Message { kind: self.family, flags: REQUEST | DUMP, body };
-        let responses = self.socket.dump(&request).map_err(|source| wireguard_error("list peers", source))?;
+        let responses =
+            self.socket.dump(&request).map_err(|source| wireguard_error("list peers", source))?;
         let mut peers = read_peers(responses.iter().filter_map(|body| body.get(4..)));
         let now = Instant::now();
         self.heard.retain(|key, _| peers.iter().any(|peer| peer.key == *key));
@@ -223,11 +224,15 @@ fn alive(
     if last_seen.rx != peer.rx_bytes {
         *last_seen = LastSeen { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
     }
-    let interval = configured.and_then(|peer| peer.keepalive).filter(|it| *it > 0).unwrap_or(DEFAULT_KEEPALIVE_SECS);
+    let interval = configured
+        .and_then(|peer| peer.keepalive)
+        .filter(|it| *it > 0)
+        .unwrap_or(DEFAULT_KEEPALIVE_SECS);
     let silence = now.duration_since(last_seen.at);
     let sends_keepalives = configured.is_some_and(|peer| peer.node.is_some());
     let keepalive_bytes = KEEPALIVE_BYTES * (silence.as_secs() / u64::from(interval) + 1);
-    let expects_traffic = sends_keepalives || peer.tx_bytes.saturating_sub(last_seen.tx) > keepalive_bytes;
+    let expects_traffic =
+        sends_keepalives || peer.tx_bytes.saturating_sub(last_seen.tx) > keepalive_bytes;
     if expects_traffic && silence >= Duration::from_secs(interval.into()) + KEEPALIVE_GRACE {
         return Some(false);
     }
@@ -424,7 +429,8 @@ mod tests {
     fn what_is_encoded_is_read_again() {
         let peer = peer("[fd00::1]:7", &["10.10.2.0/24", "fd00:2::/64"]);
         let set = Change::Set(PublicKey([7; 32]), peer.clone(), true, false);
-        let body = body(WireguardCmd::SetDevice, &[WireguardAttribute::Peers(vec![encode_change(&set)])]);
+        let body =
+            body(WireguardCmd::SetDevice, &[WireguardAttribute::Peers(vec![encode_change(&set)])]);
         assert_eq!(read_peers([&body[4..]].into_iter()), [status(7, &peer)]);
     }
 

@@ -117,7 +117,8 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
     };
     host.ensure(&plan).await.unwrap();
     check(0);
-    plan.bridges[0].allowed_subnets = ["10.10.1.0/24", "10.10.2.0/24"].map(|net| net.parse().unwrap()).into();
+    plan.bridges[0].allowed_subnets =
+        ["10.10.1.0/24", "10.10.2.0/24"].map(|net| net.parse().unwrap()).into();
     plan.bridges[0].internal = true;
     host.ensure(&plan).await.unwrap();
     check(2);

@@ -18,7 +18,7 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::{
     Shared,
-    answer::{PeerClient, handle},
+    handler::{PeerClient, handle},
 };
 use crate::{
     Body, caller,
@@ -58,14 +58,16 @@ pub(super) async fn serve(mut connection: Connection, shared: Arc<Shared>) {
         }
     };
     let is_h1 = connection.tls().and_then(|tls| tls.alpn_protocol()) == Some(H1);
-    let is_rejected = caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_excluded());
+    let is_rejected =
+        caller.as_ref().is_ok_and(|it| shared.service.membership(it, None).is_excluded());
     let client = Arc::new(PeerClient { caller, is_known: AtomicBool::new(false) });
     if is_rejected {
         // Serve it briefly, so that it learns why it is rejected, under the limits for
         // unauthenticated clients.
         let limit = shared.limits.handshake_timeout;
         let (stream, _stranger) = connection.unadmitted();
-        let _ = tokio::time::timeout(limit, serve_http(stream, is_h1, client, shutdown, shared)).await;
+        let _ =
+            tokio::time::timeout(limit, serve_http(stream, is_h1, client, shutdown, shared)).await;
         return;
     }
     let Some(_place) = connection.admit().await else { return };

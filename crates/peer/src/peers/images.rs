@@ -42,7 +42,8 @@ impl Peers {
     ) -> Result<ImageStream, PeerError> {
         let peer = self.inner.book.find(target)?;
         let request = self.inner.request(target, uri(protocol::IMAGE), body::full(encode(request)));
-        let sent = tokio::time::timeout(FIRST_BYTE_TIMEOUT, peer.api.send(&peer.target, request)).await;
+        let sent =
+            tokio::time::timeout(FIRST_BYTE_TIMEOUT, peer.api.send(&peer.target, request)).await;
         let response = match sent {
             Ok(response) => response,
             Err(_) => Err(PeerError::TimedOut { target, after: FIRST_BYTE_TIMEOUT }),

@@ -88,8 +88,9 @@ impl Peers {
 
         let (stream, info) = peer.target.dial(protocol::H1).await?;
         let to_peer_error = |error| crate::connection::failure(&info, target, error);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(to_peer_error)?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(to_peer_error)?;
         tokio::spawn(connection.with_upgrades());
         let response = sender.send_request(Request::from_parts(parts, body)).await;
         let mut response = response.map_err(to_peer_error)?;

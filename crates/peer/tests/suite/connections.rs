@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use smr_peer::{Timeouts, PeerError};
+use smr_peer::{PeerError, Timeouts};
 use smr_store::RpcKind;
 use tokio::sync::Notify;
 

@@ -14,9 +14,9 @@ use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use jiff::Timestamp;
 use smr_model::{ImageOffer, ImageQuery, ImageRequest};
 use smr_peer::{
-    Api, Caller, Timeouts, EnrolAnswer, EnrolRequest, ImageStream, Limits, Listener,
-    ListenerConfig, Membership, PeerError, Peers, PeersConfig, Ping, Pong, ProbeResult,
-    RegisterRequest, Run, Service, ServiceError,
+    Api, Caller, EnrolAnswer, EnrolRequest, ImageStream, Limits, Listener, ListenerConfig,
+    Membership, PeerError, Peers, PeersConfig, Ping, Pong, ProbeResult, RegisterRequest, Run,
+    Service, ServiceError, Timeouts,
 };
 use smr_pki::{Authority, RevocationList, Subject, TlsMaterial};
 use smr_store::{Member, NotSent, Rpc, RpcKind, Transport as _};

@@ -11,8 +11,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::Timestamp;
 use rustls::pki_types::ServerName;
 use smr_peer::{
-    Timeouts, EnrolRequest, Limits, Listener, ListenerConfig, Membership, PeerError, Refusal,
-    RegisterRequest, Run,
+    EnrolRequest, Limits, Listener, ListenerConfig, Membership, PeerError, Refusal,
+    RegisterRequest, Run, Timeouts,
 };
 use smr_pki::{Role, Subject};
 use smr_store::RpcKind;

@@ -312,7 +312,11 @@ fn a_volume_that_only_the_image_declares_binds_until_its_node_is_removed() {
         cluster.settle();
         assert_eq!(cluster.place(1).0, to, "{kind:?} {is_removed}");
         let object = &cluster.controller.objects[&("shop".to_owned(), "web".to_owned())];
-        assert_eq!(object.locations.contains_key(&1), to == Some(1), "older nodes go by the record");
+        assert_eq!(
+            object.locations.contains_key(&1),
+            to == Some(1),
+            "older nodes go by the record"
+        );
         let told = cluster.events.iter().any(|event| event.kind == "volume_left");
         assert_eq!(told, to == Some(2));
     }

@@ -55,7 +55,8 @@ fn ask(
     now: i64,
 ) -> VolumePlacement {
     let key = ReplicaKey::new("shop", "db", index);
-    let it = UnlocatedReplica { key: &key, definition, home: 1, search, node: None, pinned_to: None };
+    let it =
+        UnlocatedReplica { key: &key, definition, home: 1, search, node: None, pinned_to: None };
     directory.place(it, nodes, 10, at(now))
 }
 
@@ -91,7 +92,11 @@ fn a_volume_that_a_node_has_is_found_once_all_have_looked() {
     assert_eq!((found.data_on, found.blocked_reason, found.search), (Some(3), None, None));
     directory.set_list(3, list(13, &[("data", Some(false))]));
     let none = ask(&directory, &data, 1, Some(&search), &nodes(3), 1);
-    assert_eq!((none.data_on, none.creates_volumes), (None, vec!["data".to_owned()]), "all are empty");
+    assert_eq!(
+        (none.data_on, none.creates_volumes),
+        (None, vec!["data".to_owned()]),
+        "all are empty"
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use smr_model::{EngineSpec, RegistryAuth, ReplicaVolumes, VolumeClaim};
 
 use super::RenderedTarget;
-use crate::seen::ObservedContainer;
+use crate::observed_container::ObservedContainer;
 
 /// The role of a container in a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -206,7 +206,9 @@ impl fmt::Display for Action {
             Self::RenameOld { id, .. } => {
                 write!(f, "keep container {} as the previous container", short_id(id))
             }
-            Self::RestoreName { id, .. } => write!(f, "restore previous container {}", short_id(id)),
+            Self::RestoreName { id, .. } => {
+                write!(f, "restore previous container {}", short_id(id))
+            }
             Self::RestartOld { id } => write!(f, "start previous container {}", short_id(id)),
             Self::RemoveOld { id, .. } => write!(f, "remove previous container {}", short_id(id)),
             Self::Remove { ids, .. } => {

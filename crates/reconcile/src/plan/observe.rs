@@ -6,7 +6,9 @@ use super::{
     ActionErrorKind, ActionKind, DesiredReplica, Outcome, PlannerState, Replica, Role,
     replace::is_previous,
 };
-use crate::{dependencies::DependencyState, seen::ObservedContainer, volumes::VolumeLocations};
+use crate::{
+    dependencies::DependencyState, observed_container::ObservedContainer, volumes::VolumeLocations,
+};
 
 /// One of the containers that a replica can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,14 +11,15 @@ use smr_model::{
     spec::{RestartPolicy, UpdateOrder},
 };
 
-use super::{Action, DesiredReplica, RenderedTarget, Replica, to_signed, steps::Planner};
-use crate::{backoff::crash_delay, seen::ObservedContainer};
+use super::{Action, DesiredReplica, RenderedTarget, Replica, steps::Planner, to_signed};
+use crate::{backoff::crash_delay, observed_container::ObservedContainer};
 
 /// Name suffix of a previous container.
 pub const PREVIOUS_SUFFIX: &str = ".previous";
 /// Reason code: the previous container is still serving.
 const PREVIOUS_SERVES: &str = "PreviousServes";
-const PREVIOUS_SERVES_MESSAGE: &str = "the previous container keeps running until the new one is ready";
+const PREVIOUS_SERVES_MESSAGE: &str =
+    "the previous container keeps running until the new one is ready";
 
 /// Returns whether this is the name of a previous container.
 pub fn is_previous(name: &str) -> bool {
@@ -41,7 +42,10 @@ impl Replica {
         let desired = self.wanted.as_ref().filter(|it| it.order == UpdateOrder::StartFirst)?;
         let is_outdated = |container: &&ObservedContainer| {
             self.memory.serving_id.as_ref() == Some(&container.id)
-                && desired.target.as_ref().is_ok_and(|target| target.main_hash != container.spec_hash)
+                && desired
+                    .target
+                    .as_ref()
+                    .is_ok_and(|target| target.main_hash != container.spec_hash)
         };
         let main = self.main.as_ref().filter(running).filter(is_outdated);
         main.or(self.previous.as_ref().filter(running)).map(|container| container.id.as_str())
@@ -61,7 +65,8 @@ impl Planner<'_> {
             && main.spec_hash != target.main_hash
         {
             // After smr restarts, only the stored status shows whether this container was serving.
-            let was_serving = !memory.was_planned && main.is_running() && status.serving == status.addresses;
+            let was_serving =
+                !memory.was_planned && main.is_running() && status.serving == status.addresses;
             if status.ready || was_serving {
                 memory.serving_id = Some(main.id.clone());
             }
@@ -81,7 +86,11 @@ impl Planner<'_> {
     }
 
     /// Starts the replacement while the running container keeps serving.
-    pub(super) fn start_replacement(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
+    pub(super) fn start_replacement(
+        &mut self,
+        desired: &DesiredReplica,
+        target: &Arc<RenderedTarget>,
+    ) {
         self.expect_replacement(target);
         self.create(desired, target);
     }
@@ -136,7 +145,11 @@ impl Planner<'_> {
 
     /// Returns whether the previous container should be restarted: it exited and its replacement is
     /// not ready.
-    fn should_restart_previous(&self, previous: &ObservedContainer, target: &RenderedTarget) -> bool {
+    fn should_restart_previous(
+        &self,
+        previous: &ObservedContainer,
+        target: &RenderedTarget,
+    ) -> bool {
         previous.state == EngineState::Exited
             && !self.replica.status.ready
             && target.rendered.restart == RestartPolicy::Always
@@ -145,7 +158,11 @@ impl Planner<'_> {
 
     /// Restarts the previous container with the usual crash backoff. Returns whether an action was
     /// planned.
-    fn restart_previous(&mut self, previous: &ObservedContainer, target: &Arc<RenderedTarget>) -> bool {
+    fn restart_previous(
+        &mut self,
+        previous: &ObservedContainer,
+        target: &Arc<RenderedTarget>,
+    ) -> bool {
         let name = self.replica.status.key.generated_name();
         let (count, at) = &mut self.replica.memory.previous_restarts;
         if let Some(at) = at.filter(|at| *at > self.now) {
@@ -169,7 +186,8 @@ impl Planner<'_> {
         let init = self.replica.init.as_ref().map(|init| init.id.clone());
         if ids.is_empty() {
             let name = target.rendered.main.name.clone();
-            return self.start_action(Action::RestoreName { id: previous.id, name }, &target.main_hash);
+            return self
+                .start_action(Action::RestoreName { id: previous.id, name }, &target.main_hash);
         }
         self.enter(ReplicaState::Created, None);
         self.enter(ReplicaState::Clean, None);
@@ -189,7 +207,10 @@ impl Planner<'_> {
             return false;
         }
         let (signal, timeout) = stop_settings(target);
-        self.start_action(Action::RemoveOld { id: previous.id, signal, timeout }, &target.main_hash);
+        self.start_action(
+            Action::RemoveOld { id: previous.id, signal, timeout },
+            &target.main_hash,
+        );
         true
     }
 
@@ -210,13 +231,20 @@ impl Planner<'_> {
             && replica.engine_down.is_none();
         let reason = &mut replica.status.reason;
         match reason {
-            None if is_serving => *reason = Some(Reason::new(PREVIOUS_SERVES, PREVIOUS_SERVES_MESSAGE)),
+            None if is_serving => {
+                *reason = Some(Reason::new(PREVIOUS_SERVES, PREVIOUS_SERVES_MESSAGE))
+            }
             Some(it) if it.code == PREVIOUS_SERVES && !is_serving => *reason = None,
             Some(it) if it.code == PREVIOUS_SERVES => {}
             Some(it) => {
-                let prefix = it.message.strip_suffix(PREVIOUS_SERVES_MESSAGE).and_then(|rest| rest.strip_suffix("; "));
+                let prefix = it
+                    .message
+                    .strip_suffix(PREVIOUS_SERVES_MESSAGE)
+                    .and_then(|rest| rest.strip_suffix("; "));
                 match prefix.map(str::to_owned) {
-                    None if is_serving => it.message = format!("{}; {PREVIOUS_SERVES_MESSAGE}", it.message),
+                    None if is_serving => {
+                        it.message = format!("{}; {PREVIOUS_SERVES_MESSAGE}", it.message)
+                    }
                     Some(rest) if !is_serving => it.message = rest,
                     _ => {}
                 }

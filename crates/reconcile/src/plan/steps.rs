@@ -9,12 +9,13 @@ use smr_model::{
 };
 
 use super::{
-    Action, DesiredReplica, Plan, RenderedTarget, Replica, action::Role, replace::PREVIOUS_SUFFIX, to_signed,
+    Action, DesiredReplica, Plan, RenderedTarget, Replica, action::Role, replace::PREVIOUS_SUFFIX,
+    to_signed,
 };
 use crate::{
     backoff::{crash_delay, recovery_period, retry_delay},
     dependencies::DependencyState,
-    seen::ObservedContainer,
+    observed_container::ObservedContainer,
 };
 
 /// Run time after which a container counts as healthy, so that its next crash resets the count.
@@ -156,7 +157,10 @@ impl<'a> Planner<'a> {
     fn remove_init(&mut self, id: String, hash: &str) {
         let timeout = self.replica.stop_timeout();
         let init = Some(id.clone());
-        self.start_action(Action::Remove { ids: vec![id], init, signal: String::new(), timeout }, hash);
+        self.start_action(
+            Action::Remove { ids: vec![id], init, signal: String::new(), timeout },
+            hash,
+        );
     }
 
     fn target_hash(&self) -> String {
@@ -414,7 +418,8 @@ impl<'a> Planner<'a> {
     pub(super) fn crash_loop_reason(&mut self) -> Option<Reason> {
         let status = &self.replica.status;
         let deaths = status.quick_deaths;
-        let recovered = status.since + to_signed(recovery_period(deaths, &status.key.generated_name())?);
+        let recovered =
+            status.since + to_signed(recovery_period(deaths, &status.key.generated_name())?);
         if recovered <= self.now {
             return None;
         }

@@ -38,7 +38,8 @@ pub(super) fn judge(
     // Failures after this window, or after a later move, are not attributed to the rollout.
     let end = after(start, input.ready_within.saturating_add(monitor));
     let moved_later = replica.assigned > end;
-    let deadline = after(start.max(replica.assigned).max(replica.available_since), input.ready_within);
+    let deadline =
+        after(start.max(replica.assigned).max(replica.available_since), input.ready_within);
     let timed_out = || {
         // Do not wait for a moved replica either: it may never become ready, and moves are the
         // scheduler's concern.

@@ -13,7 +13,8 @@ pub(super) fn current(now: Timestamp, it: &RolloutInput<'_>) -> Option<Rollout> 
     let is_outdated = |generation: u64| {
         generation != it.generation && !it.equivalent_generations.contains(&generation)
     };
-    let newest_outdated = it.replicas.values().map(|it| it.generation).filter(|it| is_outdated(*it)).max();
+    let newest_outdated =
+        it.replicas.values().map(|it| it.generation).filter(|it| is_outdated(*it)).max();
     let mut record = match stored {
         Some(stored) if stored.to == it.generation => stored.clone(),
         // The object was scaled: this is the same rollout with a new generation number.

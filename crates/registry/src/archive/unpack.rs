@@ -242,7 +242,8 @@ impl<'l> EntryTracker<'l> {
         if self.entries > 2 * self.limits.files {
             return Err(BadArchive::TooMany);
         }
-        safe_relative_path(path).ok_or_else(|| BadArchive::Outside { path: display_path.to_owned() })
+        safe_relative_path(path)
+            .ok_or_else(|| BadArchive::Outside { path: display_path.to_owned() })
     }
 
     /// Reads the contents of a file, which must have its declared size.

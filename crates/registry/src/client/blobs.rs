@@ -17,7 +17,8 @@ impl Client {
         if *size > self.pack_limit {
             return Err(Error::TooLarge { what: format!("`{digest}`"), limit: self.pack_limit });
         }
-        let mut request = self.request(Method::GET, self.url(repository, &format!("blobs/{digest}"))?);
+        let mut request =
+            self.request(Method::GET, self.url(repository, &format!("blobs/{digest}"))?);
         request.timeout = self.transfer_timeout;
         let response = self.send(&request).await?;
         match response.status() {
@@ -67,7 +68,8 @@ impl Client {
             return Err(self.response_error(response).await);
         }
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-        let location = location.ok_or_else(|| self.protocol_error("it returned no upload location"))?;
+        let location =
+            location.ok_or_else(|| self.protocol_error("it returned no upload location"))?;
         let mut request = self.request(Method::PUT, self.upload_url(&start_request.url, location)?);
         request.url.query_pairs_mut().append_pair("digest", digest.as_str());
         request.timeout = self.transfer_timeout;

@@ -121,7 +121,8 @@ impl Client {
         repository: &str,
         version: &Version,
     ) -> Result<Response, Error> {
-        let mut request = self.request(method, self.url(repository, &format!("manifests/{version}"))?);
+        let mut request =
+            self.request(method, self.url(repository, &format!("manifests/{version}"))?);
         request.accept = Some(ACCEPT);
         self.send(&request).await
     }

@@ -12,8 +12,8 @@ use crate::{
     digest::Digest,
     layout,
     manifest::{DOCKER_MANIFEST, Descriptor, IMAGE_MANIFEST},
-    place::StagingDir,
     reference::check_tag,
+    staging::StagingDir,
 };
 
 /// The result of a push.

@@ -141,7 +141,9 @@ impl Client {
         subject: &Digest,
     ) -> Result<Vec<Signature>, Error> {
         let mut signatures = Vec::new();
-        for entry in self.referrers(repository, subject, MEDIA_TYPE).await?.iter().take(MAX_SIGNATURES) {
+        for entry in
+            self.referrers(repository, subject, MEDIA_TYPE).await?.iter().take(MAX_SIGNATURES)
+        {
             let version = Version::Digest(entry.digest.clone());
             let raw = match self.manifest(repository, &version).await {
                 Ok(raw) => raw,
@@ -149,7 +151,8 @@ impl Client {
                 Err(err) => return Err(err),
             };
             let layers = raw.parse().map(|manifest| manifest.layers).unwrap_or_default();
-            let is_one = |it: &&Descriptor| it.media_type == MEDIA_TYPE && it.size <= MAX_SIGNATURE_BYTES;
+            let is_one =
+                |it: &&Descriptor| it.media_type == MEDIA_TYPE && it.size <= MAX_SIGNATURE_BYTES;
             let Some(layer) = layers.iter().find(is_one) else { continue };
             match self.blob(repository, layer).await {
                 Ok(bytes) => signatures.extend(serde_json::from_slice::<Signature>(&bytes).ok()),

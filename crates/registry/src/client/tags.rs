@@ -45,7 +45,9 @@ impl Client {
             if let Some(link) = next_link(response.headers()) {
                 let url = self.join(&request.url, &link)?;
                 if url.origin() != self.base.origin() {
-                    return Err(self.protocol_error("the next page of the tag list is on another server"));
+                    return Err(
+                        self.protocol_error("the next page of the tag list is on another server")
+                    );
                 }
                 next = Some(url);
             }

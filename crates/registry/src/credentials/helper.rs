@@ -53,8 +53,9 @@ async fn run(program: &str, server: &str) -> Result<Option<Credential>, HelperFa
         child.wait_with_output().await
     };
     let output = tokio::time::timeout(HELPER_TIMEOUT, talk).await;
-    let output =
-        output.map_err(|_| HelperFailure::Timeout(HELPER_TIMEOUT))?.map_err(HelperFailure::Spawn)?;
+    let output = output
+        .map_err(|_| HelperFailure::Timeout(HELPER_TIMEOUT))?
+        .map_err(HelperFailure::Spawn)?;
     let stdout = Zeroizing::new(output.stdout);
     if !output.status.success() {
         let is_not_found = String::from_utf8_lossy(&stdout).contains(NOT_FOUND_MESSAGE);

@@ -39,7 +39,10 @@ async fn a_pack_comes_back_as_it_was_pushed() {
         assert_eq!(fs::read(target.join(file)).unwrap(), fs::read(dir.path().join(file)).unwrap());
     }
     let other = registry.reference("simplecontainer/dashboard:0.0.9");
-    assert!(matches!(client.pull(&other, &target, Access::Default).await, Err(Error::Exists { .. })));
+    assert!(matches!(
+        client.pull(&other, &target, Access::Default).await,
+        Err(Error::Exists { .. })
+    ));
 
     let shown = client.inspect(&pushed.reference).await.unwrap();
     assert_eq!(shown.annotations["simplecontainer.pack.name"], "dashboard");

@@ -4,8 +4,8 @@ use smr_model::ReplicaKey;
 
 use super::{
     Scheduler,
+    evaluator::{NodeEvaluator, Score},
     settle::words,
-    view::{NodeEvaluator, Score},
 };
 use crate::explanation::{Explanation, NodeVerdict};
 
@@ -18,7 +18,8 @@ impl Scheduler {
         let entry = copy.workloads.get(at)?;
         let position = entry.items.binary_search_by_key(&key.index, |item| item.index).ok()?;
         let item = &entry.items[position];
-        let evaluator = NodeEvaluator::new(&copy.nodes, &copy.workloads, at, entry, &mut copy.cache);
+        let evaluator =
+            NodeEvaluator::new(&copy.nodes, &copy.workloads, at, entry, &mut copy.cache);
         let decision = item.decision.as_ref();
         let chosen = decision.and_then(|it| it.node());
         let rules = &entry.workload.rules;

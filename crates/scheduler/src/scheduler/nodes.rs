@@ -7,7 +7,7 @@ use std::{
 
 use smr_model::{Availability, Health, Protocol};
 
-use super::order::LoadIndex;
+use super::load_index::LoadIndex;
 use crate::{
     node::Node,
     rules::{HostPort, Request},

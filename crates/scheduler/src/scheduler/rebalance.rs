@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use smr_model::spec::{Reschedule, Strategy};
 
-use super::{Scheduler, jobs::WorkloadEntry, view::NodeEvaluator};
+use super::{Scheduler, evaluator::NodeEvaluator, workloads::WorkloadEntry};
 use crate::{
     decision::{Decision, Move},
     rules::Mode,

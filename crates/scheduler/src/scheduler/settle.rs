@@ -10,9 +10,9 @@ use smr_model::{Assignment, Availability, GoDuration, Health, Reason, spec::Resc
 
 use super::{
     Scheduler,
-    jobs::{ReplicaEntry, WorkloadEntry},
+    evaluator::{NodeEvaluator, Ranking},
     nodes::{Nodes, ReplicaRef},
-    view::{NodeEvaluator, Ranking},
+    workloads::{ReplicaEntry, WorkloadEntry},
 };
 use crate::{
     NODE_UNAVAILABLE, UNSCHEDULABLE,
@@ -47,13 +47,18 @@ impl Scheduler {
     /// Schedules everything affected by the changes since the last call. Returns the decisions that
     /// changed, sorted by replica.
     pub fn settle(&mut self, now: Timestamp) -> Vec<Change> {
-        while let Some((time, entry)) = self.timers.first().copied().filter(|(time, _)| *time <= now)
+        while let Some((time, entry)) =
+            self.timers.first().copied().filter(|(time, _)| *time <= now)
         {
             self.timers.remove(&(time, entry));
             self.dirty.insert(entry);
         }
-        let mut pass =
-            Pass { now, changes: Vec::new(), queue: BTreeSet::new(), current_nodes: BTreeMap::new() };
+        let mut pass = Pass {
+            now,
+            changes: Vec::new(),
+            queue: BTreeSet::new(),
+            current_nodes: BTreeMap::new(),
+        };
         for key in std::mem::take(&mut self.removed) {
             pass.changes.push(Change { key, decision: None });
         }
@@ -269,7 +274,9 @@ impl Scheduler {
     fn place(&mut self, at: u32, pass: &mut Pass) -> bool {
         let positions: Vec<u32> =
             pass.queue.range((at, 0)..=(at, u32::MAX)).map(|(_, position)| *position).collect();
-        let Some(entry) = self.workloads.get(at).filter(|_| !positions.is_empty()) else { return false };
+        let Some(entry) = self.workloads.get(at).filter(|_| !positions.is_empty()) else {
+            return false;
+        };
         let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
         let mut items = positions.iter().map(|position| &entry.items[*position as usize]);
         let first = items.next();
@@ -300,7 +307,8 @@ impl Scheduler {
             let item = self.pin_to_creator(item);
             let (item, data_on) = (&*item, item.data_on);
             let cacheable = item.held.is_none() && !rules.is_global();
-            if let Some((_, text)) = last_refusal.as_ref().filter(|(data, _)| cacheable && *data == data_on)
+            if let Some((_, text)) =
+                last_refusal.as_ref().filter(|(data, _)| cacheable && *data == data_on)
             {
                 if may_stay {
                     continue;
@@ -352,8 +360,9 @@ impl Scheduler {
     /// unsatisfiable rule must not stop a workload such as a database.
     fn keep_in_place(&mut self, at: u32, pass: &mut Pass) {
         let queue = pass.queue.range((at, 0)..=(at, u32::MAX));
-        let replicas: Vec<(ReplicaRef, u32)> =
-            queue.filter_map(|replica| Some((*replica, *pass.current_nodes.get(replica)?))).collect();
+        let replicas: Vec<(ReplicaRef, u32)> = queue
+            .filter_map(|replica| Some((*replica, *pass.current_nodes.get(replica)?)))
+            .collect();
         let Some(entry) = self.workloads.get(at).filter(|_| !replicas.is_empty()) else { return };
         let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
         for (replica, node) in replicas {
@@ -517,7 +526,8 @@ fn verdict(
         Verdict::Stay(Decision::Waiting { node: id, reason })
     };
     let wait = |why: String| wait_with(NODE_UNAVAILABLE, why);
-    let never_moves = rules.reschedule == Reschedule::Never && (!item.changed || item.held.is_some());
+    let never_moves =
+        rules.reschedule == Reschedule::Never && (!item.changed || item.held.is_some());
     if info.health == Health::Down {
         if rules.is_global() {
             return (wait("is down".to_owned()), None);

@@ -10,7 +10,7 @@ use smr_wire::{
     TransferRequest,
 };
 
-use super::reached::Reachability;
+use super::reachability::Reachability;
 use crate::{
     api::Api,
     caller::Caller,

@@ -69,7 +69,8 @@ pub(super) async fn apply(
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
     let options = ApplyOptions::from(&query);
     let actor = caller.actor();
-    let applied = api.control.apply_with_options(&body, source, options, query.dry_run, &actor).await?;
+    let applied =
+        api.control.apply_with_options(&body, source, options, query.dry_run, &actor).await?;
     Ok(apply_response(&api, &query, &applied).await)
 }
 

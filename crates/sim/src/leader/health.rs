@@ -17,7 +17,7 @@ use crate::{
     log::Message,
     mirror::Mirror,
     node::RELAYED_PING_TIMEOUT,
-    raft::{TRANSFER_TIMEOUT, Raft},
+    raft::{Raft, TRANSFER_TIMEOUT},
 };
 
 const PING_INTERVAL: Ms = 1000;
@@ -110,7 +110,9 @@ impl Leader {
 
     /// Handles the reply to a request, or its timeout.
     fn on_check_result(&mut self, id: u64, result: CheckResult, cx: &mut Context<'_>) {
-        let Some(PendingCheck { check: question, .. }) = self.pending_checks.remove(&id) else { return };
+        let Some(PendingCheck { check: question, .. }) = self.pending_checks.remove(&id) else {
+            return;
+        };
         let mut result = result;
         match question {
             Check::Ping(node) if result == CheckResult::None => {
@@ -137,13 +139,7 @@ impl Leader {
     }
 
     /// Handles a ping reply.
-    pub(crate) fn on_pong(
-        &mut self,
-        from: u64,
-        id: u64,
-        disk_full: bool,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn on_pong(&mut self, from: u64, id: u64, disk_full: bool, cx: &mut Context<'_>) {
         if self.pending_checks.contains_key(&id) {
             if disk_full {
                 self.disk_full.insert(from);
@@ -195,14 +191,17 @@ impl Leader {
         }
         if raft.config.is_joint() {
             let all_voters = raft.config.electors();
-            if std::mem::replace(&mut self.changing_voters, true) || all_voters == raft.config.voters {
+            if std::mem::replace(&mut self.changing_voters, true)
+                || all_voters == raft.config.voters
+            {
                 return Some(raft.config.completed());
             }
             cx.log(self.me, || format!("takes over a change of voters, all of {all_voters:?}"));
             return Some(raft.config.towards(all_voters));
         }
         let last = raft.last().0;
-        let is_caught_up = |id: &u64| raft.peers.get(id).is_some_and(|it| it.matched + MAX_VOTER_LAG >= last);
+        let is_caught_up =
+            |id: &u64| raft.peers.get(id).is_some_and(|it| it.matched + MAX_VOTER_LAG >= last);
         let members = RaftMembers {
             voters: raft.config.voters.clone(),
             learners: raft.config.learners.clone(),

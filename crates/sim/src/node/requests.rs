@@ -195,7 +195,12 @@ impl Node {
     }
 
     /// Handles the response to a local request. Only the first response counts.
-    pub(super) fn on_response(&mut self, request: u64, answer: LeaderResponse, cx: &mut Context<'_>) {
+    pub(super) fn on_response(
+        &mut self,
+        request: u64,
+        answer: LeaderResponse,
+        cx: &mut Context<'_>,
+    ) {
         let Some((purpose, _)) = self.requests.pending.remove(&request) else { return };
         if let LeaderResponse::ReadAt(index) = answer {
             if index > self.state.applied {
@@ -241,7 +246,9 @@ impl Node {
     /// Completes a read once the local copy has reached its index.
     fn read_at(&mut self, index: u64, request: u64, purpose: Purpose, cx: &mut Context<'_>) {
         match purpose {
-            Purpose::Barrier => self.agent.catch_up_until = self.agent.catch_up_until.map(|_| cx.now),
+            Purpose::Barrier => {
+                self.agent.catch_up_until = self.agent.catch_up_until.map(|_| cx.now)
+            }
             Purpose::User => {
                 let answer = LeaderResponse::ReadAt(index);
                 cx.out.push(WorldEffect::User { node: self.id, request, answer });
@@ -270,7 +277,9 @@ impl Node {
             Err(volume) => ClaimCheck::Elsewhere(volume),
         };
         match check {
-            ClaimCheck::Elsewhere(_) => self.agent.on_claim_result(&claim, Err(DATA_ELSEWHERE), clock),
+            ClaimCheck::Elsewhere(_) => {
+                self.agent.on_claim_result(&claim, Err(DATA_ELSEWHERE), clock)
+            }
             ClaimCheck::Reassigned => self.agent.on_claim_result(&claim, Err(NOT_CLAIMED), clock),
             ClaimCheck::Allowed(txn) => {
                 let txn = txn
@@ -286,7 +295,8 @@ impl Node {
     pub(super) fn time_out(&mut self, cx: &mut Context<'_>) {
         let open = self.requests.pending.iter().filter(|(_, (_, at))| *at <= cx.now);
         for request in open.map(|(request, _)| *request).collect::<Vec<_>>() {
-            let is_barrier = matches!(self.requests.pending.get(&request), Some((Purpose::Barrier, _)));
+            let is_barrier =
+                matches!(self.requests.pending.get(&request), Some((Purpose::Barrier, _)));
             if is_barrier {
                 self.requests.pending.remove(&request);
                 if self.agent.catch_up_until.is_some_and(|until| cx.now < until) {

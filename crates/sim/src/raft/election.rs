@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Deferred, Peer, Raft, Role, ELECTION_TIMEOUT};
+use super::{Deferred, ELECTION_TIMEOUT, Peer, Raft, Role};
 use crate::{
     context::Context,
     log::{Message, Payload},
@@ -66,7 +66,12 @@ impl Raft {
         self.peers.clear();
         let (id, term) = (self.id, self.term);
         cx.log(id, || format!("leads in term {term}"));
-        cx.checker.check_elected(id, term, self.base.0, self.log.iter().map(|it| (it.index, it.term)));
+        cx.checker.check_elected(
+            id,
+            term,
+            self.base.0,
+            self.log.iter().map(|it| (it.index, it.term)),
+        );
         self.sync_peers(cx);
         self.first_index = self.last().0 + 1;
         // A leader that cannot write its first entry steps down.
@@ -107,7 +112,8 @@ impl Raft {
     }
 
     fn has_heard_leader(&self, cx: &Context<'_>) -> bool {
-        self.is_leader() || (self.leader.is_some() && self.leader_contact + ELECTION_TIMEOUT.0 > cx.now)
+        self.is_leader()
+            || (self.leader.is_some() && self.leader_contact + ELECTION_TIMEOUT.0 > cx.now)
     }
 
     pub(super) fn pre_vote(

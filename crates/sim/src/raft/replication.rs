@@ -105,7 +105,8 @@ impl Raft {
         }
         self.commit_upto(commit.min(matched), cx);
         let position = self.disk.written();
-        let response = Message::Appended { term: self.term, matched: Some(matched), hint: 0, round };
+        let response =
+            Message::Appended { term: self.term, matched: Some(matched), hint: 0, round };
         self.after_sync(position, Deferred::Send(from, response), cx);
     }
 
@@ -157,7 +158,8 @@ impl Raft {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.next <= base {
             let Some(snapshot) = self.snapshot.clone() else { return };
-            let is_installing = cx.now < peer.installing + SNAPSHOT_RETRY_DELAY && peer.installing > 0;
+            let is_installing =
+                cx.now < peer.installing + SNAPSHOT_RETRY_DELAY && peer.installing > 0;
             if is_installing {
                 // Keep sending heartbeats, so that the member knows the leader.
                 let before = (snapshot.index, snapshot.term);

@@ -287,7 +287,8 @@ fn delete(name: &str, seen: u64) -> Txn {
 fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReason) -> Option<Txn> {
     let key = ObjectKey::new(Kind::Containers, GROUP, name);
     let stored = node.mirror.objects.get(&key);
-    let labels = spec.readiness.iter().map(|_| (READINESS_LABEL.to_owned(), "true".to_owned())).collect();
+    let labels =
+        spec.readiness.iter().map(|_| (READINESS_LABEL.to_owned(), "true".to_owned())).collect();
     let definition = Definition {
         prefix: DEFAULT_PREFIX.to_owned(),
         meta: Meta { group: GROUP.to_owned(), name: name.to_owned(), labels, ..Meta::default() },

@@ -169,12 +169,18 @@ impl Memtable {
     }
 
     fn is_idle(&self) -> bool {
-        [&self.others, &self.history, &self.compacted].iter().all(|buffer| buffer.flushing.is_empty())
+        [&self.others, &self.history, &self.compacted]
+            .iter()
+            .all(|buffer| buffer.flushing.is_empty())
     }
 
     /// Starts a flush of all changes, or of those that are due. Returns `None` if there is nothing
     /// to flush or the `free` bytes on disk are too few.
-    pub(super) fn begin_flush(&mut self, all: bool, free: u64) -> Result<Option<FlushBatch>, Fault> {
+    pub(super) fn begin_flush(
+        &mut self,
+        all: bool,
+        free: u64,
+    ) -> Result<Option<FlushBatch>, Fault> {
         if let Some(fault) = &self.failure {
             return Err(fault.clone());
         }
@@ -216,7 +222,11 @@ impl Memtable {
     }
 
     /// Returns a view of the stored state with the buffered changes on top.
-    pub(super) fn view<'a>(&'a self, sled: SledView<'a>, history_index: &'a HistoryIndex) -> StateView<'a> {
+    pub(super) fn view<'a>(
+        &'a self,
+        sled: SledView<'a>,
+        history_index: &'a HistoryIndex,
+    ) -> StateView<'a> {
         StateView { sled, history_index, memtable: self }
     }
 }
@@ -307,9 +317,17 @@ mod tests {
     fn many_changes_and_large_ones_are_due_and_too_many_are_urgent() {
         let mut recent = empty();
         assert_eq!(recent.add(others(0..FLUSH_CHANGES - 1, 1)).unwrap(), FlushUrgency::Later);
-        assert_eq!(recent.add(others(0..9, 2)).unwrap(), FlushUrgency::Later, "the same keys again");
+        assert_eq!(
+            recent.add(others(0..9, 2)).unwrap(),
+            FlushUrgency::Later,
+            "the same keys again"
+        );
         assert_eq!(recent.add(others(0..FLUSH_CHANGES, 1)).unwrap(), FlushUrgency::Soon);
-        assert_eq!(recent.add(others(0..FLUSH_CHANGES, 1)).unwrap(), FlushUrgency::Later, "said once");
+        assert_eq!(
+            recent.add(others(0..FLUSH_CHANGES, 1)).unwrap(),
+            FlushUrgency::Later,
+            "said once"
+        );
         let leaving = recent.begin_flush(false, u64::MAX).unwrap().unwrap();
         assert_eq!(leaving.rest.unwrap().0.len(), FLUSH_CHANGES);
         assert_eq!(recent.others.bytes, 0);
@@ -318,7 +336,10 @@ mod tests {
             FlushUrgency::Later,
             "one at a time"
         );
-        assert_eq!(recent.add(others(0..1, MANY_BYTES * BLOCKING_FACTOR)).unwrap(), FlushUrgency::Now);
+        assert_eq!(
+            recent.add(others(0..1, MANY_BYTES * BLOCKING_FACTOR)).unwrap(),
+            FlushUrgency::Now
+        );
         recent.end_flush(&Ok(()));
         assert_eq!(recent.add(Changes::new()).unwrap(), FlushUrgency::Now);
     }
@@ -347,7 +368,10 @@ mod tests {
         assert!(recent.begin_flush(true, FREE_BYTES).unwrap().is_none());
         assert_eq!(recent.others.changes.len(), 3);
         recent.add(others(0..1, MAX_BUFFERED_BYTES)).unwrap();
-        assert!(matches!(recent.begin_flush(true, FREE_BYTES), Err(Fault::Full)), "sled would hang");
+        assert!(
+            matches!(recent.begin_flush(true, FREE_BYTES), Err(Fault::Full)),
+            "sled would hang"
+        );
         assert_eq!(recent.others.changes.len(), 3, "and stays as it was");
         let free = 3 * recent.others.bytes as u64;
         assert!(recent.begin_flush(true, free).unwrap().is_some(), "room for all of it");

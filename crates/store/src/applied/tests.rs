@@ -263,7 +263,10 @@ fn make_unfinished(dir: &Path) {
 /// Simulates the state of an older version, except for its history.
 fn make_old(dir: &Path) {
     let db = open_sled(dir, 1024 * 1024).unwrap();
-    assert!(!db.is_empty() && db.get(OLD_MARKER_KEY).unwrap().is_none(), "it takes this for damage");
+    assert!(
+        !db.is_empty() && db.get(OLD_MARKER_KEY).unwrap().is_none(),
+        "it takes this for damage"
+    );
     let StoredMarker { marker, .. } =
         postcard::from_bytes(&db.remove(MARKER_KEY).unwrap().unwrap()).unwrap();
     db.insert(OLD_MARKER_KEY, postcard::to_stdvec(&marker).unwrap()).unwrap();

@@ -194,7 +194,10 @@ mod tests {
         commits.record_response(&message(4, 1, true), &AppendEntriesResponse::Conflict);
         assert!(commits.intercept(&sender, message(5, 2, false)).is_some());
         commits.record_response(&message(4, 1, true), &success);
-        assert!(commits.intercept(&sender, message(9, 2, false)).is_some(), "another place in the log");
+        assert!(
+            commits.intercept(&sender, message(9, 2, false)).is_some(),
+            "another place in the log"
+        );
         assert!(commits.intercept(&sender, message(5, 2, false)).is_none());
         assert!(commits.intercept(&sender, message(5, 2, false)).is_some(), "a sign of life");
     }

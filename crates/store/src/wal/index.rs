@@ -72,7 +72,8 @@ impl Index {
     pub(crate) fn insert_stored(&mut self, log_id: LogId, location: EntryLocation) {
         self.cached_from = self.cached_from.max(log_id.index + 1);
         let bytes = location.length as usize;
-        self.slots.insert(log_id.index, Slot { log_id, location: Some(location), entry: None, bytes });
+        self.slots
+            .insert(log_id.index, Slot { log_id, location: Some(location), entry: None, bytes });
     }
 
     /// Records the location of an entry and evicts bodies that exceed the cache size.

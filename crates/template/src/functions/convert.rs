@@ -6,7 +6,8 @@ use gotmpl::Value;
 use serde_json::Value as Json;
 
 use super::{
-    Environment, Failure, Function, MAX_ITEMS, Outcome, argument_error, exactly, string, text, wrong_type,
+    Environment, Failure, Function, MAX_ITEMS, Outcome, argument_error, exactly, string, text,
+    wrong_type,
 };
 use crate::pack::unquote_numbers;
 use crate::value::{from_json, to_json};
@@ -37,22 +38,24 @@ fn to_strings(_: &Environment, arguments: &[Value]) -> Outcome {
 fn to_int(_: &Environment, arguments: &[Value]) -> Outcome {
     match &arguments[0] {
         Value::Int(number) => Ok(Value::Int(*number)),
-        Value::Uint(number) => {
-            i64::try_from(*number).map(Value::Int).map_err(|_| argument_error("the number is too large"))
-        }
+        Value::Uint(number) => i64::try_from(*number)
+            .map(Value::Int)
+            .map_err(|_| argument_error("the number is too large")),
         Value::Float(number) => Ok(Value::Int(*number as i64)),
-        Value::String(digits) => {
-            digits.parse().map(Value::Int).map_err(|_| argument_error("the string is not a whole number"))
-        }
+        Value::String(digits) => digits
+            .parse()
+            .map(Value::Int)
+            .map_err(|_| argument_error("the string is not a whole number")),
         other => Err(wrong_type(0, "an int, a float64 or a string", other)),
     }
 }
 
 fn to_float(_: &Environment, arguments: &[Value]) -> Outcome {
     match &arguments[0] {
-        Value::String(digits) => {
-            digits.parse().map(Value::Float).map_err(|_| argument_error("the string is not a number"))
-        }
+        Value::String(digits) => digits
+            .parse()
+            .map(Value::Float)
+            .map_err(|_| argument_error("the string is not a number")),
         other => other
             .as_float()
             .map(Value::Float)
@@ -63,10 +66,13 @@ fn to_float(_: &Environment, arguments: &[Value]) -> Outcome {
 /// Encodes like Go's `json.Marshal`: keys are sorted, and `<`, `>` and `&` are escaped for use in
 /// HTML.
 pub(crate) fn encode(value: &Value, pretty: bool) -> Result<String, Failure> {
-    let json = to_json(value).ok_or_else(|| argument_error("the value cannot be encoded as JSON"))?;
+    let json =
+        to_json(value).ok_or_else(|| argument_error("the value cannot be encoded as JSON"))?;
     let encoded =
         if pretty { serde_json::to_string_pretty(&json) } else { serde_json::to_string(&json) };
-    let encoded = unquote_numbers(encoded.map_err(|_| argument_error("the value cannot be encoded as JSON"))?);
+    let encoded = unquote_numbers(
+        encoded.map_err(|_| argument_error("the value cannot be encoded as JSON"))?,
+    );
     if !encoded.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return Ok(encoded);
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use gotmpl::{Template, TemplateError, Value};
 
-use super::{Environment, Failure, Function, MAX_VALUE, Outcome, argument_error, at_least, string, text};
+use super::{
+    Environment, Failure, Function, MAX_VALUE, Outcome, argument_error, at_least, string, text,
+};
 use crate::value::size;
 
 pub(super) const FUNCTIONS: &[Function] = &[at_least("printf", 1, printf)];
@@ -25,7 +27,8 @@ fn printf(_: &Environment, arguments: &[Value]) -> Outcome {
         .map(|value| size(value, u64::MAX).map_or(usize::MAX, |size| size as usize))
         .max()
         .unwrap_or_default();
-    let bytes_per_verb = largest.saturating_mul(4).saturating_add(width(format, arguments) + MAX_NUMBER_LEN);
+    let bytes_per_verb =
+        largest.saturating_mul(4).saturating_add(width(format, arguments) + MAX_NUMBER_LEN);
     if verbs.saturating_mul(bytes_per_verb).saturating_add(format.len()) > MAX_VALUE * 8 {
         return Err(Failure::TooLarge);
     }

@@ -4,8 +4,8 @@ use gotmpl::Value;
 use regex::{Regex, RegexBuilder};
 
 use super::{
-    Environment, Failure, Function, MAX_ITEMS, MAX_VALUE, Outcome, BoundedString, argument_error, exactly,
-    strings, text, integer,
+    BoundedString, Environment, Failure, Function, MAX_ITEMS, MAX_VALUE, Outcome, argument_error,
+    exactly, integer, strings, text,
 };
 
 /// Maximum size of a compiled expression in bytes.
@@ -26,10 +26,9 @@ const fn every_match(name: &'static str, run: fn(&Environment, &[Value]) -> Outc
 
 fn compile(arguments: &[Value]) -> Result<Regex, Failure> {
     // The error would quote the pattern, which is a value.
-    RegexBuilder::new(text(arguments, 0)?)
-        .size_limit(MAX_COMPILED)
-        .build()
-        .map_err(|_| argument_error("argument 1 is not a valid regular expression, or is too large"))
+    RegexBuilder::new(text(arguments, 0)?).size_limit(MAX_COMPILED).build().map_err(|_| {
+        argument_error("argument 1 is not a valid regular expression, or is too large")
+    })
 }
 
 /// Reads the `n` argument of Go's regexp functions, where a negative value means all.

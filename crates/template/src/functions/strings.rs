@@ -3,7 +3,8 @@
 use gotmpl::Value;
 
 use super::{
-    Environment, Failure, Function, Outcome, BoundedString, argument_error, exactly, string, strings, text, integer,
+    BoundedString, Environment, Failure, Function, Outcome, argument_error, exactly, integer,
+    string, strings, text,
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[

@@ -93,6 +93,8 @@ fn zone(name: &str) -> Result<TimeZone, Failure> {
         return Ok(TimeZone::UTC);
     }
     fixed(name).or_else(|| TimeZone::get(name).ok()).ok_or_else(|| {
-        argument_error("unknown time zone: use `UTC`, an offset such as `+02:00`, or a zone of this host")
+        argument_error(
+            "unknown time zone: use `UTC`, an offset such as `+02:00`, or a zone of this host",
+        )
     })
 }

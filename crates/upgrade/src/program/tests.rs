@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use super::*;
-use crate::place;
+use crate::binary_file;
 
 fn script(path: &Path, text: &str) {
     fs::write(path, format!("#!/bin/sh\n{text}\n")).unwrap();
@@ -28,14 +28,14 @@ async fn a_program_is_exchanged_and_taken_back_and_the_reason_is_kept() {
     let (smr, new) = (dir.path().join("smr"), dir.path().join("smr.new"));
     script(&smr, "echo v0.1.0");
     script(&new, "echo v0.2.0");
-    let mark = mark(dir.path(), &place::sha256_of(&new).unwrap());
+    let mark = mark(dir.path(), &binary_file::sha256_of(&new).unwrap());
     mark.save(dir.path()).unwrap();
-    place::replace(&new, &smr, &mark.former).unwrap();
-    assert_eq!(place::version(&smr).await.unwrap(), "0.2.0");
-    assert_eq!(place::sha256_of(&smr).unwrap(), mark.sha256);
+    binary_file::replace(&new, &smr, &mark.former).unwrap();
+    assert_eq!(binary_file::version(&smr).await.unwrap(), "0.2.0");
+    assert_eq!(binary_file::sha256_of(&smr).unwrap(), mark.sha256);
     assert_eq!(TrialMarker::load(dir.path()).unwrap().unwrap(), mark);
     mark.clone().roll_back(dir.path(), "it was no good".to_owned()).unwrap();
-    assert_eq!(place::version(&smr).await.unwrap(), "0.1.0");
+    assert_eq!(binary_file::version(&smr).await.unwrap(), "0.1.0");
     let undone = TrialMarker::load(dir.path()).unwrap().unwrap().undone;
     assert_eq!(undone.as_deref(), Some("v0.2.0: it was no good"));
     // The previous binary reports the rollback once.
@@ -59,29 +59,29 @@ async fn what_is_no_program_for_this_machine_is_refused() {
     let path = dir.path().join("x");
     for text in ["exit 1", "echo hello", "echo v0.1.0; exit 1"] {
         script(&path, text);
-        assert!(place::version(&path).await.is_err(), "{text}");
+        assert!(binary_file::version(&path).await.is_err(), "{text}");
     }
-    let own = place::current_binary_path().unwrap();
+    let own = binary_file::current_binary_path().unwrap();
     let mut head = [0; 20];
     head.copy_from_slice(&fs::read(&own).unwrap()[..20]);
-    assert_eq!(place::check_machine(&head, &own), Ok(()));
+    assert_eq!(binary_file::check_machine(&head, &own), Ok(()));
     head[18] ^= 1;
     assert!(
-        place::check_machine(&head, &own)
+        binary_file::check_machine(&head, &own)
             .unwrap_err()
             .contains("not built for this machine's architecture")
     );
-    assert!(place::check_machine(b"#!/bin/sh\necho v0.1.", &own).is_err());
+    assert!(binary_file::check_machine(b"#!/bin/sh\necho v0.1.", &own).is_err());
 }
 
 #[test]
 fn where_the_node_may_not_write_it_says_so() {
-    let nix = place::replacement_blocker(Path::new("/nix/store/abc-smr/bin/smr")).unwrap();
+    let nix = binary_file::replacement_blocker(Path::new("/nix/store/abc-smr/bin/smr")).unwrap();
     assert!(nix.contains("Nix store"), "{nix}");
-    let proc = place::replacement_blocker(Path::new("/proc/1/smr")).unwrap_or_default();
+    let proc = binary_file::replacement_blocker(Path::new("/proc/1/smr")).unwrap_or_default();
     assert!(proc.contains("/proc/1/smr"), "{proc}");
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(place::replacement_blocker(&dir.path().join("smr")), None);
+    assert_eq!(binary_file::replacement_blocker(&dir.path().join("smr")), None);
 }
 
 #[tokio::test]
@@ -98,7 +98,9 @@ async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() 
     let query = ProgramQuery { sha256, confirm: None };
     let error = program.upgrade("n1", &query, empty()).await.unwrap_err();
     assert!(error.message.contains("SHA-256 mismatch"), "{error}");
-    assert!(!place::with_suffix(&place::current_binary_path().unwrap(), ".new").exists());
+    assert!(
+        !binary_file::with_suffix(&binary_file::current_binary_path().unwrap(), ".new").exists()
+    );
     assert!(!program.is_replaced());
     let error = program.end_trial("n1", TrialEnd::Confirm).await.unwrap_err();
     assert_eq!(error.code, Code::Conflict);

@@ -21,7 +21,11 @@ fn survey(voters: &[u64], last: u64) -> StoredNodeState {
 
 fn silent(id: u64) -> MemberQuery {
     let address = format!("https://10.0.0.{id}:1443");
-    MemberQuery { id: Some(id), address, answer: MemberResponse::Unreachable("connection refused".into()) }
+    MemberQuery {
+        id: Some(id),
+        address,
+        answer: MemberResponse::Unreachable("connection refused".into()),
+    }
 }
 
 fn runs(id: u64, cluster: &str, applied: u64) -> MemberQuery {

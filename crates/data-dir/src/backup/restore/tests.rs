@@ -74,8 +74,11 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
     assert!(error.contains("wrong passphrase"), "{error}");
 
     let phrase = phrase();
-    let how =
-        RestoreParams { passphrase: Some(&phrase), name: Some("phoenix".into()), ..RestoreParams::default() };
+    let how = RestoreParams {
+        passphrase: Some(&phrase),
+        name: Some("phoenix".into()),
+        ..RestoreParams::default()
+    };
     let info = restore_backup(&path, &config, &how).unwrap();
     assert!(info.authentic && info.has_key);
     assert_eq!((info.cluster.as_str(), info.node.as_str()), ("c", "n3"));
@@ -121,7 +124,8 @@ async fn what_is_there_is_put_aside_and_a_member_stays_who_it_was() {
     };
     of("another").save(data).unwrap();
     let phrase = phrase();
-    let how = RestoreParams { passphrase: Some(&phrase), replace: true, ..RestoreParams::default() };
+    let how =
+        RestoreParams { passphrase: Some(&phrase), replace: true, ..RestoreParams::default() };
     restore_backup(&path, &config, &how).unwrap();
     assert_eq!(names(data), ["node.json", "node.json", "pki", "pki", "store", "store"]);
     let record = NodeRecord::load(data).unwrap().unwrap();

@@ -76,7 +76,8 @@ fn a_million_mutated_datagrams() {
         let mut wire = Wire::default();
         let mut write = |_: &[u8]| ();
         let bytes = &buffer[..length];
-        b.inbound.handle_datagrams(&b.plane, &table, from, bytes, stride, now, &mut wire, &mut write);
+        b.inbound
+            .handle_datagrams(&b.plane, &table, from, bytes, stride, now, &mut wire, &mut write);
         b.inbound.gro.flush(&mut write);
         if round == 100_000 {
             before = resident();

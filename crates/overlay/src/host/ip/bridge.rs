@@ -28,11 +28,17 @@ struct BridgeSnapshot {
 /// Returns the addresses to restore on a bridge that has none: its previous ones, or the gateway
 /// addresses if containers are attached. Returns nothing for a bridge that the engine is still
 /// setting up.
-fn missing_addresses(current: &BridgeSnapshot, previous: Option<&BridgeSnapshot>, bridge: &Bridge) -> Vec<IpNet> {
+fn missing_addresses(
+    current: &BridgeSnapshot,
+    previous: Option<&BridgeSnapshot>,
+    bridge: &Bridge,
+) -> Vec<IpNet> {
     if !current.addresses.is_empty() {
         return Vec::new();
     }
-    match previous.filter(|previous| previous.index == current.index && !previous.addresses.is_empty()) {
+    match previous
+        .filter(|previous| previous.index == current.index && !previous.addresses.is_empty())
+    {
         Some(previous) => previous.addresses.clone(),
         None if current.ports.is_empty() => Vec::new(),
         None => bridge.subnets.iter().filter_map(gateway).collect(),
@@ -125,7 +131,10 @@ impl RouteNetlink {
         }
         let created = self.handle.link().add(message.build()).execute().await;
         created.map_err(|error| netlink_error(format!("create bridge `{name}`"), error))?;
-        let link = self.link(name).await?.ok_or(HostError::InvalidResponse { request: "new interface" })?;
+        let link = self
+            .link(name)
+            .await?
+            .ok_or(HostError::InvalidResponse { request: "new interface" })?;
         self.add_address(&link, gateway).await?;
         let mut ports = 0;
         for port in previous.ports {
@@ -157,8 +166,15 @@ mod tests {
         let before = seen(7, &["10.10.2.1/24"], &[9]);
         assert_eq!(missing_addresses(&flushed, None, &bridge), [], "the engine is making it");
         assert_eq!(missing_addresses(&flushed, Some(&before), &bridge), [net("10.10.2.1/24")]);
-        assert_eq!(missing_addresses(&seen(8, &[], &[]), Some(&before), &bridge), [], "another one");
+        assert_eq!(
+            missing_addresses(&seen(8, &[], &[]), Some(&before), &bridge),
+            [],
+            "another one"
+        );
         assert_eq!(missing_addresses(&seen(8, &[], &[9]), None, &bridge), [net("10.10.3.1/24")]);
-        assert_eq!(missing_addresses(&seen(7, &["10.10.9.1/24"], &[9]), Some(&before), &bridge), []);
+        assert_eq!(
+            missing_addresses(&seen(7, &["10.10.9.1/24"], &[9]), Some(&before), &bridge),
+            []
+        );
     }
 }

@@ -55,7 +55,9 @@ impl RouteNetlink {
             let mut request = self.handle.rule().add();
             *request.message_mut() = rule(range);
             let added = request.execute().await;
-            added.map_err(|error| netlink_error(format!("add a routing rule for `{range}`"), error))?;
+            added.map_err(|error| {
+                netlink_error(format!("add a routing rule for `{range}`"), error)
+            })?;
             outcome.changes.push(format!("routing rule for `{range}` added"));
         }
         Ok(())

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use ipnet::{IpNet, Ipv4Net};
 use rtnetlink::packet_route::route::RouteMessage;
 
-use super::{RouteNetlink, is_ours, read_route, netlink_error, route_message};
+use super::{RouteNetlink, is_ours, netlink_error, read_route, route_message};
 use crate::host::HostError;
 
 /// The interface index of `lo` on every kernel.
@@ -18,7 +18,8 @@ const LOOPBACK_INDEX: u32 = 1;
 
 /// Returns whether this is one of our service routes.
 pub(super) fn is_service_route(message: &RouteMessage) -> bool {
-    let is_via_loopback = || read_route(message).is_some_and(|it| it.interface == Some(LOOPBACK_INDEX));
+    let is_via_loopback =
+        || read_route(message).is_some_and(|it| it.interface == Some(LOOPBACK_INDEX));
     is_ours(message) && is_via_loopback()
 }
 
@@ -41,7 +42,8 @@ impl RouteNetlink {
         for network in missing {
             let message = route_message(LOOPBACK_INDEX, network.into(), None, None);
             let added = self.handle.route().add(message).execute().await;
-            added.map_err(|error| netlink_error(format!("add service route `{network}`"), error))?;
+            added
+                .map_err(|error| netlink_error(format!("add service route `{network}`"), error))?;
         }
         Ok(())
     }

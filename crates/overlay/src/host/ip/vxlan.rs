@@ -52,7 +52,10 @@ impl RouteNetlink {
             }
             error => error,
         })?;
-        let link = self.link(name).await?.ok_or(HostError::InvalidResponse { request: "new interface" })?;
+        let link = self
+            .link(name)
+            .await?
+            .ok_or(HostError::InvalidResponse { request: "new interface" })?;
         self.set_alias(&link, &wanted).await?;
         outcome.changes.push(format!("VXLAN interface `{name}` created"));
         Ok(())
@@ -115,10 +118,9 @@ impl RouteNetlink {
                 .destination(remote)
                 .flags(NeighbourFlags::Own)
                 .replace();
-            request
-                .execute()
-                .await
-                .map_err(|error| netlink_error(format!("add forwarding entry to `{remote}`"), error))?;
+            request.execute().await.map_err(|error| {
+                netlink_error(format!("add forwarding entry to `{remote}`"), error)
+            })?;
             outcome.changes.push(format!("forwarding entry to `{remote}` added"));
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::{borrow::Cow, collections::BTreeSet, io, net::Ipv4Addr, time::Duration}
 use super::super::netlink::{
     Attributes, CREATE, DUMP, Message, Netlink, REQUEST, attribute, attributes,
 };
-use super::set::{GET_ELEMENTS, KIND_V4, HOST_ORDER_USERDATA, NEW_ELEMENTS, NEW_SET};
+use super::set::{GET_ELEMENTS, HOST_ORDER_USERDATA, KIND_V4, NEW_ELEMENTS, NEW_SET};
 use super::{Change, Family, SUBSYSTEM, change, header};
 
 const DELETE_ELEMENTS: u16 = SUBSYSTEM | 0x0e;
@@ -63,7 +63,8 @@ pub(in super::super) fn add_named_set(family: Family, table: &str, set: &NamedSe
     };
     let definition = Attributes::new().text(1, table).text(2, &set.name).number(3, flags);
     let definition = definition.number(4, kind).number(5, len);
-    let definition = if set.kind == Kind::Chains { definition.number(6, KIND_VERDICT) } else { definition };
+    let definition =
+        if set.kind == Kind::Chains { definition.number(6, KIND_VERDICT) } else { definition };
     change(NEW_SET, CREATE, family, &definition.number(10, set.id))
 }
 
@@ -74,7 +75,9 @@ fn chunked_changes(
     elements: &[Attributes],
 ) -> Vec<Change> {
     let chunk_change = |elements: &[Attributes]| {
-        let list = elements.iter().fold(Attributes::new(), |list, element| list.nested(1, element.clone()));
+        let list = elements
+            .iter()
+            .fold(Attributes::new(), |list, element| list.nested(1, element.clone()));
         let set_ref = Attributes::new().text(1, table).text(2, &set.name);
         change(kind, flags, family, &set_ref.nested(3, list).number(4, set.id))
     };
@@ -135,7 +138,8 @@ pub(in super::super) fn members(
 ) -> io::Result<BTreeSet<Vec<u8>>> {
     let mut body = header(family);
     body.extend(Attributes::new().text(1, table).text(2, set).as_slice());
-    let responses = match socket.dump(&Message { kind: GET_ELEMENTS, flags: REQUEST | DUMP, body }) {
+    let responses = match socket.dump(&Message { kind: GET_ELEMENTS, flags: REQUEST | DUMP, body })
+    {
         Ok(responses) => responses,
         Err(error) if error.raw_os_error() == Some(2) => return Ok(BTreeSet::new()),
         Err(error) => return Err(error),
@@ -162,7 +166,11 @@ impl RoundRobinMap {
 }
 
 /// Creates the map. Its rule must be added in the same commit.
-pub(in super::super) fn add_round_robin_map(family: Family, table: &str, map: &RoundRobinMap) -> Vec<Change> {
+pub(in super::super) fn add_round_robin_map(
+    family: Family,
+    table: &str,
+    map: &RoundRobinMap,
+) -> Vec<Change> {
     let definition = Attributes::new()
         .text(1, table)
         .text(2, RoundRobinMap::NAME)
@@ -177,7 +185,8 @@ pub(in super::super) fn add_round_robin_map(family: Family, table: &str, map: &R
         key(&number.to_ne_bytes()).nested(2, Attributes::new().bytes(1, &address.octets()))
     };
     let elements: Vec<Attributes> = (0..).zip(&map.addresses).map(element).collect();
-    let set = NamedSet { name: Cow::Borrowed(RoundRobinMap::NAME), id: map.id, kind: Kind::Addresses };
+    let set =
+        NamedSet { name: Cow::Borrowed(RoundRobinMap::NAME), id: map.id, kind: Kind::Addresses };
     let mut changes = vec![change(NEW_SET, CREATE, family, &definition)];
     changes.extend(chunked_changes(NEW_ELEMENTS, CREATE, (family, table, &set), &elements));
     changes

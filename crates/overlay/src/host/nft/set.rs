@@ -98,7 +98,8 @@ fn first_address_after(network: IpNet) -> Option<IpAddr> {
 pub(in super::super) fn add_set(family: Family, table: &str, set: &Set) -> [Change; 2] {
     let (kind, len) = if set.v4 { (KIND_V4, 4) } else { (KIND_V6, 16) };
     let set_ref = Attributes::new().text(1, table).text(2, &set.name);
-    let definition = set_ref.clone().number(3, SET_INTERVAL).number(4, kind).number(5, len).number(10, set.id);
+    let definition =
+        set_ref.clone().number(3, SET_INTERVAL).number(4, kind).number(5, len).number(10, set.id);
     create_and_fill(family, &definition, set_ref, &set.boundaries())
 }
 
@@ -116,7 +117,12 @@ pub(in super::super) fn add_interfaces(
         bytes.resize(16, 0);
         (bytes, false)
     };
-    create_and_fill(family, &definition, set_ref, &set.members.iter().map(padded).collect::<Vec<_>>())
+    create_and_fill(
+        family,
+        &definition,
+        set_ref,
+        &set.members.iter().map(padded).collect::<Vec<_>>(),
+    )
 }
 
 /// Creates and fills a set. Each member is a value and whether it is the exclusive end of an

@@ -20,7 +20,9 @@ use ipnet::{IpNet, Ipv4Net};
 use super::{NO_REPLICA_GRACE, Service, ServiceRouting};
 use crate::host::{
     netlink::Netlink,
-    nft::{self, Chain, Change, Expressions, Family, Hook, NamedSet, MembersKind, Side, RoundRobinMap},
+    nft::{
+        self, Chain, Change, Expressions, Family, Hook, MembersKind, NamedSet, RoundRobinMap, Side,
+    },
 };
 
 const INET: Family = Family::Inet;
@@ -74,9 +76,14 @@ impl TableLayout {
 
     /// Returns the map of the services reachable from a bridge.
     fn bridge_map(&self, bridge: &str) -> Option<NamedSet> {
-        let entry = (FIRST_BRIDGE_MAP_ID..).zip(self.bridges.keys()).find(|(_, name)| *name == bridge);
+        let entry =
+            (FIRST_BRIDGE_MAP_ID..).zip(self.bridges.keys()).find(|(_, name)| *name == bridge);
         let (id, name) = entry?;
-        Some(NamedSet { name: Cow::Owned(format!("{BRIDGE_MAP_PREFIX}{name}")), id, kind: MembersKind::Chains })
+        Some(NamedSet {
+            name: Cow::Owned(format!("{BRIDGE_MAP_PREFIX}{name}")),
+            id,
+            kind: MembersKind::Chains,
+        })
     }
 
     /// Returns the map that holds a service in addition to [`FROM_HOST`].
@@ -140,7 +147,11 @@ impl TableLayout {
             let drop_waiting = Expressions::new().destination_in(&WAITING).drop();
             rules.push((chain, drop_waiting, "no replica is ready yet: clients try again"));
             let reject_comment = "no replica is ready";
-            rules.push((chain, Expressions::new().destination_in(&ADDRESSES).reject_with_reset(), reject_comment));
+            rules.push((
+                chain,
+                Expressions::new().destination_in(&ADDRESSES).reject_with_reset(),
+                reject_comment,
+            ));
             rules.push((
                 chain,
                 Expressions::new().destination_in(&ADDRESSES).reject_unreachable(),
@@ -181,7 +192,8 @@ fn differing(
 fn comment(service: &Service) -> String {
     let replicas: Vec<String> = service.replicas.iter().map(ToString::to_string).collect();
     let mut text = format!("{}: {}", service.name, replicas.join(", "));
-    let end = (0..=nft::MAX_COMMENT_LEN.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
+    let end =
+        (0..=nft::MAX_COMMENT_LEN.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
     text.truncate(end.unwrap_or_default());
     text
 }
@@ -229,7 +241,8 @@ impl Table {
     ) -> Vec<Change> {
         let table = self.name.as_str();
         // A replica can belong to several services, so this set is computed from all of them.
-        let (local_before, local_after) = (layout.local_replicas(before), layout.local_replicas(after));
+        let (local_before, local_after) =
+            (layout.local_replicas(before), layout.local_replicas(after));
         // Most updates affect one service among many: build names and comments only for those that
         // differ.
         let (before, after) = (&differing(before, after), &differing(after, before));
@@ -253,8 +266,13 @@ impl Table {
             &chains_of(after, |_| true),
         ));
         for map in layout.sets().iter().filter(|set| set.name.starts_with(BRIDGE_MAP_PREFIX)) {
-            let is_in = |service: &Service| layout.bridge_map_of(service).is_some_and(|via| via == *map);
-            changes.extend(self.diff_elements(map, &chains_of(before, is_in), &chains_of(after, is_in)));
+            let is_in =
+                |service: &Service| layout.bridge_map_of(service).is_some_and(|via| via == *map);
+            changes.extend(self.diff_elements(
+                map,
+                &chains_of(before, is_in),
+                &chains_of(after, is_in),
+            ));
         }
         let plain = |services: &BTreeMap<Ipv4Addr, Service>| -> BTreeMap<Vec<u8>, Option<String>> {
             services.keys().map(|address| (octets(address), None)).collect()
@@ -281,7 +299,13 @@ impl Table {
     }
 
     /// Returns the changes that replace a service's rule.
-    fn replace_rule(&self, id: u32, address: &Ipv4Addr, service: &Service, is_empty: bool) -> Vec<Change> {
+    fn replace_rule(
+        &self,
+        id: u32,
+        address: &Ipv4Addr,
+        service: &Service,
+        is_empty: bool,
+    ) -> Vec<Change> {
         let (table, chain) = (self.name.as_str(), chain(address));
         let mut changes = Vec::new();
         if !is_empty {
@@ -292,7 +316,8 @@ impl Table {
             (None, _) => return changes,
             (Some(replica), None) => Expressions::new().dnat_to(*replica),
             _ => {
-                let map = RoundRobinMap { id, addresses: service.replicas.iter().copied().collect() };
+                let map =
+                    RoundRobinMap { id, addresses: service.replicas.iter().copied().collect() };
                 changes.extend(nft::add_round_robin_map(INET, table, &map));
                 Expressions::new().dnat_round_robin(&map)
             }
@@ -345,10 +370,12 @@ impl Table {
         };
         for set in layout.sets().iter().filter(|set| **set != WAITING) {
             let wanted = match set {
-                set if *set == HAIRPIN_PAIRS => layout.local_replicas(services).iter().map(pair).collect(),
-                set if set.name.starts_with(BRIDGE_MAP_PREFIX) => {
-                    addresses(&|service| layout.bridge_map_of(service).is_some_and(|via| via == *set))
+                set if *set == HAIRPIN_PAIRS => {
+                    layout.local_replicas(services).iter().map(pair).collect()
                 }
+                set if set.name.starts_with(BRIDGE_MAP_PREFIX) => addresses(&|service| {
+                    layout.bridge_map_of(service).is_some_and(|via| via == *set)
+                }),
                 _ => addresses(&|_| true),
             };
             if nft::members(socket, INET, table, &set.name)? != wanted {

@@ -43,7 +43,9 @@ fn shocks() -> impl Strategy<Value = Vec<Shock>> {
 
 fn suffer(story: &mut Story, shock: &Shock) {
     match shock {
-        Shock::Die(code) if story.replica.main.as_ref().is_some_and(ObservedContainer::is_running) => {
+        Shock::Die(code)
+            if story.replica.main.as_ref().is_some_and(ObservedContainer::is_running) =>
+        {
             story.die(*code)
         }
         Shock::Die(_) => {}

@@ -1,0 +1,213 @@
+//! The inputs of a `containers` generation other than its definition.
+//!
+//! Equal definitions can still need different containers: a secret changed, a tag moved, or a
+//! restart was requested. The [`GenerationInputs`] records these inputs, so that such changes are rolled out
+//! like any other.
+//!
+//! Changing a looked-up object writes the next generation of all its users in the same transaction.
+//! Their marks record which version earlier generations keep, and `Control::lookups_at` gives
+//! agents that version. If this does not fit in one transaction, the generations are written first
+//! and wait for the version they pin.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use smr_model::{Definition, is_scale_only};
+
+use crate::{
+    images::{self, Digests},
+    lookups::LookupImpact,
+};
+
+/// Generations of looked-up objects, by keyspace key.
+pub(crate) type Versions = BTreeMap<String, u64>;
+
+/// The inputs that distinguish generations of a `containers` object with equal definitions.
+///
+/// Two generations have identical replicas if their definitions differ at most in the replica count
+/// and [`GenerationInputs::turn`] is equal. Records from older versions have an empty mark.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GenerationInputs {
+    /// The last generation at which an input other than the definition changed.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub turn: u64,
+    /// The last generation that requested a restart of all replicas.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub restart: u64,
+    /// Resolved image digests by reference.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, String>,
+    /// Looked-up objects that changed with this generation, each with the version that earlier
+    /// generations keep using.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) until: Versions,
+    /// Looked-up objects that this generation uses at a fixed version, regardless of the stored
+    /// one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) pins: Versions,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "called by serde")]
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+impl GenerationInputs {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the mark of the next generation after a change to the definition, its lookups, or
+    /// both. `impact` describes the changed lookups, and `resolved` has newly resolved digests.
+    pub(crate) fn next(
+        &self,
+        generation: u64,
+        definitions: (&Definition, &Definition),
+        impact: Option<&LookupImpact>,
+        resolved: Option<&Digests>,
+    ) -> Self {
+        let (before, after) = definitions;
+        let keeps_pins = before == after || is_scale_only(before, after);
+        // Any change beyond the replica count drops the pins and uses the stored objects.
+        let mut pins = if keeps_pins { self.pins.clone() } else { Versions::new() };
+        let mut until = Versions::new();
+        if let Some(impact) = impact {
+            until.clone_from(&impact.old_versions);
+            pins.retain(|key, _| !until.contains_key(key));
+            pins.extend(impact.pins.clone());
+        }
+        let images = self.images_of(after, resolved);
+        let inputs_changed = pins != self.pins
+            || images != self.images
+            || impact.is_some_and(|impact| impact.needs_generation);
+        let turn = if inputs_changed { generation } else { self.turn };
+        Self { turn, restart: self.restart, images, until, pins }
+    }
+
+    /// Returns the digests of a definition's images, preferring `resolved` over the previously known
+    /// ones.
+    fn images_of(&self, definition: &Definition, resolved: Option<&Digests>) -> Digests {
+        let mut images = self.images.clone();
+        images.extend(resolved.cloned().unwrap_or_default());
+        let used = images::images(definition);
+        images.retain(|image, _| used.contains(image));
+        images
+    }
+
+    /// Returns this mark updated in place with the versions that earlier generations keep and with
+    /// resolved digests, or `None` if nothing changes.
+    pub(crate) fn updated_in_place(
+        &self,
+        impact: Option<&LookupImpact>,
+        resolved: Option<&Digests>,
+    ) -> Option<Self> {
+        let mut inputs = self.clone();
+        for (key, version) in impact.iter().flat_map(|impact| &impact.old_versions) {
+            inputs.until.entry(key.clone()).or_insert(*version);
+        }
+        inputs.images.extend(resolved.cloned().unwrap_or_default());
+        (inputs != *self).then_some(inputs)
+    }
+
+    /// Returns the mark of a generation that restarts all replicas with the currently stored
+    /// lookups.
+    pub(crate) fn restarted(&self, generation: u64) -> Self {
+        let images = self.images.clone();
+        Self { turn: generation, restart: generation, images, ..Self::default() }
+    }
+
+    /// Returns the mark of a generation that rolls back to the one marked `target`. `versions` are
+    /// that generation's lookups that differ from the stored objects.
+    pub(crate) fn rolled_back_to(
+        &self,
+        generation: u64,
+        target: &Self,
+        versions: Versions,
+    ) -> Self {
+        let is_unchanged =
+            self.restart == target.restart && self.pins == versions && self.images == target.images;
+        let turn = if is_unchanged { self.turn } else { generation };
+        let images = target.images.clone();
+        Self { turn, restart: target.restart, images, until: Versions::new(), pins: versions }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smr_model::{SourceName, parse};
+
+    use super::*;
+
+    fn definition(tag: u32, replicas: u32) -> Definition {
+        let text = format!(
+            "kind: containers\nmeta: {{group: g, name: n}}\nspec: {{image: i, tag: '{tag}', replicas: {replicas}}}\n"
+        );
+        parse(&text, &SourceName::new("test")).documents.remove(0).definition
+    }
+
+    fn versions(list: &[(&str, u64)]) -> Versions {
+        list.iter().map(|(key, version)| ((*key).to_owned(), *version)).collect()
+    }
+
+    fn concern(until: &[(&str, u64)], renews: bool) -> LookupImpact {
+        LookupImpact {
+            old_versions: versions(until),
+            needs_generation: renews,
+            ..LookupImpact::default()
+        }
+    }
+
+    #[test]
+    fn another_count_is_no_turn_and_another_secret_is() {
+        let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
+        let first = GenerationInputs::default();
+        assert_eq!(first.next(2, (&one, &more), None, None), first);
+        let secret = concern(&[("s", 4)], true);
+        let changed = first.next(3, (&more, &more), Some(&secret), None);
+        assert_eq!((changed.turn, &changed.until), (3, &versions(&[("s", 4)])));
+        // Later generations keep the turn, so they also differ from those before the secret
+        // changed.
+        let next = changed.next(4, (&more, &one), None, None);
+        assert_eq!((next.turn, next.until.len()), (3, 0));
+        assert_eq!(changed.next(4, (&more, &other), None, None).turn, 3);
+    }
+
+    #[test]
+    fn what_only_former_replicas_look_up_is_no_turn() {
+        let one = definition(1, 1);
+        let mark = GenerationInputs::default().next(
+            2,
+            (&one, &one),
+            Some(&concern(&[("s", 4)], false)),
+            None,
+        );
+        assert_eq!((mark.turn, mark.until.len()), (0, 1));
+    }
+
+    #[test]
+    fn going_back_keeps_what_was_looked_up_until_something_but_the_count_changes() {
+        let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
+        let now = GenerationInputs {
+            turn: 2,
+            until: versions(&[("s", 1)]),
+            ..GenerationInputs::default()
+        };
+        let back = now.rolled_back_to(3, &GenerationInputs::default(), versions(&[("s", 1)]));
+        assert_eq!((back.turn, &back.pins), (3, &versions(&[("s", 1)])));
+        assert_eq!(back.next(4, (&one, &more), None, None).pins, back.pins);
+        let changed = back.next(4, (&one, &other), None, None);
+        assert_eq!((changed.turn, changed.pins.len()), (4, 0));
+        let corrected = back.next(4, (&one, &one), Some(&concern(&[("s", 2)], true)), None);
+        assert_eq!((corrected.turn, corrected.pins.len()), (4, 0));
+        // Only the definition differs.
+        assert_eq!(now.rolled_back_to(3, &GenerationInputs::default(), Versions::new()).turn, 2);
+    }
+
+    #[test]
+    fn records_of_old_have_none_and_none_is_not_written() {
+        let mark: GenerationInputs = serde_json::from_str("{}").unwrap();
+        assert!(mark.is_empty());
+        assert_eq!(serde_json::to_string(&mark).unwrap(), "{}");
+    }
+}

@@ -1,0 +1,86 @@
+//! Maps the source address of a DNS query to the container that sent it. Pure.
+
+use std::{
+    collections::{HashMap, HashSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use smr_dns::ClientContainer;
+use smr_endpoints::{CLUSTER, LocalEndpoints};
+
+/// The engine's default network, which is local to the node.
+const DEFAULT_BRIDGE: &str = "bridge";
+
+/// Returns this node's containers by address.
+pub(crate) fn clients_by_address(local: &LocalEndpoints) -> HashMap<IpAddr, Arc<ClientContainer>> {
+    let mut clients: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
+    let mut ambiguous = HashSet::new();
+    for (key, containers) in &local.containers {
+        for addresses in containers {
+            // smr does not create such names; treat the container as unmanaged.
+            let Ok(client) = ClientContainer::new(
+                &key.group,
+                in_search_order(addresses.keys().map(String::as_str)),
+            ) else {
+                continue;
+            };
+            let client = Arc::new(client);
+            for address in addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()) {
+                let other = clients.insert(address, Arc::clone(&client));
+                if other.is_some_and(|other| other != client) {
+                    ambiguous.insert(address);
+                }
+            }
+        }
+    }
+    // Drop ambiguous addresses: the engine reused one before reporting that its previous container
+    // exited.
+    clients.retain(|address, _| !ambiguous.contains(address));
+    clients
+}
+
+/// Sorts a container's networks in search domain order: `cluster` first and the node-local `bridge`
+/// last.
+pub(crate) fn in_search_order<'n>(networks: impl IntoIterator<Item = &'n str>) -> Vec<&'n str> {
+    let mut networks: Vec<&str> = networks.into_iter().collect();
+    networks.sort_by_key(|network| (*network != CLUSTER, *network == DEFAULT_BRIDGE));
+    networks
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use smr_model::ReplicaKey;
+
+    use super::*;
+
+    fn container(addresses: &[(&str, &str)]) -> BTreeMap<String, String> {
+        addresses.iter().map(|(network, ip)| ((*network).to_owned(), (*ip).to_owned())).collect()
+    }
+
+    #[test]
+    fn every_address_of_every_container_is_known_unless_two_claim_it() {
+        let web =
+            container(&[("bridge", "172.17.0.2"), ("back", "10.1.0.2"), ("cluster", "10.10.1.2")]);
+        let next = container(&[("bridge", "172.17.0.3")]);
+        let ended = container(&[("bridge", "172.17.0.4"), ("inner", "")]);
+        let own = LocalEndpoints {
+            containers: [
+                (ReplicaKey::new("shop", "web", 1), vec![web, next]),
+                (ReplicaKey::new("blog", "web", 1), vec![ended.clone()]),
+                (ReplicaKey::new("wiki", "web", 1), vec![ended]),
+            ]
+            .into(),
+            ..LocalEndpoints::default()
+        };
+        let found = clients_by_address(&own);
+        let of = |ip: &str| found.get(&ip.parse().unwrap()).map(|it| (**it).clone());
+        let all = ClientContainer::new("shop", ["cluster", "back", "bridge"]).unwrap();
+        assert_eq!(of("172.17.0.2"), Some(all.clone()));
+        assert_eq!(of("10.10.1.2"), Some(all));
+        assert_eq!(of("172.17.0.3"), Some(ClientContainer::new("shop", ["bridge"]).unwrap()));
+        assert_eq!((of("172.17.0.4"), found.len()), (None, 4));
+    }
+}

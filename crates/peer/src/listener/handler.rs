@@ -1,0 +1,279 @@
+//! Authorizes and routes requests from other nodes.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use serde::{Serialize, de::DeserializeOwned};
+use smr_pki::Role;
+use smr_store::Rpc;
+
+use super::Shared;
+use crate::{
+    Body, Caller, Membership, OnBehalfOf, Refusal, Run, ServiceError,
+    body::{self, ReadError},
+    protocol,
+};
+
+/// Maximum size of a message other than a store RPC.
+const MAX_MESSAGE_BYTES: usize = 256 << 10;
+
+/// A rejection with its explanation.
+struct Refused(Refusal, String);
+
+/// The reason a request was not served.
+enum Failure {
+    Refused(Refused),
+    Failed(ServiceError),
+}
+
+impl From<Refused> for Failure {
+    fn from(refused: Refused) -> Self {
+        Self::Refused(refused)
+    }
+}
+
+impl From<ServiceError> for Failure {
+    fn from(error: ServiceError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// The client of a connection.
+pub(super) struct PeerClient {
+    /// Its identity, or the reason it has none.
+    pub(super) caller: Result<Caller, String>,
+    /// Whether an earlier request on this connection was admitted.
+    pub(super) is_known: AtomicBool,
+}
+
+/// Handles one request.
+pub(super) async fn handle(
+    shared: &Shared,
+    client: &PeerClient,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let result = match admit(shared, &client.caller, &request) {
+        Ok(caller) => {
+            if client.is_known.swap(true, Relaxed) {
+                shared.peers.record_contact(caller.id);
+            } else {
+                shared.peers.heard_from(caller.id);
+            }
+            route(shared, caller, request).await
+        }
+        Err(refused) => Err(refused.into()),
+    };
+    match result {
+        Ok(response) => response,
+        Err(Failure::Refused(Refused(refusal, text))) => {
+            tracing::debug!(refusal = refusal.as_str(), %text, "rejected a peer request");
+            let mut response = Response::new(body::full(text));
+            *response.status_mut() = refusal.status();
+            let value = HeaderValue::from_static(refusal.as_str());
+            response.headers_mut().insert(protocol::REFUSAL, value);
+            response
+        }
+        Err(Failure::Failed(error)) => {
+            let mut response = Response::new(body::full(error.0));
+            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+            response
+        }
+    }
+}
+
+/// Checks the headers and the caller's membership, and returns the caller if it is admitted.
+fn admit<'a>(
+    shared: &Shared,
+    caller: &'a Result<Caller, String>,
+    request: &Request<Incoming>,
+) -> Result<&'a Caller, Refused> {
+    let caller = caller.as_ref().map_err(|text| Refused(Refusal::Role, text.clone()))?;
+    let headers = request.headers();
+    let (major, minor) = protocol::PROTOCOL;
+    let version = header_text(headers, &protocol::VERSION);
+    if protocol::version(version).is_none_or(|(peer_major, _)| peer_major != major) {
+        let text = format!(
+            "node `{}` uses peer protocol version {major}.{minor} and does not support version `{version}`; upgrade \
+             the older node",
+            shared.peers.id(),
+        );
+        return Err(Refused(Refusal::Protocol, text));
+    }
+    let cluster = header_text(headers, &protocol::CLUSTER);
+    if cluster != shared.peers.cluster() {
+        let text = format!(
+            "node `{}` belongs to cluster `{}`, not to `{cluster}`; correct the address",
+            shared.peers.id(),
+            shared.peers.cluster(),
+        );
+        return Err(Refused(Refusal::Cluster, text));
+    }
+    let (sender, target) =
+        (header_text(headers, &protocol::SENDER), header_text(headers, &protocol::TARGET));
+    if sender.parse() != Ok(caller.id) {
+        let text = format!(
+            "the certificate belongs to node `{}`, but the request claims to be from node `{sender}`",
+            caller.id
+        );
+        return Err(Refused(Refusal::Node, text));
+    }
+    if target.parse() != Ok(shared.peers.id()) {
+        let text = format!("this is node `{}`, not node `{target}`", shared.peers.id());
+        return Err(Refused(Refusal::Node, text));
+    }
+    let run = Run::parse(header_text(headers, &protocol::RUN));
+    require_member(shared, caller, shared.service.membership(caller, run.as_ref()))?;
+    if request.uri().path() != protocol::ENROL && caller.is_expired() {
+        let text = format!(
+            "the certificate of node `{}` expired at {}; the node must request a new one",
+            caller.id, caller.identity.not_after
+        );
+        return Err(Refused(Refusal::Expired, text));
+    }
+    Ok(caller)
+}
+
+/// Rejects a caller that is not a member.
+fn require_member(shared: &Shared, caller: &Caller, membership: Membership) -> Result<(), Refused> {
+    match membership {
+        Membership::Member => Ok(()),
+        Membership::Removed(text) => Err(Refused(Refusal::Removed, text)),
+        Membership::Outlived(text) => Err(Refused(Refusal::Outlived, text)),
+        Membership::Revoked(text) => Err(Refused(Refusal::Revoked, text)),
+        Membership::Copy(text) => Err(Refused(Refusal::Copy, text)),
+        Membership::Unknown => {
+            let text = format!(
+                "node `{}` does not recognize node `{}` as a member",
+                shared.peers.id(),
+                caller.id
+            );
+            Err(Refused(Refusal::Unknown, text))
+        }
+    }
+}
+
+async fn route(
+    shared: &Shared,
+    caller: &Caller,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Failure> {
+    let limits = shared.limits;
+    let path = request.uri().path();
+    if let Some(kind) = protocol::kind(path) {
+        let body = read(request, limits.message_bytes, limits.message_timeout).await?;
+        let response = shared.service.raft(caller.id, Rpc { kind, body }).await?;
+        return Ok(Response::new(body::full(response)));
+    }
+    if let Some(target) = path.strip_prefix(protocol::PROBE) {
+        let target = target
+            .parse()
+            .map_err(|_| Refused(Refusal::Message, format!("invalid node ID `{target}`")))?;
+        return json(&shared.service.probe(caller.id, target).await);
+    }
+    if let Some(revision) = path.strip_prefix(protocol::ZONE) {
+        let revision = revision
+            .parse()
+            .map_err(|_| Refused(Refusal::Message, format!("`{revision}` is not a revision")))?;
+        return json(&shared.service.wait_for_dns_revision(caller.id, revision).await);
+    }
+    match path {
+        protocol::PING => {
+            let ping = parse(request, limits.message_timeout).await?;
+            json(&shared.service.ping(caller.id, ping).await)
+        }
+        protocol::IMAGES => {
+            let query = parse(request, limits.message_timeout).await?;
+            json(&shared.service.images(caller.id, query).await?)
+        }
+        protocol::IMAGE => {
+            let image = parse(request, limits.message_timeout).await?;
+            let chunks = shared.service.image(caller.id, image).await?;
+            Ok(Response::new(body::from_stream(chunks)))
+        }
+        protocol::ALIVE => Ok(Response::new(body::empty())),
+        protocol::REGISTER => {
+            let register = parse(request, limits.message_timeout).await?;
+            require_member(shared, caller, shared.service.register(caller, register).await?)?;
+            Ok(Response::new(body::empty()))
+        }
+        protocol::ENROL => {
+            let enrol = parse(request, limits.message_timeout).await?;
+            json(&shared.service.enrol(caller, enrol).await?)
+        }
+        path if path == protocol::API || path.starts_with("/api/") => {
+            serve_proxied(shared, caller, request).await
+        }
+        path => {
+            let text = format!("unknown peer API path `{path}`; upgrade the older node");
+            Err(Refused(Refusal::Path, text).into())
+        }
+    }
+}
+
+/// Passes a user request that another node has authenticated to the control API.
+async fn serve_proxied(
+    shared: &Shared,
+    caller: &Caller,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Failure> {
+    let Some(api) = &shared.api else {
+        let text = "this node has no control API".to_owned();
+        return Err(Refused(Refusal::Path, text).into());
+    };
+    let user = header_text(request.headers(), &protocol::USER).to_owned();
+    let Ok(role) = header_text(request.headers(), &protocol::ROLE).parse::<Role>() else {
+        let text = "the forwarded request does not identify a user".to_owned();
+        return Err(Refused(Refusal::Message, text).into());
+    };
+    if user.is_empty() {
+        let text = "the forwarded request does not identify a user".to_owned();
+        return Err(Refused(Refusal::Message, text).into());
+    }
+    let mut request = request.map(body::streamed);
+    for name in protocol::PEER_HEADERS {
+        request.headers_mut().remove(name);
+    }
+    request.extensions_mut().insert(OnBehalfOf { user, role });
+    request.extensions_mut().insert(caller.clone());
+    Ok(api.call(request).await)
+}
+
+async fn read(
+    request: Request<Incoming>,
+    limit: usize,
+    timeout: Duration,
+) -> Result<Vec<u8>, Refused> {
+    let refused = |text: String| Err(Refused(Refusal::Message, text));
+    match tokio::time::timeout(timeout, body::read(request.into_body(), limit)).await {
+        Ok(Ok(bytes)) => Ok(bytes),
+        Ok(Err(ReadError::TooLarge)) => {
+            refused(format!("the message is larger than {limit} bytes"))
+        }
+        Ok(Err(ReadError::Broken(error))) => {
+            refused(format!("the message was interrupted: {error}"))
+        }
+        Err(_) => refused(format!("the message did not arrive within {timeout:?}")),
+    }
+}
+
+async fn parse<T: DeserializeOwned>(
+    request: Request<Incoming>,
+    timeout: Duration,
+) -> Result<T, Refused> {
+    let bytes = read(request, MAX_MESSAGE_BYTES, timeout).await?;
+    serde_json::from_slice(&bytes)
+        .map_err(|error| Refused(Refusal::Message, format!("cannot parse the message: {error}")))
+}
+
+fn json(message: &impl Serialize) -> Result<Response<Body>, Failure> {
+    let bytes = serde_json::to_vec(message).map_err(|error| ServiceError(error.to_string()))?;
+    Ok(Response::new(body::full(bytes)))
+}
+
+fn header_text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
+    headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default()
+}

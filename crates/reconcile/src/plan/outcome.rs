@@ -1,0 +1,216 @@
+//! Records the outcome of an action in the replica.
+
+use jiff::{SignedDuration, Timestamp};
+use smr_model::{EngineState, ImageState, Reason, ReplicaState};
+
+use super::{
+    ActionKind, HOST_PORT_TAKEN, MISSING_OBJECT, Replica,
+    action::{ActionError, ActionErrorKind, Outcome, Role},
+    to_signed,
+};
+use crate::{backoff::retry_delay, observed_container::ObservedContainer};
+
+/// Delay before retrying a probe that could not run, for example on a paused container.
+const PROBE_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(1);
+/// Delay before an unhealthy container is probed again.
+const UNHEALTHY_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(2);
+
+/// Delay before retrying the volume claim of a running container.
+const CLAIM_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
+/// Number of consecutive failures after which a host port counts as permanently taken.
+const MAX_PORT_ATTEMPTS: u32 = 3;
+
+/// Returns the number of consecutive liveness failures at which the container is stopped.
+fn liveness_limit(replica: &Replica) -> u32 {
+    let target = replica.wanted.as_ref().and_then(|w| w.target.as_ref().ok());
+    target.and_then(|t| t.rendered.liveness.iter().map(|p| p.failures).min()).unwrap_or(3)
+}
+
+impl Replica {
+    /// Resets the backoff of a failed step. Called when an input of the containers changed or
+    /// appeared, because the next attempt may succeed.
+    pub fn reset_backoff(&mut self) {
+        if matches!(
+            self.status.state,
+            ReplicaState::Pending | ReplicaState::DaemonFailure | ReplicaState::InitFailed
+        ) {
+            self.status.retry_at = None;
+            self.memory.failures = 0;
+        }
+    }
+}
+
+/// Records the `outcome` of the finished action of type `kind`. The caller must plan again
+/// afterwards.
+pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, outcome: Outcome) {
+    replica.busy = None;
+    match outcome {
+        Outcome::Failed(problem) => record_failure(now, replica, kind, problem),
+        Outcome::Created(container) => {
+            replica.memory.image_missing = false;
+            match kind {
+                ActionKind::Create(Role::Init) => {
+                    replica.init = Some(container);
+                    // The flag referred to the init image, not the main image.
+                    replica.memory.pulled = false;
+                }
+                _ => {
+                    replica.status.image_state = ImageState::Pulled;
+                    // Both fields referred to the container that this one replaces.
+                    replica.memory.exit_excused = false;
+                    replica.memory.kill = None;
+                    replica.main = Some(container);
+                }
+            }
+        }
+        Outcome::Started if kind == ActionKind::RestartOld => {
+            if let Some(container) = replica.previous.as_mut() {
+                container.state = EngineState::Running;
+                container.started_at = Some(now);
+            }
+        }
+        Outcome::Started => {
+            let slot = match kind {
+                ActionKind::Start(Role::Init) => &mut replica.init,
+                _ => &mut replica.main,
+            };
+            // An event may already have reported a later state, even an exit.
+            if let Some(container) =
+                slot.as_mut().filter(|container| container.state == EngineState::Created)
+            {
+                container.state = EngineState::Running;
+                container.started_at = Some(now);
+            }
+        }
+        Outcome::Stopped(container) => replica.main = container,
+        Outcome::Removed(ids) => {
+            for slot in [&mut replica.main, &mut replica.init, &mut replica.previous] {
+                if slot.as_ref().is_some_and(|container| ids.contains(&container.id)) {
+                    *slot = None;
+                }
+            }
+        }
+        Outcome::Claimed(volumes) => {
+            replica.locations.volumes = volumes;
+            replica.memory.claim_at = None;
+            replica.memory.failures = 0;
+        }
+        Outcome::Done => record_success(replica, kind),
+    }
+}
+
+fn record_success(replica: &mut Replica, kind: ActionKind) {
+    match kind {
+        ActionKind::Pull(_) => {
+            replica.memory.pulled = true;
+            replica.memory.image_missing = false;
+            replica.status.image_state = ImageState::Pulled;
+        }
+        ActionKind::Readiness => {
+            replica.memory.unhealthy = None;
+            replica.memory.ready_id = replica.main.as_ref().map(|main| main.id.clone());
+        }
+        ActionKind::Liveness => replica.memory.liveness_failures = 0,
+        ActionKind::RenameOld => replica.previous = replica.main.take(),
+        ActionKind::RestoreName => replica.main = replica.previous.take(),
+        ActionKind::RemoveVolumes => replica.locations.forget_image_volumes(),
+        // These have dedicated outcome variants.
+        ActionKind::Stop
+        | ActionKind::Remove
+        | ActionKind::RestartOld
+        | ActionKind::RemoveOld
+        | ActionKind::Claim
+        | ActionKind::Create(_)
+        | ActionKind::Start(_) => {}
+    }
+}
+
+fn record_failure(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: ActionError) {
+    let reason = Reason::new(problem.code, problem.message);
+    match (problem.kind, kind) {
+        (ActionErrorKind::Cancelled, _) => {}
+        (ActionErrorKind::CheckFailed, ActionKind::Liveness) => {
+            replica.memory.liveness_failures += 1;
+            if replica.memory.liveness_failures >= liveness_limit(replica) {
+                replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
+            }
+        }
+        (ActionErrorKind::Unhealthy, _) => {
+            replica.memory.unhealthy = replica.main.as_ref().map(|main| (main.id.clone(), reason));
+            replica.memory.check_at = Some(now + UNHEALTHY_RETRY_DELAY);
+        }
+        (ActionErrorKind::CheckFailed, _) => {
+            replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
+        }
+        // The probe could not run, so the result is unknown. Rely on the engine's container state.
+        (
+            ActionErrorKind::NotFound | ActionErrorKind::Unavailable,
+            ActionKind::Readiness | ActionKind::Liveness,
+        ) => replica.memory.check_at = Some(now + PROBE_RETRY_DELAY),
+        (ActionErrorKind::NotFound, ActionKind::Stop) => replica.main = None,
+        // Keep the container running: its data is here whether or not the claim is persisted.
+        (_, ActionKind::Claim)
+            if replica.main.as_ref().is_some_and(ObservedContainer::is_running) =>
+        {
+            replica.memory.claim_at = Some(now + CLAIM_RETRY_DELAY);
+        }
+        (_, ActionKind::RestartOld) => {
+            replica.memory.previous_restart_failed =
+                replica.previous.as_ref().map(|observed| observed.id.clone());
+        }
+        // Failing to remove the previous container is not a failure of the current one.
+        (_, ActionKind::RemoveOld) => {
+            replica.memory.remove_previous_failures += 1;
+            let salt = replica.status.key.generated_name();
+            let delay = retry_delay(replica.memory.remove_previous_failures, &salt);
+            replica.memory.remove_previous_at = Some(now + to_signed(delay));
+        }
+        (ActionErrorKind::ImageMissing, ActionKind::Create(_) | ActionKind::RenameOld)
+            if !replica.memory.pulled =>
+        {
+            replica.memory.image_missing = true;
+        }
+        (problem_kind, _) => {
+            match (problem_kind, kind) {
+                (
+                    ActionErrorKind::NotFound,
+                    ActionKind::Start(Role::Main) | ActionKind::RenameOld,
+                ) => {
+                    replica.main = None;
+                }
+                (ActionErrorKind::NotFound, ActionKind::RestoreName) => replica.previous = None,
+                (ActionErrorKind::NotFound, ActionKind::Start(Role::Init)) => replica.init = None,
+                (_, ActionKind::Start(role)) => {
+                    let container = match role {
+                        Role::Main => &replica.main,
+                        Role::Init => &replica.init,
+                    };
+                    replica.memory.start_failed =
+                        container.as_ref().map(|observed| observed.id.clone());
+                }
+                _ => {}
+            }
+            // On create, `NotFound` refers to a network or similar resource that may still appear.
+            let mut reason = reason;
+            if problem_kind == ActionErrorKind::NotFound && matches!(kind, ActionKind::Create(_)) {
+                MISSING_OBJECT.clone_into(&mut reason.code);
+            }
+            if problem_kind == ActionErrorKind::PullFailed
+                || problem_kind == ActionErrorKind::ImageMissing
+            {
+                replica.status.image_state = ImageState::Failed;
+            }
+            replica.memory.pulled = false;
+            // The image may be on the node by the next attempt.
+            replica.memory.image_missing = false;
+            replica.memory.failures += 1;
+            // A container that was just stopped may still have held the port.
+            if reason.code == HOST_PORT_TAKEN && replica.memory.failures < MAX_PORT_ATTEMPTS {
+                "Conflict".clone_into(&mut reason.code);
+            }
+            let delay = retry_delay(replica.memory.failures, &replica.status.key.generated_name());
+            replica.status.retry_at = Some(now + to_signed(delay));
+            replica.memory.problem = Some(reason);
+        }
+    }
+}

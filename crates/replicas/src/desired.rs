@@ -1,0 +1,272 @@
+//! Computes the desired state of a replica on this node.
+
+use std::{borrow::Cow, sync::Arc};
+
+use smr_model::{EngineSpec, Kind, ObjectKey, Reason, ReplicaKey, Spec, spec::Dependency};
+use smr_reconcile::{
+    DependencyState, Desired, DesiredReplica, NodeFacts, Rendered, RenderedTarget, ReplicaView,
+    VolumeLocations, dependencies, render,
+};
+
+use crate::{
+    ObjectView, Records, generation::GenerationObjects, image, node_state::NodeState,
+    replica_entry::Rendering,
+};
+
+impl<R: Records> NodeState<R> {
+    /// Updates the desired state and volume locations in a replica's slot, if it has one.
+    pub(crate) fn refresh_desired(&mut self, records: &R, key: &ReplicaKey) {
+        let desired = self.desired(records, key);
+        let locations = self.volume_locations(key);
+        let is_stopped = self.is_stopped(key);
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.replica.wanted = desired;
+            entry.replica.is_stopped = is_stopped;
+            entry.replica.locations = locations;
+        }
+    }
+
+    /// Returns this node's view of a replica's volume locations.
+    fn volume_locations(&self, key: &ReplicaKey) -> VolumeLocations {
+        let owner = key.object();
+        let volumes = self.cluster.volumes(key);
+        let of_replica = |uid: &str| {
+            let assigned = self.cluster.assignments.get(key).filter(|it| it.uid == uid)?;
+            self.version(&owner, uid, assigned.generation).map(R::view)
+        };
+        let definition =
+            self.object(&owner).map(|object| of_replica(object.uid).unwrap_or(object).definition);
+        let name = |node| self.cluster.name(node);
+        let mut locations = VolumeLocations::new(self.node_id, volumes, definition, name);
+        locations.is_removed &= !self.unreadable.contains(&owner);
+        locations
+    }
+
+    /// Returns whether the replica is assigned to this node.
+    pub(crate) fn is_assigned(&self, key: &ReplicaKey) -> bool {
+        let Some(object) = self.object(&key.object()) else { return false };
+        let assignment = self.cluster.assignments.get(key);
+        assignment.is_some_and(|a| a.node == Some(self.node_id) && a.uid == object.uid)
+    }
+
+    /// Returns a desired state that leaves the replica untouched, for when the real one is unknown.
+    fn unchanged(&self, key: &ReplicaKey, reason: Reason) -> Option<DesiredReplica> {
+        Some(self.entries.get(key)?.replica.unchanged(reason))
+    }
+
+    /// Loads the definition of a generation unless it is current or already cached.
+    fn load_generation(&mut self, records: &R, owner: &ObjectKey, generation: u64) {
+        let is_current = self.object(owner).is_some_and(|it| it.generation == generation);
+        let id = (owner.clone(), generation);
+        if is_current || self.previous_generations.contains_key(&id) {
+            return;
+        }
+        if let Some(object) = records.at_generation(owner, generation) {
+            self.previous_generations.insert(id, object);
+        }
+    }
+
+    /// Returns an object at a generation, if it is current or cached.
+    fn version(&self, owner: &ObjectKey, uid: &str, generation: u64) -> Option<&R::Object> {
+        let current = self.objects.get(owner).filter(|it| R::view(it).generation == generation);
+        let found =
+            current.or_else(|| self.previous_generations.get(&(owner.clone(), generation)))?;
+        (R::view(found).uid == uid).then_some(found)
+    }
+
+    fn desired(&mut self, records: &R, key: &ReplicaKey) -> Option<DesiredReplica> {
+        let owner = key.object();
+        if self.unreadable.contains(&owner) {
+            return self.unchanged(key, unreadable_object(&owner));
+        }
+        let uid = self.object(&owner)?.uid.to_owned();
+        let assignment = self.cluster.assignments.get(key).filter(|a| a.uid == uid).cloned();
+        if let Some(assignment) = &assignment {
+            self.load_generation(records, &owner, assignment.generation);
+        }
+        let assigned = assignment
+            .as_ref()
+            .and_then(|it| R::view(self.version(&owner, &uid, it.generation)?).containers());
+        let view = ReplicaView {
+            me: self.node_id,
+            key,
+            current: self.object(&owner)?.containers()?,
+            assignment: assignment.as_ref(),
+            assigned,
+            others: &self.cluster.remote_statuses(key),
+            volumes: &self.cluster.volumes(key),
+            runs_here: self.entries.get(key).is_some_and(|entry| entry.replica.is_running()),
+        };
+        let (generation, order, transfer) =
+            match Desired::compute(&view, |node| self.cluster.name(node)) {
+                Desired::Absent => return None,
+                Desired::Unchanged(reason) => return self.unchanged(key, reason),
+                Desired::Present { generation, order, transfer } => (generation, order, transfer),
+            };
+        let depends = assigned.map(|spec| spec.dependencies.clone()).unwrap_or_default();
+        let target = self.target(records, key, &uid, generation)?;
+        if let Ok(target) = &target {
+            self.record_needs(target);
+        }
+        let state = self.dependency_state(key, &depends, generation);
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.dependency_groups = depends.iter().map(|d| d.group.clone()).collect();
+        }
+        Some(DesiredReplica {
+            generation,
+            transfer,
+            missing: target.as_ref().ok().and_then(|target| self.missing_reason(target)),
+            disconnected: target
+                .as_ref()
+                .ok()
+                .and_then(|target| self.disconnect_reason(key, target)),
+            target,
+            order,
+            restart_token: self.restarts.get(key).cloned().unwrap_or_default(),
+            dependencies: state,
+            dependency_names: depends.iter().map(|d| format!("{}.{}", d.group, d.name)).collect(),
+        })
+    }
+
+    /// Returns the state of a replica's dependencies. It is cached per object and generation, which
+    /// is valid because replicas never wait for their own object.
+    fn dependency_state(
+        &mut self,
+        key: &ReplicaKey,
+        depends: &[Dependency],
+        generation: u64,
+    ) -> DependencyState {
+        if depends.is_empty() {
+            return DependencyState::Solved;
+        }
+        let id = (key.object(), generation);
+        if let Some(known) = self.dependency_states.get(&id) {
+            return known.clone();
+        }
+        let found = dependencies(key, depends, self);
+        self.dependency_states.insert(id, found.clone());
+        found
+    }
+
+    /// Returns the rendered replica, cached until one of its inputs changes.
+    fn target(
+        &mut self,
+        records: &R,
+        key: &ReplicaKey,
+        uid: &str,
+        generation: u64,
+    ) -> Option<Result<Arc<RenderedTarget>, Reason>> {
+        let cached = self.entries.get(key).and_then(|entry| entry.rendering.as_ref());
+        if let Some(cached) = cached
+            && cached.uid == uid
+            && cached.generation == generation
+        {
+            return Some(cached.target.clone());
+        }
+        let object = self.version(&key.object(), uid, generation)?;
+        let objects = match GenerationObjects::for_object(self, records, object) {
+            Ok(objects) => objects,
+            Err(reason) => return Some(Err(reason)),
+        };
+        let object = R::view(object);
+        let node = NodeFacts { is_origin: object.applied_at == self.node_id, ..self.node.clone() };
+        let (rendered, used) = render(key, object.definition, &objects, &node, object.updated);
+        // Rendering treats an unreadable object, such as a volume, as absent, which would yield a
+        // different container.
+        let unreadable = used.iter().find(|key| self.unreadable.contains(key));
+        let rendered = match (unreadable, objects.missing(&used)) {
+            (Some(unreadable), _) => Err(unreadable_object(unreadable)),
+            (None, Some(missing)) => Err(missing),
+            (None, None) => rendered,
+        };
+        let ObjectView { restart, images, .. } = object;
+        let mut unpinned_hash = None;
+        let target = rendered.map(|mut rendered| {
+            let unpinned = (!images.is_empty()).then(|| digests(records, &rendered, restart).0);
+            unpinned_hash = unpinned.filter(|_| image::pin(&mut rendered, images));
+            let (main_hash, init_hash) = digests(records, &rendered, restart);
+            Arc::new(RenderedTarget { rendered, main_hash, init_hash })
+        });
+        if let Some(entry) = self.entries.get_mut(key) {
+            if let Ok(target) = &target {
+                entry.replica.last_stop_timeout = Some(target.rendered.stop_timeout);
+            }
+            // The user may have fixed the credentials or pull policy, which are not part of the
+            // digest.
+            if entry.rendering.is_some() {
+                entry.replica.reset_backoff();
+            }
+            let uid = uid.to_owned();
+            let target = target.clone();
+            entry.rendering = Some(Rendering { uid, generation, used, target, unpinned_hash });
+        }
+        Some(target)
+    }
+
+    /// Evicts the cached generations of an object that was deleted or recreated.
+    pub(crate) fn evict_generations(&mut self, object: &ObjectKey) {
+        let uid = self.objects.get(object).map(|object| R::view(object).uid);
+        self.previous_generations
+            .retain(|(key, _), cached| key != object || Some(R::view(cached).uid) == uid);
+    }
+
+    /// Records the volumes that this node must create and the overlay networks it needs a subnet
+    /// in.
+    fn record_needs(&mut self, target: &RenderedTarget) {
+        for key in &target.rendered.needs {
+            if key.kind == Kind::Volume && !self.needed_volumes.0.contains(key) {
+                self.needed_volumes.0.insert(key.clone());
+                self.needed_volumes.1 = true;
+            }
+            let spec = self.objects.get(key).map(|object| &R::view(object).definition.spec);
+            if matches!(spec, Some(Spec::Network(it)) if it.is_overlay())
+                && !self.needed_networks.0.contains(&key.name)
+            {
+                self.needed_networks.0.insert(key.name.clone());
+                self.needed_networks.1 = true;
+            }
+        }
+    }
+
+    /// Returns the reason that the running container is disconnected from a network, if it is.
+    fn disconnect_reason(&self, key: &ReplicaKey, target: &RenderedTarget) -> Option<Reason> {
+        let lost = target.rendered.needs.iter().find(|object| self.lost_bridges.contains(*object));
+        let lost = lost.map(|object| format!("the bridge of `{object}` is missing on the host"));
+        let disconnected = || self.entries.get(key)?.disconnected.clone();
+        let why = lost.or_else(disconnected)?;
+        Some(Reason::new("NetworkLost", format!("{why}; reconnecting")))
+    }
+
+    /// Returns the reason that a required network or volume is missing, if one is.
+    fn missing_reason(&self, target: &RenderedTarget) -> Option<Reason> {
+        target.rendered.needs.iter().find_map(|object| match self.infrastructure.get(object) {
+            Some(Ok(())) => None,
+            Some(Err(why)) => {
+                Some(Reason::new("MissingObject", format!("cannot create `{object}`: {why}")))
+            }
+            None => Some(Reason::new("MissingObject", format!("`{object}` is being created"))),
+        })
+    }
+}
+
+fn unreadable_object(key: &ObjectKey) -> Reason {
+    Reason::new("UnreadableObject", format!("the stored object `{key}` cannot be read"))
+}
+
+/// Returns the digests of the main and the init container.
+///
+/// Changing the init container must recreate the main one, so the main digest includes the init
+/// digest. Both include `restart`, the generation of the last restart of all replicas.
+fn digests<R: Records>(records: &R, rendered: &Rendered, restart: u64) -> (String, String) {
+    let fingerprint = |spec: &EngineSpec, init: &str| {
+        let mut spec = Cow::Borrowed(spec);
+        for (name, value) in [("init container", init), ("restart of all", &restart.to_string())] {
+            if !matches!(value, "" | "0") {
+                spec.to_mut().labels.insert(name.to_owned(), value.to_owned());
+            }
+        }
+        records.fingerprint(&spec)
+    };
+    let init_hash = rendered.init.as_ref().map(|init| fingerprint(init, "")).unwrap_or_default();
+    (fingerprint(&rendered.main, &init_hash), init_hash)
+}

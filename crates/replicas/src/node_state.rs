@@ -1,0 +1,272 @@
+//! The controller's state: objects, restart requests, the rest of the cluster, and one slot per
+//! replica.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use smr_model::{
+    Definition, Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, Spec, StoppedReplicas,
+    keyspace,
+};
+use smr_reconcile::{DependencyState, NodeFacts, Objects, Peer, Peers, RemoteStatus, is_job};
+use smr_state::KeyValue;
+
+use crate::{
+    ObjectView, Records,
+    cluster::{Cluster, read},
+    replica_entry::ReplicaEntry,
+};
+
+/// The state of each network and volume object: `Ok` if it exists on the engine, otherwise the
+/// error.
+pub type Infrastructure = BTreeMap<ObjectKey, Result<(), String>>;
+
+/// The controller state of one node.
+pub(crate) struct NodeState<R: Records> {
+    pub(crate) node_id: u64,
+    pub(crate) node: NodeFacts,
+    pub(crate) objects: BTreeMap<ObjectKey, R::Object>,
+    /// Objects that exist but cannot be decoded. Their containers and resources are left untouched.
+    pub(crate) unreadable: BTreeSet<ObjectKey>,
+    /// The last restart request, by replica.
+    pub(crate) restarts: BTreeMap<ReplicaKey, String>,
+    /// Stopped replicas, by object.
+    stops: BTreeMap<ObjectKey, StoppedReplicas>,
+    /// Assignments and the statuses of other nodes.
+    pub(crate) cluster: Cluster,
+    /// Cached earlier generations that local replicas are or were assigned.
+    pub(crate) previous_generations: BTreeMap<(ObjectKey, u64), R::Object>,
+    pub(crate) entries: BTreeMap<ReplicaKey, ReplicaEntry>,
+    /// Cached dependency states by object and generation. Cleared on every relevant change.
+    pub(crate) dependency_states: BTreeMap<(ObjectKey, u64), DependencyState>,
+    /// The state of networks and volumes.
+    pub(crate) infrastructure: Infrastructure,
+    /// Networks whose bridge has disappeared from the host.
+    pub(crate) lost_bridges: BTreeSet<ObjectKey>,
+    /// Names of the overlay networks that local replicas have needed, and whether the set changed.
+    pub(crate) needed_networks: (BTreeSet<String>, bool),
+    /// `volume` objects that local replicas have needed, and whether any were added.
+    pub(crate) needed_volumes: (BTreeSet<ObjectKey>, bool),
+    /// The last keyspace revision applied.
+    pub(crate) revision: u64,
+}
+
+impl<R: Records> Objects for NodeState<R> {
+    fn get(&self, key: &ObjectKey) -> Option<&Definition> {
+        Some(self.object(key)?.definition)
+    }
+}
+
+impl<R: Records> Peers for NodeState<R> {
+    fn group(&self, group: &str) -> Vec<Peer> {
+        let first = ObjectKey::new(Kind::Containers, group, "");
+        let of_group = self
+            .objects
+            .range(first..)
+            .take_while(|(key, _)| key.kind == Kind::Containers && key.group == group);
+        let mut replicas = Vec::new();
+        for (key, object) in of_group {
+            let object = R::view(object);
+            let Spec::Containers(spec, _) = &object.definition.spec else { continue };
+            let keys: Vec<ReplicaKey> = if spec.is_global() {
+                let assigned = self.cluster.assigned(&key.group, &key.name);
+                assigned.map(|(replica, _)| replica.clone()).collect()
+            } else {
+                let index = |index| ReplicaKey::new(&key.group, &key.name, index);
+                (1..=spec.replica_count()).map(index).collect()
+            };
+            replicas.extend(keys.into_iter().map(|key| Peer {
+                status: self.status(&key),
+                is_job: is_job(spec),
+                generation: self.cluster.generation(&key, object.generation, object.revision),
+                down_node: self.cluster.down_node_name(&key),
+                key,
+            }));
+        }
+        replicas
+    }
+}
+
+impl<R: Records> NodeState<R> {
+    /// Creates an empty state.
+    pub(crate) fn new(node_id: u64, name: &str) -> Self {
+        Self {
+            node_id,
+            node: NodeFacts { name: name.to_owned(), is_origin: false },
+            objects: BTreeMap::new(),
+            unreadable: BTreeSet::new(),
+            restarts: BTreeMap::new(),
+            stops: BTreeMap::new(),
+            cluster: Cluster::new(node_id),
+            previous_generations: BTreeMap::new(),
+            entries: BTreeMap::new(),
+            dependency_states: BTreeMap::new(),
+            infrastructure: Infrastructure::new(),
+            lost_bridges: BTreeSet::new(),
+            needed_networks: (BTreeSet::new(), false),
+            needed_volumes: (BTreeSet::new(), false),
+            revision: 0,
+        }
+    }
+
+    /// Loads everything except this node's statuses from `kvs`, a snapshot at `revision`. A
+    /// snapshot older than the current state is ignored.
+    pub(crate) fn load(&mut self, revision: u64, kvs: &[KeyValue], records: &R) {
+        if revision < self.revision {
+            tracing::error!(
+                revision,
+                known = self.revision,
+                "the store revision went backwards; ignoring the update"
+            );
+            return;
+        }
+        self.revision = revision;
+        self.cluster = Cluster::new(self.node_id);
+        self.objects.clear();
+        self.unreadable.clear();
+        self.restarts.clear();
+        self.stops.clear();
+        self.previous_generations.clear();
+        self.dependency_states.clear();
+        for kv in kvs {
+            if let Some(key) = keyspace::parse_object(&kv.key) {
+                match records.decode(kv) {
+                    Some(object) => drop(self.objects.insert(key, object)),
+                    None => drop(self.unreadable.insert(key)),
+                }
+            } else if let Some(replica) = keyspace::parse_restart(&kv.key) {
+                let request = String::from_utf8_lossy(&kv.value).into_owned();
+                self.restarts.insert(replica, request);
+            } else if let Some(object) = keyspace::parse_stop(&kv.key) {
+                self.set_stopped(object, Some(kv));
+            } else {
+                self.cluster.put(kv);
+            }
+        }
+        // Any object may have changed, so invalidate all renderings.
+        for entry in self.entries.values_mut() {
+            entry.rendering = None;
+            if !self.restarts.contains_key(&entry.replica.status.key) {
+                entry.replica.status.restart_token.clear();
+            }
+        }
+    }
+
+    /// Creates missing slots for this node's stored statuses, so that the statuses of deleted
+    /// replicas get cleaned up.
+    pub(crate) fn load_statuses(&mut self, kvs: &[KeyValue]) {
+        for kv in kvs {
+            let Some((key, node)) = keyspace::parse_status(&kv.key) else { continue };
+            if node != self.node_id || self.entries.contains_key(&key) {
+                continue;
+            }
+            match serde_json::from_slice::<ReplicaStatus>(&kv.value) {
+                Ok(status) => {
+                    let mut entry = ReplicaEntry::new(status.clone());
+                    entry.reported = Some(status);
+                    self.entries.insert(key, entry);
+                }
+                Err(error) => {
+                    tracing::error!(key = %kv.key, %error, "cannot decode a replica status")
+                }
+            }
+        }
+    }
+
+    /// Sets the stopped replicas of an object. Without a record, none is stopped.
+    pub(crate) fn set_stopped(&mut self, object: ObjectKey, record: Option<&KeyValue>) {
+        match record.and_then(read) {
+            Some(stopped) => drop(self.stops.insert(object, stopped)),
+            None => drop(self.stops.remove(&object)),
+        }
+    }
+
+    pub(crate) fn is_stopped(&self, key: &ReplicaKey) -> bool {
+        self.stops.get(&key.object()).is_some_and(|stopped| stopped.contains(key.index))
+    }
+
+    pub(crate) fn object(&self, key: &ObjectKey) -> Option<ObjectView<'_>> {
+        self.objects.get(key).map(R::view)
+    }
+
+    /// Returns all replicas that are assigned to this node or have a slot.
+    pub(crate) fn all_replicas(&self) -> BTreeSet<ReplicaKey> {
+        let mut keys: BTreeSet<_> = self.entries.keys().cloned().collect();
+        let local = self.cluster.assignments.iter().filter(|(_, a)| a.node == Some(self.node_id));
+        keys.extend(local.map(|(key, _)| key.clone()));
+        keys
+    }
+
+    /// Returns the replicas of `object` that are assigned to this node.
+    pub(crate) fn replicas_of(&self, object: &ObjectKey) -> Vec<ReplicaKey> {
+        let assigned = self.cluster.assigned(&object.group, &object.name);
+        let local = assigned.filter(|(_, a)| a.node == Some(self.node_id));
+        local.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns a replica's status on its assigned node.
+    fn status(&self, key: &ReplicaKey) -> Option<RemoteStatus> {
+        let node = self.cluster.assignments.get(key)?.node?;
+        if node == self.node_id {
+            return self
+                .entries
+                .get(key)
+                .map(|entry| RemoteStatus::from_status(&entry.replica.status));
+        }
+        self.cluster.status(key, node)
+    }
+
+    /// Returns the replicas to reconcile when `object` changes.
+    pub(crate) fn affected_by(&self, object: &ObjectKey) -> BTreeSet<ReplicaKey> {
+        let mut keys = BTreeSet::new();
+        if object.kind == Kind::Containers {
+            keys.extend(self.replicas_of(object));
+            keys.extend(self.dependents_of(&object.group));
+        }
+        for (key, entry) in &self.entries {
+            let of_object = key.object() == *object;
+            if of_object || entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
+                keys.insert(key.clone());
+            }
+        }
+        keys
+    }
+
+    /// Returns the replicas that are waiting for a dependency in `group`. Others check their
+    /// dependencies when they reach that step.
+    pub(crate) fn dependents_of(&self, group: &str) -> Vec<ReplicaKey> {
+        let is_waiting = |entry: &ReplicaEntry| {
+            matches!(
+                entry.replica.status.state,
+                ReplicaState::DependsChecking | ReplicaState::DependsFailed
+            )
+        };
+        self.entries
+            .iter()
+            .filter(|(_, entry)| is_waiting(entry) && entry.dependency_groups.contains(group))
+            .map(|(key, _)| key.clone())
+            .collect()
+    }
+
+    /// Invalidates the renderings that used `object`.
+    pub(crate) fn forget_renderings(&mut self, object: &ObjectKey) {
+        for entry in self.entries.values_mut() {
+            if entry.rendering.as_ref().is_some_and(|r| r.used.contains(object)) {
+                entry.rendering = None;
+                entry.replica.reset_backoff();
+            }
+        }
+    }
+
+    /// Returns a replica's slot, creating it if needed, and whether it was created.
+    pub(crate) fn entry(&mut self, key: &ReplicaKey, now: Timestamp) -> (&mut ReplicaEntry, bool) {
+        let is_new = !self.entries.contains_key(key);
+        if is_new {
+            let mut status = ReplicaStatus::new(key.clone(), &self.node.name, self.node_id, now);
+            // Ignore restart requests that predate the replica.
+            status.restart_token = self.restarts.get(key).cloned().unwrap_or_default();
+            self.entries.insert(key.clone(), ReplicaEntry::new(status));
+        }
+        (self.entries.get_mut(key).expect("inserted just now if it was not there"), is_new)
+    }
+}
