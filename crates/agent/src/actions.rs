@@ -195,7 +195,7 @@ impl Executor {
                     let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
                     if last.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                         *last = Some(Instant::now());
-                        pulling(progress);
+                        on_progress(progress);
                     }
                 };
                 let needed = NeededImage { replica: key, image: &image, auth, from_registry };

@@ -138,7 +138,7 @@ impl Read for Devices {
             Content::Scalar { text, .. } if text == "all" => {
                 let count = Some(Located { location: location.clone(), value: DeviceCount(-1) });
                 Some(Self(vec![Located {
-                    location: location,
+                    location,
                     value: DeviceRequest { count, ..Default::default() },
                 }]))
             }

@@ -169,7 +169,7 @@ impl Parser<'_> {
     fn interpolate(&mut self, text: &str) -> Result<String, DotenvError> {
         let (outer_lookup, done, last) = (self.outside, &self.assignments, &self.latest);
         let get = |name: &str| {
-            outside(name).or_else(|| last.get(name).map(|index| done[*index].1.clone()))
+            outer_lookup(name).or_else(|| last.get(name).map(|index| done[*index].1.clone()))
         };
         let mut lookup = Lookup::new(&get, self.meter);
         let filled = expand(text, &mut lookup);

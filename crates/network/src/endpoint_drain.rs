@@ -30,7 +30,7 @@ pub(crate) struct DrainBarrier {
 impl smr_agent::DrainBarrier for DrainBarrier {
     async fn drained(&self, withdrawn: Withdrawn) {
         let Withdrawn { replica, addresses, sequence, revision } = withdrawn;
-        self.applied.wait_for_local(number).await;
+        self.applied.wait_for_local(sequence).await;
         self.wait_for_peers(revision).await;
         // Only clients of a virtual address reconnect to another replica automatically.
         if self.applied.routed_objects.borrow().contains(&(replica.group, replica.name)) {

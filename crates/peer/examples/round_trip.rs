@@ -58,7 +58,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         let subject = Subject::member(&format!("node-{id}"), id, &[], &[])?;
         let material = TlsMaterial::new(&authority.issue(&subject, day, Timestamp::now())?)?;
         let (client, server) = smr_peer::tls(&material)?;
-        let (cluster, deadlines) = ("cluster".to_owned(), Timeouts::default());
+        let (cluster, timeouts) = ("cluster".to_owned(), Timeouts::default());
         let peers = Peers::new(PeersConfig { cluster, id, tls: client, timeouts, run: None });
         Ok::<_, smr_pki::PkiError>((peers, server))
     };

@@ -173,7 +173,7 @@ async fn receive(
         verifier.update(&chunk);
         payload.add(&chunk);
     }
-    if !verifier.is_authentic() {
+    if !verifier.verify() {
         return Err(refusal(Rejection::Unsigned));
     }
     // If the payload was too large to buffer, its repository is unknown, so refresh all of them.

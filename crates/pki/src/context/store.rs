@@ -126,7 +126,7 @@ impl ContextStore {
     /// Returns the recorded API URLs of a context's other nodes.
     pub fn other_nodes(&self, context: &Context) -> Vec<String> {
         let bytes = read_private(&self.nodes_path(context.name())).ok().flatten();
-        let text = String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default();
+        let text = bytes.map(|it| String::from_utf8_lossy(&it).into_owned()).unwrap_or_default();
         let mut lines = text.lines();
         // The context may have been replaced by one for another cluster.
         if lines.next() != Some(context.api_url()) {

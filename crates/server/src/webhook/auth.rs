@@ -83,7 +83,7 @@ impl Verifier {
     }
 
     /// Returns whether the complete payload is authentic.
-    pub(super) fn is_authentic(self) -> bool {
+    pub(super) fn verify(self) -> bool {
         match self {
             Self::TokenMatched => true,
             Self::Signature(signature) => {
@@ -111,7 +111,7 @@ mod tests {
                 return false;
             };
             body.chunks(1).for_each(|part| proof.update(part));
-            proof.is_authentic()
+            proof.verify()
         };
         let signed = |name: &'static str, value: String| {
             HeaderMap::from_iter([(http::HeaderName::from_static(name), value.parse().unwrap())])

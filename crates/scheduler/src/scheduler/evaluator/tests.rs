@@ -73,9 +73,9 @@ proptest! {
         scheduler.set_node(node(lost as u64 + 1, (cpus, memory, !is_down)));
         scheduler.settle(Timestamp::UNIX_EPOCH);
         let Scheduler { nodes, workloads, cache, .. } = &mut scheduler;
-        for at in jobs.positions() {
-            let job = jobs.get(at).unwrap();
-            let view = NodeEvaluator::new(nodes, jobs, at, job, cache);
+        for at in workloads.positions() {
+            let job = workloads.get(at).unwrap();
+            let view = NodeEvaluator::new(nodes, workloads, at, job, cache);
             for item in job.items.iter().chain([&ReplicaEntry::default()]) {
                 let mut all = BestSearch { view: &view, nodes, job, item, found: None };
                 all.try_all();

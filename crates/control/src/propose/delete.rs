@@ -1,0 +1,118 @@
+//! Turns deletions into transactions: checks ownership and use, and removes what belongs to each
+//! object.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smr_model::{Kind, ObjectKey, Owner};
+use smr_state::{KeyRange, Op, Revision};
+use smr_wire::{DeleteResponse, Warning};
+
+use super::{MAX_ATTEMPTS, engine_name};
+use crate::{
+    Actor, Control, Error, keyspace,
+    owners::{check_owner, recreation_warning},
+    steps::Step,
+};
+
+/// The result of a delete.
+pub(crate) struct Deleted {
+    pub(crate) revision: Revision,
+    pub(crate) deleted: Vec<ObjectKey>,
+    pub(crate) missing: Vec<ObjectKey>,
+    /// Warnings about deleting owned objects.
+    pub(crate) warnings: Vec<Warning>,
+}
+
+impl Deleted {
+    /// Converts to the API response.
+    pub(crate) fn response(self) -> DeleteResponse {
+        let Self { revision, deleted, missing, warnings } = self;
+        DeleteResponse { revision, deleted, missing, warnings }
+    }
+}
+
+impl Control {
+    /// Deletes objects. Missing ones are reported, not treated as errors. Networks and volumes can
+    /// be deleted only together with all their users.
+    pub(crate) async fn propose_delete(
+        &self,
+        keys: Vec<ObjectKey>,
+        owner: Option<&Owner>,
+        actor: &Actor,
+    ) -> Result<Deleted, Error> {
+        let mut result =
+            Deleted { revision: 0, deleted: Vec::new(), missing: Vec::new(), warnings: Vec::new() };
+        let mut owned = BTreeMap::new();
+        let mut contended = None;
+        for _ in 0..MAX_ATTEMPTS {
+            self.linearizable().await?;
+            let mut steps = Vec::new();
+            for key in &keys {
+                let path = keyspace::object(key);
+                let Some(kv) = self.inner.store.get(&path)? else { continue };
+                // An unreadable object can still be deleted.
+                if let Ok(stored) = self.decode(&kv) {
+                    let live_owner = self.existing_owner(&stored)?;
+                    check_owner(key, live_owner.as_ref(), owner)?;
+                    owned.extend(live_owner.map(|owner| (key.clone(), owner)));
+                }
+                steps.push(self.plan_delete(key, path, kv.mod_revision, actor)?);
+            }
+            let found: Vec<ObjectKey> =
+                steps.iter().flat_map(|step| &step.events).map(|it| it.object.clone()).collect();
+            let unused = self.check_unused(&found)?;
+            // Attach each history operation to its own object's step, so that no step grows with
+            // the request.
+            let mut versions = self.history_ops_for_delete(&found).await?;
+            for (step, key) in steps.iter_mut().zip(&found) {
+                step.add(versions.remove(key));
+            }
+            steps.extend(versions.into_values().map(Step::unconditional));
+            let committed = self.commit(steps, unused.as_ref()).await?;
+            result.revision = committed.revision.unwrap_or(result.revision);
+            result.deleted.extend(found.into_iter().take(committed.steps));
+            contended = committed.conflict;
+            if contended.is_none() {
+                // An owner that is deleted too will not recreate anything.
+                let survives =
+                    |it: &Owner| !keys.contains(&ObjectKey::new(it.kind, &it.group, &it.name));
+                let recreated = owned.iter().filter(|(_, it)| owner.is_none() && survives(it));
+                result.warnings = recreated.map(|(key, it)| recreation_warning(key, it)).collect();
+                let deleted: BTreeSet<&ObjectKey> = result.deleted.iter().collect();
+                let missing = |key: &ObjectKey| !deleted.contains(key);
+                result.missing = keys.into_iter().filter(missing).collect();
+                result.revision = result.revision.max(self.revision());
+                return Ok(result);
+            }
+        }
+        Err(Error::Contended { key: contended.unwrap_or_default() })
+    }
+
+    pub(crate) fn plan_delete(
+        &self,
+        key: &ObjectKey,
+        path: String,
+        seen: Revision,
+        actor: &Actor,
+    ) -> Result<Step, Error> {
+        let mut ops = vec![Op::delete(path.clone())];
+        if key.kind == Kind::Containers {
+            let tokens = keyspace::restarts_of(&key.group, &key.name);
+            ops.push(Op::delete_range(KeyRange::prefix(tokens)));
+            ops.push(Op::delete_range(KeyRange::prefix(keyspace::history_of(key))));
+            ops.push(Op::delete(keyspace::rollout(&key.group, &key.name)));
+            ops.push(Op::delete(keyspace::stop(&key.group, &key.name)));
+        }
+        if let Some((kind, name)) = engine_name(key) {
+            let reserved = keyspace::engine_name(kind, &name);
+            let kv = self.inner.store.get(&reserved)?;
+            if kv.is_some_and(|kv| kv.value == path.as_bytes()) {
+                ops.push(Op::delete(reserved));
+            }
+        }
+        let event = self.event("deleted", key.clone(), "deleted", actor);
+        let mut step = Step::new(&path, seen, ops, Some(event));
+        self.remove_service_addresses(key, &mut step)?;
+        Ok(step)
+    }
+}
