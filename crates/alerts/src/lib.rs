@@ -1,8 +1,8 @@
 //! Alerts: detects problems in the cluster and notifies receivers.
 //!
 //! Start reading at [`Alerting`]. On the leader, `controller.rs` watches the keyspace and calls
-//! pure functions of state and time: `condition.rs` finds problems, `book.rs` fires and resolves
-//! alerts and tracks notifications, and `message.rs` and `form.rs` format them. `deliver.rs` and
+//! pure functions of state and time: `condition.rs` finds problems, `state.rs` fires and resolves
+//! alerts and tracks notifications, and `message.rs` and `webhook.rs` format them. `deliver.rs` and
 //! `mail.rs` send them.
 //!
 //! Listing alerts is in `smr-control`, and leadership in `smr-leader`.

@@ -354,14 +354,14 @@ fn remove_unused(project: &mut Project) {
 /// Returns a "did you mean" hint, or a list of the available names.
 pub(crate) fn did_you_mean<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> String {
     /// Maximum number of names listed.
-    const MOST: usize = 20;
+    const MAX_LISTED: usize = 20;
     let names: Vec<&str> = names.collect();
     match nearest(word, names.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),
         None if names.is_empty() => String::new(),
         None => {
-            let more = if names.len() > MOST { ", ..." } else { "" };
-            format!("available: {}{more}", names[..names.len().min(MOST)].join(", "))
+            let more = if names.len() > MAX_LISTED { ", ..." } else { "" };
+            format!("available: {}{more}", names[..names.len().min(MAX_LISTED)].join(", "))
         }
     }
 }

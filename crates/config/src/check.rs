@@ -125,12 +125,12 @@ pub(crate) fn wrong_type(found: &DeValue<'_>, raw: &str, what: &str, example: &s
 
 /// Collapses source text to one line and truncates it.
 pub(crate) fn shorten(raw: &str) -> String {
-    const MOST: usize = 60;
+    const MAX_CHARS: usize = 60;
     let line: String = raw.split_whitespace().collect::<Vec<_>>().join(" ");
-    if line.chars().count() <= MOST {
+    if line.chars().count() <= MAX_CHARS {
         return line;
     }
-    line.chars().take(MOST).chain(" ...".chars()).collect()
+    line.chars().take(MAX_CHARS).chain(" ...".chars()).collect()
 }
 
 fn out_of_range(value: &str, min: impl Display, max: impl Display) -> Faults {
@@ -393,8 +393,8 @@ fn private_net(text: &str, example: &str) -> Result<String, String> {
 
 fn interface(text: &str, example: &str) -> Result<String, String> {
     // The kernel allows 15 characters, and the `br-` prefix takes three.
-    const MOST: usize = 12;
-    let is_valid = (1..=MOST).contains(&text.len())
+    const MAX_NAME_LEN: usize = 12;
+    let is_valid = (1..=MAX_NAME_LEN).contains(&text.len())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
         && text.starts_with(|c: char| c.is_ascii_alphabetic());
     if is_valid {

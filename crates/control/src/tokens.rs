@@ -193,7 +193,7 @@ impl Control {
 
     /// Returns the control API URLs of members that are not down.
     fn api_endpoints(&self) -> Result<Vec<String>, Error> {
-        const MOST: usize = 8;
+        const MAX_LISTED: usize = 8;
         let health = self.records_by_id::<smr_model::NodeHealth>(keyspace::HEALTH)?;
         let is_up = |id: u64| health.get(&id).is_none_or(|health| health.state == Health::Ready);
         let members = self.members()?.into_iter();
@@ -201,7 +201,7 @@ impl Control {
             .filter(|member| is_up(member.id) && is_api_url(&member.api))
             .map(|member| member.api)
             .collect();
-        apis.truncate(MOST);
+        apis.truncate(MAX_LISTED);
         if apis.is_empty() { Err(ClusterError::NoEndpoints.into()) } else { Ok(apis) }
     }
 }

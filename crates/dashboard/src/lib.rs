@@ -1,6 +1,6 @@
 //! The dashboard: a live view of a cluster in a browser.
 //!
-//! Start reading at [`Dashboard`]. `door` authenticates users, `forward` lists the control API
+//! Start reading at [`Dashboard`]. `access` authenticates users, `allowlist` lists the control API
 //! requests that pages may make, `relay` follows a cluster once for all pages, `socket` sends
 //! changes to a page, `logs` merges the logs of replicas, and `assets` holds the static files.
 //!
@@ -9,7 +9,7 @@
 //! [`Cluster`].
 //!
 //! Invariants: no cluster data is sent without the token; a page can reach only the control API
-//! routes listed in `forward`; the cluster is not queried unless a page is open or about to open.
+//! routes listed in `allowlist`; the cluster is not queried unless a page is open or about to open.
 
 mod access;
 mod allowlist;

@@ -3,7 +3,7 @@
 //! A [`ZoneBuilder`] collects ready replicas and nodes into a [`Zone`] with pre-encoded records, or
 //! into a [`ZonePart`] of one, so that the cost of an update depends only on what changed. A [`Server`]
 //! serves the zone over UDP and TCP on addresses that can change at runtime. Start reading at
-//! `zone.rs` and `server.rs`; the path of a query is in `server/answering.rs`.
+//! `zone.rs` and `server.rs`; the path of a query is in `server/handler.rs`.
 //!
 //! Ordinary queries take a fast path: `wire.rs` parses them and `answer.rs` assembles the response.
 //! Unusual ones are parsed by hickory (`slow_path.rs`).

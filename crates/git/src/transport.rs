@@ -40,7 +40,7 @@ const MAX_REF_BYTES: u64 = 32 << 20;
 /// files above 100 MiB.
 const MAX_OBJECT_BYTES: u64 = 128 << 20;
 /// Maximum number of objects in a packfile.
-const MOST_OBJECTS: usize = 500_000;
+const MAX_OBJECTS: usize = 500_000;
 
 static SESSIONS: LazyLock<Mutex<BTreeMap<u64, Arc<Session>>>> = LazyLock::new(Mutex::default);
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
@@ -101,7 +101,7 @@ fn set_up() -> Result<(), git2::Error> {
         }
         // Nothing in a repository is executed, so its owner does not matter.
         git2::opts::set_verify_owner_validation(false)?;
-        git_libgit2_opts(GIT_OPT_SET_PACK_MAX_OBJECTS as _, MOST_OBJECTS);
+        git_libgit2_opts(GIT_OPT_SET_PACK_MAX_OBJECTS as _, MAX_OBJECTS);
     }
     Ok(())
 }
@@ -153,7 +153,7 @@ impl Connection {
     pub(crate) fn refused_pack(&self, why: &str) -> Error {
         let size = self.session.source.limits.bytes.max(MAX_OBJECT_BYTES) >> 20;
         let (address, why) = (self.address(), why.to_owned());
-        Error::Pack { address, why, size, objects: MOST_OBJECTS }
+        Error::Pack { address, why, size, objects: MAX_OBJECTS }
     }
 
     /// Converts a libgit2 error that occurred during a transfer.

@@ -3,7 +3,7 @@
 //! Start reading at [`Gitops`]. On the leader, `controller.rs` schedules the repositories and
 //! `reconcile.rs` reconciles one: it fetches, reads the definitions (`definitions.rs`), compares
 //! them with the stored objects (`compare.rs`, pure) and applies the differences. Unchanged files
-//! and objects are skipped (`parsed.rs`, `settled.rs`). Progress is persisted as a `GitopsStatus`,
+//! and objects are skipped (`parse_cache.rs`, `comparison_cache.rs`). Progress is persisted as a `GitopsStatus`,
 //! so a new leader continues where the previous one stopped.
 //!
 //! Any node can edit a definition in its repository (`commit.rs`) or apply packs that a client has

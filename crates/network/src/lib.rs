@@ -8,14 +8,14 @@
 //!   recreating anything that is removed. `backend` has the differences between backends, and
 //!   `rotation` rotates keys.
 //! - `networks` leases subnets for networks with the `overlay` driver.
-//! - `names` serves DNS; `zone_diff` computes zone updates from endpoint changes.
+//! - `dns_service` serves DNS; `zone_diff` computes zone updates from endpoint changes.
 //! - `services` maintains the kernel rules that forward virtual addresses to ready replicas;
 //!   `service_plan` computes them.
-//! - `answered` tracks which revision DNS and those rules reflect. `endpoint_drain` delays stopping
+//! - `applied_revisions` tracks which revision DNS and those rules reflect. `endpoint_drain` delays stopping
 //!   a container until no node routes to it and its connections are idle.
 //! - `ingress` opens the host's firewall for containers; `etcd_api` serves leases and `custom`
 //!   objects.
-//! - `ground` publishes the addresses and ports that objects must leave to the host.
+//! - `host_reservations` publishes the addresses and ports that objects must leave to the host.
 //!
 //! With WireGuard, each node detects a silent peer on its own (`smr-overlay`, `device/liveness.rs`)
 //! and relays through another node, even without a leader.

@@ -14,7 +14,7 @@ use crate::{Error, SourceText};
 const MAX_INPUT_BYTES: u64 = 1 << 30;
 
 /// Maximum number of entries examined when looking for skipped files to warn about.
-const LOOKED_AT: usize = 1000;
+const MAX_INSPECTED: usize = 1000;
 
 /// Reads a file of definitions.
 ///
@@ -113,7 +113,7 @@ fn first_definition_file(dir: &Path) -> Option<PathBuf> {
     while let Some(dir) = open.pop() {
         for path in entries(&dir).unwrap_or_default() {
             looked_at += 1;
-            if looked_at > LOOKED_AT {
+            if looked_at > MAX_INSPECTED {
                 return None;
             }
             let is_link = path.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());

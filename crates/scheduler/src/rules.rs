@@ -87,7 +87,7 @@ pub(crate) struct Rules {
     pub(crate) replicas: u32,
     pub(crate) mode: Mode,
     pub(crate) request: Request,
-    /// Constraints that depend only on the node. `tests_key` is their cache key.
+    /// Constraints that depend only on the node. `constraints_key` is their cache key.
     pub(crate) constraints: Vec<NodeConstraint>,
     pub(crate) constraints_key: String,
     pub(crate) platforms: Vec<String>,

@@ -21,7 +21,7 @@ use crate::{
 /// Maximum size of an embedded file.
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Maximum total size of an embedded directory.
-pub(super) const LARGEST_DIRECTORY: u64 = 8 << 20;
+pub(super) const MAX_DIRECTORY_BYTES: u64 = 8 << 20;
 /// Maximum number of files in a directory. `MAX_DEPTH` limits its nesting depth.
 const MAX_FILES: usize = 4096;
 const MAX_DEPTH: usize = 24;
@@ -211,7 +211,7 @@ fn list_recursively(
         ));
     }
     let total: u64 = found.iter().map(|file| file.size).sum();
-    if total > LARGEST_DIRECTORY {
+    if total > MAX_DIRECTORY_BYTES {
         return Err(format!("is {} MiB in total", total.div_ceil(1 << 20)));
     }
     Ok(found)

@@ -91,7 +91,7 @@ pub struct ZoneBuilder {
 }
 
 impl ZoneBuilder {
-    /// Creates a builder for a domain, usually [`super::DOMAIN`].
+    /// Creates a builder for a domain, usually [`super::DEFAULT_DOMAIN`].
     pub fn new(domain: &str) -> Result<Self, NameError> {
         let apex = name::absolute(domain)?;
         if apex.len() < 2 {

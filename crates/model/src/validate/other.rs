@@ -40,7 +40,7 @@ pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
 }
 
 /// Length of a maximum-size value in base64.
-const LARGEST_BASE64: usize = MAX_VALUE_BYTES.div_ceil(3) * 4;
+const MAX_BASE64_LEN: usize = MAX_VALUE_BYTES.div_ceil(3) * 4;
 
 fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     use base64::{Engine, engine::general_purpose::STANDARD};
@@ -60,7 +60,7 @@ fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
         if spec.data.contains_key(key) {
             problems.error(&path, "is also in `data`", "remove one of the two");
         }
-        if value.len() > LARGEST_BASE64 {
+        if value.len() > MAX_BASE64_LEN {
             let message = format!("has about {} bytes", value.len() / 4 * 3);
             problems.error(&path, message, "at most 1048576 (1 MiB) are allowed");
         } else if !is_template(value) && STANDARD.decode(value).is_err() {
