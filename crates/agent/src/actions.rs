@@ -161,7 +161,7 @@ impl Executor {
         if role == smr_engine::Role::Main {
             volumes::mount_declared(engine, &mut spec).await?;
         }
-        volumes::check_known(engine, key, &spec).await?;
+        volumes::check_volumes_exist(engine, key, &spec).await?;
         self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
         let id = engine
             .create(&spec, &ownership)

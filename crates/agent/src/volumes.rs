@@ -35,7 +35,7 @@ fn is_same_path(one: &str, other: &str) -> bool {
 }
 
 /// Verifies that previously used volumes still exist, because the engine would create empty ones.
-pub(crate) async fn check_known(
+pub(crate) async fn check_volumes_exist(
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
     spec: &EngineSpec,

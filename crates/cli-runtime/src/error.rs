@@ -431,12 +431,12 @@ pub enum Error {
         log: String,
     },
     /// A `systemctl` command failed.
-    #[error("`systemctl {arguments}` failed: {said}")]
+    #[error("`systemctl {arguments}` failed: {message}")]
     Systemctl {
         /// The arguments of `systemctl`.
         arguments: String,
         /// Its error output.
-        said: String,
+        message: String,
     },
     /// The node is still a member of a multi-node cluster.
     #[error(

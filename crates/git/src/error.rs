@@ -87,12 +87,12 @@ pub enum Error {
         why: String,
     },
     /// The server refused the request.
-    #[error("`{address}` refused the request: {said}")]
+    #[error("`{address}` refused the request: {message}")]
     Refused {
         /// The repository.
         address: String,
         /// The server's message.
-        said: String,
+        message: String,
     },
     /// The repository has no commits.
     #[error("the repository at `{address}` is empty")]
@@ -123,12 +123,12 @@ pub enum Error {
         branch: String,
     },
     /// The server rejected the push.
-    #[error("`{address}` rejected the push: {said}")]
+    #[error("`{address}` rejected the push: {message}")]
     Rejected {
         /// The repository.
         address: String,
         /// The server's message.
-        said: String,
+        message: String,
     },
     /// The commit has no such directory.
     #[error("directory `{directory}` not found in commit {commit}")]

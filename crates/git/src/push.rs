@@ -59,10 +59,10 @@ impl Repository {
         match self.push_over(&connection, source, branch, &local) {
             Ok(()) => self.commit(&id.to_string()),
             // The rejection reason is free text, so check whether the branch has moved.
-            Err(Error::Rejected { address, said: reason }) => {
+            Err(Error::Rejected { address, message: reason }) => {
                 let now = self.fetch(source, &format!("refs/heads/{branch}"))?.commit.id;
                 if now == base {
-                    return Err(Error::Rejected { address, said: reason });
+                    return Err(Error::Rejected { address, message: reason });
                 }
                 Err(Error::BranchMoved { branch: branch.to_owned() })
             }
@@ -96,7 +96,7 @@ impl Repository {
             }
             (Err(error), _) => Err(error.into()),
             (Ok(()), Some(reason)) => {
-                Err(Error::Rejected { address: source.address.to_string(), said: reason })
+                Err(Error::Rejected { address: source.address.to_string(), message: reason })
             }
             (Ok(()), None) => Ok(()),
         }

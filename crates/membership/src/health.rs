@@ -334,10 +334,9 @@ impl HealthEvaluator<'_> {
     fn intermediaries(&self, target: u64) -> Vec<u64> {
         let eligible = |(&node, observation): (&u64, &Observation)| {
             let is_third_node = node != target && node != self.seen.me;
-            let is_responsive = observation
-                .last_pong
-                .is_some_and(|is_responsive| is_responsive >= self.seen.leading_since)
-                && self.silence(observation) < self.settings.down_after / 2;
+            let is_responsive =
+                observation.last_pong.is_some_and(|last_pong| last_pong >= self.seen.leading_since)
+                    && self.silence(observation) < self.settings.down_after / 2;
             (is_third_node && is_responsive).then_some(node)
         };
         let (after, before) = (self.seen.nodes.range(target..), self.seen.nodes.range(..target));

@@ -53,14 +53,14 @@ pub struct AppliedRevisions {
     pub(crate) dns: Progress,
     pub(crate) services: Progress,
     /// The group and name of each object that this node routes through a virtual address.
-    pub(crate) routed_objects: Arc<watch::Sender<BTreeSet<(String, String)>>>,
+    pub(crate) objects_with_virtual_ip: Arc<watch::Sender<BTreeSet<(String, String)>>>,
 }
 
 impl AppliedRevisions {
     /// Creates the tracker. The flags say which components are running.
     pub(crate) fn new(dns: bool, services: bool) -> Self {
-        let routed_objects = Arc::new(watch::Sender::default());
-        Self { dns: Progress::new(dns), services: Progress::new(services), routed_objects }
+        let objects_with_virtual_ip = Arc::new(watch::Sender::default());
+        Self { dns: Progress::new(dns), services: Progress::new(services), objects_with_virtual_ip }
     }
 
     /// Waits up to a second for both components to apply `revision`. Returns the revision that both

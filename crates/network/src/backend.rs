@@ -7,7 +7,7 @@ mod wireguard;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use async_trait::async_trait;
-use smr_config::Backend as Word;
+use smr_config::Backend as BackendName;
 use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, SubnetKey, rotation::AnnouncedKeys};
 use smr_overlay::{
     device::PrivateKey,
@@ -43,7 +43,7 @@ pub(crate) trait Backend: Send + Sync {
     }
 
     /// Returns whether routes to other nodes may be managed by the administrator.
-    fn has_foreign_routes(&self) -> bool {
+    fn allows_admin_routes(&self) -> bool {
         false
     }
 
@@ -85,12 +85,12 @@ pub(crate) trait Backend: Send + Sync {
 }
 
 /// Returns the backend for a value of `overlay.backend`.
-pub(crate) fn for_kind(kind: Word) -> &'static dyn Backend {
+pub(crate) fn for_kind(kind: BackendName) -> &'static dyn Backend {
     match kind {
-        Word::Wireguard => &wireguard::Wireguard { in_kernel: false },
-        Word::WireguardKernel => &wireguard::Wireguard { in_kernel: true },
-        Word::Vxlan => &vxlan::VxlanBackend,
-        Word::HostGw => &host_gw::HostGwBackend,
+        BackendName::Wireguard => &wireguard::Wireguard { in_kernel: false },
+        BackendName::WireguardKernel => &wireguard::Wireguard { in_kernel: true },
+        BackendName::Vxlan => &vxlan::VxlanBackend,
+        BackendName::HostGw => &host_gw::HostGwBackend,
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn compatible_names(network: &NetworkConfig) -> &str {
 }
 
 /// Logs a startup warning if the backend does not encrypt.
-pub(crate) fn warn_if_unencrypted(kind: Word) {
+pub(crate) fn warn_if_unencrypted(kind: BackendName) {
     if !for_kind(kind).is_encrypted() {
         tracing::warn!(
             "overlay backend `{}` does not encrypt traffic: anyone on the path between two nodes can read and modify \
@@ -146,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    fn fitted(backend: Word, lease: Lease) -> (Plan, HostPlan, Vec<NetworkPeer>) {
+    fn adapted_plan(backend: BackendName, lease: Lease) -> (Plan, HostPlan, Vec<NetworkPeer>) {
         let network =
             NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, for_kind(backend).kind());
         let subnet = SubnetKey::parse("10.10.2.0-24").unwrap();
@@ -158,7 +158,7 @@ mod tests {
         let mut host = HostPlan {
             device: "smr0".to_owned(),
             routes: plan.routes.clone(),
-            confine: true,
+            device_only: true,
             ..HostPlan::default()
         };
         let known =
@@ -169,8 +169,8 @@ mod tests {
     #[test]
     fn vxlan_has_a_device_with_peers() {
         let lease = Lease::vxlan(2, [10, 77, 0, 2].into(), 1, [2, 0, 0, 0, 0, 2]);
-        let (plan, host, known) = fitted(Word::Vxlan, lease);
-        assert_eq!((host.device.as_str(), host.confine, host.routes.len()), ("smr0", true, 0));
+        let (plan, host, known) = adapted_plan(BackendName::Vxlan, lease);
+        assert_eq!((host.device.as_str(), host.device_only, host.routes.len()), ("smr0", true, 0));
         let vxlan = host.vxlan.unwrap();
         assert_eq!((vxlan.vni, vxlan.port, vxlan.peers.len()), (1, 8472, 1));
         assert_eq!((known[0].node, known[0].endpoint.as_str()), (Some(2), "10.77.0.2:8472"));
@@ -178,9 +178,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_has_gateways_and_no_device() {
-        let (plan, host, known) = fitted(Word::HostGw, Lease::host_gw(2, [10, 77, 0, 2].into()));
-        assert_eq!((host.device.as_str(), host.confine, host.gateways.len()), ("", false, 1));
+    fn host_gw_has_gateways_and_no_device() {
+        let (plan, host, known) =
+            adapted_plan(BackendName::HostGw, Lease::host_gw(2, [10, 77, 0, 2].into()));
+        assert_eq!((host.device.as_str(), host.device_only, host.gateways.len()), ("", false, 1));
         assert_eq!((known[0].node, known[0].endpoint.as_str()), (Some(2), "10.77.0.2"));
         assert!(plan.problems.is_empty());
     }

@@ -33,7 +33,7 @@ impl smr_agent::DrainBarrier for DrainBarrier {
         self.applied.wait_for_local(sequence).await;
         self.wait_for_peers(revision).await;
         // Only clients of a virtual address reconnect to another replica automatically.
-        if self.applied.routed_objects.borrow().contains(&(replica.group, replica.name)) {
+        if self.applied.objects_with_virtual_ip.borrow().contains(&(replica.group, replica.name)) {
             let _ = tokio::time::timeout(IDLE_WAIT_TIMEOUT, wait_until_idle(&addresses)).await;
         }
     }

@@ -201,7 +201,7 @@ async fn choose_range(
     let Ok(mut routes) = host.routes().await else { return Ok(range) };
     // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.
     let backend = backend::for_kind(config.overlay.backend);
-    routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
+    routes.retain(|route| !backend.allows_admin_routes() || route.origin == Origin::Address);
     let bridge = config.overlay.bridge();
     let interfaces = routes.iter().filter_map(|route| route.interface.as_deref());
     let isolated = networks::isolated_bridges(&config.overlay.interface, interfaces);

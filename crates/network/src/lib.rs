@@ -13,7 +13,7 @@
 //!   `service_plan` computes them.
 //! - `applied_revisions` tracks which revision DNS and those rules reflect. `endpoint_drain` delays stopping
 //!   a container until no node routes to it and its connections are idle.
-//! - `ingress` opens the host's firewall for containers; `etcd_api` serves leases and `custom`
+//! - `host_input` opens the host's firewall for containers; `etcd_api` serves leases and `custom`
 //!   objects.
 //! - `host_reservations` publishes the addresses and ports that objects must leave to the host.
 //!
@@ -34,8 +34,8 @@ mod dns_listener;
 mod dns_service;
 mod endpoint_drain;
 mod etcd_api;
+mod host_input;
 mod host_reservations;
-mod ingress;
 mod keys;
 mod lease;
 mod network;

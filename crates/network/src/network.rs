@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     AppliedRevisions, NetworkShared, NodeClientFactory, container_routes, dns_listener,
-    dns_service, endpoint_drain::DrainBarrier, etcd_api, host_reservations, ingress, networks,
+    dns_service, endpoint_drain::DrainBarrier, etcd_api, host_input, host_reservations, networks,
     overlay, own_network::NO_HOST_NETWORK_MESSAGE, runtime::NodeNetworkControl, services,
     zone_diff::ZoneDiff,
 };
@@ -159,7 +159,7 @@ impl Network {
             };
             self.tasks.push(tokio::spawn(names.run()));
         }
-        self.tasks.push(tokio::spawn(ingress::run(context.clone(), agent.networks())));
+        self.tasks.push(tokio::spawn(host_input::run(context.clone(), agent.networks())));
         if self.config.etcd.enabled {
             self.tasks.push(tokio::spawn(etcd_api::run(context, agent.networks(), false)));
         }

@@ -165,7 +165,7 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
         let interface = overlay.interface.clone();
         tokio::spawn(async move {
             // Another backend may have left its device behind.
-            if backend.has_foreign_routes()
+            if backend.allows_admin_routes()
                 && let Err(error) = host.remove_device(&interface).await
             {
                 tracing::warn!(error = %error_chain(&error), "cannot remove interface `{interface}`");
@@ -374,7 +374,7 @@ impl Mesh {
             routes: plan.routes.clone(),
             cidrs: routes,
             bridges,
-            confine: true,
+            device_only: true,
             masquerade: false,
             vxlan: None,
             gateways: Vec::new(),

@@ -54,7 +54,7 @@ pub(crate) async fn check_fit(
     };
     // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.
     let backend = backend::for_kind(overlay.backend);
-    routes.retain(|route| !backend.has_foreign_routes() || route.origin == Origin::Address);
+    routes.retain(|route| !backend.allows_admin_routes() || route.origin == Origin::Address);
     let is_ours = |name: &str| {
         name == overlay.interface
             || name == overlay.bridge()

@@ -115,7 +115,7 @@ impl Services {
                 installed = self.apply(&mut rules, plan).await;
             }
             if is_loaded {
-                self.applied.routed_objects.send_replace(planner.objects());
+                self.applied.objects_with_virtual_ip.send_replace(planner.objects());
                 // Report progress even if the kernel rejected the rules: DNS then returns replica
                 // addresses instead.
                 self.applied.services.set_applied(local.version, endpoints.revision());

@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         routes: vec![cidr],
         cidrs: vec![cidr],
         bridges: vec![Bridge { name: bridge.clone(), subnets: vec![subnet], ..Bridge::default() }],
-        confine: true,
+        device_only: true,
         ..HostPlan::default()
     };
     let host = HostNet::new("smr")?;

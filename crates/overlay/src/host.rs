@@ -72,7 +72,7 @@ pub struct HostPlan {
     pub bridges: Vec<Bridge>,
     /// Whether overlay packets are prevented from leaving or entering through other interfaces.
     /// True for backends with a device; false for `host-gw`, which uses the ordinary interfaces.
-    pub confine: bool,
+    pub device_only: bool,
     /// Whether to masquerade traffic from the bridges to external addresses. False if Docker does
     /// so, which is the default for its networks.
     pub masquerade: bool,

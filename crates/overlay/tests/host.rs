@@ -48,7 +48,7 @@ fn plan() -> HostPlan {
             allowed_subnets: vec![],
             internal: false,
         }],
-        confine: true,
+        device_only: true,
         masquerade: false,
         vxlan: None,
         gateways: vec![],
@@ -526,7 +526,7 @@ async fn without_a_device(firewall: Firewall) {
         addresses: vec![],
         mtu: 1500,
         routes: vec![],
-        confine: false,
+        device_only: false,
         gateways: vec![
             gateway("10.10.2.0/24", "192.0.2.2"),
             gateway("10.10.3.0/24", "198.51.100.3"),

@@ -11,8 +11,8 @@ use smr_model::{
     RolloutState, VolumeSearch,
 };
 use smr_reconcile::{
-    RolloutInput, RolloutReplica, RolloutStep, binding_volumes, generation_of_new,
-    has_named_volumes, rollout,
+    RolloutInput, RolloutReplica, RolloutStep, generation_of_new, has_named_volumes,
+    pinning_volumes, rollout,
 };
 use smr_scheduler::{Replica, Request};
 
@@ -519,7 +519,7 @@ impl Controller {
             if let Some(to) = after.node
                 && let Some(known) = object.locations.get(&index)
                 && let Cow::Owned(kept) =
-                    binding_volumes(known, |node| node != to && self.nodes.is_removed(node))
+                    pinning_volumes(known, |node| node != to && self.nodes.is_removed(node))
             {
                 let stored_at = object.location_revisions.get(&index).copied().unwrap_or_default();
                 batch.put_location(&replica, &kept, stored_at);

@@ -9,7 +9,7 @@ use smr_model::{
     spec::{ContainersSpec, Probe, UpdatePolicy},
 };
 use smr_reconcile::{
-    RolloutReplicaStatus, binding_volumes, data_on, has_named_volumes, is_equivalent_generation,
+    RolloutReplicaStatus, data_on, has_named_volumes, is_equivalent_generation, pinning_volumes,
     shares_volumes,
 };
 use smr_scheduler::{Request, Workload};
@@ -157,7 +157,7 @@ impl Object {
     pub(crate) fn data_on(&self, nodes: &Nodes, index: u32, generation: u64) -> Option<u64> {
         let definition = self.definition(generation)?;
         let known = self.locations.get(&index);
-        let known = known.map(|it| binding_volumes(it, |node| nodes.is_removed(node)));
+        let known = known.map(|it| pinning_volumes(it, |node| nodes.is_removed(node)));
         // Older versions wrote no location record, so fall back to the container's node. Skip this
         // if the replica is known not to have used its volumes: the container is then from a
         // previous definition or never started.

@@ -190,7 +190,7 @@ impl VolumeDirectory {
         let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
         let mut named = named_volumes(key, definition, self);
         named.retain(|it| {
-            !has_per_node_volumes(spec) && !is_apart(spec, it) && !self.has_record(key, it)
+            !has_per_node_volumes(spec) && !is_per_node(spec, it) && !self.has_record(key, it)
         });
         named.into_iter().map(|volume| volume.source).collect()
     }
@@ -233,7 +233,7 @@ impl VolumeDirectory {
             // create them must follow it. An existing container proves nothing, since it may be
             // from the previous definition.
             for volume in named {
-                if is_apart(spec, &volume) || self.has_record(it.key, &volume) {
+                if is_per_node(spec, &volume) || self.has_record(it.key, &volume) {
                     continue;
                 }
                 // The replica was placed here for this volume's data. Pin it, so that a move before
@@ -254,13 +254,13 @@ impl VolumeDirectory {
             None => VolumeSearch { since: now, revision, volumes: names },
         };
         let is_published = it.search == Some(&search);
-        let is_apart = |volume: &NamedVolume| is_apart(spec, volume);
+        let is_per_node = |volume: &NamedVolume| is_per_node(spec, volume);
         let mut locations: BTreeMap<u64, &str> = BTreeMap::new();
         locations.extend(it.pinned_to.map(|node| (node, "")));
         for volume in &named {
             let source = volume.source.as_str();
-            let found = match self.recorded_on(it.key, source, is_apart(volume), nodes) {
-                VolumeLocation::Nowhere if is_apart(volume) && !volume.is_external => {
+            let found = match self.recorded_on(it.key, source, is_per_node(volume), nodes) {
+                VolumeLocation::Nowhere if is_per_node(volume) && !volume.is_external => {
                     VolumeLocation::Anywhere
                 }
                 // Treat it like a bind mount: it is on the node where the definition was applied.
@@ -339,7 +339,7 @@ impl VolumeDirectory {
         &self,
         key: &ReplicaKey,
         source: &str,
-        is_apart: bool,
+        is_per_node: bool,
         nodes: &[VolumeNode],
     ) -> VolumeLocation {
         let own_object = (key.group.clone(), key.name.clone());
@@ -353,7 +353,7 @@ impl VolumeDirectory {
             if let Some(node) = replicas.get(&key.index) {
                 return VolumeLocation::On(*node);
             }
-            if is_apart {
+            if is_per_node {
                 return VolumeLocation::Anywhere;
             }
             // New replicas follow the first one; those already running elsewhere stay.
@@ -364,10 +364,11 @@ impl VolumeDirectory {
         let mut all = BTreeSet::new();
         for replicas in objects.values() {
             let of_object: BTreeSet<u64> = replicas.values().copied().filter(&is_valid).collect();
-            if is_apart || of_object.len() > 1 {
+            if is_per_node || of_object.len() > 1 {
                 // Each replica has its own volume of this name on a different node. A successor
                 // object inherits the volume with the same index.
-                let same_index = replicas.get(&key.index).filter(|node| is_apart && is_valid(node));
+                let same_index =
+                    replicas.get(&key.index).filter(|node| is_per_node && is_valid(node));
                 if let Some(node) = same_index {
                     return VolumeLocation::On(*node);
                 }
@@ -440,7 +441,7 @@ fn has_per_node_volumes(spec: &ContainersSpec) -> bool {
 
 /// Returns whether replicas that a strategy places on different nodes each get their own volume of
 /// this name.
-fn is_apart(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
+fn is_per_node(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
     let is_spread = spec.placement.is_some() && spec.replica_count() > 1;
     is_spread && !volume.is_shared && !volume.is_per_replica
 }

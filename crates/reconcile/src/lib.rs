@@ -61,6 +61,6 @@ pub use rollout::{
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{
-    VolumeLocations, VolumeSettings, binding_volumes, data_on, image_volume, pinning_volume,
+    VolumeLocations, VolumeSettings, data_on, image_volume, pinning_volume, pinning_volumes,
     shares_volumes,
 };

@@ -79,7 +79,7 @@ pub fn pinning_volume<'v>(
 
 /// Returns the volumes that pin a replica. An image-declared volume stops counting once its node is
 /// removed: the definition does not ask for it, so the replica starts elsewhere with an empty one.
-pub fn binding_volumes(
+pub fn pinning_volumes(
     known: &ReplicaVolumes,
     is_removed: impl Fn(u64) -> bool,
 ) -> Cow<'_, ReplicaVolumes> {

@@ -37,7 +37,7 @@ pub(crate) struct ReplicaEntry {
     pub(crate) stopping: BTreeSet<String>,
     /// The status message for a running container that was disconnected from a network.
     pub(crate) disconnected: Option<String>,
-    /// The target that its seeds were last synced with.
+    /// The target for which the files that seed its volumes were last synced.
     pub(crate) seeded: Option<Arc<RenderedTarget>>,
 }
 

@@ -58,15 +58,15 @@ pub(super) fn remove(dir: &Path) -> Result<bool, Error> {
 }
 
 fn systemctl(arguments: &[&str]) -> Result<(), Error> {
-    let failed = |said: String| Error::Systemctl { arguments: arguments.join(" "), said };
+    let failed = |message: String| Error::Systemctl { arguments: arguments.join(" "), message };
     let output = Command::new("systemctl").args(arguments).output();
     let output = output.map_err(|err| failed(err.to_string()))?;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     Err(if is_root() {
-        failed(said)
+        failed(message)
     } else {
         Error::NeedsRoot { what: "managing systemd services" }
     })

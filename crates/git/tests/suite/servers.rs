@@ -118,7 +118,9 @@ fn what_is_wrong_is_said() {
         assert!(matches!(why(&source(&ssh, Credentials::None), ""), Error::Unauthorized { .. }));
         assert!(matches!(why(&source(&ssh, key("no key".to_owned())), ""), Error::Key { .. }));
         let gone = source(&ssh.replace("app.git", "gone.git"), key(server.key().unwrap()));
-        assert!(matches!(why(&gone, ""), Error::Refused { said, .. } if said.contains("gone.git")));
+        assert!(
+            matches!(why(&gone, ""), Error::Refused { message, .. } if message.contains("gone.git"))
+        );
         let closed = source("http://127.0.0.1:1/app", Credentials::None);
         assert!(matches!(why(&closed, ""), Error::Unreachable { .. }));
         let nowhere = source("/nowhere/app.git", Credentials::None);

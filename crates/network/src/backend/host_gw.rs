@@ -17,7 +17,7 @@ impl Backend for HostGwBackend {
         "host-gw"
     }
 
-    fn has_foreign_routes(&self) -> bool {
+    fn allows_admin_routes(&self) -> bool {
         true
     }
 
@@ -45,7 +45,7 @@ impl Backend for HostGwBackend {
         host.device.clear();
         host.addresses.clear();
         host.routes.clear();
-        host.confine = false;
+        host.device_only = false;
         // `alloc` only leases subnets and leaves all routes to the administrator.
         if view.config.backend.kind != "alloc" {
             host.gateways = routes;

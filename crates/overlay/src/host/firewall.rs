@@ -157,7 +157,7 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     let on_other_interface =
         |side| local.iter().fold(Expressions::new(), |rule, name| rule.not_interface(side, name));
     let mut rules = Vec::new();
-    for cidr in plan.cidrs.iter().filter(|_| plan.confine) {
+    for cidr in plan.cidrs.iter().filter(|_| plan.device_only) {
         let from_outside = on_other_interface(Side::From).within(Side::From, *cidr);
         rules.push(Rule(
             "prerouting",

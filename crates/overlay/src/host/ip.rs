@@ -288,7 +288,7 @@ impl RouteNetlink {
         outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let mut missing: BTreeSet<IpNet> =
-            plan.cidrs.iter().filter(|_| plan.confine).copied().collect();
+            plan.cidrs.iter().filter(|_| plan.device_only).copied().collect();
         for message in self.all_routes().await?.into_iter().filter(is_fallback) {
             let Some(network) = destination(&message) else { continue };
             if missing.remove(&network) {

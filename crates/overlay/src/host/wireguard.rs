@@ -267,24 +267,25 @@ fn changes(
 
 /// Encodes a change for the kernel.
 fn encode_change(change: &Change) -> WireguardPeer {
-    use WireguardPeerAttribute as Said;
+    use WireguardPeerAttribute as PeerAttribute;
     let (key, peer, moved, wipe) = match change {
         Change::Remove(key) => {
-            let flags = Said::Flags(WireguardPeerFlags::RemoveMe);
-            return WireguardPeer(vec![Said::PublicKey(key.0), flags]);
+            let flags = PeerAttribute::Flags(WireguardPeerFlags::RemoveMe);
+            return WireguardPeer(vec![PeerAttribute::PublicKey(key.0), flags]);
         }
         Change::Set(key, peer, moved, wipe) => (key, peer, *moved, *wipe),
     };
-    let mut attributes = vec![Said::PublicKey(key.0)];
+    let mut attributes = vec![PeerAttribute::PublicKey(key.0)];
     if let Some(secret) = &peer.preshared {
-        attributes.push(Said::PresharedKey(*secret.expose()));
+        attributes.push(PeerAttribute::PresharedKey(*secret.expose()));
     } else if wipe {
-        attributes.push(Said::PresharedKey([0; 32]));
+        attributes.push(PeerAttribute::PresharedKey([0; 32]));
     }
-    attributes.push(Said::Flags(WireguardPeerFlags::ReplaceAllowedIps));
-    attributes.extend(peer.endpoint.filter(|_| moved).map(Said::Endpoint));
-    attributes.push(Said::PersistentKeepalive(peer.keepalive.unwrap_or(0)));
-    attributes.push(Said::AllowedIps(peer.allowed_ips.iter().map(encode_allowed_ip).collect()));
+    attributes.push(PeerAttribute::Flags(WireguardPeerFlags::ReplaceAllowedIps));
+    attributes.extend(peer.endpoint.filter(|_| moved).map(PeerAttribute::Endpoint));
+    attributes.push(PeerAttribute::PersistentKeepalive(peer.keepalive.unwrap_or(0)));
+    attributes
+        .push(PeerAttribute::AllowedIps(peer.allowed_ips.iter().map(encode_allowed_ip).collect()));
     WireguardPeer(attributes)
 }
 
@@ -320,9 +321,9 @@ fn read_peers<'a>(bodies: impl Iterator<Item = &'a [u8]>) -> Vec<KernelPeerStatu
 }
 
 fn read_peer(peer: &WireguardPeer) -> Option<KernelPeerStatus> {
-    use WireguardPeerAttribute as Said;
+    use WireguardPeerAttribute as PeerAttribute;
     let key = peer.0.iter().find_map(|it| match it {
-        Said::PublicKey(key) => Some(PublicKey(*key)),
+        PeerAttribute::PublicKey(key) => Some(PublicKey(*key)),
         _ => None,
     })?;
     let mut status = KernelPeerStatus {
@@ -336,11 +337,11 @@ fn read_peer(peer: &WireguardPeer) -> Option<KernelPeerStatus> {
     };
     for attribute in &peer.0 {
         match attribute {
-            Said::Endpoint(endpoint) => status.endpoint = Some(*endpoint),
-            Said::LastHandshake(time) => status.latest_handshake = read_time(*time),
-            Said::RxBytes(bytes) => status.rx_bytes = *bytes,
-            Said::TxBytes(bytes) => status.tx_bytes = *bytes,
-            Said::AllowedIps(networks) => {
+            PeerAttribute::Endpoint(endpoint) => status.endpoint = Some(*endpoint),
+            PeerAttribute::LastHandshake(time) => status.latest_handshake = read_time(*time),
+            PeerAttribute::RxBytes(bytes) => status.rx_bytes = *bytes,
+            PeerAttribute::TxBytes(bytes) => status.tx_bytes = *bytes,
+            PeerAttribute::AllowedIps(networks) => {
                 status.allowed_ips = networks.iter().filter_map(read_allowed).collect();
             }
             _ => {}

@@ -93,7 +93,7 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
             addresses: vec![],
             mtu: 1500,
             routes: vec![],
-            confine: false,
+            device_only: false,
             gateways: ["10.10.2.0/24", "10.10.6.0/24"].map(|net| (net.parse().unwrap(), at)).into(),
             ..plan
         };

@@ -78,7 +78,7 @@ fn a_real_docker_may_restart_and_lose_everything() {
                 allowed_subnets: vec![],
                 internal: false,
             }],
-            confine: true,
+            device_only: true,
             ..HostPlan::default()
         };
         let (sender, plans) = watch::channel(Some(plan));

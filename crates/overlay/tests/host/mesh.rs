@@ -77,7 +77,7 @@ fn node() {
                 routes: plan.routes,
                 cidrs: config.networks(),
                 bridges: vec![bridge],
-                confine: true,
+                device_only: true,
                 ..HostPlan::default()
             };
             sender.send(Some(wanted)).unwrap();
