@@ -45,7 +45,7 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
 
     // A change that crashes appears on the overview without a reload.
     browser.click("header a", "Overview").unwrap();
-    browser.wait_text(".calm", "Everything runs").unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
     apply(&node, &web("echo 'fatal: no database' >&2; exit 3"));
     browser.wait_text(".need", "exit").unwrap();
     browser.screenshot("dashboard-overview").unwrap();
@@ -58,10 +58,10 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
 
     // So is the rollback to the previous version.
     browser.click("header a", "Overview").unwrap();
-    browser.click(".need button", "Go back to 1").unwrap();
-    browser.wait_text("dialog", "Its definition becomes that of generation 1 again").unwrap();
-    browser.click("dialog button", "Go back").unwrap();
-    browser.wait_text(".calm", "Everything runs").unwrap();
+    browser.click(".need button", "Roll back to 1").unwrap();
+    browser.wait_text("dialog", "Restores the definition of generation 1").unwrap();
+    browser.click("dialog button", "Roll back").unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
     node.wait_running("shop-", 2, std::time::Duration::from_secs(60)).unwrap();
 }
 
@@ -87,14 +87,14 @@ fn no_text_ever_runs_and_every_page_fits_a_phone() {
         ("/workloads", "shop/lost"),
         ("/containers/shop/web", "web-2"),
         ("/containers/shop/web/logs", "onerror"),
-        ("/containers/shop/web/changes", "1 now"),
+        ("/containers/shop/web/changes", "1 (current)"),
         ("/containers/shop/web/definition", "onerror"),
         ("/containers/shop/lost", "none"),
         ("/objects", "shop/web"),
-        ("/nodes", "leads"),
+        ("/nodes", "leader"),
         ("/events", "applied"),
-        ("/network", "Between nodes"),
-        ("/gitops", "No repository"),
+        ("/network", "Peers"),
+        ("/gitops", "No repositories"),
         ("/settings", "read-only"),
     ];
     for scheme in ["light", "dark"] {

@@ -18,7 +18,7 @@ const ARGUMENTS: &[&str] =
     &["--ignore-certificate-errors", "--host-resolver-rules=MAP evil.example 127.0.0.1"];
 
 /// An expression that counts the buttons that change something.
-const OFFERS: &str = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain|Go back/.test(it.textContent)).length";
+const OFFERS: &str = "[...document.querySelectorAll('main button')].filter((it) => /Restart|Scale|Delete|Edit|Drain|Roll back/.test(it.textContent)).length";
 
 fn link(node: &Node<'_>, arguments: &[&str]) -> String {
     let command =
@@ -54,7 +54,7 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     assert_eq!(browser.eval("location.hash").unwrap(), "", "the code is gone from the address");
     assert_eq!(browser.eval(OFFERS).unwrap(), 0);
     browser.click("header a", "Overview").unwrap();
-    browser.wait_text(".calm", "Everything runs").unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
     assert_eq!(browser.eval(OFFERS).unwrap(), 0);
     browser.screenshot("dashboard-node").unwrap();
     let page = browser.eval("location.href").unwrap().as_str().unwrap().to_owned();
@@ -66,7 +66,7 @@ fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
     browser.wait_text("main", "smrctl dashboard --at").unwrap();
     browser.open("about:blank").unwrap();
     browser.open(&page).unwrap();
-    browser.wait_text(".calm", "Everything runs").unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
 
     // Requests for a foreign host name (DNS rebinding) are rejected.
     browser.open("https://evil.example:8443/").unwrap();

@@ -78,8 +78,8 @@ fn a_change_is_paused_and_taken_back(cluster: &Cluster<'_>, browser: &Browser) {
     let old = replicas.iter().filter(|it| it["wanted"] == 1).count();
     assert!(old > 0, "it was paused before its end: {view}");
 
-    browser.click(".change button", "Go back to 1").unwrap();
-    browser.click("dialog button", "Go back").unwrap();
+    browser.click(".change button", "Roll back to 1").unwrap();
+    browser.click("dialog button", "Roll back").unwrap();
     browser.wait("the end of the change", "document.querySelector('.change') === null").unwrap();
     browser.wait_text("main", "6 of 6 ready").unwrap();
     let definition = cluster[1].ok(&["get", "containers/shop/web"]).unwrap();
@@ -122,7 +122,7 @@ fn lost_nodes_and_a_lost_quorum_are_told(rig: &Rig, dashboard: &Dashboard, brows
     browser.wait_text(".need.bad", "n3").unwrap();
     browser.wait_text(".tile", "2 of 3").unwrap();
     rig.cut(2).unwrap();
-    browser.wait_text(".notice", "nothing can be changed").unwrap();
+    browser.wait_text(".notice", "The cluster cannot accept changes").unwrap();
     // The last known state remains visible.
     browser.wait_text(".tile", "replicas ready").unwrap();
     rig.join(2).unwrap();
@@ -144,7 +144,7 @@ fn open_tabs_go_on_when_the_dashboard_was_started_again() {
 
     let port = dashboard.port().to_owned();
     drop(dashboard);
-    browser.wait_text(".notice", "the dashboard does not answer").unwrap();
+    browser.wait_text(".notice", "the dashboard is not responding").unwrap();
     browser.wait_text("main", "1 of 1 ready").unwrap();
     // Meanwhile the cluster changes.
     node.apply(&busybox("web", 2, "exec sleep 3600", "")).unwrap();
@@ -178,13 +178,13 @@ fn a_viewer_sees_no_button_and_is_refused_by_hand() {
     let (dashboard, browser) = open(&node, &["--context", "bob"]);
     browser.wait_text(".user", "bob, viewer").unwrap();
     let acts = "[...document.querySelectorAll('main button')].map((it) => it.textContent)\
-                .filter((it) => /Restart|Scale|Run|Delete|Edit|Drain|Cordon|Go back|Sync/.test(it)).join()";
+                .filter((it) => /Restart|Scale|Run|Delete|Edit|Drain|Cordon|Roll back|Sync/.test(it)).join()";
     let pages = [
         ("", "replicas ready"),
         ("/workloads", "shop/web"),
         ("/containers/shop/web", "1 of 1 ready"),
         ("/containers/shop/web/definition", "busybox"),
-        ("/nodes", "leads"),
+        ("/nodes", "leader"),
         ("/objects", "shop/web"),
     ];
     for (path, text) in pages {
@@ -237,10 +237,10 @@ fn a_commit_that_changes_a_tag_is_seen_compared_and_synced() {
 
     // The overview shows the pending commit and links to its diff.
     browser.click("header a", "Overview").unwrap();
-    browser.wait_text(".calm", "Everything runs").unwrap();
+    browser.wait_text(".calm", "Everything is running").unwrap();
     repository.commit("Newer", &[("web.yaml", &text.replace("tag: latest", "tag: next"))]).unwrap();
     browser.wait_text(".need", "drifted").unwrap();
-    browser.click(".need a", "What differs").unwrap();
+    browser.click(".need a", "View diff").unwrap();
     browser.wait_text(".field", "spec.tag").unwrap();
     browser.wait_text(".field", "\"latest\" to \"next\"").unwrap();
     browser.click(".title button", "Sync").unwrap();
@@ -294,7 +294,7 @@ fn everything_is_done_by_keyboard_alone() {
     browser.press(&[ESCAPE]).unwrap();
     browser.wait_text("main", "1 of 1 ready").unwrap();
     browser.press(&["?"]).unwrap();
-    browser.wait_text("dialog", "next and previous row").unwrap();
+    browser.wait_text("dialog", "next or previous row").unwrap();
     browser.press(&[ESCAPE]).unwrap();
     let closed = "document.querySelector('dialog') === null";
     browser.wait("an end of the question", closed).unwrap();

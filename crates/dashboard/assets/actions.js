@@ -19,7 +19,7 @@ const rolling = (work) => `${several(work.replicas.length, "replica")}, ${work.o
 /** @param {Workload} work */
 export const restart = (work) => question({
   title: `Restart ${work.key}?`,
-  effect: () => h("p", null, `Its ${rolling(work)}, start again with the same definition.`),
+  effect: () => h("p", null, `Restarts ${rolling(work)}, with the same definition.`),
   action: "Restart",
   command: () => `smrctl restart containers/${work.key}`,
   run: () => api(`replicas/${part(work.group)}/${part(work.name)}/restart`, { method: "POST" }),
@@ -28,7 +28,7 @@ export const restart = (work) => question({
 /** @param {string} group @param {string} replica */
 export const restartReplica = (group, replica) => question({
   title: `Restart ${replica}?`,
-  effect: () => h("p", null, "Its container is stopped and started at once; the other replicas go on."),
+  effect: () => h("p", null, "Restarts this replica immediately. Other replicas keep running."),
   action: "Restart",
   command: () => `smrctl restart containers/${group}/${replica}`,
   run: () => api(`replicas/${part(group)}/${part(replica)}/restart`, { method: "POST" }),
@@ -39,11 +39,11 @@ export function scale(work) {
   let wanted = work.wanted;
   const patch = () => JSON.stringify({ spec: { replicas: wanted } });
   question({
-    title: `How many replicas of ${work.key}?`,
+    title: `Scale ${work.key}`,
     effect: () => [
       h("label", { class: "typed" }, "Replicas",
         h("input", { type: "number", min: "0", max: "1000", required: true, value: String(wanted), "data-first": true, oninput: (/** @type {any} */ event) => { wanted = event.target.valueAsNumber || 0; } })),
-      h("p", null, `There are ${work.wanted} now. Those that stay are not restarted.`),
+      h("p", null, `Current replicas: ${work.wanted}. Scaling does not restart existing replicas.`),
     ],
     action: "Scale",
     command: () => `smrctl edit containers/${work.key}`,
@@ -57,12 +57,12 @@ export function goBack(work, generation, message) {
   const isPaused = work.rollout?.state === "paused";
   const resume = () => api(`rollouts/${part(work.group)}/${part(work.name)}/resume`, { method: "POST" });
   question({
-    title: `Take ${work.key} back to generation ${generation}?`,
+    title: `Roll back ${work.key} to generation ${generation}?`,
     effect: () => [
       message && h("p", null, "Generation ", String(work.generation), " changed: ", h("code", null, message)),
-      h("p", null, `Its definition becomes that of generation ${generation} again. The ${rolling(work)}, get it.`),
+      h("p", null, `Restores the definition of generation ${generation} and updates ${rolling(work)}.`),
     ],
-    action: "Go back",
+    action: "Roll back",
     command: () => `smrctl rollout undo containers/${work.key} --to ${generation}${isPaused ? ` && smrctl rollout resume containers/${work.key}` : ""}`,
     run: async () => {
       await api(`rollouts/${part(work.group)}/${part(work.name)}/undo?to=${generation}`, { method: "POST" });
@@ -78,10 +78,10 @@ export const rollout = (work, action) => now(() => api(`rollouts/${part(work.gro
 export function remove(kind, group, name, replicas = 0) {
   // Deleting these kinds also destroys their contents.
   const loses = kind === "volume" || kind === "secret" || kind === "certkey";
-  const effect = kind === "volume" ? "The volume is removed from all nodes, AND THE DATA IN IT."
-    : kind === "containers" ? `Its ${several(replicas, "container")} are stopped and removed. Volumes and the data in them stay.`
-    : kind === "gitops" ? "What came from the repository is removed or stays, as its definition says."
-    : "What uses it goes on with what it has until it is restarted.";
+  const effect = kind === "volume" ? "Deletes the volume AND ALL ITS DATA from every node."
+    : kind === "containers" ? `Stops and removes ${several(replicas, "container")}. Volumes and their data are kept.`
+    : kind === "gitops" ? "Also removes the objects applied from this repository, except volumes and objects with pruning disabled."
+    : "Replicas that use this object are not affected until they restart.";
   question({
     title: `Delete ${kind}/${group}/${name}?`,
     effect: () => h("p", null, effect),
@@ -103,15 +103,15 @@ export function sync(view) {
   const removed = objects.filter((it) => it.state === "extra");
   const much = removed.length > 0 && removed.length * 2 > (view.status.objects ?? []).length;
   const data = removed.some((it) => it.key.kind === "volume");
-  const words = { missing: "make", drifted: "change", extra: "remove" };
+  const words = { missing: "create", drifted: "change", extra: "remove" };
   question({
     title: `Sync ${group}/${name}?`,
     wide: objects.length > 0,
     effect: () => [
-      h("p", null, "The newest commit is fetched, and the cluster becomes what it says."),
+      h("p", null, "Fetches the latest commit and applies it to the cluster."),
       h("ul", { class: "plan" }, objects.map((it) =>
         h("li", null, h("strong", null, words[/** @type {"missing"} */ (it.state)]), ` ${it.key.kind}/${it.key.group}/${it.key.name}`,
-          it.key.kind === "volume" && it.state === "extra" && h("strong", { class: "bad" }, " AND THE DATA IN IT"),
+          it.key.kind === "volume" && it.state === "extra" && h("strong", { class: "bad" }, " AND ALL ITS DATA"),
           (it.changes ?? []).map((change) => field(change, brief))))),
     ],
     action: "Sync",
@@ -128,9 +128,9 @@ export const refresh = (view) => now(() => api(`gitops/${part(view.key.group)}/$
 /** @param {Api.NodeView} node @param {"active" | "pause" | "drain"} availability */
 export function nodeAvailability(node, availability) {
   const texts = {
-    active: ["Let new replicas come to", "Uncordon", "uncordon", "Replicas may be placed on it again. Nothing moves now."],
-    pause: ["Let nothing new come to", "Cordon", "cordon", "What runs on it stays. New replicas go elsewhere."],
-    drain: ["Drain", "Drain", "drain", `Its ${several(node.replicas ?? 0, "replica")} move to other nodes, as far as they may and there is room. Replicas with data on it stay.`],
+    active: ["Uncordon", "Uncordon", "uncordon", "Allows new replicas on this node again. Existing replicas are not moved."],
+    pause: ["Cordon", "Cordon", "cordon", "Stops scheduling new replicas on this node. Existing replicas keep running."],
+    drain: ["Drain", "Drain", "drain", `Moves ${several(node.replicas ?? 0, "replica")} to other nodes, where placement rules and capacity allow. Replicas with local data stay on this node.`],
   };
   const [title, action, verb, effect] = texts[availability];
   question({
@@ -152,9 +152,9 @@ export function runCommand(group, replica) {
     wide: true,
     stays: true,
     effect: () => [
-      h("label", { class: "typed" }, "Command line, for `sh`", h("input", { value: line, "data-first": true, spellcheck: "false", autocomplete: "off", oninput: (/** @type {any} */ event) => { line = event.target.value; } })),
-      said && h("pre", { class: "output", tabindex: "0" }, said.output || "(it said nothing)"),
-      said && h("p", null, said.cut ?? `It ended with exit code ${said.exit}.`),
+      h("label", { class: "typed" }, "Shell command (sh)", h("input", { value: line, "data-first": true, spellcheck: "false", autocomplete: "off", oninput: (/** @type {any} */ event) => { line = event.target.value; } })),
+      said && h("pre", { class: "output", tabindex: "0" }, said.output || "(no output)"),
+      said && h("p", null, said.cut ?? `Exited with code ${said.exit}.`),
     ],
     action: "Run",
     command: () => `smrctl exec containers/${group}/${replica} -it -- sh`,

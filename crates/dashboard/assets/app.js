@@ -85,12 +85,12 @@ function draw() {
   const all = known(String(Math.floor(Date.now() / 5000)));
   const page = PAGES[address.page];
   render(app, [
-    h("a", { key: "skip", class: "skip", href: "#main" }, "To the content"),
+    h("a", { key: "skip", class: "skip", href: "#main" }, "Skip to content"),
     header(address),
     h("main", { key: "main", id: "main", tabindex: "-1" }, troubleWithLink(),
       link().synced || address.page === "settings"
         ? h("div", { key: location.pathname, class: "page" }, page ? page(address, all) : unknown())
-        : h("p", { class: "dim wait", key: "wait" }, link().problem ? "" : "Asking the cluster...")),
+        : h("p", { class: "dim wait", key: "wait" }, link().problem ? "" : "Connecting to the cluster...")),
     dialog(),
   ]);
   if (shown !== location.pathname) {
@@ -133,24 +133,24 @@ function troubleWithLink() {
   const broken = streamProblem(stream, atNode);
   if (broken) return h("div", { key: "link", class: "notice", role: "status" }, broken);
   return told && h("div", { key: "link", class: "notice", role: "status" }, h("strong", null, told.message), told.hint && `. ${told.hint}`,
-    ["no_quorum", "no_leader"].includes(told.code) && ". What is shown is one node's own copy, and nothing can be changed.");
+    ["no_quorum", "no_leader"].includes(told.code) && ". Showing one node's local copy, which may be out of date. The cluster cannot accept changes.");
 }
 
 /** @param {any} refused */
 const gate = (refused) => [
-  h("h1", null, refused.code === "unauthenticated" ? "Sign in" : "This does not work"),
+  h("h1", null, refused.code === "unauthenticated" ? "Sign in" : "Cannot open the dashboard"),
   problem(refused),
-  refused.code === "unauthenticated" && [h("p", null, "A link signs this browser in. On the command line:"), command(linkCommand), h("p", { class: "dim" }, "This page goes on by itself when the link was opened in another tab.")],
+  refused.code === "unauthenticated" && [h("p", null, "To get a sign-in link, run:"), command(linkCommand), h("p", { class: "dim" }, "If you open the link in another tab, this page reconnects automatically.")],
   refused.code === "gone" && !atNode && command(linkCommand),
 ];
 
-const unknown = () => [h("h1", null, "There is no such page"), h("p", null, h("a", { href: to() }, "To the overview"))];
+const unknown = () => [h("h1", null, "Page not found"), h("p", null, h("a", { href: to() }, "Go to the overview"))];
 
 /** Announces changes to screen readers, with rate limiting. @param {import("./model.js").Need[]} all */
 function speak(all) {
   if (Date.now() - said < 10_000) return;
   const bad = all.filter((need) => need.level === "bad").length;
-  const text = bad ? `${bad} in trouble` : "nothing is in trouble";
+  const text = bad ? `Problems: ${bad}` : "No problems";
   const place = /** @type {HTMLElement} */ (document.getElementById("said"));
   if (place.textContent === text) return;
   place.textContent = text;

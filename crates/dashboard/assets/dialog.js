@@ -31,7 +31,7 @@ export async function now(run) {
     await run();
     outdated();
   } catch (error) {
-    open = { title: "That did not work", error };
+    open = { title: "Action failed", error };
     changed();
   }
 }
@@ -69,9 +69,9 @@ export function dialog() {
       h("h2", { id: "question" }, asked.title),
       asked.effect?.(),
       asked.error && problem(asked.error),
-      asked.typed !== undefined && h("label", { class: "typed" }, "Type ", h("code", null, asked.typed), " to go on",
+      asked.typed !== undefined && h("label", { class: "typed" }, "Type ", h("code", null, asked.typed), " to confirm",
         h("input", { value: asked.text ?? "", autocomplete: "off", oninput: (/** @type {any} */ event) => { asked.text = event.target.value; changed(); } })),
-      asked.command && h("details", null, h("summary", null, "The same as a command"), command(asked.command())),
+      asked.command && h("details", null, h("summary", null, "Equivalent command"), command(asked.command())),
       h("div", { class: "buttons" },
         h("button", { type: "button", onclick: close, "data-first": asked.danger }, asked.action ? "Cancel" : "Close"),
         asked.action && h("button", { type: "submit", class: asked.danger ? "danger" : "main", disabled: unsure || asked.busy }, asked.busy ? "Working..." : asked.action))),

@@ -5,8 +5,8 @@ import { h } from "./dom.js";
 
 /** @type {[string, string][]} */
 const KEYS = [
-  ["/", "find"], ["j, k or arrows", "next and previous row"], ["Enter", "open the row"], ["l", "logs of the row, or of what is shown"],
-  ["g, then o w e n r i b", "Overview, Workloads, Events, Nodes, Network, GitOps, Objects"], ["Esc", "back"], ["?", "these keys"],
+  ["/", "search"], ["j, k or arrows", "next or previous row"], ["Enter", "open the row"], ["l", "logs of the selected row or current workload"],
+  ["g, then o w e n r i b", "Overview, Workloads, Events, Nodes, Network, GitOps, Objects"], ["Esc", "back"], ["?", "list all shortcuts"],
 ];
 
 const PLACES = { o: "", w: "workloads", e: "events", n: "nodes", r: "network", i: "gitops", b: "objects" };
@@ -49,7 +49,7 @@ function act(key) {
     logs?.click();
   } else if (key === "Escape") history.back();
   else if (key === "?") {
-    question({ title: "Keys", effect: () => h("dl", { class: "facts" }, KEYS.flatMap(([key, does]) => [h("dt", null, h("kbd", null, key)), h("dd", null, does)])) });
+    question({ title: "Keyboard shortcuts", effect: () => h("dl", { class: "facts" }, KEYS.flatMap(([key, does]) => [h("dt", null, h("kbd", null, key)), h("dd", null, does)])) });
   } else return false;
   return true;
 }

@@ -44,7 +44,7 @@ export const fullName = (status) => `${status.key.group}-${status.key.name}-${st
 
 /** Returns the reason for a replica's state. @param {Api.ReplicaStatus} status */
 export function reasonOf(status) {
-  const exit = status.exitCode !== undefined && status.state !== "running" ? `ended with exit code ${status.exitCode}` : "";
+  const exit = status.exitCode !== undefined && status.state !== "running" ? `exited with code ${status.exitCode}` : "";
   return status.reason?.message || exit || (status.warnings ?? [])[0] || "";
 }
 
@@ -161,8 +161,8 @@ export function needs(all, nodes, gitops, now) {
     }
     if (work.rollout?.state === "paused" && work.object && work.rollout.to === work.generation) {
       found.push({
-        key: `${work.key} rollout`, level: "warn", state: "paused", kind: "containers", group, name, title: "change",
-        text: work.rollout.message || `stopped at ${work.changed} of ${work.wanted} replicas`, since: work.rollout.since,
+        key: `${work.key} rollout`, level: "warn", state: "paused", kind: "containers", group, name, title: "rollout",
+        text: work.rollout.message || `paused at ${work.changed} of ${work.wanted} replicas`, since: work.rollout.since,
         count: 1, previous: work.rollout.from,
       });
     }
@@ -238,11 +238,11 @@ export function withAbove(all, wanted) {
 /** @param {Api.NodeView} node @returns {{level: Level, state: string, text: string, since: string}} */
 export function nodeState(node) {
   const since = node.health?.since ?? node.startedAt;
-  if (node.health?.state === "down") return { level: "bad", state: "down", text: node.health.message || "it does not answer", since };
-  if (!node.engineReady && node.version) return { level: "bad", state: "no engine", text: node.engineMessage || "its container engine does not answer", since };
-  if (!node.version) return { level: "busy", state: "joining", text: "it has not started yet", since };
-  if (node.availability === "drain") return { level: "warn", state: "drained", text: `${node.replicas} replicas are left on it`, since };
-  if (node.availability === "pause") return { level: "warn", state: "cordoned", text: "nothing new is placed on it", since };
+  if (node.health?.state === "down") return { level: "bad", state: "down", text: node.health.message || "not responding", since };
+  if (!node.engineReady && node.version) return { level: "bad", state: "no engine", text: node.engineMessage || "Docker is not responding", since };
+  if (!node.version) return { level: "busy", state: "joining", text: "not started yet", since };
+  if (node.availability === "drain") return { level: "warn", state: "drained", text: `replicas remaining: ${node.replicas}`, since };
+  if (node.availability === "pause") return { level: "warn", state: "cordoned", text: "no new replicas are scheduled", since };
   return { level: "good", state: "ready", text: "", since };
 }
 
@@ -262,7 +262,7 @@ export function size(bytes) {
 
 /** Formats a value on one line. @param {unknown} value */
 export const brief = (value) => {
-  const text = value === undefined ? "nothing" : typeof value === "string" ? `"${value}"` : JSON.stringify(value);
+  const text = value === undefined ? "(unset)" : typeof value === "string" ? `"${value}"` : JSON.stringify(value);
   return text.length > 200 ? `${text.slice(0, 200)}...` : text;
 };
 
@@ -274,9 +274,9 @@ export function streamProblem({ live, hasOpened, at, retry }, atNode) {
   if (live || retry === 0) return "";
   // Browsers do not tell a page why its WebSocket failed.
   if (atNode && !hasOpened) {
-    return "The node answers, but its WebSocket does not open. Safari and browsers on iOS may need a trusted certificate for it " +
-      "(`dashboard.certificate`); a proxy has to pass on the `Upgrade` header. Trying again.";
+    return "The node is reachable, but the WebSocket connection failed. Safari and iOS browsers may need a trusted certificate " +
+      "(`dashboard.certificate`); a proxy must forward the `Upgrade` header. Retrying.";
   }
-  return `This is as of ${new Date(at).toLocaleTimeString()}: ` +
-    (atNode ? "the node does not answer. Trying again." : "the dashboard does not answer. Trying again; if `smrctl dashboard` has ended, start it again and open the new link.");
+  return `Showing data from ${new Date(at).toLocaleTimeString()}: ` +
+    (atNode ? "the node is not responding. Retrying." : "the dashboard is not responding. Retrying. If `smrctl dashboard` has exited, restart it and open the new link.");
 }

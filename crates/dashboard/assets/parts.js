@@ -88,8 +88,8 @@ export const check = (label, name, checked) =>
 /** Renders an empty result, with the number of items that the filter hides. @param {number} hidden @param {string} what */
 export const nothing = (hidden, what) =>
   h("div", { class: "empty" }, hidden > 0
-    ? [h("p", null, `Nothing found; ${hidden} ${what} are hidden by what was chosen above.`), button("Show all", () => { history.replaceState(null, "", location.pathname); changed(); })]
-    : h("p", null, `There are no ${what}.`));
+    ? [h("p", null, `No ${what} match the filters (${hidden} hidden).`), button("Clear filters", () => { history.replaceState(null, "", location.pathname); changed(); })]
+    : h("p", null, `No ${what}.`));
 
 /** Cached rows, keyed by their data. @type {WeakMap<object, {depends: string, item: any}>} */
 const drawn = new WeakMap();

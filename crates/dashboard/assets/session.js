@@ -16,8 +16,8 @@ export const atNode = location.protocol === "https:";
 export const linkCommand = atNode ? `smrctl dashboard --at ${location.host}` : "smrctl dashboard";
 
 const GONE = atNode
-  ? { code: "gone", message: "the node does not answer", hint: "this page goes on as soon as it does" }
-  : { code: "gone", message: "`smrctl dashboard` does not answer", hint: "if it has ended, start it again; this address stays" };
+  ? { code: "gone", message: "the node is not responding", hint: "this page will reconnect automatically" }
+  : { code: "gone", message: "`smrctl dashboard` is not responding", hint: "if it has exited, restart it; the URL stays the same" };
 
 /**
  * @typedef {{code: string, message: string, hint?: string, details?: any[]}} Failure
@@ -86,5 +86,5 @@ async function send(path, { method = "GET", body, type = "application/json", acc
   }
   if (answer.ok) return accept === "application/yaml" ? answer.text() : answer.json();
   const said = await answer.json().catch(() => null);
-  throw said?.error ?? { code: "internal", message: `the answer was ${answer.status} ${answer.statusText}` };
+  throw said?.error ?? { code: "internal", message: `unexpected response: ${answer.status} ${answer.statusText}` };
 }

@@ -39,23 +39,23 @@ export function usedByWorkload(work) {
   const sum = (/** @type {string} */ what) => found.reduce((/** @type {number} */ all, /** @type {any} */ it) => all + (it[what] ?? 0), 0);
   const most = (/** @type {"cpuMillis" | "memory"} */ what) => Math.max(...samples.map((sample) => sample[what])) * 1.1;
   const [cpu, memory] = [sum("reservedCpuMillis"), sum("reservedMemory")];
-  const reserved = [cpu && `${processors(cpu)} processors`, memory && size(memory)].filter(Boolean).join(", ");
-  return h("div", { class: "usage" }, "Uses", both(samples, Math.max(cpu, most("cpuMillis")), Math.max(memory, most("memory"))),
-    h("span", { class: "dim" }, reserved ? `reserved: ${reserved}` : "nothing is reserved"));
+  const reserved = [cpu && `${processors(cpu)} CPUs`, memory && size(memory)].filter(Boolean).join(", ");
+  return h("div", { class: "usage" }, "Usage", both(samples, Math.max(cpu, most("cpuMillis")), Math.max(memory, most("memory"))),
+    h("span", { class: "dim" }, reserved ? `reserved: ${reserved}` : "no reservation"));
 }
 
 /** @param {Sample[]} samples @param {number} cpu @param {number} memory the maximum of each line */
 function both(samples, cpu, memory) {
   const last = samples[samples.length - 1];
   return [
-    line("cpu", points(samples, "cpuMillis", cpu, WIDTH, HEIGHT), `${processors(last.cpuMillis)} processors`),
+    line("cpu", points(samples, "cpuMillis", cpu, WIDTH, HEIGHT), `${processors(last.cpuMillis)} CPUs`),
     line("memory", points(samples, "memory", memory, WIDTH, HEIGHT), size(last.memory)),
   ];
 }
 
-/** Renders a sparkline of the last minutes, and the latest value. @param {string} name @param {string} places @param {string} text */
+/** Renders a sparkline of the last five minutes, and the latest value. @param {string} name @param {string} places @param {string} text */
 const line = (name, places, text) =>
-  h("span", { key: name, class: "used", title: "the last 5 minutes", style: { display: "inline-flex", "align-items": "center", gap: ".4rem", "white-space": "nowrap" } },
+  h("span", { key: name, class: "used", title: "Last 5 minutes", style: { display: "inline-flex", "align-items": "center", gap: ".4rem", "white-space": "nowrap" } },
     h("svg", { "aria-hidden": "true", width: WIDTH, height: HEIGHT, viewBox: `0 -1 ${WIDTH} ${HEIGHT + 2}`, style: { color: "var(--main)" } },
       h("polyline", { points: places, fill: "none", stroke: "currentColor", "stroke-width": 1.5, "stroke-linejoin": "round" })),
     text);

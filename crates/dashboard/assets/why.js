@@ -11,10 +11,10 @@ export function why(group, name, version) {
     const placed = data.replicas.find((it) => it.name === data.about);
     return [
       placed?.reason && h("p", null, placed.reason.message),
-      h("p", { class: "dim" }, `Decided by: ${data.rule}`),
+      h("p", { class: "dim" }, `Placement rule: ${data.rule}`),
       h("ul", { class: "verdicts" }, data.nodes.map((node) =>
         h("li", { key: String(node.id) },
-          node.chosen ? pill("good", "chosen") : node.fits ? pill("busy", "fits") : pill("bad", "no"),
+          node.chosen ? pill("good", "chosen") : node.fits ? pill("busy", "fits") : pill("bad", "refused"),
           h("strong", null, node.name),
           h("span", null, node.refusals?.length
             ? node.refusals.map((it) => h("span", { class: "refusal" }, h("b", null, it.filter), ": ", it.message))

@@ -139,7 +139,7 @@ test("processors are told with as many digits as mean something", () => {
 test("a WebSocket that never opens is told apart from a node that is gone", () => {
   const failed = { live: false, hasOpened: false, at: NOW, retry: 1 };
   assert.match(streamProblem(failed, true), /trusted certificate.*proxy/);
-  assert.match(streamProblem({ ...failed, hasOpened: true }, true), /the node does not answer/);
-  assert.match(streamProblem(failed, false), /the dashboard does not answer/);
+  assert.match(streamProblem({ ...failed, hasOpened: true }, true), /the node is not responding/);
+  assert.match(streamProblem(failed, false), /the dashboard is not responding/);
   assert.equal(streamProblem({ ...failed, retry: 0 }, true), "");
 });

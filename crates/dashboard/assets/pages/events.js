@@ -49,10 +49,10 @@ export function events({ query }) {
   const options = (values) => [["", "all"], ...[...new Set(values)].sort().map((value) => /** @type {[string, string]} */ ([value, word(value)]))];
   return [
     h("h1", null, "Events"),
-    h("div", { class: "filters" }, find(text, "Find name, node, text"),
+    h("div", { class: "filters" }, find(text, "Search name, node, message"),
       select("Type", "type", type, options(all.map((event) => event.type))),
       select("Group", "group", group, options(all.map((event) => event.object.group).filter(Boolean))),
-      check("Every step", "steps", steps === "1")),
+      check("Intermediate states", "steps", steps === "1")),
     found.length === 0 ? nothing(all.length, "events") : h("div", { class: "events" }, found.map(eventLine)),
   ];
 }

@@ -13,8 +13,8 @@ import { derived, lists } from "../store.js";
 const LEVELS = { synced: "good", kept: "good", missing: "warn", drifted: "warn", extra: "warn", not_owner: "bad" };
 
 const COLUMNS = [
-  { title: "Object", width: "minmax(0,1.5fr)" }, { title: "State", width: "9rem" }, { title: "Ready", width: "6rem" }, { title: "From", width: "minmax(0,1.4fr)" },
-  { title: "What a sync changes", width: "minmax(0,1.8fr)" }, { title: "", width: "10.5rem", class: "buttons" },
+  { title: "Object", width: "minmax(0,1.5fr)" }, { title: "State", width: "9rem" }, { title: "Ready", width: "6rem" }, { title: "Source", width: "minmax(0,1.4fr)" },
+  { title: "Pending changes", width: "minmax(0,1.8fr)" }, { title: "", width: "10.5rem", class: "buttons" },
 ];
 
 const whole = derived(["gitops"], () => gitopsTree(lists.gitops));
@@ -23,7 +23,7 @@ const whole = derived(["gitops"], () => gitopsTree(lists.gitops));
 export function gitops({ group, name, query }, known) {
   const all = whole();
   if (group && name) return one(all, `${group}/${name}`, query, known);
-  if (all.length === 0) return [h("h1", null, "GitOps"), h("div", { class: "empty" }, h("p", null, "No repository is followed. A `gitops` object names one; what it says becomes what runs."))];
+  if (all.length === 0) return [h("h1", null, "GitOps"), h("div", { class: "empty" }, h("p", null, "No repositories. Create a `gitops` object to deploy from a Git repository."))];
   return [h("h1", null, "GitOps"), tree("Repositories", all, query, known)];
 }
 
@@ -31,7 +31,7 @@ export function gitops({ group, name, query }, known) {
 function one(all, key, query, known) {
   const at = all.findIndex((branch) => branch.view && branch.name === key);
   const { view, above, depth } = all[at] ?? {};
-  if (!view) return [h("h1", null, key), h("p", null, "There is no such repository, or not any more. ", link(to("gitops"), "All repositories"))];
+  if (!view) return [h("h1", null, key), h("p", null, "Repository not found. It may have been deleted. ", link(to("gitops"), "All repositories"))];
   const { status, key: { group, name } } = view;
   const { state = "created", commit, synced } = status;
   const end = all.findIndex((branch, index) => index > at && branch.depth <= depth);
@@ -41,14 +41,14 @@ function one(all, key, query, known) {
     h("nav", { class: "above", "aria-label": "Applied by" }, link(to("gitops"), "All repositories"), above.map((name) => [" / ", link(to("gitops", ...name.split("/")), name)])),
     h("div", { class: "title" }, h("h1", null, h("span", { class: "dim" }, group), " / ", name), pill(gitopsLevel(state), state), ago(status.since),
       may("change") && h("div", { class: "buttons" }, acts(view), h("details", { class: "more" }, h("summary", null, "More"), h("div", null, button("Delete", () => remove("gitops", group, name), { class: "danger" }))))),
-    h("p", { class: "dim" }, [view.repository, view.revision, view.directory].filter(Boolean).join(" "), view.automaticSync ? ", applied by itself" : ", applied when somebody asks", status.nextPoll && [", looks again in ", ago(status.nextPoll)]),
+    h("p", { class: "dim" }, [view.repository, view.revision, view.directory].filter(Boolean).join(" "), view.automaticSync ? ", automatic sync" : ", manual sync", status.nextPoll && [", next poll in ", ago(status.nextPoll)]),
     status.reason && h("p", { class: "notice" }, status.reason.message),
     mistakes.length > 0 && h("ul", { class: "problem" }, mistakes.map((text) => h("li", { key: text }, text))),
-    commit && h("p", null, "Newest commit: ", h("code", null, commit.id?.slice(0, 7)), ` ${commit.subject}, by ${commit.author}, `, ago(commit.time), " ago"),
+    commit && h("p", null, "Latest commit: ", h("code", null, commit.id?.slice(0, 7)), ` ${commit.subject}, by ${commit.author}, `, ago(commit.time), " ago"),
     h("h2", null, "Objects"),
-    below.length === 0 ? nothing(0, "objects in it") : tree("Objects", below, query, known),
-    synced && [h("h2", null, "Syncs"), h("ul", { class: "syncs" }, [synced, ...(status.history ?? [])].map((sync) =>
-      h("li", { key: sync.time }, ago(sync.time), " ago: ", h("code", null, sync.commit?.id?.slice(0, 7)), ` ${sync.commit?.subject}`, h("span", { class: "dim" }, ` ${sync.created} made, ${sync.changed} changed, ${sync.removed} removed${sync.by ? `, by ${sync.by}` : ""}`))))],
+    below.length === 0 ? nothing(0, "objects") : tree("Objects", below, query, known),
+    synced && [h("h2", null, "Sync history"), h("ul", { class: "syncs" }, [synced, ...(status.history ?? [])].map((sync) =>
+      h("li", { key: sync.time }, ago(sync.time), " ago: ", h("code", null, sync.commit?.id?.slice(0, 7)), ` ${sync.commit?.subject}`, h("span", { class: "dim" }, ` ${sync.created} created, ${sync.changed} changed, ${sync.removed} removed${sync.by ? `, by ${sync.by}` : ""}`))))],
   ];
 }
 
@@ -60,7 +60,7 @@ function tree(label, all, { find: text = "", differs = "" }, known) {
   const works = new Map(known.workloads.map((work) => [work.key, work]));
   const workOf = (/** @type {Branch} */ { kind, name }) => (kind === "containers" ? works.get(name) : undefined);
   return [
-    h("div", { class: "filters" }, find(text, "Find name, kind, file, repository"), check("Only what differs", "differs", differs === "1")),
+    h("div", { class: "filters" }, find(text, "Search name, kind, file, repository"), check("Only differences", "differs", differs === "1")),
     found.length === 0 ? nothing(all.length, "objects") : table(label, COLUMNS, found, (branch) => {
       const { name, kind, depth, above, object, view } = branch;
       const [group, own] = name.split("/");
@@ -75,7 +75,7 @@ function tree(label, all, { find: text = "", differs = "" }, known) {
 }
 
 /** @param {Api.GitopsView} view */
-const acts = (view) => may("change") && [button("Look now", () => refresh(view)), button("Sync", () => sync(view))];
+const acts = (view) => may("change") && [button("Refresh", () => refresh(view)), button("Sync", () => sync(view))];
 
 /** @param {Api.FieldChange[] | undefined} all */
 const fields = (all) => (all ?? []).map((change) => field(change, brief));

@@ -46,19 +46,19 @@ export function logs({ query }, work) {
     URL.revokeObjectURL(anchor.href);
   };
   /** @type {[string, string][]} */
-  const replicas = [["", names.length > MOST ? `the first ${MOST}` : names.length > 1 ? `all ${names.length}` : names[0] ?? "none"], ...work.replicas.map((status) => /** @type {[string, string]} */ ([fullName(status), shortName(status)]))];
+  const replicas = [["", names.length > MOST ? `first ${MOST}` : names.length > 1 ? `all ${names.length}` : names[0] ?? "none"], ...work.replicas.map((status) => /** @type {[string, string]} */ ([fullName(status), shortName(status)]))];
   return h("div", { class: "logs" },
     h("div", { class: "filters" },
-      find(text, "Find in the logs"),
+      find(text, "Search logs"),
       text && h("span", { class: "dim", role: "status" }, `${now?.found ?? 0} found`),
       check("Only matches", "only", only === "1"),
       names.length > 1 && select("Replica", "r", r, replicas),
-      select("Since", "since", since, [["", "the last lines"], ["5m", "5 min"], ["15m", "15 min"], ["1h", "1 h"], ["24h", "24 h"]]),
-      h("label", { class: "check" }, h("input", { type: "checkbox", checked: times === "1", onchange: (/** @type {any} */ event) => choose({ times: event.target.checked ? "1" : "0" }) }), "Times"),
+      select("Since", "since", since, [["", "latest lines"], ["5m", "5 min"], ["15m", "15 min"], ["1h", "1 h"], ["24h", "24 h"]]),
+      h("label", { class: "check" }, h("input", { type: "checkbox", checked: times === "1", onchange: (/** @type {any} */ event) => choose({ times: event.target.checked ? "1" : "0" }) }), "Timestamps"),
       check("Wrap", "wrap", wrap === "1"),
-      button("Save", save),
+      button("Download", save),
       text && !searched && button("Search further back", search)),
-    searched && h("p", { class: "notice" }, done ? "These are all lines in which it was found. " : "Searching everything that is kept... ", button("Follow the logs again", () => { asked = ""; searched = false; changed(); })),
+    searched && h("p", { class: "notice" }, done ? "Search complete. " : "Searching all retained logs... ", button("Back to live logs", () => { asked = ""; searched = false; changed(); })),
     h("div", { key: "log", class: `log ${wrap === "1" ? "wrap" : ""} ${times === "1" ? "" : "timeless"} ${chosen.length > 1 ? "" : "single"}`, role: "log", "aria-label": "Log lines", "aria-live": "off", tabindex: "0", mount: (/** @type {HTMLElement} */ place) => {
       view = new LogView(place, changed);
       asked = shown = "";
@@ -69,9 +69,9 @@ export function logs({ query }, work) {
       };
     } }),
     h("div", { class: "foot", role: "status" },
-      now && now.dropped > 0 && `${now.dropped} lines were left out: they came faster than they can be shown. `,
-      now && !now.follows && button(now.unseen ? `${now.unseen} new lines: follow` : "To the end", () => { now.toEnd(); }),
-      now && now.lines.length === 0 && "Nothing was written yet."));
+      now && now.dropped > 0 && `${now.dropped} lines were dropped because they arrived too quickly. `,
+      now && !now.follows && button(now.unseen ? `${now.unseen} new lines: follow` : "Jump to end", () => { now.toEnd(); }),
+      now && now.lines.length === 0 && "No log output yet."));
 }
 
 /** @param {LogView} now @param {string} group @param {string[]} replicas @param {string} since @param {string} [find] read all lines that match this pattern */

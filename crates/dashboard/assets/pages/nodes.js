@@ -10,7 +10,7 @@ import { usedAt, usedOfNode } from "../usage.js";
 import { usage } from "./overview.js";
 
 /** @param {any} node */
-const role = (node) => [node.leader && "leads", node.raft === "voter" ? "votes" : node.raft && "does not vote"].filter(Boolean).join(", ");
+const role = (node) => [node.leader && "leader", node.raft === "voter" ? "voter" : node.raft && "non-voter"].filter(Boolean).join(", ");
 
 /** @param {import("../address.js").Address} address */
 export function nodes({ name, query }) {
@@ -21,7 +21,7 @@ export function nodes({ name, query }) {
     matches(text, node.name, node.version, ...Object.entries(node.effectiveLabels ?? {}).map((pair) => pair.join("="))));
   return [
     h("h1", null, "Nodes"),
-    h("div", { class: "filters" }, find(text, "Find name, version, label"), select("State", "state", state, [["", "all"], ["bad", "not ready"], ["good", "ready"]])),
+    h("div", { class: "filters" }, find(text, "Search name, version, label"), select("State", "state", state, [["", "all"], ["bad", "not ready"], ["good", "ready"]])),
     all.length > 50 && h("div", { class: "map" }, found.map((node) => h("a", { key: String(node.id), class: nodeState(node).level, href: to("nodes", node.name), title: `${node.name}: ${nodeState(node).state}`, "aria-label": `${node.name}, ${nodeState(node).state}` }))),
     found.length === 0 ? nothing(all.length, "nodes") : table("Nodes", [
       { title: "Node", width: "minmax(0,1fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "Replicas", width: "5rem", class: "number" }, { title: "Reserved", width: "minmax(0,1.6fr)" }, { title: "Used", width: "minmax(0,1.6fr)" }, { title: "Role", width: "minmax(0,1fr)" }, { title: "Version", width: "minmax(0,1.2fr)" },
@@ -37,14 +37,14 @@ export function nodes({ name, query }) {
 
 /** @param {string} name @param {any} node */
 function one(name, node) {
-  if (!node) return [h("h1", null, name), h("p", null, "There is no such node, or not any more. ", link(to("nodes"), "All nodes"))];
+  if (!node) return [h("h1", null, name), h("p", null, "Node not found. It may have been removed. ", link(to("nodes"), "All nodes"))];
   const { level, state, text, since } = nodeState(node);
   const here = [...lists.replicas.values()].filter((status) => status.node === name);
   /** @type {[string, import("../dom.js").Child][]} */
   const facts = [
-    ["Role", role(node)], ["Reserved", h("div", { class: "usage" }, usage(node))], ["Used", h("div", { class: "usage" }, usedOfNode(node) || "not known yet")],
-    ["Machine", `${node.cpus} processors (${node.arch}), ${size(node.memory)}`],
-    ["System", `${node.os}, kernel ${node.kernel}`], ["Program", `smr ${node.version}, ${node.engine}`], ["Runs since", ago(node.startedAt)],
+    ["Role", role(node)], ["Reserved", h("div", { class: "usage" }, usage(node))], ["Used", h("div", { class: "usage" }, usedOfNode(node) || "no data yet")],
+    ["Hardware", `${node.cpus} CPUs (${node.arch}), ${size(node.memory)}`],
+    ["System", `${node.os}, kernel ${node.kernel}`], ["Version", `smr ${node.version}, ${node.engine}`], ["Uptime", ago(node.startedAt)],
     ["Labels", Object.entries(node.effectiveLabels ?? {}).map(([key, value]) => h("code", { key, class: "label" }, `${key}=${value}`))],
   ];
   return [
@@ -55,7 +55,7 @@ function one(name, node) {
     h("dl", { class: "facts" }, facts.flatMap(([title, value]) => [h("dt", null, title), h("dd", null, value)])),
     h("h2", null, "Replicas"),
     here.length === 0 ? nothing(0, "replicas on this node") : table("Replicas", [
-      { title: "Replica", width: "minmax(0,1.5fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "For", width: "5rem" }, { title: "Why", width: "minmax(0,2fr)" },
+      { title: "Replica", width: "minmax(0,1.5fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "Duration", width: "5rem" }, { title: "Reason", width: "minmax(0,2fr)" },
     ], here, (status) => ({
       key: fullName(status), level: levelOf(status, Date.now()),
       cells: [[objectLink("containers", status.key.group, status.key.name), h("span", { class: "dim" }, ` ${status.key.index}`)], pill(levelOf(status, Date.now()), stateOf(status)), ago(status.since), reasonOf(status)],

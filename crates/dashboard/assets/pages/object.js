@@ -27,7 +27,7 @@ export function definition(kind, group, name, version, owner) {
   return h("div", { class: "definition" }, answered(answer, (/** @type {string} */ text) => edits
     ? editor(path, text, () => button("Cancel", () => { draft.of = ""; choose({ edit: "" }); }))
     : [
-        owner && h("p", { class: "notice" }, "This belongs to ", link(to("gitops", owner.group, owner.name), `gitops/${owner.group}/${owner.name}`), ": change it in the repository."),
+        owner && h("p", { class: "notice" }, "Managed by ", link(to("gitops", owner.group, owner.name), `gitops/${owner.group}/${owner.name}`), ". Make changes in the repository."),
         h("div", { class: "buttons" }, may("change") && !owner && button("Edit", () => choose({ edit: "1" }), { class: "main" })),
         h("pre", { class: "yaml", tabindex: "0" }, text),
         command(`smrctl get ${kind}/${group}/${name}`),
@@ -46,17 +46,17 @@ export function editor(of, text, cancel) {
   const moved = (draft.plan?.replicas ?? []).filter((it) => it.action !== "keep");
   const count = (/** @type {string} */ action) => moved.filter((it) => it.action === action).length;
   /** @type {[string, string][]} */
-  const words = [["create", "made"], ["change", "replaced"], ["move", "moved"], ["remove", "removed"]];
+  const words = [["create", "created"], ["change", "replaced"], ["move", "moved"], ["remove", "removed"]];
   const effects = words.filter(([action]) => count(action)).map(([action, word]) => `${count(action)} ${word}`);
   return h("div", { class: "editor" },
-    h("label", null, h("span", { class: "unseen" }, "Definition, as YAML"), h("textarea", { value: draft.text, spellcheck: "false", autocomplete: "off", oninput: edited, rows: "28" })),
+    h("label", null, h("span", { class: "unseen" }, "Definition (YAML)"), h("textarea", { value: draft.text, spellcheck: "false", autocomplete: "off", oninput: edited, rows: "28" })),
     h("div", { class: "effect", role: "status" },
-      h("h2", null, "What this changes"),
+      h("h2", null, "Preview"),
       draft.error && problem(draft.error),
-      !draft.error && draft.result && changes.length === 0 && h("p", null, "Nothing: it is the same as before."),
-      !draft.result && !draft.error && h("p", { class: "dim" }, "The cluster checks it while you type. Nothing is changed before Apply."),
+      !draft.error && draft.result && changes.length === 0 && h("p", null, "No changes."),
+      !draft.result && !draft.error && h("p", { class: "dim" }, "The definition is validated as you type. Nothing changes until you click Apply."),
       changes.map((it) => h("div", { key: `${it.key.kind} ${it.key.group} ${it.key.name}` },
-        h("strong", null, `${it.key.kind}/${it.key.group}/${it.key.name} ${it.action === "created" ? "is made" : ""}`),
+        h("strong", null, `${it.key.kind}/${it.key.group}/${it.key.name} ${it.action === "created" ? "(new)" : ""}`),
         (it.changes ?? []).map((change) => field(change, brief)))),
       effects.length > 0 && h("p", null, `Replicas: ${effects.join(", ")}.`),
       (draft.result?.warnings ?? []).map((it) => h("p", { class: "notice" }, it.message)),

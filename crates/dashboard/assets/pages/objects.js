@@ -23,7 +23,7 @@ export function objects({ query }) {
       /** @param {string[]} values @returns {[string, string][]} */
       const options = (values) => [["", "all"], ...[...new Set(values)].sort().map((value) => /** @type {[string, string]} */ ([value, value]))];
       return [
-        h("div", { class: "filters" }, find(text, "Find kind, group, name"),
+        h("div", { class: "filters" }, find(text, "Search kind, group, name"),
           select("Kind", "kind", kind, options(all.map((it) => it.key.kind))),
           select("Group", "group", group, options(all.map((it) => it.key.group)))),
         found.length === 0 ? nothing(all.length, "objects") : table("Objects", [

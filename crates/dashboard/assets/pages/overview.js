@@ -25,16 +25,16 @@ export function overview({ query }, known) {
   return [
     h("h1", null, "Overview"),
     h("div", { class: "tiles" },
-      tile(trouble ? "bad" : "good", String(trouble), "replicas in trouble", `${to("workloads")}${trouble ? "?state=bad" : ""}`),
+      tile(trouble ? "bad" : "good", String(trouble), "replicas failing", `${to("workloads")}${trouble ? "?state=bad" : ""}`),
       tile(sum("ready") < sum("wanted") ? "busy" : "good", `${sum("ready")} of ${sum("wanted")}`, "replicas ready", to("workloads")),
       tile(up < all.length ? "warn" : "good", `${up} of ${all.length}`, "nodes ready", to("nodes")),
-      changing > 0 && tile("busy", String(changing), "changes under way", to("workloads")),
-      lists.gitops.size > 0 && tile(drifted ? "warn" : "good", drifted ? String(drifted) : String(lists.gitops.size), drifted ? "repositories differ" : "repositories in sync", to("gitops"))),
+      changing > 0 && tile("busy", String(changing), "rollouts in progress", to("workloads")),
+      lists.gitops.size > 0 && tile(drifted ? "warn" : "good", drifted ? String(drifted) : String(lists.gitops.size), drifted ? "repositories out of sync" : "repositories in sync", to("gitops"))),
     h("section", { class: "needs", "aria-labelledby": "needs" },
-      h("h2", { id: "needs" }, "Needs you"),
-      known.needs.length === 0 && h("p", { class: "calm" }, pill("good", "fine"), " Everything runs as it should."),
+      h("h2", { id: "needs" }, "Problems"),
+      known.needs.length === 0 && h("p", { class: "calm" }, pill("good", "healthy"), " Everything is running normally."),
       known.needs.slice(0, 50).map((need) => needRow(need, known, query.why)),
-      known.needs.length > 50 && h("p", null, `${known.needs.length - 50} more: `, link(`${to("workloads")}?state=bad`, "all workloads in trouble"))),
+      known.needs.length > 50 && h("p", null, `${known.needs.length - 50} more: `, link(`${to("workloads")}?state=bad`, "all failing workloads"))),
     h("div", { class: "halves" }, cluster(all), latest()),
   ];
 }
@@ -50,16 +50,16 @@ export function needRow(need, known, open) {
     h("div", { class: "state" }, pill(need.level, need.state)),
     h("div", { class: "what" },
       h("div", null, kind === "nodes" ? h("a", { class: "name", href: to("nodes", name) }, name) : objectLink(kind, group, name), need.title && h("span", { class: "dim" }, ` ${need.title}`)),
-      h("p", null, need.text, need.until && Date.parse(need.until) > Date.now() && h("span", { class: "dim" }, "; next try in ", ago(need.until)))),
+      h("p", null, need.text, need.until && Date.parse(need.until) > Date.now() && h("span", { class: "dim" }, "; retrying in ", ago(need.until)))),
     h("div", { class: "when" }, h("span", { class: "unseen" }, "for "), ago(need.since)),
     h("div", { class: "buttons" },
       logs && link(`${to("containers", group, name, "logs")}?r=${encodeURIComponent(replica ?? "")}`, "Logs"),
-      status && !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), onclick: () => choose({ why: isOpen ? "" : need.key }) }, "Why"),
+      status && !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), onclick: () => choose({ why: isOpen ? "" : need.key }) }, "Explain"),
       status?.node && !logs && link(to("containers", group, name), "Open"),
       kind === "nodes" && link(to("nodes", name), "Open"),
-      kind === "gitops" && link(to("gitops", group, name), "What differs"),
-      need.state === "paused" && work && may("change") && button("Go on", () => rollout(work, "resume")),
-      work && previous && may("change") && button(`Go back to ${previous}`, () => goBack(work, previous), { label: `Take ${work.key} back to generation ${previous}` })),
+      kind === "gitops" && link(to("gitops", group, name), "View diff"),
+      need.state === "paused" && work && may("change") && button("Resume", () => rollout(work, "resume")),
+      work && previous && may("change") && button(`Roll back to ${previous}`, () => goBack(work, previous), { label: `Roll back ${work.key} to generation ${previous}` })),
     isOpen && status && h("div", { class: "below" }, why(group, replica ?? name, status.since)));
 }
 
@@ -70,25 +70,25 @@ const cluster = (all) => h("section", { "aria-labelledby": "cluster" },
     const { level, state } = nodeState(node);
     return h("div", { key: String(node.id), class: "node" },
       h("a", { href: to("nodes", node.name), class: "name" }, node.name), pill(level, state), usage(node),
-      h("span", { class: "dim" }, `${node.replicas} replicas${node.leader ? ", leads" : ""}`));
+      h("span", { class: "dim" }, `${node.replicas} replicas${node.leader ? ", leader" : ""}`));
   })), all.length > 12 && link(to("nodes"), `${all.length - 12} more`));
 
 /** Renders the resources that replicas have reserved on a node. @param {Api.NodeView} node */
 export function usage({ cpus = 0, memory = 0, requestedCpuMillis = 0, requestedMemory = 0, reservedCpuMillis = 0, reservedMemory = 0 }) {
   return [
-    bar(requestedCpuMillis / Math.max(1, cpus * 1000 - reservedCpuMillis), `${requestedCpuMillis / 1000} of ${cpus} processors`, true),
+    bar(requestedCpuMillis / Math.max(1, cpus * 1000 - reservedCpuMillis), `${requestedCpuMillis / 1000} of ${cpus} CPUs`, true),
     bar(requestedMemory / Math.max(1, memory - reservedMemory), `${size(requestedMemory)} of ${size(memory)}`, true),
   ];
 }
 
 const latest = () => h("section", { "aria-labelledby": "latest" },
-  h("h2", { id: "latest" }, link(to("events"), "Latest")),
+  h("h2", { id: "latest" }, link(to("events"), "Recent events")),
   h("div", { class: "events" }, [...lists.events.values()].filter((event) => !isStep(event)).slice(-10).reverse().map(eventLine)));
 
 /** Renders the empty state of a new cluster. */
 const first = () => h("section", { class: "first" },
-  h("h2", null, "Nothing runs here yet"),
-  h("p", null, "Describe a container in a file, and apply it:"),
+  h("h2", null, "No workloads yet"),
+  h("p", null, "Save this definition as web.yaml and apply it:"),
   h("pre", null, "kind: containers\nmeta: {group: demo, name: web}\nspec:\n  image: nginx\n  ports: [{container: '80', host: '8080'}]\n"),
   command("smrctl apply web.yaml --wait"), command("smrctl ps"),
-  may("change") && h("p", null, "Or ", link(`${to("objects")}?new=1`, "write it here"), "."));
+  may("change") && h("p", null, "Or ", link(`${to("objects")}?new=1`, "use the editor"), "."));

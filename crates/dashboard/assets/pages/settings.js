@@ -26,13 +26,13 @@ export function settings() {
   /** @type {[string, import("../dom.js").Child][]} */
   const facts = [
     ["User", `${session.user}, ${session.role}${session.readOnly ? ", read-only" : ""}`],
-    [atNode ? "Signed in for" : "Certificate ends in", ago(session.expires)], ["Cluster", `${session.context}, ${session.api}`], ["Program", `smr ${session.version}`],
+    [atNode ? "Session expires in" : "Certificate expires in", ago(session.expires)], ["Cluster", `${session.context}, ${session.api}`], ["Version", `smr ${session.version}`],
   ];
   return [
     h("h1", null, "Settings"),
     h("div", { class: "filters" },
-      h("label", { class: "select" }, h("span", null, "Look"), h("select", { onchange: choose }, ["system", "light", "dark"].map((name) => h("option", { key: name, value: name, selected: name === theme }, name)))),
-      h("label", { class: "check" }, h("input", { type: "checkbox", checked: areOn(), onchange: (/** @type {any} */ event) => { switchKeys(event.target.checked); changed(); } }), "Single keys (? shows them)")),
+      h("label", { class: "select" }, h("span", null, "Theme"), h("select", { onchange: choose }, ["system", "light", "dark"].map((name) => h("option", { key: name, value: name, selected: name === theme }, name)))),
+      h("label", { class: "check" }, h("input", { type: "checkbox", checked: areOn(), onchange: (/** @type {any} */ event) => { switchKeys(event.target.checked); changed(); } }), "Keyboard shortcuts (? lists them)")),
     h("dl", { class: "facts" }, facts.flatMap(([title, value]) => [h("dt", null, title), h("dd", null, value)])),
     button("Sign out", leave),
   ];

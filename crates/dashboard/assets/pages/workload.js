@@ -16,15 +16,15 @@ import { needRow } from "./overview.js";
 /** @typedef {import("../model.js").Workload} Workload */
 
 /** @type {[string, string][]} */
-const VIEWS = [["", "Replicas"], ["logs", "Logs"], ["changes", "Changes"], ["definition", "Definition"], ["events", "Events"]];
+const VIEWS = [["", "Replicas"], ["logs", "Logs"], ["changes", "History"], ["definition", "Definition"], ["events", "Events"]];
 
 /** @param {import("../address.js").Address} address @param {import("../app.js").Known} known */
 export function workload(address, known) {
   const { group = "", name = "", view, query } = address;
   const work = known.workloads.find((work) => work.key === `${group}/${name}`);
-  if (!work) return [h("h1", null, `${group}/${name}`), h("p", null, "There is no such workload, or not any more. ", link(to("workloads"), "All workloads"))];
+  if (!work) return [h("h1", null, `${group}/${name}`), h("p", null, "Workload not found. It may have been deleted. ", link(to("workloads"), "All workloads"))];
   const worst = work.replicas.find((status) => levelOf(status, Date.now()) === work.level);
-  const state = work.level === "good" ? (worst?.state === "stopped" && !work.wanted ? "stopped" : "fine") : worst ? stateOf(worst) : "changing";
+  const state = work.level === "good" ? (worst?.state === "stopped" && !work.wanted ? "stopped" : "healthy") : worst ? stateOf(worst) : "updating";
   const owner = work.object?.definition.meta.owner;
   const views = {
     "": () => replicas(work, query.why),
@@ -53,14 +53,14 @@ export function workload(address, known) {
   ];
 }
 
-/** Renders the virtual addresses, one per network. @param {Workload} work */
+/** Renders the virtual IPs, one per network. @param {Workload} work */
 function serviceAddresses(work) {
   if (!work.object) return null;
   const path = `objects/containers/${encodeURIComponent(work.group)}/${encodeURIComponent(work.name)}`;
   // Poll, because addresses are assigned shortly after the object is created, without an event.
   const { data } = ask(path, `${work.object.revision} ${Math.floor(Date.now() / 15_000)}`);
   const addresses = Object.entries(/** @type {Api.Object | undefined} */ (data)?.serviceAddresses ?? {});
-  return addresses.length > 0 && h("p", { class: "dim facts-line" }, "Service address ", addresses.map(([network, address], at) => [at > 0 && ", ", h("span", { class: "address" }, address), ` on ${network}`]));
+  return addresses.length > 0 && h("p", { class: "dim facts-line" }, "Virtual IP ", addresses.map(([network, address], at) => [at > 0 && ", ", h("span", { class: "address" }, address), ` on ${network}`]));
 }
 
 /** Renders the progress of a rollout. @param {Workload} work */
@@ -68,24 +68,24 @@ function progress(work) {
   const { rollout: now, replicas: { length } } = work;
   const going = now && ["updating", "canary", "paused", "rolling_back"].includes(now.state) && now.to <= work.generation;
   if (!going) return null;
-  const acts = { updating: ["pause", "Pause"], paused: ["resume", "Go on"], canary: ["promote", "Change all"], rolling_back: ["pause", "Pause"] };
+  const acts = { updating: ["pause", "Pause"], paused: ["resume", "Resume"], canary: ["promote", "Promote"], rolling_back: ["pause", "Pause"] };
   const [act, title] = acts[/** @type {"paused"} */ (now.state)];
   return h("div", { class: "change" },
     h("strong", null, `Generation ${now.from} to ${now.to}`), pill(now.state === "paused" ? "warn" : "busy", now.state),
     bar(work.changed / Math.max(1, length), `${work.changed} of ${length} replicas${now.failed?.length ? `, ${now.failed.length} failed` : ""}`),
     now.message && h("span", null, now.message),
-    may("change") && h("span", { class: "buttons" }, button(title, () => rollout(work, act)), button(`Go back to ${now.from}`, () => goBack(work, now.from))));
+    may("change") && h("span", { class: "buttons" }, button(title, () => rollout(work, act)), button(`Roll back to ${now.from}`, () => goBack(work, now.from))));
 }
 
 const COLUMNS = [
-  { title: "Replica", width: "minmax(0,1fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "For", width: "4.5rem" }, { title: "Node", width: "minmax(0,1fr)" },
-  { title: "Restarts", width: "5rem", class: "number" }, { title: "Address", width: "minmax(0,1fr)" }, { title: "Why", width: "minmax(0,2fr)" }, { title: "", width: "14.5rem", class: "buttons" },
+  { title: "Replica", width: "minmax(0,1fr)" }, { title: "State", width: "minmax(0,1fr)" }, { title: "Duration", width: "4.5rem" }, { title: "Node", width: "minmax(0,1fr)" },
+  { title: "Restarts", width: "5rem", class: "number" }, { title: "Address", width: "minmax(0,1fr)" }, { title: "Reason", width: "minmax(0,2fr)" }, { title: "", width: "14.5rem", class: "buttons" },
 ];
 
 /** @param {Workload} work @param {string} [open] */
 function replicas(work, open) {
   if (work.replicas.length === 0) return nothing(0, "replicas");
-  const placement = h("details", { class: "placement" }, h("summary", null, "Why on these nodes?"), open === "placement" && why(work.group, work.name, work.nodes.join()));
+  const placement = h("details", { class: "placement" }, h("summary", null, "Explain placement"), open === "placement" && why(work.group, work.name, work.nodes.join()));
   placement.props.ontoggle = (/** @type {any} */ event) => event.target.open !== (open === "placement") && choose({ why: event.target.open ? "placement" : "" });
   placement.props.open = open === "placement";
   return [table("Replicas", COLUMNS, work.replicas, (status) => {
@@ -103,10 +103,10 @@ function replicas(work, open) {
         status.node && link(to("nodes", status.node), status.node),
         String(status.restarts),
         h("span", { class: "address" }, Object.values(status.serving ?? status.addresses ?? {})[0] ?? ""),
-        [reasonOf(status), status.retryAt && Date.parse(status.retryAt) > Date.now() && [" next try in ", ago(status.retryAt)], old && h("span", { class: "dim" }, ` still generation ${status.generation}`)],
+        [reasonOf(status), status.retryAt && Date.parse(status.retryAt) > Date.now() && [" retrying in ", ago(status.retryAt)], old && h("span", { class: "dim" }, ` still on generation ${status.generation}`)],
         [
           status.startedAt && h("a", { href: logs, "aria-label": `Logs of ${name}` }, "Logs"),
-          !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), "aria-label": `Why ${name} has no node`, onclick: () => choose({ why: isOpen ? "" : name }) }, "Why"),
+          !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), "aria-label": `Explain why ${name} is not scheduled`, onclick: () => choose({ why: isOpen ? "" : name }) }, "Explain"),
           may("change") && status.engineState === "running" && button("Run...", () => runCommand(work.group, name), { label: `Run a command in ${name}` }),
           may("change") && status.node && button("Restart", () => restartReplica(work.group, name), { label: `Restart ${name}` }),
         ],
@@ -121,14 +121,14 @@ function replicas(work, open) {
 function changes(work) {
   const version = `${work.generation} ${work.changed} ${work.rollout?.state}`;
   const answer = ask(`rollouts/${encodeURIComponent(work.group)}/${encodeURIComponent(work.name)}`, version);
-  return answered(answer, (/** @type {any} */ data) => table("Changes", [
-    { title: "Generation", width: "6.5rem" }, { title: "When", width: "6rem" }, { title: "Who", width: "minmax(0,1fr)" }, { title: "What changed", width: "minmax(0,3fr)" }, { title: "", width: "9rem", class: "buttons" },
+  return answered(answer, (/** @type {any} */ data) => table("History", [
+    { title: "Generation", width: "6.5rem" }, { title: "Age", width: "6rem" }, { title: "Author", width: "minmax(0,1fr)" }, { title: "Changes", width: "minmax(0,3fr)" }, { title: "", width: "9rem", class: "buttons" },
   ], data.history, (/** @type {any} */ entry) => ({
     key: String(entry.generation),
     cells: [
-      [String(entry.generation), entry.current && h("strong", null, " now")], ago(entry.time), entry.by || "unknown",
-      entry.message ? h("code", null, entry.message) : h("span", { class: "dim" }, "the oldest that is kept"),
-      !entry.current && may("change") && button(`Go back to ${entry.generation}`, () => goBack(work, entry.generation)),
+      [String(entry.generation), entry.current && h("strong", null, " (current)")], ago(entry.time), entry.by || "unknown",
+      entry.message ? h("code", null, entry.message) : h("span", { class: "dim" }, "oldest retained generation"),
+      !entry.current && may("change") && button(`Roll back to ${entry.generation}`, () => goBack(work, entry.generation)),
     ],
   })));
 }

@@ -11,8 +11,8 @@ const COLUMNS = [
   { title: "Workload", width: "minmax(0,1.2fr)" },
   { title: "Ready", width: "minmax(0,1fr)" },
   { title: "Image", width: "minmax(0,1.2fr)" },
-  { title: "Where", width: "minmax(0,.9fr)" },
-  { title: "What is the matter", width: "minmax(0,2.6fr)" },
+  { title: "Nodes", width: "minmax(0,.9fr)" },
+  { title: "State", width: "minmax(0,2.6fr)" },
   { title: "", width: "14.5rem", class: "buttons" },
 ];
 
@@ -32,9 +32,9 @@ export function workloads({ query }, known) {
   const many = known.workloads.length > 500;
   return [
     h("h1", null, "Workloads"),
-    h("div", { class: "filters" }, find(text, "Find name, image, node, label"),
-      select("State", "state", state, [["", "all"], ["bad", "in trouble"], ["changing", "changing"], ["good", "fine"]]),
-      select("By", "by", by, [["group", "group"], ["node", "node"], ["image", "image"], ["none", "nothing"]])),
+    h("div", { class: "filters" }, find(text, "Search name, image, node, label"),
+      select("State", "state", state, [["", "all"], ["bad", "failing"], ["changing", "updating"], ["good", "healthy"]]),
+      select("Group by", "by", by, [["group", "group"], ["node", "node"], ["image", "image"], ["none", "none"]])),
     found.length === 0 && nothing(known.workloads.length, "workloads"),
     [...groups].map(([name, works]) => {
       const ready = works.reduce((sum, work) => sum + work.ready, 0);
@@ -56,7 +56,7 @@ export function workloads({ query }, known) {
 function row(work) {
   const now = Date.now();
   const troubled = work.replicas.find((status) => levelOf(status, now) === "bad") ?? work.replicas.find((status) => levelOf(status, now) !== "good");
-  const changing = work.changed < work.replicas.length ? `changing: ${work.changed} of ${work.replicas.length}` : "";
+  const changing = work.changed < work.replicas.length ? `updated: ${work.changed} of ${work.replicas.length}` : "";
   const ports = (work.object?.definition.spec.ports ?? []).filter((/** @type {any} */ port) => port.host);
   return {
     key: work.key,
@@ -67,8 +67,8 @@ function row(work) {
       h("span", { class: "image" }, work.image),
       [work.nodes.length > 3 ? `${work.nodes.length} nodes` : work.nodes.map((node, at) => [at > 0 && ", ", link(to("nodes", node), node)]),
         ports.length > 0 && h("span", { class: "dim" }, ` :${ports.map((/** @type {any} */ port) => port.host).join(", :")}`)],
-      work.level === "good" ? pill("good", "fine")
-        : [pill(work.level, troubled ? stateOf(troubled) : work.object ? "changing" : "being removed"), " ", troubled && reasonOf(troubled), changing && h("span", { class: "dim" }, ` ${word(changing)}`)],
+      work.level === "good" ? pill("good", "healthy")
+        : [pill(work.level, troubled ? stateOf(troubled) : work.object ? "updating" : "removing"), " ", troubled && reasonOf(troubled), changing && h("span", { class: "dim" }, ` ${word(changing)}`)],
       workloadActions(work),
     ],
   };
