@@ -121,7 +121,7 @@ fn lease_table(status: &NetworkStatus) -> Table {
         }
         table.plain_row([
             lease.subnet.clone(),
-            if lease.name.is_empty() { "(foreign)".to_owned() } else { lease.name.clone() },
+            if lease.name.is_empty() { "(external)".to_owned() } else { lease.name.clone() },
             lease.node.map_or_else(|| "-".to_owned(), |id| id.to_string()),
             lease.public_address.clone(),
             lease.backend.clone(),
@@ -190,7 +190,7 @@ fn peer_table(peers: &[NetworkPeer], wide: bool, now: Timestamp) -> Table {
         };
         let plain = |text: String| (text, CellColour::Plain);
         let mut cells = vec![
-            plain(if peer.name.is_empty() { "(foreign)".to_owned() } else { peer.name.clone() }),
+            plain(if peer.name.is_empty() { "(external)".to_owned() } else { peer.name.clone() }),
             state,
             plain(peer.endpoint.clone()),
             plain(peer.latest_handshake.map_or_else(|| "-".to_owned(), |at| age(at, now))),

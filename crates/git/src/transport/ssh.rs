@@ -184,7 +184,7 @@ impl Read for Channel {
             return match stderr {
                 Some(stderr) if !*has_responded => Err(session.fail(Error::Refused {
                     address: session.address(),
-                    said: stderr.chars().take(MAX_STDERR).collect(),
+                    message: stderr.chars().take(MAX_STDERR).collect(),
                 })),
                 _ => Ok(0),
             };
