@@ -87,7 +87,7 @@ fn an_open_stream_survives_restarts_of_either_node() {
 fn a_node_that_restarts_without_a_quorum_carries_traffic() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = form(&rig);
-    let fetch = format!("wget -T 2 -qO- http://{}/", address(&rig, 1, "shop-web-1"));
+    let fetch = format!("timeout 3 wget -qO- http://{}/", address(&rig, 1, "shop-web-1"));
     assert!(eventually(&rig, 2, "shop-web-2", &fetch).contains(MARKER));
     cluster.node(2).stop().unwrap();
     // Cut node 2 off from the cluster, but not from the overlay.

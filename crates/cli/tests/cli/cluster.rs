@@ -341,7 +341,7 @@ fn alerts_say_who_was_told_and_a_failed_test_fails() {
     let ran = place.run(&["smrctl", "alerts"]);
     let rows: Vec<&str> = ran.stdout.lines().collect();
     assert!(rows[2].starts_with("containers/shop/shop-web-7  node-1  backoff"), "{ran:?}");
-    assert!(rows[2].contains("  ops   exit code 137"), "only who knows: {ran:?}");
+    assert!(rows[2].contains("  ops       exit code 137"), "only who knows: {ran:?}");
     assert!(ran.stderr.contains("receiver `me`: answered 404"), "{ran:?}");
     let ran = place.run(&["smrctl", "alerts", "test"]);
     assert!(ran.stdout.contains("me        ntfy  answered 404"), "{ran:?}");
