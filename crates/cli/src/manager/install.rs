@@ -212,8 +212,8 @@ mod tests {
         }
         assert_eq!(fs::read(bin.join("smrmgr")).unwrap(), b"program");
         assert_eq!(fs::read_dir(&bin).unwrap().count(), 3);
-        assert_eq!(installed_files(&bin).len(), 4, "with the one from before an upgrade");
-        assert!(installed_files(dir.path()).is_empty(), "of somebody else");
+        assert_eq!(installed_files(&bin).len(), 4, "including the previous binary");
+        assert!(installed_files(dir.path()).is_empty(), "not installed by smr");
     }
 
     #[test]
