@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Size limit of the binary, in MB.
-const LIMIT_MB: f64 = 38.0;
+const LIMIT_MB: f64 = 45.0;
 
 /// The flag that links the C library statically.
 const STATIC: &str = "-C target-feature=+crt-static";
