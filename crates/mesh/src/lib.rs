@@ -28,10 +28,12 @@ mod lease;
 mod mtu;
 mod path;
 mod plan;
+mod ports;
 mod report;
 pub mod rotation;
 mod services;
 mod subnet;
+mod transit;
 
 pub use change::{ChangeEffects, ChangeRejected, FixedRange, RangeUsers, check_change};
 pub use config::{Backend, DEFAULT_PORT, NetworkConfig};
@@ -46,12 +48,16 @@ pub use key::{PresharedKey, PublicKey};
 pub use lease::{BackendData, Lease};
 pub use mtu::{MINIMUM_MTU, mtu};
 pub use plan::{Peer, Plan, PlanInput, Problem, VxlanPeer, gateways, plan, trace, vxlan_peers};
+pub use ports::{
+    HostPort, PortForwarding, PortRouting, PortTarget, PortTargets, TransitPath, Transport,
+};
 pub use report::{Leases, LinkReport, Observation, Reports};
 pub use services::{
     Addresses, FormerAddresses, Service, ServicePlan, ServiceView, allocate_addresses,
     service_block,
 };
 pub use subnet::{Exhausted, SubnetKey, choose_subnet, subnets_of};
+pub use transit::{NodeNumber, TRANSIT_RANGE, TRANSIT_RANGE_V6, Transit};
 
 /// The key of the network configuration.
 pub const CONFIG_KEY: &str = "/coreos.com/network/config";
