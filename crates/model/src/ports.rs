@@ -150,7 +150,8 @@ mod tests {
     use super::*;
 
     fn check(container: &str, host: &str, expected: &str) {
-        let port = Port { container: container.to_owned(), host: host.to_owned() };
+        let port =
+            Port { container: container.to_owned(), host: host.to_owned(), ..Port::default() };
         let spec = ContainersSpec { ports: vec![port], ..Default::default() };
         let actual = match ports(&spec) {
             Ok(bindings) => bindings

@@ -7,17 +7,19 @@ mod containers;
 mod data;
 mod emptied;
 mod engine_options;
+mod ingress;
 mod other;
 mod placement;
 
 pub use containers::{
     Condition, ContainersSpec, Dependency, DeviceSpec, EndpointMode, FileInfo, Healthcheck,
-    HttpMethod, Logging, NetworkRef, ObjectNameRef, Permissions, Port, Probe, PullPolicy,
-    ResourceMount, RestartPolicy, Spread, SpreadKind, Volume, VolumeType,
+    HttpMethod, Logging, NetworkRef, ObjectNameRef, Permissions, Probe, PullPolicy, ResourceMount,
+    RestartPolicy, Spread, SpreadKind, Volume, VolumeType,
 };
 pub use data::DataSpec;
 pub use emptied::is_emptied;
 pub use engine_options::EngineOptions;
+pub use ingress::{Port, PortAffinity, PortMode, ProxyProtocol, Route, RouteProtocol, RouteTls};
 pub use other::{
     CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec, MTU_OPTION, NetworkSpec, OVERLAY,
     VolumeSpec,

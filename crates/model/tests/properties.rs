@@ -123,7 +123,11 @@ fn containers() -> impl Strategy<Value = ContainersSpec> {
                     volumes,
                     ports: pairs
                         .iter()
-                        .map(|(c, h)| Port { container: c.clone(), host: h.clone() })
+                        .map(|(c, h)| Port {
+                            container: c.clone(),
+                            host: h.clone(),
+                            ..Port::default()
+                        })
                         .collect(),
                     dependencies: pairs
                         .into_iter()
@@ -339,7 +343,7 @@ proptest! {
         let _ = one.parse::<Cpus>();
         let _ = one.parse::<ObjectRef>();
         let _ = explain(&one);
-        let port = Port { container: one.clone(), host: other.clone() };
+        let port = Port { container: one.clone(), host: other.clone(), ..Port::default() };
         let _ = ports(&ContainersSpec { ports: vec![port], ..Default::default() });
         prop_assert_eq!(natural_cmp(&one, &other), natural_cmp(&other, &one).reverse());
     }

@@ -229,7 +229,11 @@ mod tests {
         check(&spec, StartFirst, StopFirst);
         spec.update = Some(UpdatePolicy { order: Some(StartFirst), ..UpdatePolicy::default() });
         check(&spec, StartFirst, StartFirst);
-        spec.ports.push(Port { container: "80".to_owned(), host: "8080".to_owned() });
+        spec.ports.push(Port {
+            container: "80".to_owned(),
+            host: "8080".to_owned(),
+            ..Port::default()
+        });
         check(&spec, StartFirst, StopFirst);
         spec = ContainersSpec::default();
         spec.volumes.push(Volume { read_only: true, ..Volume::default() });

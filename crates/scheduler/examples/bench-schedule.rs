@@ -127,7 +127,11 @@ fn workload(object: u32, replicas: u32) -> Workload {
         5 => placement.affinity = vec![format!("!containers/g{}/w{object}", object % 20)],
         6 => {
             let port = 8_000 + object % 1_000;
-            spec.ports = vec![Port { container: "80".to_owned(), host: port.to_string() }];
+            spec.ports = vec![Port {
+                container: "80".to_owned(),
+                host: port.to_string(),
+                ..Port::default()
+            }];
         }
         _ => {}
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     engine_options::EngineOptions,
+    ingress::{Port, Route},
     placement::{Placement, Reschedule, Strategy, UpdatePolicy},
 };
 use crate::{
@@ -74,6 +75,9 @@ pub struct ContainersSpec {
     /// Ports, published where `host` is given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<Port>,
+    /// Host names that every node serves over HTTPS. An entry is a name, or a mapping with options.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<Route>,
     /// Mounts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Volume>,
@@ -376,17 +380,6 @@ pub struct NetworkRef {
     pub group: String,
     /// Name of the network.
     pub name: String,
-}
-
-/// A port of the container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Port {
-    /// Port in the container, `80` or `53/udp`.
-    pub container: String,
-    /// Host port to publish on, `8080` or `127.0.0.1:8080`; not published when empty.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub host: String,
 }
 
 /// A mount.
