@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
+use smr_cluster_admin::ControlExt as _;
 use smr_config::{Alerts, Receiver};
 use smr_control::{Control, Error, Reflector, keyspace};
 use smr_state::{KeyRange, Op, Txn};
@@ -199,8 +200,8 @@ impl Driver {
     async fn evaluate(&mut self, now: Timestamp) -> Result<(), Error> {
         let control = &self.alerting.control;
         if self.next_cert_check <= now {
-            self.view.certificates = control.certificates(now).await?.items;
-            match control.authorities_info(now).await {
+            self.view.certificates = control.admin().certificates(now).await?.items;
+            match control.admin().authorities_info(now).await {
                 Ok(info) => self.view.authorities = info.authorities,
                 Err(error) => tracing::warn!(%error, "cannot read the CA expiry date"),
             }

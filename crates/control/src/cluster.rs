@@ -1,17 +1,17 @@
-//! Cluster status, and helpers shared by the modules for members, tokens, certificates and
-//! settings.
+//! Cluster status, and the building blocks for reading and changing cluster records: JSON values
+//! that are not objects, such as members, tokens and leases. `smr-cluster-admin` is built on them.
 
 use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use smr_model::{Event, Kind, Member, NodeHealth, ObjectKey};
 use smr_state::{CmpOp, Compare, KeyRange, KeyValue, RangeQuery, Revision, Target, Txn};
-use smr_wire::{ClusterStatus, MemberInfo, RaftRole};
+use smr_wire::{ClusterSettings, ClusterStatus, MemberInfo, RaftRole};
 
-use crate::{Actor, Control, Error, control::now, keyspace};
+use crate::{Actor, Control, Error, keyspace};
 
 /// Maximum attempts for a change that conflicts with concurrent writes.
-pub(crate) const MAX_ATTEMPTS: usize = 64;
+pub const MAX_ATTEMPTS: usize = 64;
 
 /// The store's view of Raft membership.
 #[derive(Debug, Default, PartialEq)]
@@ -73,6 +73,12 @@ impl Control {
         Ok(found.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
     }
 
+    /// Returns the current settings from the local copy.
+    pub fn settings(&self) -> Result<ClusterSettings, Error> {
+        let found = self.record(keyspace::CLUSTER_SETTINGS)?;
+        Ok(found.map(|(settings, _)| settings).unwrap_or_default())
+    }
+
     pub(crate) fn consensus(&self) -> Consensus {
         let status = self.inner.store.status();
         let members = self.inner.store.members_status().into_iter();
@@ -86,7 +92,7 @@ impl Control {
     }
 
     /// Commits a transaction together with its event. Returns `None` if a compare failed.
-    pub(crate) async fn commit_with_event(
+    pub async fn commit_with_event(
         &self,
         txn: Txn,
         event: Event,
@@ -97,7 +103,7 @@ impl Control {
     }
 
     /// Creates an event about a cluster resource, such as a `node`, `token` or `certificate`.
-    pub(crate) fn cluster_event(
+    pub fn cluster_event(
         &self,
         kind: &str,
         what: &str,
@@ -109,16 +115,13 @@ impl Control {
     }
 
     /// Reads a record and its modification revision from the local copy.
-    pub(crate) fn record<T: DeserializeOwned>(
-        &self,
-        key: &str,
-    ) -> Result<Option<(T, Revision)>, Error> {
+    pub fn record<T: DeserializeOwned>(&self, key: &str) -> Result<Option<(T, Revision)>, Error> {
         let found = self.inner.store.get(key)?;
         found.map(|kv| Ok((parse(&kv)?, kv.mod_revision))).transpose()
     }
 
     /// Reads the records under a prefix whose keys end in a node id, from the local copy.
-    pub(crate) fn records_by_id<T: DeserializeOwned>(
+    pub fn records_by_id<T: DeserializeOwned>(
         &self,
         prefix: &str,
     ) -> Result<BTreeMap<u64, T>, Error> {
@@ -140,29 +143,23 @@ pub(crate) fn cluster_object(what: &str, name: &str) -> ObjectKey {
 
 /// Returns a compare that holds if no key under the prefix was written after `seen`. It does not
 /// detect deletes.
-pub(crate) fn prefix_unchanged(prefix: &str, seen: Revision) -> Compare {
+pub fn prefix_unchanged(prefix: &str, seen: Revision) -> Compare {
     let target = Target::ModRevision(seen + 1);
     Compare { range: KeyRange::prefix(prefix), op: CmpOp::Less, target }
 }
 
 /// Returns a compare that holds if the key's modification revision is still `seen`; 0 means absent.
-pub(crate) fn unchanged(key: impl Into<String>, seen: Revision) -> Compare {
+pub fn unchanged(key: impl Into<String>, seen: Revision) -> Compare {
     Compare::mod_revision(key, CmpOp::Equal, seen)
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, Error> {
+/// Decodes a stored record.
+pub fn parse<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, Error> {
     serde_json::from_slice(&kv.value)
         .map_err(|source| Error::Damaged { key: kv.key.clone(), source })
 }
 
-pub(crate) fn encode(record: &impl serde::Serialize) -> Vec<u8> {
+/// Encodes a record for storage.
+pub fn encode(record: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(record).expect("records are plain data with string keys")
-}
-
-/// Generates a unique id of 32 hexadecimal digits.
-pub(crate) fn fresh_id(control: &Control, label: &str) -> String {
-    let seed = format!("{} {} {label}", control.node_id(), now().as_nanosecond());
-    let mut id = control.inner.data_key.fingerprint(label, seed.as_bytes());
-    id.truncate(32);
-    id
 }

@@ -112,6 +112,11 @@ impl Control {
         &self.inner.store
     }
 
+    /// Returns the key that encrypts confidential values, for records other than objects.
+    pub fn data_key(&self) -> &DataKey {
+        &self.inner.data_key
+    }
+
     /// Returns the id of this node.
     pub fn node_id(&self) -> u64 {
         self.inner.options.node_id
@@ -182,13 +187,13 @@ impl Control {
     }
 
     /// Reads the local copy.
-    pub(crate) fn scan(&self, query: RangeQuery) -> Result<RangeOutcome, Error> {
+    pub fn scan(&self, query: RangeQuery) -> Result<RangeOutcome, Error> {
         Ok(self.inner.store.range(&query)?)
     }
 
     /// Read barrier for queries: waits until the local copy has everything committed before the
     /// call. Does nothing on a stale handle.
-    pub(crate) async fn barrier(&self) -> Result<(), Error> {
+    pub async fn barrier(&self) -> Result<(), Error> {
         if !self.stale {
             self.inner.store.barrier().await.map_err(Error::fresh_read)?;
         }
@@ -197,7 +202,7 @@ impl Control {
 
     /// Read barrier before a write: always waits until the local copy has everything committed
     /// before the call.
-    pub(crate) async fn linearizable(&self) -> Result<(), Error> {
+    pub async fn linearizable(&self) -> Result<(), Error> {
         match self.inner.store.barrier().await {
             Ok(_) => Ok(()),
             // Nothing was proposed yet, so the outcome is not in doubt.

@@ -12,12 +12,10 @@
 //! gives one view per replica, even while it moves between nodes. [`Control::with_stale_reads`] returns a
 //! handle for stale reads from the local copy.
 //!
-//! Cluster administration is here too: members, join tokens, certificates, CAs and settings. Each
-//! change is one transaction that compares the records it was based on and writes an event. Expiry
-//! is judged by the time that the caller passes in.
+//! [`Control::network`] returns the handle for the overlay's state: leases, keys and the range.
 //!
-//! Not here: HTTP and roles (`smr-server`), running containers (`smr-agent`), storage
-//! (`smr-store`).
+//! Not here: changes to members, tokens, certificates and settings (`smr-cluster-admin`), HTTP and
+//! roles (`smr-server`), running containers (`smr-agent`), storage (`smr-store`).
 //!
 //! Invariants: a request with an error in any document changes nothing; unchanged objects are not
 //! written; a confidential value is stored only encrypted, and returned only masked unless
@@ -26,11 +24,8 @@
 
 mod alerts;
 mod apply;
-mod authorities;
-mod certificates;
-mod cluster;
+pub mod cluster;
 mod control;
-mod dashboard;
 mod diff;
 mod documents;
 mod encryption;
@@ -39,8 +34,6 @@ mod error;
 mod events;
 mod explain;
 mod finished_replicas;
-mod force_new_cluster;
-mod forks;
 mod generation_inputs;
 mod gitops;
 mod gitops_record;
@@ -71,12 +64,10 @@ mod report;
 mod rollouts;
 mod runtime;
 mod selector;
-mod settings;
 mod steps;
 mod stops;
 mod stream;
 mod templates;
-mod tokens;
 mod volume_placement;
 mod volumes;
 mod watch;
@@ -88,12 +79,11 @@ pub use generation_inputs::GenerationInputs;
 pub use gitops::{PendingRequest, read_definitions};
 pub use history::KEPT_GENERATIONS;
 pub use images::Registries;
-pub use members::{MemberFacts, Registration, RegistrationRefused, RemovedMember};
+pub use members::RemovedMember;
 pub use network::{
-    HostReservations, LeaseError, Listening, NetworkState, OverlayNetwork, OwnAnnouncement,
-    PendingPeers, RangeChangePlan, network_objects,
+    HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,
+    OwnAnnouncement, PendingPeers, RangeChangePlan, network_objects,
 };
-pub use nodes::RemovedNode;
 pub use origin::ApplyOptions;
 pub use placement::{Assignments, Written, decode_assignment};
 pub use pushed_images::PushedImage;

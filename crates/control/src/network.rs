@@ -7,13 +7,13 @@ mod isolated;
 mod keys;
 mod range;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use smr_mesh::{
     CONFIG_KEY, Exhausted, Lease, Leases, LinkReport, NetworkConfig, NoSubnet, REPORTS_PREFIX,
     Reports, SUBNETS_PREFIX, SubnetKey, choose_subnet, reserved,
 };
-use smr_model::{Kind, NodeHealth, ObjectKey};
+use smr_model::{Kind, ObjectKey};
 use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
 
 use crate::{
@@ -75,10 +75,23 @@ impl From<smr_store::Error> for LeaseError {
     }
 }
 
+/// Reads and changes the overlay's state. [`Control::network`] returns it.
+#[derive(Debug, Clone, Copy)]
+pub struct NetworkHandle<'a> {
+    control: &'a Control,
+}
+
 impl Control {
+    /// Returns the handle for the overlay's state: leases, keys, the range and host reservations.
+    pub fn network(&self) -> NetworkHandle<'_> {
+        NetworkHandle { control: self }
+    }
+}
+
+impl NetworkHandle<'_> {
     /// Reads the overlay's state from the local copy.
-    pub fn network(&self) -> Result<NetworkState, Error> {
-        let found = self.scan(RangeQuery::prefix("/coreos.com/network/"))?;
+    pub fn state(self) -> Result<NetworkState, Error> {
+        let found = self.control.scan(RangeQuery::prefix("/coreos.com/network/"))?;
         let mut state = NetworkState { revision: found.revision, ..NetworkState::default() };
         for kv in &found.kvs {
             if kv.key == CONFIG_KEY {
@@ -94,7 +107,7 @@ impl Control {
             }
         }
         let reports = RangeQuery::prefix(REPORTS_PREFIX).at(found.revision);
-        for kv in self.scan(reports)?.kvs {
+        for kv in self.control.scan(reports)?.kvs {
             let Some(id) = keyspace::parse_id(REPORTS_PREFIX, &kv.key) else { continue };
             match LinkReport::parse(&kv.key, &kv.value) {
                 Ok(report) => drop(state.reports.insert(id, report)),
@@ -105,30 +118,31 @@ impl Control {
     }
 
     /// Creates the network configuration if there is none, and returns the one in effect.
-    pub async fn init_network(&self, wanted: &NetworkConfig) -> Result<NetworkConfig, Error> {
-        self.linearizable().await?;
-        if let Some(config) = self.network()?.config {
+    pub async fn init_network(self, wanted: &NetworkConfig) -> Result<NetworkConfig, Error> {
+        self.control.linearizable().await?;
+        if let Some(config) = self.state()?.config {
             return Ok(config);
         }
         let txn = Txn::new()
             .when(Compare::absent(CONFIG_KEY))
             .then(Op::put(CONFIG_KEY, wanted.to_json().into_bytes()));
-        self.inner.store.txn(txn).await?;
-        Ok(self.network()?.config.unwrap_or_else(|| wanted.clone()))
+        self.control.store().txn(txn).await?;
+        Ok(self.state()?.config.unwrap_or_else(|| wanted.clone()))
     }
 
     /// Leases a subnet for this node, or keeps its current one. `lease` is the value to store;
     /// `previous` is the subnet that the node remembers having.
     pub async fn lease_subnet(
-        &self,
+        self,
         config: &NetworkConfig,
         previous: Option<SubnetKey>,
         lease: &Lease,
     ) -> Result<SubnetKey, LeaseError> {
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
-            let state = self.network()?;
-            let own = state.leases.iter().filter(|(_, it)| it.node() == Some(self.node_id()));
+            self.control.linearizable().await?;
+            let state = self.state()?;
+            let own =
+                state.leases.iter().filter(|(_, it)| it.node() == Some(self.control.node_id()));
             let (own, isolated): (Vec<_>, Vec<_>) = own.partition(|(_, it)| it.network().is_none());
             let own: Vec<SubnetKey> = own.into_iter().map(|(subnet, _)| *subnet).collect();
             let known = previous.filter(|it| own.contains(it)).or(own.first().copied());
@@ -139,9 +153,9 @@ impl Control {
             };
             let free = |it: &SubnetKey| isolated.iter().all(|(subnet, _)| *subnet != it);
             let previous = known.or(previous).filter(free);
-            let subnet = choose_subnet(config, &taken, previous, self.node_id())?;
+            let subnet = choose_subnet(config, &taken, previous, self.control.node_id())?;
             let key = subnet.key();
-            let existing = self.inner.store.get(&key)?;
+            let existing = self.control.store().get(&key)?;
             let value = lease.to_json().into_bytes();
             let is_new = existing.as_ref().is_none_or(|kv| kv.value != value);
             let others: Vec<&SubnetKey> = own.iter().filter(|it| **it != subnet).collect();
@@ -161,7 +175,7 @@ impl Control {
             for other in others {
                 txn = txn.then(Op::delete(other.key()));
             }
-            if self.inner.store.txn(txn).await?.succeeded {
+            if self.control.store().txn(txn).await?.succeeded {
                 return Ok(subnet);
             }
         }
@@ -169,46 +183,36 @@ impl Control {
     }
 
     /// Stores this node's link report. An empty report deletes the record.
-    pub async fn put_link_report(&self, report: &LinkReport) -> Result<(), Error> {
-        let key = format!("{REPORTS_PREFIX}{}", self.node_id());
-        let existing = self.inner.store.get(&key)?;
+    pub async fn put_link_report(self, report: &LinkReport) -> Result<(), Error> {
+        let key = format!("{REPORTS_PREFIX}{}", self.control.node_id());
+        let existing = self.control.store().get(&key)?;
         let op = match (*report == LinkReport::default(), existing) {
             (true, None) => return Ok(()),
             (true, Some(_)) => Op::delete(key),
             (false, Some(kv)) if kv.value == report.to_json().as_bytes() => return Ok(()),
             (false, _) => Op::put(key, report.to_json().into_bytes()),
         };
-        self.inner.store.txn(Txn::new().then(op)).await?;
+        self.control.store().txn(Txn::new().then(op)).await?;
         Ok(())
-    }
-
-    /// Returns the node health records from the local copy.
-    pub fn node_health(&self) -> Result<BTreeMap<u64, NodeHealth>, Error> {
-        self.records_by_id(keyspace::HEALTH)
-    }
-
-    /// Returns whether the local copy marks a node as removed.
-    pub fn is_removed(&self, node: u64) -> bool {
-        matches!(self.inner.store.get(&keyspace::removed(node)), Ok(Some(_)))
     }
 
     /// Returns the overlay keys left behind by removed nodes, each with its node id. Reads the
     /// local copy.
     pub fn network_of_removed(
-        &self,
+        self,
         removed: &BTreeSet<u64>,
     ) -> Result<Vec<(u64, String)>, smr_store::Error> {
         let mut keys = Vec::new();
-        for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
+        for kv in self.control.store().list(SUBNETS_PREFIX)?.kvs {
             let node = Lease::parse(&kv.key, &kv.value).ok().and_then(|lease| lease.node());
             keys.extend(node.filter(|id| removed.contains(id)).map(|id| (id, kv.key)));
         }
-        for kv in self.inner.store.range(&RangeQuery::prefix(REPORTS_PREFIX).keys_only())?.kvs {
+        for kv in self.control.store().range(&RangeQuery::prefix(REPORTS_PREFIX).keys_only())?.kvs {
             let node = keyspace::parse_id(REPORTS_PREFIX, &kv.key);
             keys.extend(node.filter(|id| removed.contains(id)).map(|id| (id, kv.key)));
         }
         for prefix in [keyspace::KEYS_APPLIED, keyspace::KEY_REQUESTS] {
-            for kv in self.inner.store.range(&RangeQuery::prefix(prefix).keys_only())?.kvs {
+            for kv in self.control.store().range(&RangeQuery::prefix(prefix).keys_only())?.kvs {
                 let node = keyspace::parse_id(prefix, &kv.key);
                 keys.extend(node.filter(|id| removed.contains(id)).map(|id| (id, kv.key)));
             }
@@ -217,16 +221,22 @@ impl Control {
     }
 
     /// Creates the object of the `cluster` network if it does not exist.
-    pub async fn ensure_cluster_network(&self, group: &str, name: &str) -> Result<(), Error> {
+    pub async fn ensure_cluster_network(self, group: &str, name: &str) -> Result<(), Error> {
         let key = ObjectKey::new(Kind::Network, group, name);
-        if self.object(&key).await?.is_some() {
+        if self.control.object(&key).await?.is_some() {
             return Ok(());
         }
         let text = format!(
             "prefix: {}\nkind: network\nmeta: {{group: {group}, name: {name}}}\nspec: {{driver: bridge}}\n",
             key.prefix
         );
-        self.apply(&text, "the network of the cluster", false, &Actor::node(self.node_name()))
+        self.control
+            .apply(
+                &text,
+                "the network of the cluster",
+                false,
+                &Actor::node(self.control.node_name()),
+            )
             .await
             .map(drop)
     }

@@ -37,7 +37,7 @@ async fn collect_garbage(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
     let read = |query: &_| term.store().range(query);
     let has_ended = |replica: &_, node| control.has_finished_on(replica, node).unwrap_or(false);
     let mut removals = garbage(nodes, Timestamp::now(), read, has_ended)?;
-    let of_network = control.network_of_removed(&nodes.removed)?;
+    let of_network = control.network().network_of_removed(&nodes.removed)?;
     removals.extend(of_network.into_iter().map(|(id, key)| Removal::of_node(id, key)));
     let mut removed = 0;
     for txn in Removal::transactions(removals) {

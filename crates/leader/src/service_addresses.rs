@@ -71,7 +71,8 @@ async fn follow(term: &Term) -> Result<Infallible, ControllerError> {
 
 /// Writes the allocations and returns the resulting revision.
 async fn allocate(term: &Term, services: &Services) -> Result<Revision, ControllerError> {
-    let (network, pools) = (term.control().network()?, term.control().address_pools()?);
+    let (network, pools) =
+        (term.control().network().state()?, term.control().network().address_pools()?);
     let range =
         AddressRange { config: network.config.as_ref(), leases: &network.leases, pools: &pools };
     let changes = services.decide(&range, Timestamp::now());

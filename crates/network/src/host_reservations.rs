@@ -141,7 +141,7 @@ pub(crate) async fn run(context: NetworkContext) {
             ports: ports(&context.config, &resolver),
             data: absolute(&context.config.data.dir),
         };
-        let stored = context.control.put_host_reservations(&reservations).await;
+        let stored = context.control.network().put_host_reservations(&reservations).await;
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(if stored.is_ok() { POLL_INTERVAL } else { RETRY_DELAY }) => {}
@@ -165,7 +165,7 @@ pub(crate) struct HostAccess {
 #[async_trait::async_trait]
 impl smr_agent::Host for HostAccess {
     async fn range_conflict(&self, range: IpNet, except: Option<&str>) -> Option<String> {
-        let mut landmarks = self.control.node_addresses().unwrap_or_default();
+        let mut landmarks = self.control.network().node_addresses().unwrap_or_default();
         let read_facts =
             async { HostFacts::read(&HostNet::new(&self.config.overlay.interface)?).await };
         let mut routes = Vec::new();

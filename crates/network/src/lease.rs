@@ -91,7 +91,7 @@ async fn resume(
     host: Option<&HostNet>,
     keys: &Keys,
 ) -> anyhow::Result<Option<NodeSubnet>> {
-    let state = control.network()?;
+    let state = control.network().state()?;
     let (Some(network), Some(subnet)) = (state.config, remembered_subnet(config)) else {
         return Ok(None);
     };
@@ -115,12 +115,12 @@ pub(crate) async fn acquire(
     keys: &Keys,
     range: Ipv4Net,
 ) -> anyhow::Result<NodeSubnet> {
-    let network = control.init_network(&configured_network(config, range)).await?;
+    let network = control.network().init_network(&configured_network(config, range)).await?;
     check_settings(config, &network)?;
     let public = public_address(config, host).await?;
     let lease = own_lease(config, control, keys, &network, public)?;
     let previous = remembered_subnet(config);
-    let subnet = control.lease_subnet(&network, previous, &lease).await?;
+    let subnet = control.network().lease_subnet(&network, previous, &lease).await?;
     if previous != Some(subnet) {
         let (file, text) = (config.data.dir.join(SUBNET_FILE), format!("{subnet}\n"));
         write_private(&file, text.as_bytes())
@@ -160,7 +160,7 @@ fn own_lease(
     public: IpAddr,
 ) -> anyhow::Result<Lease> {
     let (node, port) = (control.node_id(), config.overlay.port);
-    let announced = control.own_announcement()?.map(|own| own.keys);
+    let announced = control.network().own_announcement()?.map(|own| own.keys);
     let keys = keys.own().announcement_to_keep(announced.as_ref());
     let backend = backend::for_kind(config.overlay.backend);
     Ok(backend.lease(&LeaseInput { node, public, port, network, keys }))
@@ -196,7 +196,7 @@ async fn choose_range(
     control: &Control,
     host: &HostNet,
 ) -> anyhow::Result<Ipv4Net> {
-    let known = control.network()?.config.map(|config| config.network);
+    let known = control.network().state()?.config.map(|config| config.network);
     let range = known.unwrap_or(config.overlay.cidr);
     let Ok(mut routes) = host.routes().await else { return Ok(range) };
     // With `host-gw`, the administrator's routes lead to other nodes and are not conflicts.

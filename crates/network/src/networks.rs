@@ -88,13 +88,14 @@ impl IsolatedNetworks {
         if control.is_removed(me) {
             return false;
         }
-        let (state, networks) = match (control.network(), control.overlay_networks()) {
-            (Ok(state), Ok(networks)) => (state, networks),
-            (Err(error), _) | (_, Err(error)) => {
-                tracing::warn!(%error, "networks with driver `overlay` cannot be read");
-                return true;
-            }
-        };
+        let (state, networks) =
+            match (control.network().state(), control.network().overlay_networks()) {
+                (Ok(state), Ok(networks)) => (state, networks),
+                (Err(error), _) | (_, Err(error)) => {
+                    tracing::warn!(%error, "networks with driver `overlay` cannot be read");
+                    return true;
+                }
+            };
         let needed = self.asked.borrow_and_update().clone();
         let existing = self.there.borrow_and_update().clone();
         let LeaseDiff { here: mut held, lease, release } =
@@ -104,7 +105,7 @@ impl IsolatedNetworks {
         self.missing.retain(|name, _| lease.contains_key(name));
         self.publish(&node_subnet, &state, &networks, &held);
         for (name, previous) in lease {
-            match control.lease_network(&name, previous).await {
+            match control.network().lease_network(&name, previous).await {
                 Ok(subnet) => {
                     self.missing.remove(&name);
                     tracing::info!(%subnet, "this node leased subnet `{}` for network `{name}`", subnet.v4);
@@ -123,7 +124,7 @@ impl IsolatedNetworks {
             }
         }
         for subnet in release {
-            match control.release_network(&subnet).await {
+            match control.network().release_network(&subnet).await {
                 Ok(()) => tracing::info!(%subnet, "this node released subnet `{}`", subnet.v4),
                 Err(error) => {
                     tracing::debug!(%subnet, %error, "cannot release the subnet yet");
@@ -281,7 +282,7 @@ pub(crate) fn subnets(
     control: &Control,
     state: &NetworkState,
 ) -> Vec<NetworkSubnet> {
-    let networks = control.overlay_networks().unwrap_or_default();
+    let networks = control.network().overlay_networks().unwrap_or_default();
     let facts = shared.facts.borrow();
     let names: BTreeSet<&String> = networks.keys().chain(facts.overlays.keys()).collect();
     let subnet = |name: &String| {

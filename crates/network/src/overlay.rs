@@ -139,7 +139,7 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
     context.shared.set_problems("lease", Vec::new());
     context.shared.set_host(host.clone());
     lease::publish_subnet(context, &node_subnet);
-    let announced = context.control.own_announcement().ok().flatten().map(|own| own.keys);
+    let announced = context.control.network().own_announcement().ok().flatten().map(|own| own.keys);
     let (key, other) = keys.device_keys(announced.as_ref());
     let backend = backend::for_kind(overlay.backend);
     let tunnel = backend.create_device(context, host.as_deref(), &node_subnet, &key).await;
@@ -224,7 +224,9 @@ async fn maintain_cluster_object(control: &Control) {
     let mut changes = Reflector::new(control.store(), [KeyRange::key(key)]);
     loop {
         changes.changed().await;
-        while let Err(error) = control.ensure_cluster_network(CLUSTER_GROUP, CLUSTER).await {
+        while let Err(error) =
+            control.network().ensure_cluster_network(CLUSTER_GROUP, CLUSTER).await
+        {
             tracing::debug!(%error, "cannot create the `cluster` network object yet");
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -325,7 +327,7 @@ impl Mesh {
 
     async fn reconcile(&mut self) {
         let (state, health) =
-            match (self.context.control.network(), self.context.control.node_health()) {
+            match (self.context.control.network().state(), self.context.control.node_health()) {
                 (Ok(state), Ok(health)) => (state, health),
                 (Err(error), _) | (_, Err(error)) => {
                     tracing::warn!(%error, "the overlay cannot read the cluster state");
@@ -364,7 +366,7 @@ impl Mesh {
             subnets: self.node_subnet.subnet.networks().collect(),
             ..Bridge::default()
         }];
-        let overlays = self.context.control.overlay_networks().unwrap_or_default();
+        let overlays = self.context.control.network().overlay_networks().unwrap_or_default();
         let interface = &self.context.config.overlay.interface;
         bridges.extend(networks::bridges(interface, me, &state, &overlays));
         let mut host_plan = HostPlan {
@@ -567,7 +569,8 @@ impl Mesh {
         let known = |node: &u64| peers.contains_key(node);
         self.silent.retain(known);
         self.roamed.retain(|node, _| known(node));
-        let leases = self.context.control.network().map(|state| state.leases).unwrap_or_default();
+        let leases =
+            self.context.control.network().state().map(|state| state.leases).unwrap_or_default();
         let announced: BTreeMap<u64, std::net::SocketAddr> = leases
             .values()
             .filter_map(|lease| Some((lease.node()?, lease.endpoint(&self.node_subnet.network))))
@@ -591,7 +594,7 @@ impl Mesh {
     fn store_link_report(&self) -> BoxFuture<'static, Option<LinkReport>> {
         let (control, report) = (self.context.control.clone(), self.report.clone());
         Box::pin(async move {
-            match control.put_link_report(&report).await {
+            match control.network().put_link_report(&report).await {
                 Ok(()) => Some(report),
                 Err(error) => {
                     tracing::debug!(%error, "cannot store the link report yet");

@@ -80,7 +80,7 @@ pub(crate) async fn change(
     client: impl Fn(u64) -> Result<(Client, String), ApiError>,
 ) -> Result<NetworkChanged, ApiError> {
     let (cidr, subnet_len) = parse_range(&change.to)?;
-    let mut plan = control.plan_range_change(cidr, subnet_len).await?;
+    let mut plan = control.network().plan_range_change(cidr, subnet_len).await?;
     let to = NetworkRange {
         cidr: plan.wanted.network.to_string(),
         subnet_len: Some(plan.wanted.subnet_len()),
@@ -133,11 +133,11 @@ pub(crate) async fn change(
     };
     if !change.dry_run {
         // Check again: containers may have started while the other nodes were queried.
-        let rechecked = control.plan_range_change(cidr, subnet_len).await?;
+        let rechecked = control.network().plan_range_change(cidr, subnet_len).await?;
         let is_new = |reason: &String| !plan.reasons.contains(reason);
         let new: Vec<String> = rechecked.reasons.into_iter().filter(is_new).collect();
         plan.reasons.extend(new);
-        control.change_network(&plan, actor).await?;
+        control.network().change_network(&plan, actor).await?;
     }
     Ok(NetworkChanged {
         from,

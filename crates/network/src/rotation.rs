@@ -83,7 +83,7 @@ impl Rotation {
     /// Performs all steps that are possible now. Returns how long to sleep if nothing changes.
     async fn advance(&mut self) -> Duration {
         let applied = *self.applied.borrow_and_update();
-        if let Err(error) = self.part.control.put_keys_applied(applied).await {
+        if let Err(error) = self.part.control.network().put_keys_applied(applied).await {
             tracing::debug!(%error, "cannot report the applied keys yet");
             return RETRY_DELAY;
         }
@@ -107,7 +107,9 @@ impl Rotation {
     async fn step(&mut self) -> anyhow::Result<Option<Duration>> {
         let control = &self.part.control;
         // Without a lease, no peer knows this node, and taking the lease announces the key.
-        let Some(own) = control.own_announcement()? else { return Ok(Some(MAX_CHECK_INTERVAL)) };
+        let Some(own) = control.network().own_announcement()? else {
+            return Ok(Some(MAX_CHECK_INTERVAL));
+        };
         let now = Instant::now();
         let at = match self.last_announcement {
             Some((revision, at)) if revision == own.revision => at,
@@ -116,7 +118,7 @@ impl Rotation {
         self.last_announcement = Some((own.revision, at));
         let keys = self.keys.own();
         let pending = match keys.second {
-            Some(_) => control.pending_peers(own.revision)?,
+            Some(_) => control.network().pending_peers(own.revision)?,
             None => PendingPeers::default(),
         };
         let progress = PeerProgress {
@@ -125,8 +127,8 @@ impl Rotation {
             waited: now - at,
         };
         let due = self.next_due();
-        let is_due =
-            control.is_key_rotation_requested() || due.is_some_and(|due| due <= Timestamp::now());
+        let is_due = control.network().is_key_rotation_requested()
+            || due.is_some_and(|due| due <= Timestamp::now());
         self.configure_device(&own)?;
         self.publish_status(&own, &pending, due);
         match step(&keys, &own.keys, is_due, &progress) {
@@ -155,7 +157,7 @@ impl Rotation {
         own: &OwnAnnouncement,
         keys: &smr_mesh::rotation::AnnouncedKeys,
     ) -> anyhow::Result<Option<Duration>> {
-        let is_done = self.part.control.announce_keys(own, keys).await?;
+        let is_done = self.part.control.network().announce_keys(own, keys).await?;
         Ok((!is_done).then_some(CONFLICT_RETRY_DELAY))
     }
 

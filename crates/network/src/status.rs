@@ -264,7 +264,7 @@ impl NetworkShared {
 
     /// Returns the full network status.
     pub(crate) fn status(&self, config: &Config, control: &Control) -> NetworkStatus {
-        let state = control.network().unwrap_or_else(|error| NetworkState {
+        let state = control.network().state().unwrap_or_else(|error| NetworkState {
             problems: vec![error.to_string()],
             ..NetworkState::default()
         });

@@ -26,7 +26,7 @@ pub(crate) fn trace(
         NameTracer { endpoints: &endpoints, local, routed: &routed, domain }.explain(host);
     let is_service = !resolution.steps.is_empty() && endpoints.find_node(host).is_none();
     if let Some(node) = endpoints.find_node(host) {
-        let state = control.network()?;
+        let state = control.network().state()?;
         let is_cluster_lease =
             |lease: &smr_mesh::Lease| lease.node() == Some(node) && lease.network().is_none();
         let lease = state.leases.iter().find(|(_, lease)| is_cluster_lease(lease));
@@ -46,7 +46,7 @@ pub(crate) fn trace(
             false,
         );
     }
-    let state = control.network()?;
+    let state = control.network().state()?;
     let plan = shared.plan();
     let names: BTreeMap<u64, String> =
         control.members()?.into_iter().map(|member| (member.id, member.name)).collect();

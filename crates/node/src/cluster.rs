@@ -8,8 +8,9 @@ use std::{
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use smr_agent::EngineStatus;
+use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration};
 use smr_config::Config;
-use smr_control::{Actor, Control, MemberFacts, Reflector, Registration, keyspace};
+use smr_control::{Actor, Control, Reflector, keyspace};
 use smr_data_dir::{FIRST_NODE, NodeRecord, repair_advice, store_dir};
 use smr_network::AppliedRevisions;
 use smr_peer::{
@@ -238,7 +239,7 @@ pub(crate) async fn bootstrap(
     facts: &MemberFacts,
 ) -> anyhow::Result<()> {
     if control.cluster_id()?.is_none() || control.members()?.is_empty() {
-        match control.register_founder(facts, Timestamp::now()).await? {
+        match control.admin().register_founder(facts, Timestamp::now()).await? {
             Registration::Registered(_) => {}
             Registration::Refused(rejection) => bail!(rejection),
         }
@@ -281,7 +282,7 @@ pub(crate) async fn register(
     loop {
         let registered = async {
             let _ = leadership.wait_for(|it| it.leader.is_some()).await;
-            control.register_self(&facts).await
+            control.admin().register_self(&facts).await
         };
         let outcome = tokio::select! {
             () = stop.cancelled() => return,
@@ -310,7 +311,7 @@ pub(crate) async fn become_sole_member(
     facts: &MemberFacts,
 ) -> anyhow::Result<()> {
     let actor = Actor::node(control.node_name());
-    control.force_new_cluster(facts, &actor, Timestamp::now()).await?;
+    control.admin().force_new_cluster(facts, &actor, Timestamp::now()).await?;
     if let Some(record) = NodeRecord::load(&config.data.dir)? {
         NodeRecord { alone: false, ..record }.save(&config.data.dir)?;
     }
@@ -348,7 +349,7 @@ pub(crate) async fn register_early(
     let mut leadership = control.store().leadership();
     let registered = async {
         let _ = leadership.wait_for(|it| it.leader.is_some()).await;
-        control.register_self(facts).await
+        control.admin().register_self(facts).await
     };
     tokio::select! {
         () = async {

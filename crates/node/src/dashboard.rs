@@ -13,6 +13,7 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_client::Client;
+use smr_cluster_admin::ControlExt as _;
 use smr_config::{Config, Dashboard};
 use smr_control::{Control, keyspace};
 use smr_dashboard::{
@@ -175,7 +176,7 @@ impl DashboardBackend {
         {
             return Ok(key.clone());
         }
-        let (key, since) = self.control.pass_key()?;
+        let (key, since) = self.control.admin().pass_key()?;
         *known = Some((key.clone(), since));
         Ok(key)
     }
@@ -199,7 +200,7 @@ impl ServingNode for DashboardBackend {
     }
 
     async fn sign_in(&self, code: &str, page: &str) -> Result<String, ApiError> {
-        let pass = self.control.use_dashboard_link(code, page, Timestamp::now()).await?;
+        let pass = self.control.admin().use_dashboard_link(code, page, Timestamp::now()).await?;
         Ok(pass.sign(&self.key()?))
     }
 

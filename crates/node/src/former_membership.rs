@@ -11,8 +11,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use smr_cluster_admin::{ControlExt as _, MemberFacts};
 use smr_config::Config;
-use smr_control::{Control, MemberFacts};
+use smr_control::Control;
 use smr_engine::{ContainerEngine as _, DockerEngine, Owner};
 use tokio_util::sync::CancellationToken;
 
@@ -70,7 +71,7 @@ impl FormerMembership {
             return Ok(());
         }
         // Confirm with a quorum first: a stale local copy may lack a member that joined since.
-        if let Some(rejection) = self.control.confirm_membership(&self.facts).await? {
+        if let Some(rejection) = self.control.admin().confirm_membership(&self.facts).await? {
             anyhow::bail!(rejection);
         }
         let members = self.control.members()?;
@@ -84,7 +85,7 @@ impl FormerMembership {
                     removed = names,
                     "removed leftovers of a previous cluster membership; volumes are kept"
                 );
-                self.control.report_leftover_cleanup(node, &names).await?;
+                self.control.admin().report_leftover_cleanup(node, &names).await?;
             }
         }
         Ok(())

@@ -14,6 +14,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
+use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::{Control, Reflector, keyspace};
 use smr_data_dir::{DATA_KEY, NodeRecord};
@@ -160,6 +161,7 @@ impl Identity {
             let authority = Authority::load_or_create(&self.dir, lifetime, Timestamp::now())?;
             let set = AuthoritySet::new(authority);
             control
+                .admin()
                 .init_authorities(&set)
                 .await
                 .context("cannot store the certificate authority")?;
@@ -189,7 +191,7 @@ impl Identity {
         // Replace a context from this host's previous membership, which was revoked with that node.
         let own = contexts.get(admin.context).ok().and_then(|it| it.credentials().ok());
         if let Some(own) = own
-            && control.is_revoked_with_issuer(&own.identity().serial)?
+            && control.admin().is_revoked_with_issuer(&own.identity().serial)?
         {
             contexts.save(&generate_local_admin(set.active(), admin, Timestamp::now())?)?;
         }
@@ -260,8 +262,11 @@ impl Identity {
         self.write_authorities(&credentials)?;
         self.ensure_local_context(control, bound)?;
         // These records are for administrators and for tracking CA rotation.
-        control.record_certificate(credentials.identity(), now).await?;
-        control.report_trust(credentials.authorities(), &credentials.identity().serial).await?;
+        control.admin().record_certificate(credentials.identity(), now).await?;
+        control
+            .admin()
+            .report_trust(credentials.authorities(), &credentials.identity().serial)
+            .await?;
         Ok(())
     }
 

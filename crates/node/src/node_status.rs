@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use smr_agent::EngineStatus;
+use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::{Control, Reflector, Report, keyspace};
 use smr_engine::{ContainerEngine, EngineInfo};
@@ -26,7 +27,7 @@ async fn record_local(config: &Config, control: &Control) -> anyhow::Result<()> 
     let contexts = ContextStore::open(&config.contexts.dir);
     if contexts.contains(control.node_name()) {
         let credentials = contexts.get(control.node_name())?.credentials()?;
-        control.record_local(&credentials, Timestamp::now()).await?;
+        control.admin().record_local(&credentials, Timestamp::now()).await?;
     }
     Ok(())
 }

@@ -11,7 +11,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use smr_control::{Control, MemberFacts, keyspace};
+use smr_cluster_admin::MemberFacts;
+use smr_control::{Control, keyspace};
 use smr_peer::{PeerError, Peers, RegisterRequest};
 use smr_store::Store;
 use tokio::time::Instant;

@@ -9,9 +9,8 @@ use std::{
 use async_trait::async_trait;
 use jiff::Timestamp;
 use smr_agent::EngineStatus;
-use smr_control::{
-    Control, MemberFacts, Reflector, Registration, RegistrationRefused, RemovedMember, keyspace,
-};
+use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration, RegistrationRefused};
+use smr_control::{Control, Reflector, RemovedMember, keyspace};
 use smr_model::{ImageOffer, ImageQuery, ImageRequest, Member};
 use smr_network::AppliedRevisions;
 use smr_peer::{
@@ -107,7 +106,7 @@ impl MembershipCache {
     /// Reloads everything from the local copy.
     pub(crate) fn refresh(&self, control: &Control) -> Result<(), smr_control::Error> {
         // Load revocations first: they need only keys, so a corrupt record cannot block them.
-        self.revoked.replace(control.revoked_serials()?);
+        self.revoked.replace(control.admin().revoked_serials()?);
         let records = control.members()?;
         // Read instances after the records: an instance that is newer than its epoch rejects only
         // older runs.
@@ -160,7 +159,7 @@ impl MembershipCache {
         members: &[Member],
         runs: &BTreeMap<u64, Run>,
     ) -> Result<(), smr_control::Error> {
-        let revoked = control.revoked_nodes()?;
+        let revoked = control.admin().revoked_nodes()?;
         let known = members.iter().filter(|member| !revoked.contains(&member.id));
         let keys: BTreeMap<u64, String> =
             known.map(|member| (member.id, member.key_id.clone())).collect();
@@ -328,7 +327,7 @@ impl Service for NodeService {
             epoch: request.run.epoch,
             instance: request.run.instance,
         };
-        Ok(match self.control.register_member(from.id, &facts).await.map_err(failed)? {
+        Ok(match self.control.admin().register_member(from.id, &facts).await.map_err(failed)? {
             Registration::Registered(_) => Membership::Member,
             Registration::Refused(rejection @ RegistrationRefused::Copy { .. }) => {
                 Membership::Copy(rejection.to_string())
@@ -349,6 +348,7 @@ impl Service for NodeService {
             CertificateRequest { request: request.request, ..CertificateRequest::default() };
         let response = self
             .control
+            .admin()
             .renew(&request, &from.identity, self.lifetime, Timestamp::now())
             .await
             .map_err(|error| ServiceError(error.to_string()))?;

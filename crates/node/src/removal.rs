@@ -3,8 +3,8 @@
 use std::{fmt, time::Duration};
 
 use futures_util::future::join_all;
+use smr_cluster_admin::RegistrationRefused;
 use smr_config::Config;
-use smr_control::RegistrationRefused;
 use smr_engine::{ContainerEngine, DockerEngine, Error, Owner};
 use smr_peer::{Refusal, RemovalClaim};
 

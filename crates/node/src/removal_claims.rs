@@ -16,7 +16,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use smr_control::{Control, MemberFacts};
+use smr_cluster_admin::{ControlExt as _, MemberFacts};
+use smr_control::Control;
 use smr_peer::{Peers, Refusal, RemovalClaim};
 
 use crate::{peer_registration::is_registered, removal::StopReason, transport::DeferredTransport};
@@ -65,7 +66,7 @@ impl RemovalClaims {
     }
 
     fn is_forked(&self, claimant: u64) -> bool {
-        self.control.is_forked(claimant).unwrap_or(false)
+        self.control.admin().is_forked(claimant).unwrap_or(false)
     }
 
     /// Decides the open claims. Returns `None` if this node is still a member.
@@ -88,7 +89,7 @@ impl RemovalClaims {
             if !is_registered(&self.control, &self.facts) {
                 self.transport.suspend_voting();
             }
-            match self.control.confirm_membership(&self.facts).await {
+            match self.control.admin().confirm_membership(&self.facts).await {
                 Ok(None) => self.reject(&claims).await,
                 Ok(Some(rejection)) => return Some(rejection.into()),
                 Err(error) if start.elapsed() >= CONFIRM_TIMEOUT => {
@@ -107,7 +108,7 @@ impl RemovalClaims {
     async fn reject(&self, said: &BTreeMap<u64, RemovalClaim>) {
         self.transport.allow_voting();
         for (by, removal) in said {
-            match self.control.record_fork(*by).await {
+            match self.control.admin().record_fork(*by).await {
                 Ok(()) => {
                     self.peers.dismiss_removal(*by);
                     tracing::error!(

@@ -8,6 +8,7 @@ mod workloads;
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::Control;
 use smr_data_dir::{DATA_KEY, NodeRecord, repair_advice, store_dir};
@@ -247,7 +248,7 @@ async fn serve(
     let stop = stopped.clone().drop_guard();
     let check_membership = {
         let (control, facts, fatal) = (control.clone(), facts.clone(), fatal.clone());
-        move || match control.check_registration(&facts) {
+        move || match control.admin().check_registration(&facts) {
             Ok(None) => {}
             Ok(Some(rejection)) => drop(fatal.send_replace(Some(rejection.into()))),
             Err(error) => tracing::warn!(%error, "cannot read this node's member record"),

@@ -77,8 +77,8 @@ impl Control {
     ) -> Result<ConflictCheck, Error> {
         let mut check = ConflictCheck::default();
         if definitions.iter().any(|it| range(it).is_some()) {
-            check.essential = self.essential_addresses()?;
-            check.overlay = self.network()?.config.map(|config| config.network.into());
+            check.essential = self.network().essential_addresses()?;
+            check.overlay = self.network().state()?.config.map(|config| config.network.into());
             for kv in &self.scan(RangeQuery::prefix(network_objects()))?.kvs {
                 // The agent reports unreadable objects.
                 let Ok(object) = self.decode(kv) else { continue };
@@ -99,7 +99,7 @@ impl Control {
             _ => false,
         };
         if definitions.iter().any(needs_host) {
-            check.reservations = self.host_reservations()?;
+            check.reservations = self.network().host_reservations()?;
         }
         Ok(check)
     }

@@ -11,8 +11,9 @@ use smr_mesh::{AddressOwner, EssentialAddress};
 use smr_model::Protocol;
 use smr_state::{Op, RangeQuery, Txn};
 
+use super::NetworkHandle;
 use crate::{
-    Control, Error,
+    Error,
     cluster::{encode, parse},
     keyspace,
 };
@@ -87,15 +88,13 @@ fn normalize_path(path: &str) -> PathBuf {
     plain
 }
 
-impl Control {
+impl NetworkHandle<'_> {
     /// Stores this node's reserved resources. Writes nothing if they are unchanged.
-    pub async fn put_host_reservations(
-        &self,
-        reservations: &HostReservations,
-    ) -> Result<(), Error> {
-        let (key, value) = (keyspace::host_reservations(self.node_id()), encode(reservations));
-        if self.inner.store.get(&key)?.is_none_or(|kv| kv.value != value) {
-            self.inner.store.txn(Txn::new().then(Op::put(key, value))).await?;
+    pub async fn put_host_reservations(self, reservations: &HostReservations) -> Result<(), Error> {
+        let (key, value) =
+            (keyspace::host_reservations(self.control.node_id()), encode(reservations));
+        if self.control.store().get(&key)?.is_none_or(|kv| kv.value != value) {
+            self.control.store().txn(Txn::new().then(Op::put(key, value))).await?;
         }
         Ok(())
     }
@@ -103,34 +102,34 @@ impl Control {
     /// Returns each member's reserved resources by node name; `None` for older versions, which
     /// report none.
     pub(super) fn host_reservations(
-        &self,
+        self,
     ) -> Result<BTreeMap<String, Option<HostReservations>>, Error> {
         let mut reported: BTreeMap<u64, HostReservations> = BTreeMap::new();
-        for kv in self.scan(RangeQuery::prefix(keyspace::HOST_RESERVATIONS))?.kvs {
+        for kv in self.control.scan(RangeQuery::prefix(keyspace::HOST_RESERVATIONS))?.kvs {
             if let Some(id) = keyspace::parse_id(keyspace::HOST_RESERVATIONS, &kv.key) {
                 // Skip records in a newer, unreadable format.
                 reported.extend(parse(&kv).ok().map(|reservations| (id, reservations)));
             }
         }
-        let members = self.members()?.into_iter();
+        let members = self.control.members()?.into_iter();
         Ok(members.map(|member| (member.name, reported.remove(&member.id))).collect())
     }
 
     /// Returns the addresses at which the nodes reach each other.
-    pub fn node_addresses(&self) -> Result<Vec<EssentialAddress>, Error> {
+    pub fn node_addresses(self) -> Result<Vec<EssentialAddress>, Error> {
         let mut found = Vec::new();
         let names: BTreeMap<u64, String> =
-            self.members()?.into_iter().map(|member| (member.id, member.name)).collect();
+            self.control.members()?.into_iter().map(|member| (member.id, member.name)).collect();
         let node = |name: &String, address| EssentialAddress {
             address,
             owner: AddressOwner::Node(name.clone()),
         };
-        for member in self.members()? {
+        for member in self.control.members()? {
             let host = member.peer.rsplit_once(':').map_or("", |(host, _)| host);
             let address = host.trim_matches(['[', ']']).parse().ok();
             found.extend(address.map(|address| node(&member.name, address)));
         }
-        for lease in self.network()?.leases.values() {
+        for lease in self.state()?.leases.values() {
             let name = lease.node().and_then(|id| names.get(&id));
             found.extend(name.map(|name| node(name, lease.address())));
         }
@@ -138,7 +137,7 @@ impl Control {
     }
 
     /// Returns all addresses that must stay reachable: node addresses, gateways and name servers.
-    pub(super) fn essential_addresses(&self) -> Result<Vec<EssentialAddress>, Error> {
+    pub(super) fn essential_addresses(self) -> Result<Vec<EssentialAddress>, Error> {
         let mut found = self.node_addresses()?;
         let node = |name: &String, address| EssentialAddress {
             address,

@@ -6,7 +6,7 @@ use smr_mesh::{Lease, Pools, SubnetKey, check_pool, choose_isolated};
 use smr_model::{Definition, Kind, ObjectKey, Spec, spec::NetworkSpec};
 use smr_state::{Compare, Op, RangeQuery, Txn};
 
-use super::LeaseError;
+use super::{LeaseError, NetworkHandle};
 use crate::{
     Control, Error,
     cluster::{MAX_ATTEMPTS, unchanged},
@@ -57,14 +57,14 @@ fn pools(networks: &BTreeMap<String, OverlayNetwork>) -> Pools {
     networks.iter().filter_map(pool).collect()
 }
 
-impl Control {
+impl NetworkHandle<'_> {
     /// Returns the networks with driver `overlay` by name, from the local copy.
-    pub fn overlay_networks(&self) -> Result<BTreeMap<String, OverlayNetwork>, Error> {
-        let found = self.scan(RangeQuery::prefix(network_objects()))?;
+    pub fn overlay_networks(self) -> Result<BTreeMap<String, OverlayNetwork>, Error> {
+        let found = self.control.scan(RangeQuery::prefix(network_objects()))?;
         let mut networks = BTreeMap::new();
         for kv in &found.kvs {
             // The agent reports unreadable objects.
-            let Ok(object) = self.decode(kv) else { continue };
+            let Ok(object) = self.control.decode(kv) else { continue };
             if let Some(network) = OverlayNetwork::from_definition(&object.definition) {
                 networks.insert(network.key.name.clone(), network);
             }
@@ -73,55 +73,21 @@ impl Control {
     }
 
     /// Returns the address pools that are reserved for isolated networks.
-    pub fn address_pools(&self) -> Result<Pools, Error> {
+    pub fn address_pools(self) -> Result<Pools, Error> {
         Ok(pools(&self.overlay_networks()?))
-    }
-
-    /// Rejects a network with driver `overlay` that conflicts with the existing configuration.
-    pub(crate) fn check_overlay_network(&self, wanted: &Definition) -> Result<(), Error> {
-        let key = wanted.key();
-        let Spec::Network(spec) = &wanted.spec else { return Ok(()) };
-        if spec.is_overlay() && key.name == CLUSTER_NETWORK {
-            let (message, hint) = (
-                "the name `cluster` is reserved for the built-in network that all containers can join",
-                "choose another name",
-            );
-            return Err(Error::invalid(&key, "meta.name", message, hint));
-        }
-        let Some(network) = OverlayNetwork::from_definition(wanted) else { return Ok(()) };
-        let prefix = ObjectKey::new(Kind::Network, "", "").prefix;
-        if key.prefix != prefix {
-            let message = "networks with driver `overlay` must use the default prefix";
-            return Err(Error::invalid(&key, "prefix", message, format!("use `{prefix}`")));
-        }
-        let state = self.network()?;
-        // Without an overlay there is nothing to check against. The replicas' status will report
-        // that.
-        let (Ok(pool), Some(config)) = (network.spec.ipv4_address_pool.parse(), state.config)
-        else {
-            return Ok(());
-        };
-        let others = self.address_pools()?;
-        check_pool(&config, &state.leases, &others, &key.name, pool).map_err(|error| {
-            let hint = format!(
-                "choose an unused range within `{}` (`smrctl net status` shows the leases), or omit the field",
-                config.network
-            );
-            Error::invalid(&key, "spec.ipv4AddressPool", error.to_string(), hint)
-        })
     }
 
     /// Leases a subnet of network `name` for this node, or keeps its current one. `previous` is its
     /// earlier subnet. The node must already have a subnet of the cluster network.
     pub async fn lease_network(
-        &self,
+        self,
         name: &str,
         previous: Option<SubnetKey>,
     ) -> Result<SubnetKey, LeaseError> {
-        let own_id = self.node_id();
+        let own_id = self.control.node_id();
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
-            let state = self.network()?;
+            self.control.linearizable().await?;
+            let state = self.state()?;
             let networks = self.overlay_networks()?;
             let own = state
                 .leases
@@ -147,7 +113,7 @@ impl Control {
             let subnet =
                 choose_isolated(config, &state.leases, &pools, name, known.or(previous), own_id)?;
             let key = subnet.key();
-            let existing = self.inner.store.get(&key)?;
+            let existing = self.control.store().get(&key)?;
             let value = own.clone().for_network(name).to_json().into_bytes();
             let is_new = existing.as_ref().is_none_or(|kv| kv.value != value);
             let others: Vec<&SubnetKey> = own_subnets.iter().filter(|it| **it != subnet).collect();
@@ -162,7 +128,7 @@ impl Control {
             for other in others {
                 txn = txn.then(Op::delete(other.key()));
             }
-            if self.inner.store.txn(txn).await?.succeeded {
+            if self.control.store().txn(txn).await?.succeeded {
                 return Ok(subnet);
             }
         }
@@ -170,16 +136,52 @@ impl Control {
     }
 
     /// Releases this node's subnet of an isolated network. Ignores subnets of the cluster network.
-    pub async fn release_network(&self, subnet: &SubnetKey) -> Result<(), LeaseError> {
+    pub async fn release_network(self, subnet: &SubnetKey) -> Result<(), LeaseError> {
         let key = subnet.key();
-        let Some(kv) = self.inner.store.get(&key)? else { return Ok(()) };
+        let Some(kv) = self.control.store().get(&key)? else { return Ok(()) };
         let is_mine = Lease::parse(&key, &kv.value)
-            .is_ok_and(|it| it.node() == Some(self.node_id()) && it.network().is_some());
+            .is_ok_and(|it| it.node() == Some(self.control.node_id()) && it.network().is_some());
         if is_mine {
             let txn =
                 Txn::new().when(unchanged(key.as_str(), kv.mod_revision)).then(Op::delete(key));
-            self.inner.store.txn(txn).await?;
+            self.control.store().txn(txn).await?;
         }
         Ok(())
+    }
+}
+
+impl Control {
+    /// Rejects a network with driver `overlay` that conflicts with the existing configuration.
+    pub(crate) fn check_overlay_network(&self, wanted: &Definition) -> Result<(), Error> {
+        let key = wanted.key();
+        let Spec::Network(spec) = &wanted.spec else { return Ok(()) };
+        if spec.is_overlay() && key.name == CLUSTER_NETWORK {
+            let (message, hint) = (
+                "the name `cluster` is reserved for the built-in network that all containers can join",
+                "choose another name",
+            );
+            return Err(Error::invalid(&key, "meta.name", message, hint));
+        }
+        let Some(network) = OverlayNetwork::from_definition(wanted) else { return Ok(()) };
+        let prefix = ObjectKey::new(Kind::Network, "", "").prefix;
+        if key.prefix != prefix {
+            let message = "networks with driver `overlay` must use the default prefix";
+            return Err(Error::invalid(&key, "prefix", message, format!("use `{prefix}`")));
+        }
+        let state = self.network().state()?;
+        // Without an overlay there is nothing to check against. The replicas' status will report
+        // that.
+        let (Ok(pool), Some(config)) = (network.spec.ipv4_address_pool.parse(), state.config)
+        else {
+            return Ok(());
+        };
+        let others = self.network().address_pools()?;
+        check_pool(&config, &state.leases, &others, &key.name, pool).map_err(|error| {
+            let hint = format!(
+                "choose an unused range within `{}` (`smrctl net status` shows the leases), or omit the field",
+                config.network
+            );
+            Error::invalid(&key, "spec.ipv4AddressPool", error.to_string(), hint)
+        })
     }
 }

@@ -9,8 +9,9 @@ use smr_model::Health;
 use smr_state::{Op, Revision, Txn};
 use smr_wire::{KeyRotation, KeyRotationRequest};
 
+use super::NetworkHandle;
 use crate::{
-    Actor, Control, Error,
+    Actor, Error,
     cluster::{encode, unchanged},
     error::ClusterError,
     keyspace,
@@ -50,15 +51,15 @@ struct RotationRequest {
     by: String,
 }
 
-impl Control {
+impl NetworkHandle<'_> {
     /// Returns this node's announced keys from the local copy, or `None` if it has no lease with a
     /// key.
-    pub fn own_announcement(&self) -> Result<Option<OwnAnnouncement>, Error> {
+    pub fn own_announcement(self) -> Result<Option<OwnAnnouncement>, Error> {
         let mut own: Option<OwnAnnouncement> = None;
-        for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
+        for kv in self.control.store().list(SUBNETS_PREFIX)?.kvs {
             let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
-            let Some(keys) =
-                AnnouncedKeys::from_lease(&lease).filter(|_| lease.node() == Some(self.node_id()))
+            let Some(keys) = AnnouncedKeys::from_lease(&lease)
+                .filter(|_| lease.node() == Some(self.control.node_id()))
             else {
                 continue;
             };
@@ -89,7 +90,7 @@ impl Control {
     /// was read. If the active key changes, also clears the pending rotation request and emits an
     /// event.
     pub async fn announce_keys(
-        &self,
+        self,
         own: &OwnAnnouncement,
         keys: &AnnouncedKeys,
     ) -> Result<bool, Error> {
@@ -99,30 +100,38 @@ impl Control {
             txn = txn.when(unchanged(key.as_str(), *revision)).then(Op::put(key.clone(), value));
         }
         if own.keys.in_use == keys.in_use {
-            return Ok(self.inner.store.txn(txn).await?.succeeded);
+            return Ok(self.control.store().txn(txn).await?.succeeded);
         }
-        let path = keyspace::key_request(self.node_id());
-        let request = self.record::<RotationRequest>(&path)?;
-        let mut actor = Actor::node(self.node_name());
+        let path = keyspace::key_request(self.control.node_id());
+        let request = self.control.record::<RotationRequest>(&path)?;
+        let mut actor = Actor::node(self.control.node_name());
         if let Some((request, _)) = request {
             actor.name = request.by;
             txn = txn.then(Op::delete(path));
         }
-        let name = self.node_name().to_owned();
-        let event =
-            self.cluster_event("key_rotated", "node", &name, "WireGuard key changed", &actor);
-        Ok(self.commit_with_event(txn, event).await?.is_some())
+        let name = self.control.node_name().to_owned();
+        let event = self.control.cluster_event(
+            "key_rotated",
+            "node",
+            &name,
+            "WireGuard key changed",
+            &actor,
+        );
+        Ok(self.control.commit_with_event(txn, event).await?.is_some())
     }
 
     /// Returns whether a key rotation was requested for this node.
-    pub fn is_key_rotation_requested(&self) -> bool {
-        matches!(self.inner.store.get(&keyspace::key_request(self.node_id())), Ok(Some(_)))
+    pub fn is_key_rotation_requested(self) -> bool {
+        matches!(
+            self.control.store().get(&keyspace::key_request(self.control.node_id())),
+            Ok(Some(_))
+        )
     }
 
     /// Returns the peers that have not applied this node's announcement at `revision`.
-    pub fn pending_peers(&self, revision: Revision) -> Result<PendingPeers, Error> {
-        let health = self.node_health()?;
-        let state = self.network()?;
+    pub fn pending_peers(self, revision: Revision) -> Result<PendingPeers, Error> {
+        let health = self.control.node_health()?;
+        let state = self.state()?;
         let mut pending = PendingPeers::default();
         let mut seen = BTreeSet::new();
         for lease in state.leases.values() {
@@ -134,10 +143,14 @@ impl Control {
                 continue;
             };
             let is_down = health.get(&node).is_some_and(|it| it.state == Health::Down);
-            if node == self.node_id() || is_down || self.is_removed(node) || !seen.insert(node) {
+            if node == self.control.node_id()
+                || is_down
+                || self.control.is_removed(node)
+                || !seen.insert(node)
+            {
                 continue;
             }
-            let applied = self.record::<Applied>(&keyspace::keys_applied(node))?;
+            let applied = self.control.record::<Applied>(&keyspace::keys_applied(node))?;
             if applied.is_none_or(|(applied, _)| applied.revision < revision) {
                 pending.behind.push(node);
             }
@@ -147,21 +160,25 @@ impl Control {
 
     /// Acknowledges that this node has applied all keys up to `revision`, if a rotating peer is
     /// waiting for that.
-    pub async fn put_keys_applied(&self, revision: Revision) -> Result<(), Error> {
+    pub async fn put_keys_applied(self, revision: Revision) -> Result<(), Error> {
         let mut awaited = 0;
-        for kv in self.inner.store.list(SUBNETS_PREFIX)?.kvs {
+        for kv in self.control.store().list(SUBNETS_PREFIX)?.kvs {
             let Ok(lease) = Lease::parse(&kv.key, &kv.value) else { continue };
             let changing = AnnouncedKeys::from_lease(&lease).is_some_and(|keys| keys.is_rotating());
-            if changing && lease.node().is_some_and(|node| node != self.node_id()) {
+            if changing && lease.node().is_some_and(|node| node != self.control.node_id()) {
                 awaited = awaited.max(kv.mod_revision);
             }
         }
-        let path = keyspace::keys_applied(self.node_id());
-        let reported = self.record::<Applied>(&path)?.map_or(0, |(applied, _)| applied.revision);
+        let path = keyspace::keys_applied(self.control.node_id());
+        let reported =
+            self.control.record::<Applied>(&path)?.map_or(0, |(applied, _)| applied.revision);
         if awaited <= reported || revision < awaited {
             return Ok(());
         }
-        self.inner.store.txn(Txn::new().then(Op::put(path, encode(&Applied { revision })))).await?;
+        self.control
+            .store()
+            .txn(Txn::new().then(Op::put(path, encode(&Applied { revision }))))
+            .await?;
         Ok(())
     }
 
@@ -171,12 +188,12 @@ impl Control {
     /// # Errors
     /// [`ClusterError::NoNode`]; [`ClusterError::NoKey`].
     pub async fn request_key_rotation(
-        &self,
+        self,
         request: &KeyRotationRequest,
         actor: &Actor,
     ) -> Result<KeyRotation, Error> {
-        self.linearizable().await?;
-        let leases = self.network()?.leases;
+        self.control.linearizable().await?;
+        let leases = self.state()?.leases;
         let with_key: BTreeSet<u64> = leases
             .values()
             .filter(|lease| lease.backend_data.public_key.is_some())
@@ -184,12 +201,13 @@ impl Control {
             .collect();
         let mut members = Vec::new();
         if request.all {
-            members.extend(self.members()?.into_iter().filter(|it| with_key.contains(&it.id)));
+            members
+                .extend(self.control.members()?.into_iter().filter(|it| with_key.contains(&it.id)));
         } else if request.nodes.is_empty() {
-            members.extend(self.member(self.node_id())?);
+            members.extend(self.control.member(self.control.node_id())?);
         }
         for node in &request.nodes {
-            let member = self.find_member(node)?;
+            let member = self.control.find_member(node)?;
             if !members.iter().any(|it| it.id == member.id) {
                 members.push(member);
             }
@@ -197,12 +215,12 @@ impl Control {
         if let Some(member) = members.iter().find(|member| !with_key.contains(&member.id)) {
             return Err(ClusterError::NoKey { name: member.name.clone() }.into());
         }
-        let health = self.node_health()?;
+        let health = self.control.node_health()?;
         let mut response = KeyRotation::default();
         for member in members {
             let path = keyspace::key_request(member.id);
             let value = encode(&RotationRequest { by: actor.name.clone() });
-            self.inner.store.txn(Txn::new().then(Op::put(path, value))).await?;
+            self.control.store().txn(Txn::new().then(Op::put(path, value))).await?;
             let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
             if is_down {
                 response.down.push(member.name);

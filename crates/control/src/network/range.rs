@@ -7,9 +7,9 @@ use smr_mesh::{
 use smr_model::{Kind, Spec};
 use smr_state::{Op, Revision, Txn};
 
-use super::network_objects;
+use super::{NetworkHandle, network_objects};
 use crate::{
-    Actor, Control, Error,
+    Actor, Error,
     cluster::{prefix_unchanged, unchanged},
     error::ClusterError,
     keyspace,
@@ -39,19 +39,19 @@ pub struct RangeChangePlan {
     revision: Revision,
 }
 
-impl Control {
+impl NetworkHandle<'_> {
     /// Checks a new range against the keyspace. The subnet length is kept unless one is given.
     ///
     /// # Errors
     /// [`ClusterError::NoNetwork`].
     pub async fn plan_range_change(
-        &self,
+        self,
         range: Ipv4Net,
         subnet_len: Option<u8>,
     ) -> Result<RangeChangePlan, Error> {
-        self.linearizable().await?;
-        let state = self.network()?;
-        let seen = self.inner.store.get(CONFIG_KEY)?.map_or(0, |kv| kv.mod_revision);
+        self.control.linearizable().await?;
+        let state = self.state()?;
+        let seen = self.control.store().get(CONFIG_KEY)?.map_or(0, |kv| kv.mod_revision);
         let Some(current) = state.config else { return Err(ClusterError::NoNetwork.into()) };
         let mut wanted = current.clone();
         wanted.network = range;
@@ -65,8 +65,8 @@ impl Control {
             Ok(moves) => (moves, Vec::new()),
             Err(rejection) => (Default::default(), rejection.reasons),
         };
-        let services = if found.services { self.service_addresses()?.len() } else { 0 };
-        let members = self.members()?.into_iter();
+        let services = if found.services { self.control.service_addresses()?.len() } else { 0 };
+        let members = self.control.members()?.into_iter();
         let moves = members.filter(|it| found.nodes.contains(&it.id)).map(|it| it.name).collect();
         Ok(RangeChangePlan {
             current,
@@ -85,7 +85,7 @@ impl Control {
     /// [`ClusterError::RangeChangeRejected`]; [`Error::Contended`] if the configuration, leases, networks
     /// or members changed since the check.
     pub async fn change_network(
-        &self,
+        self,
         plan: &RangeChangePlan,
         actor: &Actor,
     ) -> Result<Revision, Error> {
@@ -109,18 +109,23 @@ impl Control {
             wanted.network,
             wanted.subnet_len()
         );
-        let event =
-            self.cluster_event("network_changed", "network", CLUSTER_NETWORK.1, &what, actor);
-        match self.commit_with_event(txn, event).await? {
+        let event = self.control.cluster_event(
+            "network_changed",
+            "network",
+            CLUSTER_NETWORK.1,
+            &what,
+            actor,
+        );
+        match self.control.commit_with_event(txn, event).await? {
             Some(revision) => Ok(revision),
             None => Err(Error::Contended { key: CONFIG_KEY.to_owned() }),
         }
     }
 
     /// Describes the objects that have containers on the cluster network.
-    async fn containers_on_cluster(&self) -> Result<Vec<String>, Error> {
+    async fn containers_on_cluster(self) -> Result<Vec<String>, Error> {
         let mut found = Vec::new();
-        for object in self.objects().await?.objects {
+        for object in self.control.objects().await?.objects {
             let definition = &object.definition;
             let Spec::Containers(spec, _) = &definition.spec else { continue };
             let is_attached = spec
@@ -131,7 +136,7 @@ impl Control {
                 continue;
             }
             let (group, name) = (&definition.meta.group, &definition.meta.name);
-            let (_, views) = self.replica_views(Some(group), Some(name))?;
+            let (_, views) = self.control.replica_views(Some(group), Some(name))?;
             let with_container = views.iter().filter(|view| !view.status.container_id.is_empty());
             match with_container.count() {
                 0 => {}
@@ -143,9 +148,9 @@ impl Control {
     }
 
     /// Returns the networks with an explicit address range.
-    async fn fixed_networks(&self) -> Result<Vec<FixedRange>, Error> {
+    async fn fixed_networks(self) -> Result<Vec<FixedRange>, Error> {
         let mut found = Vec::new();
-        for object in self.objects().await?.objects {
+        for object in self.control.objects().await?.objects {
             let definition = &object.definition;
             let Spec::Network(spec) = &definition.spec else { continue };
             let Ok(range) = spec.ipv4_address_pool.parse::<Ipv4Net>() else { continue };

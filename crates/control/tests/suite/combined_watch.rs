@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::support::{control, kim, node_status, status};
 use futures_util::{FutureExt as _, StreamExt as _, stream::BoxStream};
+use smr_cluster_admin::ControlExt as _;
 use smr_control::{Control, Report, keyspace};
 use smr_model::{
     Assignment, Availability, Kind, ObjectKey, ReplicaKey, ReplicaStatus, Rollout, RolloutState,
@@ -163,7 +164,7 @@ async fn happen(it: &Control, chance: &mut Chance) {
             let all = [Availability::Active, Availability::Pause, Availability::Drain];
             let availability = Some(all[usize::try_from(chance.below(3)).unwrap()]);
             let patch = NodePatch { availability, ..NodePatch::default() };
-            drop(it.patch_node(&node.to_string(), &patch, &kim()).await);
+            drop(it.admin().patch_node(&node.to_string(), &patch, &kim()).await);
         }
         _ => {
             let txn = Txn::new()
@@ -268,7 +269,7 @@ async fn a_node_is_told_when_it_is_cordoned_and_when_something_is_placed_on_it()
     assert_eq!((first.id, node.leader, node.replicas), (Some(1), true, 0));
     assert_eq!(next().await.kind, WatchKind::Synced);
     let patch = NodePatch { availability: Some(Availability::Pause), ..NodePatch::default() };
-    it.patch_node("1", &patch, &kim()).await.unwrap();
+    it.admin().patch_node("1", &patch, &kim()).await.unwrap();
     assert_eq!(next().await.node.unwrap().availability, Availability::Pause);
     it.report(Report { put: vec![status("web", 1)], ..Report::default() }).await.unwrap();
     assert_eq!(next().await.node.unwrap().replicas, 1);

@@ -1,6 +1,7 @@
 //! Links to the dashboard of a node, on a real store.
 
 use crate::support::cluster::{at, founded, identity, now};
+use smr_cluster_admin::ControlExt as _;
 use smr_control::{Control, Options};
 use smr_model::NodeStatus;
 use smr_pki::{DataKey, Role};
@@ -24,11 +25,13 @@ fn wanted(role: &str, ttl_seconds: u64) -> DashboardLinkCreate {
 async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
     let it = founded().await;
     let kim = identity("kim", Role::Operator);
-    let nobody = it.create_dashboard_link(&wanted("viewer", 60), &kim, now()).await.unwrap_err();
+    let nobody =
+        it.admin().create_dashboard_link(&wanted("viewer", 60), &kim, now()).await.unwrap_err();
     assert_eq!(nobody.to_string(), "no node in the cluster serves a dashboard");
     serve(&it, "https://node-1.example.com:8443").await;
 
-    let link = it.create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();
+    let link =
+        it.admin().create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();
     assert_eq!(link.url, "https://node-1.example.com:8443/node-1");
     assert!(!format!("{link:?}").contains(link.code.expose()));
     let stored = it.store().list("/smr/").unwrap();
@@ -39,25 +42,28 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
     // Another node, which has the same keyspace and the same data key.
     let options = Options { node_id: 2, node_name: "two".to_owned() };
     let other = Control::new(it.store().clone(), DataKey::from_bytes(&[7; 32]), options);
-    let pass = other.use_dashboard_link(link.code.expose(), "one", now()).await.unwrap();
+    let pass = other.admin().use_dashboard_link(link.code.expose(), "one", now()).await.unwrap();
     assert_eq!((pass.user.as_str(), pass.role), ("kim", Role::Viewer));
     assert_eq!((&pass.serial, pass.until), (&kim.serial, at(1)));
-    let again = it.use_dashboard_link(link.code.expose(), "one", now()).await.unwrap();
+    let again = it.admin().use_dashboard_link(link.code.expose(), "one", now()).await.unwrap();
     assert_eq!(again, pass, "its answer was lost");
-    let refused = it.use_dashboard_link(link.code.expose(), "two", now()).await.unwrap_err();
+    let refused =
+        it.admin().use_dashboard_link(link.code.expose(), "two", now()).await.unwrap_err();
     let refused = ApiError::from(refused);
     assert_eq!(refused.message, "this link has already been used and is valid only once");
     assert!(refused.hint.unwrap().contains("smrctl dashboard --at"));
 
-    let late = it.create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();
-    let refused = it.use_dashboard_link(late.code.expose(), "one", at(1)).await.unwrap_err();
+    let late =
+        it.admin().create_dashboard_link(&wanted("viewer", 3600), &kim, now()).await.unwrap();
+    let refused =
+        it.admin().use_dashboard_link(late.code.expose(), "one", at(1)).await.unwrap_err();
     assert_eq!(refused.to_string(), "this link has expired: it is older than 5 minutes");
-    let unknown = it.use_dashboard_link("", "one", now()).await.unwrap_err();
+    let unknown = it.admin().use_dashboard_link("", "one", now()).await.unwrap_err();
     assert_eq!(unknown.code(), Code::Unauthenticated);
 
     // Links are deleted a day after expiry.
-    assert_eq!(it.delete_expired(at(24)).await.unwrap(), 0);
-    assert_eq!(it.delete_expired(at(25)).await.unwrap(), 2);
+    assert_eq!(it.admin().delete_expired(at(24)).await.unwrap(), 0);
+    assert_eq!(it.admin().delete_expired(at(25)).await.unwrap(), 2);
 }
 
 #[tokio::test]
@@ -65,20 +71,21 @@ async fn a_browser_gets_no_more_than_its_user_has() {
     let it = founded().await;
     serve(&it, "https://node-1.example.com:8443").await;
     let viewer = identity("ann", Role::Viewer);
-    let error = it.create_dashboard_link(&wanted("admin", 60), &viewer, now()).await.unwrap_err();
+    let error =
+        it.admin().create_dashboard_link(&wanted("admin", 60), &viewer, now()).await.unwrap_err();
     assert_eq!(error.code(), Code::Forbidden);
     assert_eq!(
         error.to_string(),
         "`ann` has the role `viewer` and cannot grant the role `admin` to a browser"
     );
     let node = identity("node-1", Role::Node);
-    assert!(it.create_dashboard_link(&wanted("viewer", 60), &node, now()).await.is_err());
+    assert!(it.admin().create_dashboard_link(&wanted("viewer", 60), &node, now()).await.is_err());
     for bad in [wanted("node", 60), wanted("viewer", 59), wanted("viewer", 31 * 86_400)] {
-        let error = it.create_dashboard_link(&bad, &viewer, now()).await.unwrap_err();
+        let error = it.admin().create_dashboard_link(&bad, &viewer, now()).await.unwrap_err();
         assert_eq!(error.code(), Code::BadRequest, "{error}");
     }
     // A session never outlives the certificate.
     let month = wanted("viewer", 30 * 86_400);
-    let link = it.create_dashboard_link(&month, &viewer, at(999)).await.unwrap();
+    let link = it.admin().create_dashboard_link(&month, &viewer, at(999)).await.unwrap();
     assert_eq!(link.until, viewer.not_after);
 }

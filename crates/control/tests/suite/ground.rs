@@ -9,9 +9,9 @@ async fn node() -> Fixture {
     let it = control().await;
     found(&it).await;
     let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
-    it.init_network(&config).await.unwrap();
+    it.network().init_network(&config).await.unwrap();
     let lease = Lease::wireguard(1, [10, 77, 0, 1].into(), 51820, PublicKey([1; 32]));
-    it.lease_subnet(&config, None, &lease).await.unwrap();
+    it.network().lease_subnet(&config, None, &lease).await.unwrap();
     let listening = |key: &str, port, address: Option<&str>| Listening {
         port,
         protocol: Protocol::Tcp,
@@ -27,9 +27,9 @@ async fn node() -> Fixture {
         data: "/var/lib/smr".to_owned(),
         ..HostReservations::default()
     };
-    it.put_host_reservations(&ground).await.unwrap();
+    it.network().put_host_reservations(&ground).await.unwrap();
     let revision = it.revision();
-    it.put_host_reservations(&ground).await.unwrap();
+    it.network().put_host_reservations(&ground).await.unwrap();
     assert_eq!(it.revision(), revision, "said already");
     it
 }
@@ -77,12 +77,13 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16")).await.unwrap();
 
     // A conflict that a node reports later does not block updates to an existing network.
-    it.put_host_reservations(&HostReservations {
-        routers: vec!["10.62.0.1".parse().unwrap()],
-        ..HostReservations::default()
-    })
-    .await
-    .unwrap();
+    it.network()
+        .put_host_reservations(&HostReservations {
+            routers: vec!["10.62.0.1".parse().unwrap()],
+            ..HostReservations::default()
+        })
+        .await
+        .unwrap();
     apply(&it, &network("front", "ipv4AddressPool: 10.62.0.0/16, internal: true")).await.unwrap();
 }
 
@@ -117,6 +118,6 @@ async fn ports_and_data_of_nodes_are_theirs() {
     for spec in fine {
         apply(&it, &web(spec)).await.unwrap();
     }
-    it.put_host_reservations(&HostReservations::default()).await.unwrap();
+    it.network().put_host_reservations(&HostReservations::default()).await.unwrap();
     apply(&it, &web("ports: [{container: \"80\", host: \"2379\"}]")).await.unwrap();
 }

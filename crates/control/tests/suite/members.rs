@@ -7,8 +7,8 @@ use crate::support::{
     },
     control, kim,
 };
-use smr_control::{Control, Options, RegistrationRefused};
-use smr_control::{Registration, keyspace};
+use smr_cluster_admin::{ControlExt as _, Registration, RegistrationRefused};
+use smr_control::{Control, Options, keyspace};
 use smr_model::NodeRole;
 use smr_pki::{DataKey, Role};
 use smr_wire::{ApiError, Code, JoinRequest, TokenCreate, TokenState};
@@ -28,7 +28,7 @@ async fn the_first_node_founds_the_cluster_once() {
     assert_eq!((member.id, member.epoch, member.role), (1, 1, NodeRole::Voter));
     let id = it.cluster_id().unwrap().unwrap();
     assert_eq!(id.len(), 32);
-    let again = it.register_founder(&facts(2, "second"), now()).await.unwrap();
+    let again = it.admin().register_founder(&facts(2, "second"), now()).await.unwrap();
     assert_eq!(registered(again).epoch, 2);
     assert_eq!(it.cluster_id().unwrap().unwrap(), id);
 
@@ -46,25 +46,25 @@ async fn the_first_node_founds_the_cluster_once() {
 async fn a_copy_of_the_data_directory_is_told_apart_from_the_original() {
     let it = founded().await;
     // The same process can retry after a lost response; another process cannot.
-    registered(it.register_self(&facts(1, "first")).await.unwrap());
-    let copy = refused(it.register_self(&facts(1, "other")).await.unwrap());
+    registered(it.admin().register_self(&facts(1, "first")).await.unwrap());
+    let copy = refused(it.admin().register_self(&facts(1, "other")).await.unwrap());
     assert_eq!(copy, RegistrationRefused::Copy { id: 1, mine: 1, seen: 1 });
 
-    registered(it.register_self(&facts(5, "fifth")).await.unwrap());
-    let old = refused(it.register_self(&facts(4, "restored")).await.unwrap());
+    registered(it.admin().register_self(&facts(5, "fifth")).await.unwrap());
+    let old = refused(it.admin().register_self(&facts(4, "restored")).await.unwrap());
     assert_eq!(
         old.to_string(),
         "the data directory of node `1` is a copy: it was opened `4` times, but the cluster has recorded `5`; run the \
          original, or empty this directory and join as a new node"
     );
     // The copy registered first; the original detects this from its member record.
-    registered(it.register_self(&facts(6, "copy")).await.unwrap());
-    assert!(it.check_registration(&facts(6, "copy")).unwrap().is_none());
-    assert!(it.check_registration(&facts(5, "fifth")).unwrap().is_some());
+    registered(it.admin().register_self(&facts(6, "copy")).await.unwrap());
+    assert!(it.admin().check_registration(&facts(6, "copy")).unwrap().is_none());
+    assert!(it.admin().check_registration(&facts(5, "fifth")).unwrap().is_some());
 
     let mut stranger = facts(9, "x");
     stranger.key_id = "another".to_owned();
-    let why = refused(it.register_self(&stranger).await.unwrap());
+    let why = refused(it.admin().register_self(&stranger).await.unwrap());
     assert!(matches!(why, RegistrationRefused::OtherKey { id: 1, .. }), "{why}");
 }
 
@@ -72,7 +72,7 @@ async fn a_copy_of_the_data_directory_is_told_apart_from_the_original() {
 async fn two_processes_with_one_epoch_are_never_both_taken() {
     let it = founded().await;
     let (one, two) = (facts(2, "one"), facts(2, "two"));
-    let (one, two) = tokio::join!(it.register_self(&one), it.register_self(&two));
+    let (one, two) = tokio::join!(it.admin().register_self(&one), it.admin().register_self(&two));
     let taken = [one.unwrap(), two.unwrap()]
         .into_iter()
         .filter(|registration| matches!(registration, Registration::Registered(_)));
@@ -83,10 +83,10 @@ async fn two_processes_with_one_epoch_are_never_both_taken() {
 async fn a_node_from_the_time_without_members_becomes_the_first_one() {
     let it = control().await;
     it.store().put(keyspace::CLUSTER_ID, "old").await.unwrap();
-    let member = registered(it.register_founder(&facts(1, "first"), now()).await.unwrap());
+    let member = registered(it.admin().register_founder(&facts(1, "first"), now()).await.unwrap());
     assert_eq!((member.id, member.epoch, member.role), (1, 1, NodeRole::Voter));
     assert_eq!(it.cluster_id().unwrap().unwrap(), "old", "its containers are of this cluster");
-    let again = it.register_founder(&facts(2, "second"), now()).await.unwrap();
+    let again = it.admin().register_founder(&facts(2, "second"), now()).await.unwrap();
     assert_eq!(registered(again).epoch, 2);
 }
 
@@ -95,7 +95,7 @@ async fn a_node_that_is_no_member_is_told_so() {
     let it = founded().await;
     let options = Options { node_id: 9, node_name: "nine".to_owned() };
     let nine = Control::new(it.store().clone(), DataKey::from_bytes(&[7; 32]), options);
-    let why = refused(nine.register_founder(&facts(1, "x"), now()).await.unwrap());
+    let why = refused(nine.admin().register_founder(&facts(1, "x"), now()).await.unwrap());
     assert!(matches!(why, RegistrationRefused::NotAMember { id: 9, .. }), "{why}");
 }
 
@@ -132,20 +132,20 @@ async fn an_administrator_admits_nodes_with_small_ids() {
     let second = Control::new(it.store().clone(), DataKey::from_bytes(&[7; 32]), options);
     let mut own = facts(1, "two");
     own.key_id = two.key.id();
-    registered(second.register_self(&own).await.unwrap());
+    registered(second.admin().register_self(&own).await.unwrap());
     // Another member registers the node's new address. The same instance may retry; a copy may not.
     let mut moved = facts(2, "moved");
     moved.key_id = two.key.id();
     moved.peer = "192.0.2.77:9212".to_owned();
     for _ in 0..2 {
-        registered(it.register_member(2, &moved).await.unwrap());
+        registered(it.admin().register_member(2, &moved).await.unwrap());
     }
     assert_eq!(it.member(2).unwrap().unwrap().peer, "192.0.2.77:9212");
     moved.instance = "copy".to_owned();
-    let copy = refused(it.register_member(2, &moved).await.unwrap());
+    let copy = refused(it.admin().register_member(2, &moved).await.unwrap());
     assert_eq!(copy, RegistrationRefused::Copy { id: 2, mine: 2, seen: 2 });
     assert!(matches!(
-        refused(it.register_member(9, &facts(1, "nobody")).await.unwrap()),
+        refused(it.admin().register_member(9, &facts(1, "nobody")).await.unwrap()),
         RegistrationRefused::NotAMember { id: 9, .. }
     ));
     let error = ApiError::from(join(&it, &two, &admin()).await.unwrap_err());
@@ -212,7 +212,7 @@ async fn a_single_use_token_admits_one_of_two_at_once() {
     assert_eq!(it.member(answer.id).unwrap().unwrap().role, NodeRole::Worker);
     // The winner may retry.
     assert_eq!(join(&it, &winner, &caller).await.unwrap().id, answer.id);
-    let tokens = it.tokens(now()).await.unwrap().items;
+    let tokens = it.admin().tokens(now()).await.unwrap().items;
     assert_eq!((tokens[0].state, &tokens[0].joined), (TokenState::UsedUp, &vec![answer.id]));
 }
 
@@ -221,18 +221,18 @@ async fn a_token_ends_and_can_be_deleted() {
     let it = founded().await;
     let caller = joiner(&token(&it, TokenCreate { uses: 2, ..TokenCreate::default() }).await);
     let new = machine(None, "192.0.2.2");
-    let error = it.join(&new.request, &caller, DAY, at(2)).await.unwrap_err();
+    let error = it.admin().join(&new.request, &caller, DAY, at(2)).await.unwrap_err();
     assert_eq!(error.code(), Code::Forbidden);
     assert!(error.to_string().ends_with("expired at 2026-01-01T01:00:00Z"), "{error}");
     assert_eq!(error.hint().unwrap(), "create a new token with `smrctl token create`");
-    assert_eq!(it.tokens(at(2)).await.unwrap().items[0].state, TokenState::Expired);
+    assert_eq!(it.admin().tokens(at(2)).await.unwrap().items[0].state, TokenState::Expired);
 
     let id = caller.token_id().unwrap();
-    it.delete_token(id, &kim(), now()).await.unwrap();
+    it.admin().delete_token(id, &kim(), now()).await.unwrap();
     let error = join(&it, &new, &caller).await.unwrap_err().to_string();
     assert!(error.contains("is unknown to this cluster"), "{error}");
-    assert!(it.revoked_serials().unwrap().contains(&caller.serial));
-    let error = it.delete_token(id, &kim(), now()).await.unwrap_err();
+    assert!(it.admin().revoked_serials().unwrap().contains(&caller.serial));
+    let error = it.admin().delete_token(id, &kim(), now()).await.unwrap_err();
     assert_eq!(error.code(), Code::NotFound);
 }
 
@@ -278,7 +278,7 @@ async fn requests_that_cannot_be_a_node_are_refused() {
         (JoinRequest { request: tampered, ..good.clone() }, "request"),
         (JoinRequest { domains: vec!["a b".to_owned()], ..good }, "`a b`"),
     ] {
-        let error = it.join(&request, &admin(), DAY, now()).await.unwrap_err();
+        let error = it.admin().join(&request, &admin(), DAY, now()).await.unwrap_err();
         assert_eq!(error.code(), Code::BadRequest, "{error}");
         assert!(error.to_string().contains(message), "{error}");
     }
@@ -290,7 +290,7 @@ async fn one_bad_address_does_not_keep_others_from_joining() {
     let it = founded().await;
     let mut odd = facts(2, "odd");
     odd.api = "https://\u{1b}]0;x\u{7}".to_owned();
-    registered(it.register_self(&odd).await.unwrap());
+    registered(it.admin().register_self(&odd).await.unwrap());
     join(&it, &machine(Some("two"), "192.0.2.2"), &admin()).await.unwrap();
     let made = token(&it, TokenCreate::default()).await;
     let token = smr_pki::JoinToken::parse(made.token.expose(), now()).unwrap();
@@ -306,7 +306,7 @@ async fn nodes_that_cannot_reach_each_other_do_not_join() {
 
     let mut hidden = facts(2, "hidden");
     hidden.peer = "[::1]:9212".to_owned();
-    registered(it.register_self(&hidden).await.unwrap());
+    registered(it.admin().register_self(&hidden).await.unwrap());
     join(&it, &machine(None, "127.0.0.1"), &admin()).await.unwrap();
     let error = join(&it, &machine(None, "192.0.2.3"), &admin()).await.unwrap_err();
     assert_eq!(
@@ -334,11 +334,12 @@ async fn tokens_have_limits() {
         TokenCreate { ttl_seconds: 31 * 24 * 3600, ..TokenCreate::default() },
         TokenCreate { endpoints: vec!["nowhere://x".to_owned()], ..TokenCreate::default() },
     ] {
-        let error = it.create_token(&wanted, &kim(), now()).await.unwrap_err();
+        let error = it.admin().create_token(&wanted, &kim(), now()).await.unwrap_err();
         assert_eq!(error.code(), Code::BadRequest, "{error}");
     }
     let alone = control().await;
-    let error = alone.create_token(&TokenCreate::default(), &kim(), now()).await.unwrap_err();
+    let error =
+        alone.admin().create_token(&TokenCreate::default(), &kim(), now()).await.unwrap_err();
     assert_eq!(
         error.to_string(),
         "no member advertises a control API address that other machines can reach"

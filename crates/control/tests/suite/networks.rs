@@ -33,14 +33,14 @@ async fn put(it: &Fixture, subnet: &str, lease: &Lease) {
 /// Sets up a node with a subnet of the cluster network.
 async fn node() -> Fixture {
     let it = control().await;
-    it.init_network(&config()).await.unwrap();
-    let subnet = it.lease_subnet(&config(), None, &own(51820)).await.unwrap();
+    it.network().init_network(&config()).await.unwrap();
+    let subnet = it.network().lease_subnet(&config(), None, &own(51820)).await.unwrap();
     assert_eq!(subnet.to_string(), "10.10.1.0-24");
     it
 }
 
 fn leases(it: &Fixture, name: &str) -> Vec<(String, Lease)> {
-    let leases = it.network().unwrap().leases;
+    let leases = it.network().state().unwrap().leases;
     let of_network = leases.into_iter().filter(|(_, lease)| lease.network() == Some(name));
     of_network.map(|(subnet, lease)| (subnet.to_string(), lease)).collect()
 }
@@ -48,37 +48,44 @@ fn leases(it: &Fixture, name: &str) -> Vec<(String, Lease)> {
 #[tokio::test]
 async fn a_subnet_of_a_network_is_leased_once_follows_the_node_and_is_given_back() {
     let it = node().await;
-    assert!(matches!(it.lease_network("back", None).await, Err(LeaseError::NoNetwork { .. })));
+    assert!(matches!(
+        it.network().lease_network("back", None).await,
+        Err(LeaseError::NoNetwork { .. })
+    ));
     apply(&it, &network("back", "")).await.unwrap();
-    let subnet = it.lease_network("back", None).await.unwrap();
+    let subnet = it.network().lease_network("back", None).await.unwrap();
     let revision = it.revision();
-    assert_eq!(it.lease_network("back", Some(subnet)).await.unwrap(), subnet);
-    assert_eq!(it.lease_network("back", None).await.unwrap(), subnet);
+    assert_eq!(it.network().lease_network("back", Some(subnet)).await.unwrap(), subnet);
+    assert_eq!(it.network().lease_network("back", None).await.unwrap(), subnet);
     assert_eq!(it.revision(), revision, "nothing to write");
     assert_eq!(leases(&it, "back"), [(subnet.to_string(), own(51820).for_network("back"))]);
 
     // A port change updates both leases in one transaction and keeps their subnets.
-    let main = it.lease_subnet(&config(), None, &own(7)).await.unwrap();
+    let main = it.network().lease_subnet(&config(), None, &own(7)).await.unwrap();
     assert_eq!(main.to_string(), "10.10.1.0-24");
     assert_eq!(it.revision(), revision + 1);
     assert_eq!(leases(&it, "back"), [(subnet.to_string(), own(7).for_network("back"))]);
 
-    it.release_network(&main).await.unwrap();
-    it.release_network(&subnet).await.unwrap();
-    assert_eq!(it.network().unwrap().leases.keys().collect::<Vec<_>>(), [&main]);
-    let other = it.lease_network("back", Some(SubnetKey::parse("10.10.99.0-24").unwrap())).await;
+    it.network().release_network(&main).await.unwrap();
+    it.network().release_network(&subnet).await.unwrap();
+    assert_eq!(it.network().state().unwrap().leases.keys().collect::<Vec<_>>(), [&main]);
+    let other =
+        it.network().lease_network("back", Some(SubnetKey::parse("10.10.99.0-24").unwrap())).await;
     assert_eq!(other.unwrap().to_string(), "10.10.99.0-24", "what it had before");
-    assert_eq!(it.overlay_networks().unwrap()["back"].mtu(1420), 1420);
+    assert_eq!(it.network().overlay_networks().unwrap()["back"].mtu(1420), 1420);
 }
 
 #[tokio::test]
 async fn a_network_without_a_node_in_the_overlay_has_no_subnet() {
     let it = control().await;
     apply(&it, &network("back", ", ipv4AddressPool: 10.99.0.0/16")).await.unwrap();
-    assert!(matches!(it.lease_network("back", None).await, Err(LeaseError::NoClusterSubnet)));
-    it.init_network(&config()).await.unwrap();
-    it.lease_subnet(&config(), None, &own(51820)).await.unwrap();
-    let error = it.lease_network("back", None).await.unwrap_err().to_string();
+    assert!(matches!(
+        it.network().lease_network("back", None).await,
+        Err(LeaseError::NoClusterSubnet)
+    ));
+    it.network().init_network(&config()).await.unwrap();
+    it.network().lease_subnet(&config(), None, &own(51820)).await.unwrap();
+    let error = it.network().lease_network("back", None).await.unwrap_err().to_string();
     assert!(error.contains("`10.99.0.0/16` is not within the overlay's range"), "{error}");
 }
 
@@ -104,20 +111,20 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
     // Node 2's default subnet is reserved, so it gets another.
     let lease = Lease::wireguard(2, [10, 77, 0, 2].into(), 51820, PublicKey([2; 32]));
     let pools = [("back".to_owned(), "10.10.2.0/24".parse().unwrap())].into();
-    let taken = smr_mesh::reserved(&it.network().unwrap().leases, &pools, None);
+    let taken = smr_mesh::reserved(&it.network().state().unwrap().leases, &pools, None);
     let second = smr_mesh::choose_subnet(&config(), &taken, None, 2).unwrap();
     assert_eq!(second.to_string(), "10.10.3.0-24");
     put(&it, "10.10.3.0-24", &lease).await;
-    assert_eq!(it.lease_network("back", None).await.unwrap().to_string(), "10.10.2.0-24");
+    assert_eq!(it.network().lease_network("back", None).await.unwrap().to_string(), "10.10.2.0-24");
     let change = network("back", ", ipv4AddressPool: 10.10.8.0/22");
     let error = apply(&it, &change).await.unwrap_err();
     assert!(error.contains("the network has subnet `10.10.2.0/24`"), "{error}");
     apply(&it, &network("back", ", ipv4AddressPool: 10.10.2.0/24, internal: true")).await.unwrap();
 
     // The pool is exhausted.
-    it.release_network(&SubnetKey::parse("10.10.2.0-24").unwrap()).await.unwrap();
+    it.network().release_network(&SubnetKey::parse("10.10.2.0-24").unwrap()).await.unwrap();
     put(&it, "10.10.2.0-24", &lease.for_network("back")).await;
-    let error = it.lease_network("back", None).await.unwrap_err().to_string();
+    let error = it.network().lease_network("back", None).await.unwrap_err().to_string();
     assert!(error.starts_with("all 1 /24 subnets in `10.10.2.0/24`, the address pool"), "{error}");
 }
 
@@ -125,13 +132,15 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
 async fn what_a_node_remembers_is_no_subnet_of_its_networks() {
     let it = node().await;
     apply(&it, &network("back", "")).await.unwrap();
-    let subnet = it.lease_network("back", None).await.unwrap();
+    let subnet = it.network().lease_network("back", None).await.unwrap();
     let main = SubnetKey::parse("10.10.1.0-24").unwrap();
     it.store().txn(Txn::new().then(Op::delete(main.key()))).await.unwrap();
-    let again = it.lease_subnet(&config(), Some(subnet), &own(51820)).await.unwrap();
+    let again = it.network().lease_subnet(&config(), Some(subnet), &own(51820)).await.unwrap();
     assert_eq!(again, main);
     assert_eq!(leases(&it, "back").len(), 1);
-    assert!(it.network().unwrap().config.is_some() && CONFIG_KEY.starts_with("/coreos.com/"));
+    assert!(
+        it.network().state().unwrap().config.is_some() && CONFIG_KEY.starts_with("/coreos.com/")
+    );
     let key = ObjectKey::new(Kind::Network, "shop", "back");
     assert!(smr_control::keyspace::object(&key).starts_with(&network_objects()));
 }

@@ -27,7 +27,7 @@ fn on_bridge(control: &Control, name: &str) -> Option<Ipv4Addr> {
 
 async fn create_network(control: &Control) {
     let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
-    control.init_network(&config).await.unwrap();
+    control.network().init_network(&config).await.unwrap();
 }
 
 #[tokio::test]

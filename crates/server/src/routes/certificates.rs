@@ -4,6 +4,7 @@ use axum::{extract::State, response::Response};
 use http::StatusCode;
 use jiff::Timestamp;
 use serde::Deserialize;
+use smr_cluster_admin::ControlExt as _;
 use smr_wire::{CertificateRequest, RevokeRequest, RotateRequest, TokenCreate, UserCreate};
 
 use crate::{
@@ -26,7 +27,7 @@ pub(super) struct CertificatePath {
 }
 
 pub(super) async fn tokens(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.tokens(Timestamp::now()).await?))
+    Ok(json(StatusCode::OK, &control.admin().tokens(Timestamp::now()).await?))
 }
 
 pub(super) async fn create_token(
@@ -34,7 +35,8 @@ pub(super) async fn create_token(
     caller: Caller,
     Json(request): Json<TokenCreate>,
 ) -> Result<Response, Failure> {
-    let created = api.control.create_token(&request, &caller.actor(), Timestamp::now()).await?;
+    let created =
+        api.control.admin().create_token(&request, &caller.actor(), Timestamp::now()).await?;
     Ok(json(StatusCode::OK, &created))
 }
 
@@ -43,7 +45,8 @@ pub(super) async fn delete_token(
     caller: Caller,
     Path(path): Path<TokenPath>,
 ) -> Result<Response, Failure> {
-    let deleted = api.control.delete_token(&path.id, &caller.actor(), Timestamp::now()).await?;
+    let deleted =
+        api.control.admin().delete_token(&path.id, &caller.actor(), Timestamp::now()).await?;
     Ok(json(StatusCode::OK, &deleted))
 }
 
@@ -53,12 +56,13 @@ pub(super) async fn create_user(
     Json(request): Json<UserCreate>,
 ) -> Result<Response, Failure> {
     let (lifetime, actor) = (api.config.user_lifetime, caller.actor());
-    let created = api.control.create_user(&request, lifetime, &actor, Timestamp::now()).await?;
+    let created =
+        api.control.admin().create_user(&request, lifetime, &actor, Timestamp::now()).await?;
     Ok(json(StatusCode::OK, &created))
 }
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.certificates(Timestamp::now()).await?))
+    Ok(json(StatusCode::OK, &control.admin().certificates(Timestamp::now()).await?))
 }
 
 pub(super) async fn renew(
@@ -67,7 +71,8 @@ pub(super) async fn renew(
     Json(request): Json<CertificateRequest>,
 ) -> Result<Response, Failure> {
     let lifetime = api.config.node_lifetime;
-    let renewed = api.control.renew(&request, caller.identity(), lifetime, Timestamp::now());
+    let renewed =
+        api.control.admin().renew(&request, caller.identity(), lifetime, Timestamp::now());
     Ok(json(StatusCode::OK, &renewed.await?))
 }
 
@@ -78,11 +83,14 @@ pub(super) async fn revoke(
     Json(request): Json<RevokeRequest>,
 ) -> Result<Response, Failure> {
     let (actor, now) = (caller.actor(), Timestamp::now());
-    Ok(json(StatusCode::OK, &api.control.revoke(&path.serial, &request, &actor, now).await?))
+    Ok(json(
+        StatusCode::OK,
+        &api.control.admin().revoke(&path.serial, &request, &actor, now).await?,
+    ))
 }
 
 pub(super) async fn authorities(ReadControl(control): ReadControl) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &control.authorities_info(Timestamp::now()).await?))
+    Ok(json(StatusCode::OK, &control.admin().authorities_info(Timestamp::now()).await?))
 }
 
 pub(super) async fn rotate(
@@ -92,5 +100,5 @@ pub(super) async fn rotate(
 ) -> Result<Response, Failure> {
     let lifetime = api.config.authority_lifetime;
     let (actor, now) = (caller.actor(), Timestamp::now());
-    Ok(json(StatusCode::OK, &api.control.rotate(request, lifetime, &actor, now).await?))
+    Ok(json(StatusCode::OK, &api.control.admin().rotate(request, lifetime, &actor, now).await?))
 }

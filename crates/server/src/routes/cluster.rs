@@ -4,7 +4,7 @@ use axum::{extract::State, response::Response};
 use http::StatusCode;
 use jiff::Timestamp;
 use serde::Deserialize;
-use smr_control::RemovedNode;
+use smr_cluster_admin::{ControlExt as _, RemovedNode};
 use smr_wire::{
     ClusterSettingsPatch, Code, JoinRequest, NodePatch, NodeRemoveQuery, NodeRemoved,
     TransferRequest,
@@ -41,7 +41,7 @@ pub(super) async fn join(
     Json(request): Json<JoinRequest>,
 ) -> Result<Response, Failure> {
     let lifetime = api.config.node_lifetime;
-    let joined = api.control.join(&request, caller.identity(), lifetime, Timestamp::now());
+    let joined = api.control.admin().join(&request, caller.identity(), lifetime, Timestamp::now());
     Ok(json(StatusCode::OK, &joined.await?))
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn patch_settings(
     caller: Caller,
     Json(patch): Json<ClusterSettingsPatch>,
 ) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.control.patch_settings(&patch, &caller.actor()).await?))
+    Ok(json(StatusCode::OK, &api.control.admin().patch_settings(&patch, &caller.actor()).await?))
 }
 
 pub(super) async fn nodes(
@@ -111,7 +111,10 @@ pub(super) async fn patch_node(
     Path(path): Path<NodePath>,
     Json(patch): Json<NodePatch>,
 ) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.control.patch_node(&path.node, &patch, &caller.actor()).await?))
+    Ok(json(
+        StatusCode::OK,
+        &api.control.admin().patch_node(&path.node, &patch, &caller.actor()).await?,
+    ))
 }
 
 pub(super) async fn remove_node(
@@ -124,6 +127,6 @@ pub(super) async fn remove_node(
     let (actor, now) = (caller.actor(), Timestamp::now());
     let keep_serial = Some(caller.identity().serial.as_str());
     let RemovedNode { revoked, kept, .. } =
-        api.control.remove_node(&path.node, query.force, &actor, now, keep_serial).await?;
+        api.control.admin().remove_node(&path.node, query.force, &actor, now, keep_serial).await?;
     Ok(json(StatusCode::OK, &NodeRemoved { node, revoked, kept }))
 }

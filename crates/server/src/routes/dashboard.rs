@@ -3,6 +3,7 @@
 use axum::{extract::State, response::Response};
 use http::StatusCode;
 use jiff::Timestamp;
+use smr_cluster_admin::ControlExt as _;
 use smr_wire::DashboardLinkCreate;
 
 use crate::{
@@ -17,6 +18,7 @@ pub(super) async fn create_link(
     caller: Caller,
     Json(request): Json<DashboardLinkCreate>,
 ) -> Result<Response, Failure> {
-    let link = api.control.create_dashboard_link(&request, caller.identity(), Timestamp::now());
+    let link =
+        api.control.admin().create_dashboard_link(&request, caller.identity(), Timestamp::now());
     Ok(json(StatusCode::OK, &link.await?))
 }

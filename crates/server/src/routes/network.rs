@@ -31,5 +31,8 @@ pub(super) async fn rotate_keys(
     caller: Caller,
     Json(request): Json<KeyRotationRequest>,
 ) -> Result<Response, Failure> {
-    Ok(json(StatusCode::OK, &api.control.request_key_rotation(&request, &caller.actor()).await?))
+    Ok(json(
+        StatusCode::OK,
+        &api.control.network().request_key_rotation(&request, &caller.actor()).await?,
+    ))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::support::{Lab, lab, lab_over, lab_with};
 use jiff::{SignedDuration, Timestamp};
 use smr_client::{Client, Error};
+use smr_cluster_admin::ControlExt as _;
 use smr_control::Actor;
 use smr_model::{Availability, Health, NodeRole};
 use smr_pki::{JoinToken, NodeKey, Role, Subject};
@@ -102,7 +103,7 @@ async fn tokens_that_ended_or_were_deleted_let_nobody_in() {
     let wanted = TokenCreate { uses: 5, ttl_seconds: 60, ..wanted(&lab) };
     // The token expires in three seconds.
     let past = Timestamp::now() - SignedDuration::from_secs(57);
-    let ending = lab.control.create_token(&wanted, &actor, past).await.unwrap();
+    let ending = lab.control.admin().create_token(&wanted, &actor, past).await.unwrap();
     let ending = JoinToken::parse(ending.token.expose(), Timestamp::now()).unwrap();
     let joiner = holder(&ending);
     joiner.join(&machine("two").request).await.unwrap();

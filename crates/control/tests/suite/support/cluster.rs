@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_control::{Control, MemberFacts, Registration};
+use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration};
+use smr_control::Control;
 use smr_model::Member;
 use smr_pki::{Authority, AuthoritySet, Credentials, Identity, JoinToken, NodeKey, Role, Subject};
 use smr_wire::{JoinRequest, JoinResponse, TokenCreate, TokenCreated};
@@ -41,8 +42,8 @@ pub(crate) async fn founded() -> Fixture {
 
 pub(crate) async fn found(control: &Control) -> Member {
     let authority = Authority::create(DAY * 3650, now()).unwrap();
-    assert!(control.init_authorities(&AuthoritySet::new(authority)).await.unwrap());
-    registered(control.register_founder(&facts(1, "first"), now()).await.unwrap())
+    assert!(control.admin().init_authorities(&AuthoritySet::new(authority)).await.unwrap());
+    registered(control.admin().register_founder(&facts(1, "first"), now()).await.unwrap())
 }
 
 pub(crate) fn registered(registration: Registration) -> Member {
@@ -89,7 +90,7 @@ pub(crate) fn identity(name: &str, role: Role) -> Identity {
 }
 
 pub(crate) async fn token(control: &Control, wanted: TokenCreate) -> TokenCreated {
-    control.create_token(&wanted, &super::kim(), now()).await.unwrap()
+    control.admin().create_token(&wanted, &super::kim(), now()).await.unwrap()
 }
 
 /// Returns the identity of the token's holder.
@@ -103,7 +104,7 @@ pub(crate) async fn join(
     machine: &Machine,
     caller: &Identity,
 ) -> Result<JoinResponse, smr_control::Error> {
-    control.join(&machine.request, caller, DAY * 90, now()).await
+    control.admin().join(&machine.request, caller, DAY * 90, now()).await
 }
 
 pub(crate) fn credentials(machine: &Machine, answer: &JoinResponse) -> Credentials {

@@ -12,10 +12,11 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use jiff::Timestamp;
 use smr_client::Client;
+use smr_cluster_admin::{ControlExt as _, MemberFacts, Registration};
 use smr_control::{
     Actor, AlertReceivers, Backups, Control, ExecInput, ExecOutput, ExecSession, Images, LogChunk,
-    MemberFacts, NetworkControl, NodeState, Options, Programs, Registration, ReplicaStreams,
-    Report, Repositories, ResourceUsage, Runtime,
+    NetworkControl, NodeState, Options, Programs, ReplicaStreams, Report, Repositories,
+    ResourceUsage, Runtime,
 };
 use smr_model::{ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_pki::{
@@ -67,7 +68,7 @@ pub(crate) async fn lab_with(change: impl FnOnce(&mut ServerConfig)) -> Lab {
     let report = Report { put: vec![status()], ..Report::default() };
     lab.control.report(report).await.unwrap();
     let authorities = AuthoritySet::new(lab.authority.clone());
-    assert!(lab.control.init_authorities(&authorities).await.unwrap());
+    assert!(lab.control.admin().init_authorities(&authorities).await.unwrap());
     let facts = MemberFacts {
         name: "node-1".to_owned(),
         peer: "192.0.2.1:9212".to_owned(),
@@ -76,7 +77,7 @@ pub(crate) async fn lab_with(change: impl FnOnce(&mut ServerConfig)) -> Lab {
         epoch: 1,
         instance: "first".to_owned(),
     };
-    let founded = lab.control.register_founder(&facts, Timestamp::now()).await.unwrap();
+    let founded = lab.control.admin().register_founder(&facts, Timestamp::now()).await.unwrap();
     assert!(matches!(founded, Registration::Registered(_)));
     lab
 }
@@ -125,7 +126,7 @@ impl Lab {
 
     /// Reloads the revocation list from the keyspace, as a real node does.
     pub(crate) fn follow_revocations(&self) {
-        self.revoked.replace(self.control.revoked_serials().unwrap());
+        self.revoked.replace(self.control.admin().revoked_serials().unwrap());
     }
 
     pub(crate) fn url(&self, path: &str) -> String {

@@ -3,32 +3,34 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use smr_control::{
+    Actor, Error,
+    cluster::{MAX_ATTEMPTS, encode, prefix_unchanged},
+    keyspace,
+};
 use smr_model::{Member, NodeRole, NodeStatus};
 use smr_state::{Compare, Op, Txn};
 
-use crate::{
-    Actor, Control, Error, MemberFacts,
-    cluster::{MAX_ATTEMPTS, encode, fresh_id, prefix_unchanged},
-    keyspace,
-};
+use crate::{ClusterAdmin, MemberFacts};
 
-impl Control {
+impl ClusterAdmin<'_> {
     /// Makes this node the only member, after a restore from backup or a permanent loss of quorum.
     /// All other members are marked as removed: they are rejected if they return, and their ids are
     /// never reused. The cluster keeps its id, CAs and objects.
     pub async fn force_new_cluster(
-        &self,
+        self,
         registration: &MemberFacts,
         actor: &Actor,
         now: Timestamp,
     ) -> Result<Member, Error> {
-        let id = self.node_id();
+        let id = self.control.node_id();
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
-            let seen = self.revision();
-            let mut members: BTreeMap<u64, Member> = self.records_by_id(keyspace::MEMBERS)?;
+            self.control.linearizable().await?;
+            let seen = self.control.revision();
+            let mut members: BTreeMap<u64, Member> =
+                self.control.records_by_id(keyspace::MEMBERS)?;
             // A standalone node has a status before it has a member record.
-            for (id, status) in self.records_by_id::<NodeStatus>(keyspace::NODES)? {
+            for (id, status) in self.control.records_by_id::<NodeStatus>(keyspace::NODES)? {
                 members.entry(id).or_insert_with(|| placeholder_member(status, now));
             }
             let old = members.remove(&id);
@@ -41,17 +43,22 @@ impl Control {
                 .then(Op::put(keyspace::CLUSTER_RECOVERED, now.to_string()))
                 .then(Op::put(keyspace::member(id), encode(&member)))
                 .then(Op::put(keyspace::instance(id), registration.instance.as_str()));
-            if self.cluster_id()?.is_none() {
+            if self.control.cluster_id()?.is_none() {
                 txn = txn
                     .when(Compare::absent(keyspace::CLUSTER_ID))
-                    .then(Op::put(keyspace::CLUSTER_ID, fresh_id(self, "cluster")));
+                    .then(Op::put(keyspace::CLUSTER_ID, self.new_cluster_id()));
             }
             for lost in members.values() {
                 txn.then.extend(self.plan_removal(lost, actor, now)?.1);
             }
-            let event =
-                self.cluster_event("cluster_recovered", "node", &member.name, "recovered", actor);
-            if self.commit_with_event(txn, event).await?.is_some() {
+            let event = self.control.cluster_event(
+                "cluster_recovered",
+                "node",
+                &member.name,
+                "recovered",
+                actor,
+            );
+            if self.control.commit_with_event(txn, event).await?.is_some() {
                 return Ok(member);
             }
         }

@@ -5,6 +5,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use smr_control::{
+    Actor, ClusterError, Error,
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
+    keyspace,
+};
 use smr_model::{Health, NodeHealth};
 use smr_pki::{Authority, AuthoritySet, Role, RotationPhase, SealedAuthorities, TrustBundle};
 use smr_state::{Compare, Op, Revision, Txn};
@@ -12,12 +17,7 @@ use smr_wire::{
     AuthoritiesInfo, AuthorityInfo, RotateAction, RotateRequest, RotationState, TrustInfo,
 };
 
-use crate::{
-    Actor, ClusterError, Control, Error,
-    certificates::CertificateRecord,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
-    keyspace,
-};
+use crate::{ClusterAdmin, certificates::CertificateRecord};
 
 /// The CAs that a node reports as trusted, stored under [`keyspace::TRUST`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,49 +28,49 @@ struct TrustReport {
     serial: String,
 }
 
-impl Control {
+impl ClusterAdmin<'_> {
     /// Stores the CAs of a new cluster with encrypted keys. Returns `false` and changes nothing if
     /// the cluster already has CAs.
-    pub async fn init_authorities(&self, set: &AuthoritySet) -> Result<bool, Error> {
-        self.linearizable().await?;
+    pub async fn init_authorities(self, set: &AuthoritySet) -> Result<bool, Error> {
+        self.control.linearizable().await?;
         let encrypted = self.encrypt_authorities(set)?;
         let txn = Txn::new()
             .when(Compare::absent(keyspace::AUTHORITIES))
             .then(Op::put(keyspace::AUTHORITIES, encrypted));
-        Ok(self.inner.store.txn(txn).await?.succeeded)
+        Ok(self.control.store().txn(txn).await?.succeeded)
     }
 
     /// Returns the CAs with their private keys, from the local copy.
     ///
     /// # Errors
     /// [`ClusterError::NoAuthorities`] if none are stored yet.
-    pub fn authorities(&self) -> Result<AuthoritySet, Error> {
+    pub fn authorities(self) -> Result<AuthoritySet, Error> {
         Ok(self.authority_set()?.0)
     }
 
     /// Returns the CAs to trust from the local copy, or `None` if none are stored yet. Call again
     /// whenever [`keyspace::AUTHORITIES`] changes.
-    pub fn trusted_authorities(&self) -> Result<Option<TrustBundle>, Error> {
-        let found = self.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
+    pub fn trusted_authorities(self) -> Result<Option<TrustBundle>, Error> {
+        let found = self.control.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
         found.map(|(encrypted, _)| Ok(encrypted.trust()?)).transpose()
     }
 
     /// Reports the CAs this node trusts and the serial of the certificate it presents. Call after
     /// reloading either. Writes nothing if the record is unchanged.
-    pub async fn report_trust(&self, trust: &TrustBundle, serial: &str) -> Result<(), Error> {
+    pub async fn report_trust(self, trust: &TrustBundle, serial: &str) -> Result<(), Error> {
         let report =
             TrustReport { trusts: trust.hashes().into_iter().collect(), serial: serial.to_owned() };
-        let key = keyspace::trust(self.node_id());
-        if self.record::<TrustReport>(&key)?.is_some_and(|(stored, _)| stored == report) {
+        let key = keyspace::trust(self.control.node_id());
+        if self.control.record::<TrustReport>(&key)?.is_some_and(|(stored, _)| stored == report) {
             return Ok(());
         }
-        self.inner.store.txn(Txn::new().then(Op::put(key, encode(&report)))).await?;
+        self.control.store().txn(Txn::new().then(Op::put(key, encode(&report)))).await?;
         Ok(())
     }
 
     /// Returns the CAs, the rotation state, and which nodes trust them.
-    pub async fn authorities_info(&self, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
-        self.barrier().await?;
+    pub async fn authorities_info(self, now: Timestamp) -> Result<AuthoritiesInfo, Error> {
+        self.control.barrier().await?;
         let (set, _) = self.authority_set()?;
         self.describe_authorities(&set, now)
     }
@@ -83,14 +83,14 @@ impl Control {
     /// [`ClusterError::Rotation`] for a step out of order; [`ClusterError::NotReloaded`] or
     /// [`ClusterError::OldCertificates`] for a premature step, unless it is forced.
     pub async fn rotate(
-        &self,
+        self,
         request: RotateRequest,
         lifetime: Duration,
         actor: &Actor,
         now: Timestamp,
     ) -> Result<AuthoritiesInfo, Error> {
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.control.linearizable().await?;
             let (set, seen) = self.authority_set()?;
             let info = self.describe_authorities(&set, now)?;
             let (next, kind, verb) = match request.action {
@@ -113,33 +113,32 @@ impl Control {
             let txn = Txn::new()
                 .when(unchanged(keyspace::AUTHORITIES, seen))
                 .then(Op::put(keyspace::AUTHORITIES, self.encrypt_authorities(&next)?));
-            let event = self.cluster_event(kind, "authorities", "cluster", verb, actor);
-            if self.commit_with_event(txn, event).await?.is_some() {
+            let event = self.control.cluster_event(kind, "authorities", "cluster", verb, actor);
+            if self.control.commit_with_event(txn, event).await?.is_some() {
                 return self.describe_authorities(&next, now);
             }
         }
         Err(Error::Contended { key: "cluster CA".to_owned() })
     }
 
-    pub(crate) fn authority_set(&self) -> Result<(AuthoritySet, Revision), Error> {
-        let found = self.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
+    pub(crate) fn authority_set(self) -> Result<(AuthoritySet, Revision), Error> {
+        let found = self.control.record::<SealedAuthorities>(keyspace::AUTHORITIES)?;
         let (encrypted, seen) = found.ok_or(ClusterError::NoAuthorities)?;
         let set = encrypted
-            .decrypt(&self.inner.data_key)
+            .decrypt(self.control.data_key())
             .map_err(|source| ClusterError::Authorities { source: Box::new(source) })?;
         Ok((set, seen))
     }
 
-    fn encrypt_authorities(&self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
-        let encrypted = set.encrypt(&self.inner.data_key).map_err(|source| Error::Encryption {
-            key: keyspace::AUTHORITIES.to_owned(),
-            source,
+    fn encrypt_authorities(self, set: &AuthoritySet) -> Result<Vec<u8>, Error> {
+        let encrypted = set.encrypt(self.control.data_key()).map_err(|source| {
+            Error::Encryption { key: keyspace::AUTHORITIES.to_owned(), source }
         })?;
         Ok(encode(&encrypted))
     }
 
     fn describe_authorities(
-        &self,
+        self,
         set: &AuthoritySet,
         now: Timestamp,
     ) -> Result<AuthoritiesInfo, Error> {
@@ -147,10 +146,10 @@ impl Control {
         let hashes = trust.hashes();
         let current: BTreeSet<String> = hashes.iter().cloned().collect();
         let signing = set.active().hash();
-        let reports = self.records_by_id::<TrustReport>(keyspace::TRUST)?;
-        let health = self.records_by_id::<NodeHealth>(keyspace::HEALTH)?;
+        let reports = self.control.records_by_id::<TrustReport>(keyspace::TRUST)?;
+        let health = self.control.records_by_id::<NodeHealth>(keyspace::HEALTH)?;
         let records = self.certificate_records()?;
-        let nodes = self.members()?.into_iter().map(|member| {
+        let nodes = self.control.members()?.into_iter().map(|member| {
             let report = reports.get(&member.id);
             let is_renewed = |report: &TrustReport| {
                 records.iter().any(|r| r.serial == report.serial && r.authority == signing)

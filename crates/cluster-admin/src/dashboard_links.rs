@@ -11,16 +11,17 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+use smr_control::{
+    Actor, ClusterError, Error, HostReservations, LinkProblem,
+    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
+    keyspace,
+};
 use smr_model::NodeStatus;
 use smr_pki::{Identity, Pass, PassKey, Role, random_code};
 use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
 use smr_wire::{DashboardLink, DashboardLinkCreate, Secret};
 
-use crate::{
-    Actor, ClusterError, Control, Error, HostReservations, LinkProblem,
-    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
-    keyspace,
-};
+use crate::ClusterAdmin;
 
 /// Lifetime of a link.
 const LINK_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
@@ -40,14 +41,14 @@ pub(crate) struct LinkRecord {
     used_by: Option<String>,
 }
 
-impl Control {
+impl ClusterAdmin<'_> {
     /// Creates a link that signs a browser in as `caller` with the requested role.
     ///
     /// # Errors
     /// [`Error::Parameter`]; [`ClusterError::RoleTooHigh`]; [`ClusterError::NoDashboard`] or
     /// [`ClusterError::NoNode`] for an invalid target.
     pub async fn create_dashboard_link(
-        &self,
+        self,
         request: &DashboardLinkCreate,
         caller: &Identity,
         now: Timestamp,
@@ -58,12 +59,9 @@ impl Control {
             let value = request.ttl_seconds.to_string();
             return Err(Error::Parameter { name: "ttlSeconds", value, allowed });
         }
-        self.linearizable().await?;
-        let url = resolve_link_target(
-            &request.at,
-            &self.node_dashboards()?,
-            &self.inner.options.node_name,
-        )?;
+        self.control.linearizable().await?;
+        let url =
+            resolve_link_target(&request.at, &self.node_dashboards()?, self.control.node_name())?;
         let end = now.checked_add(Duration::from_secs(request.ttl_seconds));
         let pass = Pass {
             user: caller.name.clone(),
@@ -80,14 +78,14 @@ impl Control {
             .when(Compare::absent(path.as_str()))
             .then(Op::put(path.as_str(), encode(&record)));
         let actor = Actor { name: caller.name.clone(), role: caller.role };
-        let event = self.cluster_event(
+        let event = self.control.cluster_event(
             "dashboard_link_created",
             "dashboard",
             &caller.name,
             &format!("link for role {role} created"),
             &actor,
         );
-        if self.commit_with_event(txn, event).await?.is_none() {
+        if self.control.commit_with_event(txn, event).await?.is_none() {
             return Err(Error::Contended { key: "dashboard link".to_owned() });
         }
         let LinkRecord { pass, expires, .. } = record;
@@ -101,17 +99,17 @@ impl Control {
     /// # Errors
     /// [`ClusterError::LinkRefused`].
     pub async fn use_dashboard_link(
-        &self,
+        self,
         code: &str,
         page: &str,
         now: Timestamp,
     ) -> Result<Pass, Error> {
         let path = self.link_path(code);
-        let page = self.inner.data_key.fingerprint("dashboard page", page.as_bytes());
+        let page = self.control.data_key().fingerprint("dashboard page", page.as_bytes());
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.control.linearizable().await?;
             let refused = |problem| Error::from(ClusterError::LinkRefused { problem });
-            let found = self.record::<LinkRecord>(&path)?;
+            let found = self.control.record::<LinkRecord>(&path)?;
             let (record, seen) = found.ok_or_else(|| refused(LinkProblem::Unknown))?;
             if record.used_by.as_ref().is_some_and(|user| *user != page) {
                 return Err(refused(LinkProblem::Used));
@@ -126,7 +124,7 @@ impl Control {
             let txn = Txn::new()
                 .when(unchanged(path.as_str(), seen))
                 .then(Op::put(path.as_str(), encode(&used)));
-            if self.inner.store.txn(txn).await?.succeeded {
+            if self.control.store().txn(txn).await?.succeeded {
                 return Ok(used.pass);
             }
         }
@@ -134,20 +132,22 @@ impl Control {
     }
 
     /// Returns the key for dashboard passes and the revision at which it last changed.
-    pub fn pass_key(&self) -> Result<(PassKey, Revision), Error> {
+    pub fn pass_key(self) -> Result<(PassKey, Revision), Error> {
         self.authority_set().map(|(set, since)| (set.pass_key(), since))
     }
 
-    fn link_path(&self, code: &str) -> String {
-        let id = self.inner.data_key.fingerprint("dashboard link", code.as_bytes());
+    fn link_path(self, code: &str) -> String {
+        let id = self.control.data_key().fingerprint("dashboard link", code.as_bytes());
         keyspace::dashboard_link(&id)
     }
 
     /// Returns all nodes with their dashboard URLs.
-    fn node_dashboards(&self) -> Result<Vec<NodeDashboard>, Error> {
-        let reservations =
-            self.records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS).unwrap_or_default();
-        let nodes = self.scan(RangeQuery::prefix(keyspace::NODES))?;
+    fn node_dashboards(self) -> Result<Vec<NodeDashboard>, Error> {
+        let reservations = self
+            .control
+            .records_by_id::<HostReservations>(keyspace::HOST_RESERVATIONS)
+            .unwrap_or_default();
+        let nodes = self.control.scan(RangeQuery::prefix(keyspace::NODES))?;
         let nodes: Vec<NodeStatus> = nodes.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let served = |node: NodeStatus| {
             let own = reservations.get(&node.id).and_then(|host| host.addresses.first());

@@ -1,34 +1,29 @@
 //! Settings of the whole cluster.
 
-use smr_state::{Op, Txn};
-use smr_wire::{ClusterSettings, ClusterSettingsPatch};
-
-use crate::{
-    Actor, Control, Error,
+use smr_control::{
+    Actor, Error,
     cluster::{MAX_ATTEMPTS, encode, unchanged},
     keyspace,
 };
+use smr_state::{Op, Txn};
+use smr_wire::{ClusterSettings, ClusterSettingsPatch};
 
-impl Control {
-    /// Returns the current settings from the local copy.
-    pub fn settings(&self) -> Result<ClusterSettings, Error> {
-        let found = self.record(keyspace::CLUSTER_SETTINGS)?;
-        Ok(found.map(|(settings, _)| settings).unwrap_or_default())
-    }
+use crate::ClusterAdmin;
 
+impl ClusterAdmin<'_> {
     /// Updates the settings and returns all of them.
     ///
     /// # Errors
     /// [`Error::Parameter`] for an invalid value.
     pub async fn patch_settings(
-        &self,
+        self,
         patch: &ClusterSettingsPatch,
         actor: &Actor,
     ) -> Result<ClusterSettings, Error> {
         check(patch)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
-            let found = self.record::<ClusterSettings>(keyspace::CLUSTER_SETTINGS)?;
+            self.control.linearizable().await?;
+            let found = self.control.record::<ClusterSettings>(keyspace::CLUSTER_SETTINGS)?;
             let (old, seen) = found.unwrap_or_default();
             let new = patched(&old, patch);
             if new == old {
@@ -37,9 +32,14 @@ impl Control {
             let txn = Txn::new()
                 .when(unchanged(keyspace::CLUSTER_SETTINGS, seen))
                 .then(Op::put(keyspace::CLUSTER_SETTINGS, encode(&new)));
-            let event =
-                self.cluster_event("settings_changed", "settings", "cluster", "changed", actor);
-            if self.commit_with_event(txn, event).await?.is_some() {
+            let event = self.control.cluster_event(
+                "settings_changed",
+                "settings",
+                "cluster",
+                "changed",
+                actor,
+            );
+            if self.control.commit_with_event(txn, event).await?.is_some() {
                 return Ok(new);
             }
         }

@@ -3,19 +3,22 @@
 
 use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use smr_control::{
+    Actor, ClusterError, Error, TokenProblem,
+    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
+    keyspace,
+};
 use smr_model::{Health, NodeRole};
 use smr_pki::{ExposeSecret as _, Identity};
 use smr_state::{Compare, Op, RangeQuery, Revision, Txn};
 use smr_wire::{Secret, TokenCreate, TokenCreated, TokenInfo, TokenList, TokenState};
 
 use crate::{
-    Actor, ClusterError, Control, Error, TokenProblem,
+    ClusterAdmin,
+    addresses::is_api_url,
     certificates::{CertificateRecord, Revocation},
-    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
-    keyspace,
-    members::is_api_url,
 };
 
 /// Maximum number of nodes that can join with one token.
@@ -77,20 +80,20 @@ impl TokenRecord {
     }
 }
 
-impl Control {
+impl ClusterAdmin<'_> {
     /// Creates a join token. The token string appears only in the response.
     ///
     /// # Errors
     /// [`Error::Parameter`], [`ClusterError::NoAuthorities`]; [`ClusterError::JoinToken`] for
     /// invalid addresses.
     pub async fn create_token(
-        &self,
+        self,
         request: &TokenCreate,
         actor: &Actor,
         now: Timestamp,
     ) -> Result<TokenCreated, Error> {
         check(request)?;
-        self.linearizable().await?;
+        self.control.linearizable().await?;
         let apis = if request.endpoints.is_empty() {
             self.api_endpoints()?
         } else {
@@ -116,8 +119,9 @@ impl Control {
             .when(Compare::absent(path.as_str()))
             .then(Op::put(path, encode(&record)))
             .then(CertificateRecord::from_identity(identity, set.active().hash(), now).put());
-        let event = self.cluster_event("token_created", "token", &record.id, "created", actor);
-        if self.commit_with_event(txn, event).await?.is_none() {
+        let event =
+            self.control.cluster_event("token_created", "token", &record.id, "created", actor);
+        if self.control.commit_with_event(txn, event).await?.is_none() {
             return Err(Error::Contended { key: format!("token {}", record.id) });
         }
         let text = Secret::new(token.encode().expose_secret());
@@ -125,9 +129,9 @@ impl Control {
     }
 
     /// Lists all join tokens, oldest first.
-    pub async fn tokens(&self, now: Timestamp) -> Result<TokenList, Error> {
-        self.barrier().await?;
-        let found = self.scan(RangeQuery::prefix(keyspace::TOKENS))?;
+    pub async fn tokens(self, now: Timestamp) -> Result<TokenList, Error> {
+        self.control.barrier().await?;
+        let found = self.control.scan(RangeQuery::prefix(keyspace::TOKENS))?;
         let records: Vec<TokenRecord> = found.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let mut items: Vec<TokenInfo> =
             records.into_iter().map(|record| record.info(now)).collect();
@@ -140,15 +144,15 @@ impl Control {
     /// # Errors
     /// [`ClusterError::NoToken`].
     pub async fn delete_token(
-        &self,
+        self,
         id: &str,
         actor: &Actor,
         now: Timestamp,
     ) -> Result<TokenInfo, Error> {
         let path = keyspace::token(id);
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
-            let found = self.record::<TokenRecord>(&path)?;
+            self.control.linearizable().await?;
+            let found = self.control.record::<TokenRecord>(&path)?;
             let (record, seen) =
                 found.ok_or_else(|| ClusterError::NoToken { id: id.to_owned() })?;
             let revocation = Revocation {
@@ -162,8 +166,8 @@ impl Control {
                 .when(unchanged(path.as_str(), seen))
                 .then(Op::delete(path.as_str()))
                 .then(Op::put(keyspace::revoked(&record.serial), encode(&revocation)));
-            let event = self.cluster_event("token_deleted", "token", id, "deleted", actor);
-            if self.commit_with_event(txn, event).await?.is_some() {
+            let event = self.control.cluster_event("token_deleted", "token", id, "deleted", actor);
+            if self.control.commit_with_event(txn, event).await?.is_some() {
                 return Ok(record.info(now));
             }
         }
@@ -173,30 +177,31 @@ impl Control {
     /// Returns the token for the caller's certificate if it is valid at `now`. Does not check the
     /// usage limit; see [`TokenRecord::check_uses_left`].
     pub(crate) fn unexpired_token(
-        &self,
+        self,
         caller: &Identity,
         now: Timestamp,
     ) -> Result<(TokenRecord, Revision), Error> {
         let id = caller.token_id().unwrap_or_default().to_owned();
         let (record, seen) = self
+            .control
             .record::<TokenRecord>(&keyspace::token(&id))?
             .filter(|(record, _)| record.serial == caller.serial)
             .ok_or(ClusterError::TokenRefused { id, problem: TokenProblem::Unknown })?;
         if now > record.expires {
             return record.reject(TokenProblem::Expired { at: record.expires });
         }
-        if self.inner.store.get(&keyspace::revoked(&record.serial))?.is_some() {
+        if self.control.store().get(&keyspace::revoked(&record.serial))?.is_some() {
             return record.reject(TokenProblem::Revoked);
         }
         Ok((record, seen))
     }
 
     /// Returns the control API URLs of members that are not down.
-    fn api_endpoints(&self) -> Result<Vec<String>, Error> {
+    fn api_endpoints(self) -> Result<Vec<String>, Error> {
         const MAX_LISTED: usize = 8;
-        let health = self.records_by_id::<smr_model::NodeHealth>(keyspace::HEALTH)?;
+        let health = self.control.records_by_id::<smr_model::NodeHealth>(keyspace::HEALTH)?;
         let is_up = |id: u64| health.get(&id).is_none_or(|health| health.state == Health::Ready);
-        let members = self.members()?.into_iter();
+        let members = self.control.members()?.into_iter();
         let mut apis: Vec<String> = members
             .filter(|member| is_up(member.id) && is_api_url(&member.api))
             .map(|member| member.api)
@@ -210,9 +215,6 @@ impl Control {
 pub(crate) fn delete_if_expired(record: &TokenRecord, cutoff: Timestamp) -> Option<Op> {
     (record.expires < cutoff).then(|| Op::delete(keyspace::token(&record.id)))
 }
-
-/// How long expired records remain listed.
-pub(crate) const EXPIRED_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
 fn check(request: &TokenCreate) -> Result<(), Error> {
     let invalid =

@@ -4,6 +4,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use smr_control::{
+    Actor, ClusterError, Error,
+    cluster::{MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
+    keyspace,
+};
 use smr_model::Member;
 use smr_pki::{Credentials, ExposeSecret as _, Identity, Role, Subject, request_key_id};
 use smr_state::{Op, RangeQuery, Txn};
@@ -12,17 +17,7 @@ use smr_wire::{
     RevokeRequest, RevokeResponse, Secret, UserCreate, UserCreated,
 };
 
-use crate::{
-    Actor, ClusterError, Control, Error,
-    cluster::{MAX_ATTEMPTS, encode, parse, prefix_unchanged, unchanged},
-    dashboard::{self, LinkRecord},
-    keyspace,
-    members::subject,
-    tokens::{self, EXPIRED_RETENTION, TokenRecord},
-};
-
-/// Maximum operations per transaction when deleting expired records.
-const OPS_PER_TXN: usize = 500;
+use crate::{ClusterAdmin, addresses::subject};
 
 /// Stored record of an issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,10 +109,10 @@ impl CertificateRecord {
     }
 }
 
-impl Control {
+impl ClusterAdmin<'_> {
     /// Records a certificate that the active CA has just issued outside this module.
     pub async fn record_certificate(
-        &self,
+        self,
         identity: &Identity,
         now: Timestamp,
     ) -> Result<(), Error> {
@@ -127,19 +122,19 @@ impl Control {
             Err(error) => return Err(error),
         };
         let record = CertificateRecord::from_identity(identity, authority, now);
-        self.inner.store.txn(Txn::new().then(record.put())).await?;
+        self.control.store().txn(Txn::new().then(record.put())).await?;
         Ok(())
     }
 
     /// Records this node's local admin certificate, unless it is already recorded or belongs to
     /// another cluster.
     pub async fn record_local(
-        &self,
+        self,
         credentials: &Credentials,
         now: Timestamp,
     ) -> Result<(), Error> {
         let identity = credentials.identity();
-        let known = self.inner.store.get(&keyspace::certificate(&identity.serial))?.is_some();
+        let known = self.control.store().get(&keyspace::certificate(&identity.serial))?.is_some();
         let set = match self.authority_set() {
             Ok((set, _)) => set,
             Err(Error::Cluster(ClusterError::NoAuthorities)) => return Ok(()),
@@ -151,8 +146,8 @@ impl Control {
             return Ok(());
         }
         let record = CertificateRecord::from_identity(identity, set.active().hash(), now);
-        let record = CertificateRecord { local: Some(self.node_id()), ..record };
-        self.inner.store.txn(Txn::new().then(record.put())).await?;
+        let record = CertificateRecord { local: Some(self.control.node_id()), ..record };
+        self.control.store().txn(Txn::new().then(record.put())).await?;
         Ok(())
     }
 
@@ -162,7 +157,7 @@ impl Control {
     /// [`ClusterError::Pki`] for a name or role that is invalid for users;
     /// [`ClusterError::NoAuthorities`].
     pub async fn issue_user(
-        &self,
+        self,
         name: &str,
         role: Role,
         lifetime: Duration,
@@ -175,27 +170,28 @@ impl Control {
         }
         let subject = Subject::user(name, role)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.control.linearizable().await?;
             let (set, seen) = self.authority_set()?;
             let credentials = set.issue(&subject, lifetime, now)?;
             let record =
                 CertificateRecord::from_identity(credentials.identity(), set.active().hash(), now);
             let txn = Txn::new().when(unchanged(keyspace::AUTHORITIES, seen)).then(record.put());
-            let event = self.cluster_event("certificate_issued", "user", name, "issued", actor);
-            if self.commit_with_event(txn, event).await?.is_some() {
+            let event =
+                self.control.cluster_event("certificate_issued", "user", name, "issued", actor);
+            if self.control.commit_with_event(txn, event).await?.is_some() {
                 return Ok(credentials);
             }
         }
         Err(Error::Contended { key: "cluster CA".to_owned() })
     }
 
-    /// Like [`Control::issue_user`], with the control API's request and response types. `lifetime`
+    /// Like [`ClusterAdmin::issue_user`], with the control API's request and response types. `lifetime`
     /// is the default if the request sets none.
     ///
     /// # Errors
-    /// Those of [`Control::issue_user`]; [`Error::Parameter`] for a lifetime below one minute.
+    /// Those of [`ClusterAdmin::issue_user`]; [`Error::Parameter`] for a lifetime below one minute.
     pub async fn create_user(
-        &self,
+        self,
         request: &UserCreate,
         lifetime: Duration,
         actor: &Actor,
@@ -226,7 +222,7 @@ impl Control {
     /// [`ClusterError::NotAMember`] if the caller is not a member, is revoked or uses a different
     /// key; [`ClusterError::Pki`], [`ClusterError::NoAuthorities`].
     pub async fn renew(
-        &self,
+        self,
         request: &CertificateRequest,
         caller: &Identity,
         lifetime: Duration,
@@ -235,9 +231,9 @@ impl Control {
         let not_a_member = || ClusterError::NotAMember { name: caller.name.clone() };
         let id = caller.node_id.ok_or_else(not_a_member)?;
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
+            self.control.linearizable().await?;
             let path = keyspace::member(id);
-            let (member, seen) = self.record::<Member>(&path)?.ok_or_else(not_a_member)?;
+            let (member, seen) = self.control.record::<Member>(&path)?.ok_or_else(not_a_member)?;
             let is_other_key = !member.key_id.is_empty() && member.key_id != caller.key_id;
             if is_other_key
                 || request_key_id(&request.request)? != caller.key_id
@@ -264,9 +260,14 @@ impl Control {
                 txn = txn.then(Op::put(path, encode(&member)));
             }
             let actor = Actor { name: caller.name.clone(), role: caller.role };
-            let event =
-                self.cluster_event("certificate_issued", "node", &member.name, "requested", &actor);
-            if self.commit_with_event(txn, event).await?.is_some() {
+            let event = self.control.cluster_event(
+                "certificate_issued",
+                "node",
+                &member.name,
+                "requested",
+                &actor,
+            );
+            if self.control.commit_with_event(txn, event).await?.is_some() {
                 let authorities = set.trust().to_pem();
                 return Ok(CertificateAnswer { certificate: issued.pem, authorities });
             }
@@ -277,11 +278,11 @@ impl Control {
     /// Returns whether a node's certificate is revoked, or expired before another of its
     /// certificates was revoked. Expired certificates are not added to the revocation list, but
     /// their key may be just as compromised.
-    fn is_effectively_revoked(&self, id: u64, caller: &Identity) -> Result<bool, Error> {
-        if self.inner.store.get(&keyspace::revoked(&caller.serial))?.is_some() {
+    fn is_effectively_revoked(self, id: u64, caller: &Identity) -> Result<bool, Error> {
+        if self.control.store().get(&keyspace::revoked(&caller.serial))?.is_some() {
             return Ok(true);
         }
-        for kv in &self.scan(RangeQuery::prefix(keyspace::REVOKED))?.kvs {
+        for kv in &self.control.scan(RangeQuery::prefix(keyspace::REVOKED))?.kvs {
             let revocation: Revocation = parse(kv)?;
             if revocation.node == Some(id) && revocation.at >= caller.not_after {
                 return Ok(true);
@@ -291,12 +292,13 @@ impl Control {
     }
 
     /// Lists all recorded certificates, sorted by name and expiry.
-    pub async fn certificates(&self, now: Timestamp) -> Result<CertificateList, Error> {
-        self.barrier().await?;
+    pub async fn certificates(self, now: Timestamp) -> Result<CertificateList, Error> {
+        self.control.barrier().await?;
         let mut items = Vec::new();
         let trusted = self.trusted_authorities()?.map(|trust| trust.hashes()).unwrap_or_default();
         for record in self.certificate_records()? {
-            let revocation = self.record::<Revocation>(&keyspace::revoked(&record.serial))?;
+            let revocation =
+                self.control.record::<Revocation>(&keyspace::revoked(&record.serial))?;
             let authority_ended =
                 !record.authority.is_empty() && !trusted.contains(&record.authority);
             let info = record.info(revocation.map(|(revocation, _)| revocation), now);
@@ -316,15 +318,15 @@ impl Control {
     /// # Errors
     /// [`ClusterError::NoCertificate`] if the argument is neither a serial number nor a known name.
     pub async fn revoke(
-        &self,
+        self,
         serial_or_name: &str,
         request: &RevokeRequest,
         actor: &Actor,
         now: Timestamp,
     ) -> Result<RevokeResponse, Error> {
         for _ in 0..MAX_ATTEMPTS {
-            self.linearizable().await?;
-            let seen = self.revision();
+            self.control.linearizable().await?;
+            let seen = self.control.revision();
             let mut records = self.certificate_records()?;
             let wanted = serial_or_name.to_ascii_lowercase();
             if records.iter().any(|record| record.serial == wanted) {
@@ -358,7 +360,7 @@ impl Control {
             let mut txn = Txn::new().when(prefix_unchanged(keyspace::CERTIFICATES, seen));
             let mut revoked = Vec::new();
             for record in records {
-                if self.inner.store.get(&keyspace::revoked(&record.serial))?.is_some() {
+                if self.control.store().get(&keyspace::revoked(&record.serial))?.is_some() {
                     continue;
                 }
                 txn = txn.then(record.revoke(&actor.name, &request.reason, now));
@@ -374,14 +376,14 @@ impl Control {
             if revoked.is_empty() {
                 return Ok(RevokeResponse::default());
             }
-            let event = self.cluster_event(
+            let event = self.control.cluster_event(
                 "certificate_revoked",
                 "certificate",
                 serial_or_name,
                 "revoked",
                 actor,
             );
-            if self.commit_with_event(txn, event).await?.is_some() {
+            if self.control.commit_with_event(txn, event).await?.is_some() {
                 return Ok(RevokeResponse { revoked });
             }
         }
@@ -390,64 +392,31 @@ impl Control {
 
     /// Returns the revoked serial numbers from the local copy, for TLS verification. Call again
     /// whenever a key under [`keyspace::REVOKED`] changes.
-    pub fn revoked_serials(&self) -> Result<BTreeSet<String>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::REVOKED).keys_only())?;
+    pub fn revoked_serials(self) -> Result<BTreeSet<String>, Error> {
+        let found = self.control.scan(RangeQuery::prefix(keyspace::REVOKED).keys_only())?;
         let serial = |key: &str| key.strip_prefix(keyspace::REVOKED).map(str::to_owned);
         Ok(found.kvs.iter().filter_map(|kv| serial(&kv.key)).collect())
     }
 
     /// Returns whether a local admin certificate was revoked because the node that issued it was
     /// removed.
-    pub fn is_revoked_with_issuer(&self, serial: &str) -> Result<bool, Error> {
-        let is_revoked = self.inner.store.get(&keyspace::revoked(serial))?.is_some();
-        let record = self.record::<CertificateRecord>(&keyspace::certificate(serial))?;
+    pub fn is_revoked_with_issuer(self, serial: &str) -> Result<bool, Error> {
+        let is_revoked = self.control.store().get(&keyspace::revoked(serial))?.is_some();
+        let record = self.control.record::<CertificateRecord>(&keyspace::certificate(serial))?;
         let issuer = record.and_then(|(record, _)| record.local);
-        Ok(is_revoked && issuer.is_some_and(|node| node != self.node_id()))
+        Ok(is_revoked && issuer.is_some_and(|node| node != self.control.node_id()))
     }
 
     /// Returns the nodes with a revoked certificate, whose keys may be compromised. Reads the local
     /// copy.
-    pub fn revoked_nodes(&self) -> Result<BTreeSet<u64>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::REVOKED))?;
+    pub fn revoked_nodes(self) -> Result<BTreeSet<u64>, Error> {
+        let found = self.control.scan(RangeQuery::prefix(keyspace::REVOKED))?;
         let revocations = found.kvs.iter().map(parse::<Revocation>);
         revocations.filter_map(|it| it.map(|it| it.node).transpose()).collect()
     }
 
-    /// Deletes certificates, revocations, join tokens and dashboard links that expired more than a
-    /// day before `now`, and returns the number deleted. The leader calls this periodically.
-    /// Revocations of current members are kept, because an expired certificate can still be used
-    /// for renewal.
-    pub async fn delete_expired(&self, now: Timestamp) -> Result<usize, Error> {
-        let cutoff = now.checked_sub(EXPIRED_RETENTION).unwrap_or(Timestamp::MIN);
-        let members = self.records_by_id::<Member>(keyspace::MEMBERS)?;
-        let mut ops = Vec::new();
-        for record in self.certificate_records()? {
-            if record.not_after < cutoff {
-                ops.push(Op::delete(keyspace::certificate(&record.serial)));
-            }
-        }
-        for kv in &self.scan(RangeQuery::prefix(keyspace::REVOKED))?.kvs {
-            let revocation: Revocation = parse(kv)?;
-            let is_member = revocation.node.is_some_and(|id| members.contains_key(&id));
-            if !is_member && revocation.not_after.is_some_and(|end| end < cutoff) {
-                ops.push(Op::delete(kv.key.as_str()));
-            }
-        }
-        for kv in &self.scan(RangeQuery::prefix(keyspace::TOKENS))?.kvs {
-            ops.extend(tokens::delete_if_expired(&parse::<TokenRecord>(kv)?, cutoff));
-        }
-        for kv in &self.scan(RangeQuery::prefix(keyspace::DASHBOARD_LINKS))?.kvs {
-            ops.extend(dashboard::delete_if_expired(&kv.key, &parse::<LinkRecord>(kv)?, cutoff));
-        }
-        for chunk in ops.chunks(OPS_PER_TXN) {
-            let txn = Txn { then: chunk.to_vec(), ..Txn::new() };
-            self.inner.store.txn(txn).await?;
-        }
-        Ok(ops.len())
-    }
-
-    pub(crate) fn certificate_records(&self) -> Result<Vec<CertificateRecord>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::CERTIFICATES))?;
+    pub(crate) fn certificate_records(self) -> Result<Vec<CertificateRecord>, Error> {
+        let found = self.control.scan(RangeQuery::prefix(keyspace::CERTIFICATES))?;
         found.kvs.iter().map(parse).collect()
     }
 }
