@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_known_text_has_its_known_sum() {
+    fn a_known_text_has_its_known_checksum() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("a \\ b");
         std::fs::write(&file, "abc").unwrap();

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_former_release_is_replaced_and_other_files_are_left_alone() {
+    fn a_previous_release_is_replaced_and_other_files_are_left_alone() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         fs::write(folder.join("letter"), "dear").unwrap();

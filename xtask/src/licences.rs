@@ -115,7 +115,7 @@ mod tests {
     use crate::dependencies;
 
     #[test]
-    fn an_offer_counts_and_a_part_does_not() {
+    fn an_or_alternative_counts_and_an_and_term_does_not() {
         assert!(offers_licence("MIT OR Apache-2.0", OWN));
         assert!(offers_licence("Apache-2.0", OWN));
         assert!(!offers_licence("Apache-2.0 AND ISC", OWN));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_package_of_the_program_has_its_text() {
+    fn every_dependency_has_its_licence_text() {
         let packages = dependencies::smr_packages().unwrap();
         let text = third_party(&packages).unwrap();
         assert!(text.contains("Cloudflare, Inc."), "a text that was added");

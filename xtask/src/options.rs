@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_read_in_any_order_and_mistakes_are_named() {
+    fn options_are_read_in_any_order_and_errors_are_named() {
         let names = ["--program", "--out"];
         let parsed = parse(&["--out", "b", "--program", "a"], names).unwrap();
         assert_eq!(parsed, [Some("a".to_owned()), Some("b".to_owned())]);

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machine_and_the_libraries_of_a_program_are_found() {
+    fn the_architecture_and_libraries_of_a_binary_are_found() {
         let own = std::env::current_exe().unwrap();
         let program = Binary::read(&own).unwrap();
         let oci = if cfg!(target_arch = "x86_64") { "amd64" } else { program.machine.oci };
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_no_program() {
+    fn a_script_is_not_a_binary() {
         let error = inspect(b"#!/bin/sh\necho not a program\n").unwrap_err();
         assert_eq!(error.to_string(), "is no program for Linux");
     }

@@ -83,7 +83,7 @@ mod tests {
 
     /// Tests do not build a release, so this checks the linker flags on a small program.
     #[test]
-    fn the_linker_makes_a_static_program_that_runs() {
+    fn the_linker_produces_a_static_binary_that_runs() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str| folder.path().join(name);
         fs::write(file("hello.rs"), "fn main() { println!(\"{:?}\", Some(\"hello\")); }").unwrap();

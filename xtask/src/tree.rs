@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_is_sorted_and_nobodys_but_roots() {
+    fn an_archive_is_sorted_and_owned_by_root() {
         let mut tree = Tree::default();
         tree.text("usr/b", 0o755, "program");
         tree.link("usr/a", "b");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_gets_the_same_files() {
+    fn a_directory_gets_the_same_files() {
         let mut tree = Tree::default();
         tree.text("etc/smr/smr.toml", 0o600, "# nothing\n");
         tree.link("link", "etc/smr/smr.toml");

@@ -583,7 +583,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_has_message_mistakes_and_hint() {
+    fn a_report_has_message_errors_and_hint() {
         let details = vec![
             ErrorDetail {
                 file: "web.yaml".into(),
@@ -610,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_mistake_is_told_once_and_warnings_below_it() {
+    fn a_single_error_is_printed_once_with_warnings_below_it() {
         let detail = |line, message: &str| ErrorDetail {
             file: "a.yaml".into(),
             line,
@@ -643,7 +643,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_to_choose_from_are_named() {
+    fn ambiguous_replica_candidates_are_listed() {
         let several = |number: u32| {
             let replicas = (1..=number).map(|index| format!("a-{index}")).collect();
             Error::SeveralReplicas { resource: "containers/shop/a".into(), replicas }.report()
@@ -656,7 +656,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_codes_tell_refusal_from_absence() {
+    fn exit_codes_distinguish_rejected_from_unreachable() {
         let unreachable = smr_client::Error::Timeout {
             url: "https://a:1".into(),
             after: std::time::Duration::from_secs(5),

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_node_is_used_only_while_the_own_one_is_down() {
+    fn another_node_is_used_only_while_the_configured_one_is_down() {
         let [own, down, up] = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let url = |listener: &TcpListener| format!("https://{}", listener.local_addr().unwrap());
         let (own_url, others) = (url(&own), vec![url(&down), url(&up)]);

@@ -255,14 +255,14 @@ mod tests {
     }
 
     #[test]
-    fn the_id_of_a_container_is_no_name_of_a_node() {
+    fn a_container_id_is_not_used_as_node_name() {
         assert_eq!(host_name("3c5f0c8f0d6e", Some("3c5f0c8f0d6e5fd1")), "node-1");
         assert_eq!(host_name("web-7", Some("3c5f0c8f0d6e5fd1")), "web-7");
         assert_eq!(host_name("3c5f0c8f0d6e", None), "3c5f0c8f0d6e");
     }
 
     #[test]
-    fn durations_as_people_write_them() {
+    fn human_readable_durations_are_parsed() {
         let seconds = |text: &str| text.parse::<Seconds>().map(|d| d.0.as_secs()).ok();
         assert_eq!(seconds("90"), Some(90));
         assert_eq!(seconds("90s"), Some(90));
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_old_says_of_when_it_is() {
+    fn a_stale_read_note_has_node_revision_and_time() {
         let now: Timestamp = "2026-01-31T10:00:00Z".parse().unwrap();
         assert_eq!(
             stale_note("https://a:1", Some(7), now),

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_written_through_what_somebody_put_there() {
+    fn a_backup_is_not_written_through_a_planted_symlink() {
         let dir = tempfile::tempdir().unwrap();
         let (part, target) = (dir.path().join("b.part"), dir.path().join("passwd"));
         fs::write(&target, "theirs").unwrap();

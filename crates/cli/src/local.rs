@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn only_another_node_that_works_takes_over() {
+    fn failover_uses_only_another_working_node() {
         assert!(can_take_over(&node("b"), "a"));
         assert!(!can_take_over(&node("a"), "a"), "itself");
         let changed = |change: fn(&mut NodeView)| {
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_is_the_one_the_node_wrote_down() {
+    fn the_node_name_comes_from_the_identity_file() {
         let dir = tempfile::tempdir().unwrap();
         let host = smr_config::Host { hostname: "host".to_owned(), home: dir.path().to_owned() };
         let mut config = Config::defaults(&host);

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_and_not_a_number_says_that_a_node_runs() {
+    fn the_lock_and_not_the_pid_shows_that_a_node_runs() {
         let dir = tempfile::tempdir().unwrap();
         assert!(find_process(dir.path()).unwrap().is_none());
         fs::write(dir.path().join(LOCK_FILE), "1\n").unwrap();

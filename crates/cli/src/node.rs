@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_not_be_seen_is_not_said_to_stand_still() {
+    fn permission_denied_is_not_reported_as_a_stopped_node() {
         let denied = || {
             let source = std::io::ErrorKind::PermissionDenied.into();
             Err::<Option<()>, _>(Error::Read { path: "data/smr.lock".into(), source })

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_started_as_it_was() {
+    fn a_process_is_relaunched_as_it_was_started() {
         let words = |text: &str| {
             let words = arguments(text.replace(' ', "\0").as_bytes());
             words

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_exchanged_and_can_be_taken_back() {
+    fn the_binary_is_replaced_and_can_be_rolled_back() {
         let dir = tempfile::tempdir().unwrap();
         let (old, new) = (dir.path().join("smr"), dir.path().join("download"));
         script(&old, "echo v0.1.0");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_smr_is_not_put_anywhere() {
+    fn a_file_that_is_not_smr_is_not_installed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x");
         assert!(version(&path).is_err(), "not there");

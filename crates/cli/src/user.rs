@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_is_one_others_reach_if_the_configuration_has_one() {
+    fn an_externally_reachable_address_is_preferred_if_configured() {
         assert_eq!(api("", false), "localhost:1443 true");
         let open = "[api]\nlisten = [\"[::]:9\"]\n";
         assert_eq!(api(open, false), "localhost:9 true");

@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_cannot_leave_their_place_in_the_path() {
+    fn names_cannot_escape_their_path_segment() {
         let key = ObjectKey::new(Kind::Custom, "a/b", "c?d#e %");
         assert_eq!(object_path(&key), "/api/v1/objects/custom/a%2Fb/c%3Fd%23e%20%25");
         assert_eq!(

@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_in_their_place_of_the_path() {
+    fn names_stay_in_their_path_segment() {
         assert_eq!(node_path("a/b"), "/api/v1/nodes/a%2Fb");
         assert_eq!(object_path(routes::ROLLOUT, "{name}", "x"), "/api/v1/rollouts/%7Bname%7D/x");
         let path = object_path(routes::ROLLOUT_ACTION, "g", "{action}");

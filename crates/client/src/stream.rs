@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_may_arrive_in_any_pieces() {
+    fn lines_may_arrive_in_arbitrary_chunks() {
         let mut lines = LineDecoder::default();
         let mut got = Vec::new();
         for piece in ["{\"a\"", ":1}\n\n{", "}\nrest"] {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_may_arrive_in_any_pieces() {
+    fn frames_may_arrive_in_arbitrary_chunks() {
         let mut body = vec![1, 0, 0, 0, 0, 0, 0, 2];
         body.extend_from_slice(b"hi");
         body.extend_from_slice(&[2, 0, 0, 0, 0, 0, 0, 3]);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_refused() {
+    fn an_invalid_frame_is_rejected() {
         let mut decoder = FrameDecoder::default();
         decoder.push(b"plain text");
         assert_eq!(decoder.next_frame().unwrap_err(), "invalid frame header `[70, 6c, 61, 69]`");

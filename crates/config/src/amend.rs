@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_put_where_they_belong_and_the_rest_stays() {
+    fn keys_are_inserted_in_their_section_and_the_rest_is_preserved() {
         let name = [("node.name", "n1"), ("api.listen", "0.0.0.0:1443")];
         assert_eq!(
             written("", &name).unwrap(),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_changed_line_by_line_is_left_alone() {
+    fn a_file_that_cannot_be_edited_line_by_line_is_left_alone() {
         let listen = [("api.listen", "0.0.0.0:1443")];
         assert_eq!(written("[api]\nlisten = [\n  \"127.0.0.1:1443\",\n]\n", &listen), None);
         assert_eq!(written("api = { listen = [\"127.0.0.1:1443\"] }\n", &listen), None);

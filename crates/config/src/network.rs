@@ -172,7 +172,7 @@ mod tests {
     use crate::field::{FIELDS, Kind};
 
     #[test]
-    fn every_word_that_the_file_takes_is_a_backend() {
+    fn every_accepted_backend_name_is_a_backend() {
         let field = FIELDS.iter().find(|field| field.key == "overlay.backend").unwrap();
         let Kind::Choice(words) = field.kind else { panic!("it is a choice of words") };
         for word in words {

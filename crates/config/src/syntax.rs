@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_is_written_as_it_has_to_be() {
+    fn a_syntax_error_suggests_the_corrected_line() {
         let told =
             |line: &str| common_syntax_error(line).map(|(at, message)| format!("{at}: {message}"));
         let write = |text: &str| Some(format!("strings must be quoted; write {text}"));

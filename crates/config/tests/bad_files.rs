@@ -14,7 +14,7 @@ fn errors(text: &str) -> String {
 }
 
 #[test]
-fn every_mistake_has_its_message() {
+fn every_error_has_its_message() {
     let cases: &[(&str, &str)] = &[
         (
             "[api]\nlisten = [\"localhost\"]",
@@ -326,7 +326,7 @@ fn every_mistake_has_its_message() {
 }
 
 #[test]
-fn all_mistakes_are_reported_at_once_in_order() {
+fn all_errors_are_reported_at_once_in_order() {
     let text = "[docker]\nparallelism = \"many\"\n\n[api]\nlisten = [\"::1\"]\nlistn = 1\n\n[data]\ndir = \"x\"\n";
     let expected = "\
 smr.toml:2:15: docker.parallelism: \"many\" is a string; write an integer, e.g. 8

@@ -14,7 +14,7 @@ fn parse(text: &str) -> Config {
 }
 
 #[test]
-fn an_empty_file_is_a_node_for_this_machine_only() {
+fn an_empty_file_configures_a_local_only_node() {
     let config = parse("");
     assert_eq!(config, Config::defaults(&host()));
     assert_eq!(config.node.name, "box");
@@ -31,7 +31,7 @@ fn an_empty_file_is_a_node_for_this_machine_only() {
 }
 
 #[test]
-fn every_key_is_read_and_rendered_files_mean_the_same() {
+fn every_key_is_read_and_rendered_files_round_trip() {
     let text = r#"
 [node]
 name = "n1"
@@ -208,7 +208,7 @@ url_secret = "ops/ntfy/url"
 }
 
 #[test]
-fn a_size_means_what_it_means_in_definitions() {
+fn sizes_parse_as_in_definitions() {
     for size in ["512MiB", "512MB", "512M", "512m", "512Mi"] {
         let text = format!("[node.reserved]\nmemory = \"{size}\"");
         assert_eq!(parse(&text).node.reserved.memory, 512 << 20, "{size}");

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expiring_is_what_still_works_and_soon_does_not() {
+    fn expiring_means_still_valid_but_not_for_long() {
         let now: Timestamp = "2026-01-31T10:00:00Z".parse().unwrap();
         let week = Duration::from_hours(7 * 24);
         let ends = |hours: i64| CertificateInfo {

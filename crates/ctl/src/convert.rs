@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_private_and_those_that_are_there_stay() {
+    fn output_files_are_private_and_existing_ones_are_kept() {
         let dir = tempfile::tempdir().unwrap();
         let files: BTreeMap<String, String> =
             [("a.yaml".to_owned(), "a".to_owned()), (file_name("secret", "x"), "s".to_owned())]

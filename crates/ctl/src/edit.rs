@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_stays_itself() {
+    fn an_edit_cannot_change_the_object_identity() {
         const TEXT: &str = "prefix: simplecontainer.io/v1\nkind: custom\nmeta: {group: a, \
                             name: b}\nspec: {k: v}\n";
         let key = "custom/a/b".parse::<ObjectRef>().unwrap().key("default").unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn others_cannot_read_it_and_no_copy_of_an_editor_stays() {
+    fn the_edited_file_is_private_and_no_editor_backup_remains() {
         let file = write_temporary("secret-g-n", "k: v").unwrap();
         let dir = file.parent().unwrap();
         for (path, mode) in [(dir, 0o700), (file.as_path(), 0o600)] {

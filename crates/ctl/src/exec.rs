@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn input_and_terminal_as_docker_gives_them() {
+    fn stdin_and_tty_flags_behave_as_in_docker() {
         const REPLICA: &str = "containers/a/a-b-1";
         let given = |line: &[&str], stdin, stdout| {
             let Streams { input, tty } = streams(&exec(line), stdin, stdout).unwrap();

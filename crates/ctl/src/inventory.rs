@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_is_told_of_and_those_that_say_nothing_are_left_out() {
+    fn each_reporting_node_is_listed_and_silent_ones_are_omitted() {
         let nodes = [
             node("n1", says(MadeState::Failed, "no room")),
             node("n2", Some(Inventory { revision: 5, items: Vec::new() })),
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_node_that_is_down() {
+    fn a_down_node_is_not_waited_for() {
         let mut down = node("n1", says(MadeState::Removing, "in use"));
         assert_eq!(
             leftovers(&[&key("back")], 5, &[down.clone()]),

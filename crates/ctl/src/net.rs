@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_and_what_is_missing_are_shown() {
+    fn peers_and_missing_links_are_shown() {
         let peer = NetworkPeer {
             node: Some(2),
             name: "n2".to_owned(),

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_set_and_taken_away() {
+    fn labels_are_set_and_removed() {
         let changes = |words: &[&str]| {
             label_changes(&words.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>())
         };

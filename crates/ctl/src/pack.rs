@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_pack_with_a_trusted_signature_is_good() {
+    fn only_a_pack_with_a_trusted_signature_verifies() {
         let found = |verdict| {
             let digest = Digest::compute(b"");
             verification_message(&Verification { reference: "a/b@c".to_owned(), digest, verdict })

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_says_what_would_happen() {
+    fn a_plan_shows_what_would_happen() {
         let replica = |index: u32, action, node_id: Option<u64>, from: &str| PlannedReplica {
             key: ObjectKey::new(Kind::Containers, "shop", "web"),
             name: format!("shop-web-{index}"),

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn less_than_the_whole_name_is_enough_when_one_replica_has_it() {
+    fn a_partial_name_is_enough_when_it_is_unique() {
         let replicas = [
             ReplicaKey::new("shop", "app", 1),
             ReplicaKey::new("shop", "app", 2),

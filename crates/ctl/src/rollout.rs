@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_ends_when_nothing_more_happens_by_itself() {
+    fn a_wait_ends_when_the_rollout_cannot_progress_on_its_own() {
         let ends = |state, to, ready: &[bool]| is_settled(&view(state, to, ready));
         assert!(ends(Some("completed"), 3, &[true]));
         assert!(ends(Some("paused"), 3, &[false]) && ends(Some("canary"), 3, &[false]));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stopped_is_told_with_its_message() {
+    fn a_stopped_rollout_is_reported_with_its_message() {
         let err = stop_error(&view(Some("paused"), 3, &[]), 3).unwrap();
         assert_eq!(
             err.report(),

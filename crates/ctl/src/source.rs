@@ -326,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_unpacked_for_a_moment_is_in_a_directory_of_this_user_alone() {
+    fn temporary_files_are_unpacked_into_a_private_directory() {
         let now = jiff::Timestamp::now();
         let scratch = TempDir::new(now).unwrap();
         let path = scratch.0.clone();

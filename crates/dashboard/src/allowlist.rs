@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_get_what_they_show() {
+    fn routes_that_pages_need_are_allowed() {
         assert!(passes(Method::GET, "objects/containers/shop/web", "", true));
         assert!(passes(Method::GET, "objects", "kind=secret&names=true", false));
         assert!(passes(Method::POST, "rollouts/shop/web/undo", "to=3", false));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_what_is_not_for_pages() {
+    fn routes_that_pages_do_not_need_are_denied() {
         for (method, path, query) in [
             (Method::GET, "objects", "reveal=true"),
             (Method::GET, "objects/secret/shop/db", "reveal=true"),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn read_only_is_for_everybody() {
+    fn read_only_mode_denies_all_writes() {
         for (method, path, query) in [
             (Method::POST, "apply", ""),
             (Method::POST, "apply", "dry_run=false"),

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_script_and_style_and_asks_for_files_that_stay() {
+    fn the_page_inlines_script_and_style_and_references_stable_files() {
         let page =
             served_content("index.html", FILES.iter().find(|it| it.0 == "index.html").unwrap().1);
         let page = str::from_utf8(&page).unwrap();

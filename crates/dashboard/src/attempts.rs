@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_codes_are_few_a_minute_and_only_where_they_come_from() {
+    fn wrong_codes_are_rate_limited_per_source() {
         let (attempts, now) = (Attempts::default(), Instant::now());
         let (here, elsewhere) = ("192.0.2.1".parse().unwrap(), "192.0.2.2".parse().unwrap());
         for _ in 0..100 {
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_take_no_more_memory_than_there_is_for_them() {
+    fn tracking_unauthenticated_clients_uses_bounded_memory() {
         let (attempts, now) = (Attempts::default(), Instant::now());
         let all = MAX_NETWORKS as u32 + 10;
         let good = (0..all).filter(|n| attempts.count(IpAddr::from(n.to_be_bytes()), now).is_ok());

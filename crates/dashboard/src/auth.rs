@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_is_good_once_and_for_five_minutes() {
+    fn a_code_is_valid_once_and_for_five_minutes() {
         let (gate, now) = (LoopbackAuth::new(), Instant::now());
         let code = gate.issue_code(now);
         assert_eq!(code.len(), 64);

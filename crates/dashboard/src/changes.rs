@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_about_what_it_says_and_else_about_what_was_asked_for() {
+    fn an_event_uses_its_own_type_or_else_the_watched_one() {
         let mut state = State::default();
         for index in 1..=3 {
             let (what, key) = state.apply_event(replica(index), Watched::Replicas);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_told_again_after_a_gap_is_gone() {
+    fn entries_not_resent_after_a_gap_are_removed() {
         let mut state = State::default();
         state.apply_event(replica(1), Watched::Replicas);
         let (what, key) = state.apply_event(replica(2), Watched::Replicas);

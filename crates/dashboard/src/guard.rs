@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_of_loopback_are_answered() {
+    fn only_loopback_host_names_are_accepted() {
         let hosts = ["127.0.0.1:1444", "localhost:1444", "LOCALHOST:9", "[::1]:1444", "127.0.0.1"];
         for host in hosts {
             assert!(passes("/", &[("host", host)]), "{host}");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_others_may_link_and_nothing_else() {
+    fn cross_site_requests_may_only_navigate() {
         let host = ("host", "127.0.0.1:1444");
         let api = "/-/api/prod/v1/objects";
         assert!(passes("/prod", &[host, ("sec-fetch-site", "cross-site")]));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_answers_by_its_names_over_tls() {
+    fn a_node_accepts_its_own_host_names_over_tls() {
         let names = Arc::new(Names::new(["node-1.example.com".to_owned()]));
         let site = Site::Node { names, at: "10.0.0.5".parse().unwrap() };
         let own = ("host", "node-1.example.com:8443");

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_kept_for_a_while_and_not_without_end() {
+    fn cached_responses_expire_and_are_bounded() {
         let (answers, start) = (ResponseCache::default(), Instant::now());
         let (_, sender) = answers.find("first".to_owned(), start).unwrap();
         let sender = sender.expect("a new change");

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_out_in_the_order_of_their_times() {
+    fn lines_are_ordered_by_timestamp() {
         let (mut merge, now) = (ReorderBuffer::default(), Instant::now());
         for (second, replica) in [(3, "a"), (5, "a"), (2, "b"), (4, "b")] {
             merge.push(line(second, replica), now);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_too_slow_is_told_how_much_it_missed() {
+    fn a_slow_page_is_notified_how_much_it_missed() {
         let (mut merge, now) = (ReorderBuffer::default(), Instant::now());
         for _ in 0..MAX_BUFFERED_LINES + 7 {
             merge.push(line(1, "a"), now);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_may_arrive_in_any_pieces() {
+    fn lines_may_arrive_in_arbitrary_chunks() {
         let mut log = Splitter::default();
         assert_eq!(log.push(false, b"2026-01-31T10:00:00.000000001Z he"), []);
         assert_eq!(log.push(true, b"no time\n"), [(None, "no time".to_owned())]);

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_answers_by_its_names_and_addresses_and_no_others() {
+    fn a_node_accepts_only_its_own_names_and_addresses() {
         let names = ["Node-1.example.com", "*.wall.example", "192.0.2.1", "2001:db8::1"];
         let names = Names::new(names.map(str::to_owned));
         let at = "10.0.0.5".parse().unwrap();

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_knows_whose_a_connection_is() {
+    fn the_kernel_reports_the_owner_of_a_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let ends = (client.local_addr().unwrap(), client.peer_addr().unwrap());
@@ -63,7 +63,7 @@ mod tests {
 
     #[cfg(target_endian = "little")]
     #[test]
-    fn a_socket_of_somebody_else_is_told_from_ours() {
+    fn a_socket_of_another_user_is_distinguished_from_ours() {
         let list = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
                     0: 0100007F:05A4 0100007F:D431 01 00000000:00000000 00:00000000 00000000     0        0 7 1\n\
                     1: 0100007F:D431 0100007F:05A4 01 00000000:00000000 00:00000000 00000000  1000        0 8 1\n";

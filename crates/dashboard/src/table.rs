@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_page_gets_each_thing_once_as_it_is_now() {
+    fn a_slow_page_gets_the_latest_state_of_each_entry_once() {
         let mut table = Table::default();
         table.put(List::Nodes, "1", "{\"a\":1}");
         let first = table.since(None);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_the_same_is_no_change() {
+    fn an_identical_entry_is_not_a_change() {
         let mut table = Table::default();
         table.put(List::Nodes, "1", "7");
         let version = table.version();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_missed_too_much_begins_anew() {
+    fn a_page_that_missed_too_much_is_resynced() {
         let mut table = Table::default();
         table.put(List::Replicas, "stays", "1");
         let early = table.version();

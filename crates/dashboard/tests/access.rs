@@ -112,7 +112,7 @@ async fn nothing_of_the_cluster_is_seen_without_signing_in() {
 }
 
 #[tokio::test]
-async fn strangers_send_no_more_than_a_code() {
+async fn unauthenticated_request_bodies_are_limited_to_a_code() {
     let rig = rig(false).await;
     let long = "x".repeat(8 << 10);
     assert_eq!(rig.ask(Method::POST, "/-/sign-in", &[], &long).await.status(), 413);
@@ -134,7 +134,7 @@ async fn strangers_send_no_more_than_a_code() {
 }
 
 #[tokio::test]
-async fn a_change_that_is_asked_for_twice_is_made_once() {
+async fn a_repeated_request_is_executed_once() {
     let rig = rig(false).await;
     let token = rig.sign_in(&rig.code()).await.unwrap();
     let session = rig.ask(Method::GET, "/-/session/played", &[("authorization", &token)], "").await;
@@ -195,7 +195,7 @@ async fn other_sites_get_nothing() {
 }
 
 #[tokio::test]
-async fn every_answer_carries_the_policies() {
+async fn every_response_has_the_security_headers() {
     let rig = rig(false).await;
     for path in ["/", "/played/events", "/-/assets/app.js", "/-/session/played", "/-/none"] {
         let answer = rig.ask(Method::GET, path, &[], "").await;
@@ -237,7 +237,7 @@ async fn pages_get_no_more_of_the_api_than_they_need() {
 }
 
 #[tokio::test]
-async fn read_only_lets_nobody_change_anything() {
+async fn read_only_mode_rejects_all_changes() {
     let rig = rig(true).await;
     let token = rig.sign_in(&rig.code()).await.unwrap();
     let signed = [("authorization", token.as_str())];
@@ -254,12 +254,12 @@ async fn read_only_lets_nobody_change_anything() {
 }
 
 #[tokio::test]
-async fn a_page_is_told_everything_once_and_then_what_changes() {
+async fn a_page_gets_a_snapshot_and_then_changes() {
     told(Played::new(3, 16)).await;
 }
 
 #[tokio::test]
-async fn a_page_is_told_the_same_by_nodes_of_an_earlier_release() {
+async fn a_page_gets_the_same_data_from_nodes_of_an_earlier_release() {
     told(Played::with_version(true, 3, 16)).await;
 }
 
@@ -398,7 +398,7 @@ async fn node(role: Role) -> (Node, DashboardListener, Client) {
 }
 
 #[tokio::test]
-async fn a_node_signs_in_by_links_and_lets_nobody_do_more_than_he_may() {
+async fn a_node_signs_in_by_link_and_enforces_the_users_role() {
     let (node, front, http) = node(Role::Viewer).await;
     let url = |path: &str| format!("https://{}{path}", front.addresses()[0]);
     let (path, api) = (url("/-/session/-"), url("/-/api/played/objects/containers/shop/web"));
@@ -444,7 +444,7 @@ async fn a_node_signs_in_by_links_and_lets_nobody_do_more_than_he_may() {
 }
 
 #[tokio::test]
-async fn codes_are_tried_a_few_times_only() {
+async fn code_attempts_are_limited() {
     let (node, front, http) = node(Role::Operator).await;
     let url = format!("https://{}/-/sign-in", front.addresses()[0]);
     let tried = async |code: &str| {

@@ -19,7 +19,7 @@ fn all_modules_are_fetched_at_once() {
 }
 
 #[test]
-fn modules_do_what_they_say() {
+fn javascript_module_tests_pass() {
     if Command::new("node").arg("--version").output().is_err() {
         eprintln!("skipped: modules of pages are tested with `node`");
         return;

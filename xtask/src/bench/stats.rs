@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_promise_is_said_loudly() {
+    fn a_missed_target_is_highlighted() {
         assert_eq!(verdict(1.2, 1.1), "1.20 (limit 1.10: MISSED)");
     }
 }

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_is_run_and_exchanged_where_the_package_has_it() {
+    fn the_binary_is_run_and_replaced_at_its_packaged_path() {
         let unit = std::fs::read_to_string(crate::paths::root().join("packaging/smr.service"));
         let packaged = packaged(&unit.unwrap()).unwrap();
         assert!(packaged.starts_with("[Unit]\n"));

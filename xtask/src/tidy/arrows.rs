@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn arrows_go_down() {
+    fn dependencies_point_to_lower_levels() {
         check("smr-store", "smr-state", None, false);
         check("smr-state", "smr-store", None, true);
         check("smr-engine", "smr-store", None, true);

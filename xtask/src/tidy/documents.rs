@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_into_nothing_is_told() {
+    fn a_broken_link_is_reported() {
         let text = "[a](Cargo.toml#x) [b](nothing.md) [c](https://example.org) [d](#here) \
             `[e](code)`\n```\n[f](block)\n```\n";
         let folder = Path::new(".");

@@ -136,14 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn comments_go() {
+    fn comments_are_stripped() {
         check("a // async\nb", "a \nb");
         check("a /* x /* y */ \n z */ b", "a \n b");
         check("/// std::fs\nfn f() {}", "\nfn f() {}");
     }
 
     #[test]
-    fn texts_go_and_lifetimes_stay() {
+    fn strings_are_stripped_and_lifetimes_kept() {
         check(r#"f("std::fs \" x", 'y', b)"#, "f(, , b)");
         check("f(r#\"a \" b\"#, c)", "f(, c)");
         check("fn f<'a>(x: &'a str) -> char { '\\'' }", "fn f<a>(x: &a str) -> char {  }");
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn test_modules_go() {
+    fn test_modules_are_stripped() {
         let code = "a\n#[cfg(test)]\nmod tests { fn f() { std_fs } }\nb";
         assert_eq!(without_test_modules(code), "a\n\nb");
         assert_eq!(without_test_modules("a\n#[cfg(test)]\nmod tests;\nb"), "a\n\nb");

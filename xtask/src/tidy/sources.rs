@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_says_what_it_is() {
+    fn a_file_needs_a_module_comment() {
         check("crates/a/src/b.rs", "//! Says.\n", 0);
         check("crates/a/src/b.rs", "fn f() {}\n", 1);
         check("crates/a/src/b/mod.rs", "//! Says.\n", 1);
@@ -106,12 +106,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_an_end() {
+    fn file_length_is_limited() {
         check("crates/a/src/b.rs", &"//! x\n".repeat(701), 1);
     }
 
     #[test]
-    fn a_crate_has_an_end() {
+    fn crate_size_is_limited() {
         assert_eq!(crate_problem("crates/a", CRATE_LINES), None);
         assert!(crate_problem("crates/a", CRATE_LINES + 1).is_some());
     }

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_what_is_wrong_with_them() {
+    fn nodes_with_their_problems() {
         let mut leads = node(1, "0.1.0");
         (leads.leader, leads.replicas, leads.lag) = (true, 12, Some(0));
         (leads.requested_cpu_millis, leads.requested_memory) = (2500, 3 << 30);

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_state_says_what_is_known() {
+    fn the_state_is_explained_from_the_known_status() {
         let key = |kind| ObjectKey::new(kind, "g", "app");
         let object = |state| GitopsObject {
             key: key(Kind::Containers),

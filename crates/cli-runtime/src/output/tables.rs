@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_or_engine_that_does_not_answer_is_told_once() {
+    fn an_unreachable_node_or_engine_is_reported_once() {
         let mut list = [1, 2, 3].map(|index| replica("web", index, ReplicaState::Running, 3));
         assert_eq!(unavailable_node_notes(&list), [""; 0]);
         list[2].reason = Some(Reason::new("Other", "x"));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_coloured_without_being_asked() {
+    fn output_is_not_coloured_unless_requested() {
         let list = [replica("web", 1, ReplicaState::Failed, 0)];
         assert!(
             !replica_table(&list, &BTreeMap::new(), false, now()).render(false).contains('\u{1b}')

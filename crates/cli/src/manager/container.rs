@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_holds_the_program_under_its_names() {
+    fn the_image_contains_the_binary_under_all_its_names() {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("x");
         std::fs::write(&program, "program").unwrap();

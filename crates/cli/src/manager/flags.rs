@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_and_newer_flags_mean_the_same_keys() {
+    fn legacy_and_newer_flags_set_the_same_keys() {
         are(
             "smrmgr start -a smr-agent-1 -d smr.example.com",
             &[
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_flags_are_rejected() {
         assert_eq!(keys("smrmgr start -n a -a b"), Err("`b` is not an IP address".into()));
         assert_eq!(
             keys(r#"smrmgr start -c "--bogus 1""#),

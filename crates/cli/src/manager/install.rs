@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_installed_under_three_names_and_found_again() {
+    fn the_binary_is_installed_under_three_names_and_found_again() {
         let dir = tempfile::tempdir().unwrap();
         let own = dir.path().join("downloads/smrmgr");
         fs::create_dir(own.parent().unwrap()).unwrap();

@@ -22,7 +22,7 @@ fn help_of_the_three_names() {
 }
 
 #[test]
-fn wrong_usage_says_what_is_wrong_and_ends_with_2() {
+fn usage_errors_are_explained_and_exit_with_2() {
     let place = Sandbox::new();
     let lines: &[&[&str]] = &[
         &["smrctl", "aply"],
@@ -87,7 +87,7 @@ fn wrong_usage_says_what_is_wrong_and_ends_with_2() {
 }
 
 #[test]
-fn requests_that_cannot_be_met_end_with_1() {
+fn failed_requests_exit_with_1() {
     let place = Sandbox::new();
     place.file("empty.yaml", "# nothing\n---\n");
     let lines: &[&[&str]] = &[
@@ -127,7 +127,7 @@ fn requests_that_cannot_be_met_end_with_1() {
 }
 
 #[test]
-fn what_needs_nobody_works_without_anybody() {
+fn offline_commands_work_without_a_node() {
     let place = Sandbox::new();
     let version = place.run(&["smrctl", "version"]);
     assert_eq!((version.code, version.stdout.as_str()), (0, "v0.1.0\n"));
@@ -144,7 +144,7 @@ fn what_needs_nobody_works_without_anybody() {
 }
 
 #[test]
-fn candidates_for_completion_come_without_a_cluster_too() {
+fn completion_candidates_work_without_a_cluster() {
     let place = Sandbox::new();
     let output = place
         .command(&["smrctl", "--", "smrctl", "list", "con"])
@@ -159,7 +159,7 @@ fn candidates_for_completion_come_without_a_cluster_too() {
 }
 
 #[test]
-fn nobody_reading_is_no_failure() {
+fn a_closed_stdout_is_not_an_error() {
     let place = Sandbox::new();
     let mut child = place
         .command(&["smrctl", "schema"])

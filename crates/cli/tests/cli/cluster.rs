@@ -95,7 +95,7 @@ fn the_leader_comes_first_in_its_line() {
 }
 
 #[test]
-fn without_a_leader_the_reason_and_what_to_do_are_told() {
+fn without_a_leader_the_reason_and_next_step_are_shown() {
     let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| match request.line.as_str() {
         "GET /api/v1/cluster" => ok(&cluster(None)),
@@ -114,7 +114,7 @@ fn without_a_leader_the_reason_and_what_to_do_are_told() {
 }
 
 #[test]
-fn a_token_is_printed_alone_or_with_its_use_beside_it() {
+fn a_token_is_printed_alone_or_with_usage_instructions() {
     let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| {
         assert!(request.is("POST /api/v1/tokens"), "{request:?}");
@@ -185,7 +185,7 @@ fn rollout(state: &str, ready: bool) -> Value {
 }
 
 #[test]
-fn an_apply_that_waits_ends_with_what_stopped_its_rollout() {
+fn a_waiting_apply_reports_what_stopped_its_rollout() {
     let place = Sandbox::new();
     place.file("web.yaml", "kind: containers\n");
     let key = rollout("paused", false)["key"].clone();
@@ -231,7 +231,7 @@ fn rollouts_are_shown_and_waited_for() {
 }
 
 #[test]
-fn what_scripts_wait_for_is_a_state_of_a_node() {
+fn scripts_can_wait_for_a_node_state() {
     let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| match request.line.as_str() {
         "GET /api/v1/health" => ok(&json!({ "ok": true, "checks": [], "store": {
@@ -256,7 +256,7 @@ fn what_scripts_wait_for_is_a_state_of_a_node() {
 }
 
 #[test]
-fn what_happens_while_the_node_restarts_is_not_missed() {
+fn events_during_a_node_restart_are_not_missed() {
     let place = Sandbox::new();
     let asked = AtomicUsize::new(0);
     let drained = json!({ "event": { "revision": 20, "type": "drain_success", "time": TIME,
@@ -308,7 +308,7 @@ fn rotating_stops_before_users_are_locked_out() {
 }
 
 #[test]
-fn the_node_of_this_machine_is_the_one_it_wrote_down() {
+fn the_local_node_is_identified_by_its_identity_file() {
     let place = Sandbox::new();
     place.file("data/node.json", r#"{ "id": 1, "name": "node-1" }"#);
     let data = place.work().join("data").display().to_string();
@@ -323,7 +323,7 @@ fn the_node_of_this_machine_is_the_one_it_wrote_down() {
 }
 
 #[test]
-fn alerts_say_who_was_told_and_a_failed_test_fails() {
+fn alerts_list_who_was_notified_and_a_failed_test_exits_with_an_error() {
     let place = Sandbox::new();
     let alert = json!({
         "object": "containers/shop/shop-web-7", "node": "node-1", "state": "backoff",
@@ -349,7 +349,7 @@ fn alerts_say_who_was_told_and_a_failed_test_fails() {
 }
 
 #[test]
-fn top_shows_the_busiest_first_beside_what_is_promised() {
+fn top_shows_the_busiest_first_along_with_reservations() {
     let place = Sandbox::new();
     let samples =
         |cpu: u64, memory: u64| json!([{ "time": TIME, "cpuMillis": cpu, "memory": memory }]);

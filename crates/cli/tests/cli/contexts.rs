@@ -55,7 +55,7 @@ fn an_exported_context_can_be_imported_in_every_spelling() {
 }
 
 #[test]
-fn an_address_of_this_machine_is_exported_with_a_warning() {
+fn a_loopback_address_is_exported_with_a_warning() {
     let place = with_context("prod");
     let ran = place.run(&["smrctl", "context", "export"]);
     assert_eq!((ran.code, ran.stdout.lines().count()), (0, 1));
@@ -84,7 +84,7 @@ fn an_existing_context_is_replaced_only_on_demand() {
 }
 
 #[test]
-fn a_user_is_made_from_the_authority_and_can_be_imported() {
+fn a_user_is_issued_by_the_ca_and_can_be_imported() {
     let place = Sandbox::new();
     let data = place.home().join("data");
     let create = |more: &[&str]| {
@@ -147,7 +147,7 @@ fn switching_listing_removing() {
 }
 
 #[test]
-fn nobody_there_is_3() {
+fn an_unreachable_node_exits_with_3() {
     let place = with_context("prod");
     let ran = place.run(&["smrctl", "ps"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (3, ""));

@@ -88,7 +88,7 @@ fn checksum(bytes: &[u8]) -> u32 {
 }
 
 #[test]
-fn an_archive_behind_an_address_is_unpacked_as_a_local_one() {
+fn an_archive_from_a_url_is_unpacked_like_a_local_one() {
     let place = Sandbox::new();
     let (plain, compressed) = (tar(&place, "-cf"), tar(&place, "-czf"));
     std::fs::write(place.work().join("shop.tar"), &plain).unwrap();
@@ -124,7 +124,7 @@ fn an_archive_behind_an_address_is_unpacked_as_a_local_one() {
 }
 
 #[test]
-fn a_project_in_an_archive_reads_no_files_of_this_machine() {
+fn a_project_in_an_archive_reads_no_local_files() {
     let place = Sandbox::new();
     let home = place.home();
     std::fs::write(home.join("empty.yaml"), "").unwrap();

@@ -26,7 +26,7 @@ fn values(ran: &Ran) -> Vec<String> {
 }
 
 #[test]
-fn a_file_is_the_same_in_every_encoding_that_says_which_it_is() {
+fn a_file_reads_the_same_in_every_self_identifying_encoding() {
     let place = Sandbox::new();
     let text = object("a", "Käse");
     place.file("plain.yaml", &text);
@@ -47,7 +47,7 @@ fn a_file_is_the_same_in_every_encoding_that_says_which_it_is() {
 }
 
 #[test]
-fn what_is_no_text_says_why() {
+fn non_text_input_is_rejected_with_the_reason() {
     let place = Sandbox::new();
     let latin: Vec<u8> = object("a", "Käse").chars().map(|c| c as u8).collect();
     fs::write(place.work().join("latin.yaml"), latin).unwrap();
@@ -62,7 +62,7 @@ fn what_is_no_text_says_why() {
 }
 
 #[test]
-fn files_that_may_be_meant_are_taken_or_told() {
+fn candidate_definition_files_are_loaded_or_reported() {
     let place = Sandbox::new();
     place
         .file("plain/a.yaml", &object("a", "1"))
@@ -87,7 +87,7 @@ fn files_that_may_be_meant_are_taken_or_told() {
 }
 
 #[test]
-fn what_has_no_effect_is_told() {
+fn input_without_effect_is_reported() {
     let place = Sandbox::new();
     place
         .file("pack/Pack.yaml", "name: shop\n")
@@ -107,7 +107,7 @@ fn what_has_no_effect_is_told() {
 }
 
 #[test]
-fn mistakes_of_packs_have_the_place_in_the_file_and_no_values() {
+fn pack_errors_have_the_file_position_and_no_values() {
     let place = Sandbox::new();
     let lines = "spec:\n  data:\n{{ range .items }}\n    x{{ . }}: 1\n{{ end }}\n    bad: [1]\n";
     place
@@ -132,7 +132,7 @@ fn mistakes_of_packs_have_the_place_in_the_file_and_no_values() {
 }
 
 #[test]
-fn the_flag_of_other_tools_before_a_file_is_taken() {
+fn the_filename_flag_is_accepted_before_a_file() {
     let place = Sandbox::new();
     place.file("a.yaml", &object("a", "1"));
     assert_eq!(values(&template(&place, &["-f", "a.yaml"])), ["a", "\"1\""]);

@@ -17,7 +17,7 @@ fn a_configuration_is_written_once_and_is_valid() {
 }
 
 #[test]
-fn every_mistake_of_a_configuration_is_told_at_once() {
+fn all_configuration_errors_are_reported_at_once() {
     let place = Sandbox::new();
     place.file("smr.toml", "[api]\nlisten = [\"localhost\"]\n[nodes]\nname = 1\n[data]\ndir = 5\n");
     insta::assert_snapshot!(place.transcript(&[
@@ -38,7 +38,7 @@ fn the_node_gets_the_configuration_with_flags_on_top() {
 }
 
 #[test]
-fn a_join_token_comes_by_a_file_and_goes_from_the_environment() {
+fn a_join_token_is_passed_by_file_and_removed_from_the_environment() {
     let place = Sandbox::new();
     let data = place.work().join("data");
     let file = data.join(".node.json.join-token");
@@ -62,7 +62,7 @@ fn a_join_token_comes_by_a_file_and_goes_from_the_environment() {
 }
 
 #[test]
-fn what_does_not_run_cannot_be_stopped() {
+fn stopping_a_node_that_is_not_running_fails() {
     let place = Sandbox::new();
     let data = place.work().join("data").display().to_string();
     let not_running = "error: no node is running in `PLACE/work/data`\n\
@@ -80,7 +80,7 @@ fn what_does_not_run_cannot_be_stopped() {
 }
 
 #[test]
-fn backups_are_never_written_over_each_other() {
+fn backups_never_overwrite_each_other() {
     let place = Sandbox::new();
     place.file("a.backup", "");
     let ran = place.run(&["smr", "backup", "create", "a.backup"]);

@@ -28,7 +28,7 @@ fn a_pack_is_rendered_in_the_order_of_its_files() {
 }
 
 #[test]
-fn what_is_wrong_with_packs_and_files_is_said_with_its_place() {
+fn pack_and_file_errors_are_reported_with_their_position() {
     let place = pack();
     place
         .file("no-definitions/Pack.yaml", "name: x")
@@ -64,7 +64,7 @@ fn what_is_wrong_with_packs_and_files_is_said_with_its_place() {
 }
 
 #[test]
-fn files_and_plain_directories_are_taken_as_they_are() {
+fn files_and_plain_directories_are_read_without_rendering() {
     let place = Sandbox::new();
     place
         .file("plain/b.yml", "kind: custom\nmeta: {group: a, name: b}\nspec: {x: \"{{ .y }}\"}\n")

@@ -46,7 +46,7 @@ fn on_terminal(place: &Sandbox, typed: &str) -> Ran {
 }
 
 #[test]
-fn an_application_is_removed_after_a_question_and_kept_when_that_is_said() {
+fn an_application_is_removed_after_confirmation_or_kept_on_request() {
     let place = Sandbox::new();
     let fake = Fake::start(&place, answer);
     let is_removed = || fake.lines().iter().any(|line| line.starts_with("DELETE"));

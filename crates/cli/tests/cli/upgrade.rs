@@ -47,7 +47,7 @@ fn program(place: &Sandbox) -> String {
 }
 
 #[test]
-fn who_leads_comes_last_and_a_dry_run_only_looks() {
+fn the_leader_is_upgraded_last_and_a_dry_run_changes_nothing() {
     let place = Sandbox::new();
     let file = program(&place);
     let fake = Fake::start(&place, |request| answer(request, "", |_| json!({})));
@@ -65,7 +65,7 @@ fn who_leads_comes_last_and_a_dry_run_only_looks() {
 }
 
 #[test]
-fn nothing_is_begun_that_cannot_be_ended() {
+fn an_upgrade_that_cannot_finish_is_not_started() {
     let place = Sandbox::new();
     let file = program(&place);
     let fake = Fake::start(&place, |request| {
@@ -86,7 +86,7 @@ fn nothing_is_begun_that_cannot_be_ended() {
 }
 
 #[test]
-fn a_program_that_runs_already_is_not_sent_again() {
+fn a_binary_that_already_runs_is_not_uploaded_again() {
     let place = Sandbox::new();
     let file = program(&place);
     let sha256 = std::process::Command::new("sha256sum").arg(&file).output().unwrap().stdout;
@@ -99,7 +99,7 @@ fn a_program_that_runs_already_is_not_sent_again() {
 }
 
 #[test]
-fn what_is_no_program_is_not_sent_and_images_are_explained() {
+fn an_invalid_binary_is_not_uploaded_and_images_are_explained() {
     let place = Sandbox::new();
     let _fake = Fake::start(&place, |request| panic!("{request:?}"));
     let text = place.home().join("text");

@@ -17,7 +17,7 @@ use tokio_tungstenite::tungstenite::Message;
 use self::fake::{Fake, World, ok, stream};
 
 #[tokio::test]
-async fn a_list_is_asked_for_and_read() {
+async fn a_list_is_requested_and_parsed() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
         assert_eq!(request.line, "GET /api/v1/replicas?group=a%26b HTTP/1.1");
@@ -49,7 +49,7 @@ async fn an_apply_sends_the_documents_and_a_refusal_keeps_its_details() {
 }
 
 #[tokio::test]
-async fn what_is_no_control_api_is_said_to_be_none() {
+async fn a_server_that_is_not_the_control_api_is_reported_as_such() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
         if request.line.contains("version") {
@@ -75,7 +75,7 @@ async fn what_is_no_control_api_is_said_to_be_none() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_unreachable() {
+async fn no_listener_is_reported_as_unreachable() {
     let world = World::new();
     let port = fake::unused_port();
     let err = world.client(port).nodes().await.unwrap_err();
@@ -86,7 +86,7 @@ async fn nobody_there_is_unreachable() {
 }
 
 #[tokio::test]
-async fn certificates_of_another_cluster_are_a_matter_of_tls_in_both_directions() {
+async fn certificates_of_another_cluster_are_a_tls_error_in_both_directions() {
     let (ours, theirs) = (World::new(), World::new());
     let fake = Fake::start(&theirs, |_| ok("{}")).await;
     let err = ours.client(fake.port).connect().await.unwrap_err();
@@ -98,7 +98,7 @@ async fn certificates_of_another_cluster_are_a_matter_of_tls_in_both_directions(
 }
 
 #[tokio::test]
-async fn silence_is_a_timeout() {
+async fn no_response_is_a_timeout() {
     let world = World::new();
     let fake = Fake::start(&world, |_| fake::never()).await;
     let options = Options { response: Duration::from_millis(100), ..Options::default() };
@@ -107,7 +107,7 @@ async fn silence_is_a_timeout() {
 }
 
 #[tokio::test]
-async fn events_come_as_they_happen_and_a_cut_is_noticed() {
+async fn events_are_streamed_and_a_disconnect_is_detected() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
         assert_eq!(request.line, "GET /api/v1/events?from=3&follow=true HTTP/1.1");
@@ -126,7 +126,7 @@ async fn events_come_as_they_happen_and_a_cut_is_noticed() {
 }
 
 #[tokio::test]
-async fn logs_are_taken_apart() {
+async fn log_streams_are_demultiplexed() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
         assert_eq!(request.line, "GET /api/v1/replicas/a/a-b-1/logs?tail=5 HTTP/1.1");
@@ -142,7 +142,7 @@ async fn logs_are_taken_apart() {
 }
 
 #[tokio::test]
-async fn all_lines_of_an_older_node_are_not_taken_for_those_that_are_wanted() {
+async fn unfiltered_logs_from_an_older_node_are_an_error() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
         assert_eq!(request.line, "GET /api/v1/replicas/a/a-b-1/logs?find=a%7Cb HTTP/1.1");
@@ -200,7 +200,7 @@ async fn a_command_gets_input_and_its_exit_code_comes_back() {
 }
 
 #[tokio::test]
-async fn a_command_that_is_refused_says_why() {
+async fn a_refused_command_reports_the_reason() {
     let world = World::new();
     let fake = Fake::start(&world, |request| {
         assert!(request.line.starts_with("GET /api/v1/replicas/a/a-b-1/exec?command=%5B%5D"));

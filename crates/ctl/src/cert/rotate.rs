@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_down_is_left_behind_by_force_only() {
+    fn down_nodes_are_skipped_only_with_force() {
         let node = |name: &str, ready, renewed| TrustInfo {
             node: 1,
             name: name.to_owned(),

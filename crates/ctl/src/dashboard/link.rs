@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_that_leads_to_the_link_is_for_the_user_alone() {
+    fn the_redirect_page_is_readable_by_the_user_only() {
         let page = write_redirect_page("http://127.0.0.1:1/x#in=1").unwrap();
         assert!(fs::read_to_string(&page).unwrap().contains("url=http://127.0.0.1:1/x#in=1"));
         assert_eq!(fs::metadata(&page).unwrap().permissions().mode() & 0o777, 0o600);

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_shown_twice_and_nothing_is_left_out() {
+    fn no_event_is_duplicated_or_skipped() {
         let mut place = StreamPosition::default();
         assert!(place.record(4) && place.record(7) && place.record(7));
         assert_eq!(place.resume(), Some(7));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_repeated_ends_with_the_next_revision() {
+    fn deduplication_ends_with_the_next_revision() {
         let mut place = StreamPosition::default();
         assert!(place.record(7) && place.record(7));
         place.resume();

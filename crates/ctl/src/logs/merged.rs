@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_whole_and_in_the_order_of_time() {
+    fn lines_are_whole_and_ordered_by_time() {
         let one = log(
             "a",
             &["2026-01-01T00:00:01Z one\n2026-01-01T00:00:03Z th", "2026-01-01T00:00:03Z ree\n"],
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_an_end_is_not_collected_for_ever() {
+    fn an_unterminated_line_is_not_buffered_forever() {
         let mut splitter = Splitter::new(String::new(), false);
         let lines = (0..10).flat_map(|_| splitter.push(LogSource::Stderr, &[b'x'; 16 << 10]));
         assert_eq!(lines.count(), 2);

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_summed_up() {
+    fn a_change_is_summarized() {
         assert_eq!(
             summary(&changed()),
             [
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_asked_is_told() {
+    fn rotating_and_down_nodes_are_listed() {
         let asked = KeyRotation { nodes: vec!["n1".into()], down: vec!["n3".into()] };
         assert_eq!(
             rotation_lines(&asked),

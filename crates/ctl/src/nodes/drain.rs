@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_still_there_on_its_way_and_without_a_place_is_told() {
+    fn remaining_moving_and_unschedulable_replicas_are_reported() {
         let running = ReplicaState::Running;
         let before = [on(2, 1, running), on(2, 2, running), on(1, 3, running)];
         let mut evacuation = Evacuation::new(2, before);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_other_node_can_run_stays_and_is_waited_for_no_longer() {
+    fn a_replica_that_no_other_node_can_run_stays_and_is_not_waited_for() {
         let running = ReplicaState::Running;
         let mut evacuation = Evacuation::new(2, [on(2, 1, running), on(2, 2, running)]);
         let mut stays = on(2, 1, running);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_in_between_is_told_too_and_what_was_removed_is_not() {
+    fn replicas_added_during_a_drain_are_tracked_and_removed_ones_are_not() {
         let mut evacuation = Evacuation::new(2, [on(2, 1, ReplicaState::Running)]);
         evacuation.observe(put(on(2, 5, ReplicaState::Prepare)));
         assert_eq!(evacuation.missing().len(), 2);

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_lead_back_to_the_text() {
+    fn positions_map_back_to_the_source_text() {
         let body = body();
         assert_eq!(body.text, "kind: a\nmeta: 1\n---\n---\nkind: b\n");
         let detail = |line| ErrorDetail { line, file: "definitions".into(), ..Default::default() };
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_of_what_was_rendered_are_those_of_its_template() {
+    fn positions_in_rendered_output_map_to_the_template() {
         let mut piece = SourceText::new("a.yaml".into(), "kind: a\nx: 1\nx: 2\n".into());
         piece.lines = vec![1, 3, 3];
         let body = Body::new(vec![piece]);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_alone_are_nothing() {
+    fn a_document_with_only_comments_is_empty() {
         let body = |text: &str| Body::new(vec![SourceText::new("a".into(), text.into())]);
         assert!(body("# x\n---\n\n").is_empty());
         assert!(!body("kind: x").is_empty());

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn all_has_to_be_as_good_as_before() {
+    fn the_cluster_must_be_as_healthy_as_before() {
         assert_eq!(before().verdict(&now(), "new"), Verdict::Healthy { kept: 1 });
         let down = |id: usize| {
             move |now: &mut CurrentState| {
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_goes_back_by_itself_is_known() {
+    fn an_automatic_rollback_of_a_node_is_detected() {
         let mut later = now();
         later.program = ProgramInfo { undone: Some("why".to_owned()), ..program("old", "0.1.0") };
         later.nodes[1].status.version = "0.1.0".to_owned();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_that_is_needed_stays() {
+    fn a_voter_needed_for_quorum_is_not_restarted() {
         let mut before = before();
         assert!(before.restart_blockers().is_empty());
         before.cluster.members[2] = member(3, Health::Down);

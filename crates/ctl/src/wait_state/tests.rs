@@ -87,7 +87,7 @@ fn a_replica_whose_node_is_down_is_waited_for() {
 }
 
 #[test]
-fn a_replica_per_node_is_as_many_as_there_are() {
+fn a_global_workload_expects_one_replica_per_node() {
     let everywhere = json!({"placement": {"strategy": "global"}});
     let synced = event(WatchKind::Synced);
     let on = |index, state| replica(status(index, 2, state));
@@ -113,7 +113,7 @@ fn nothing_is_decided_before_everything_was_seen() {
 }
 
 #[test]
-fn what_ran_to_its_end_is_done_and_what_failed_for_good_is_told() {
+fn completed_replicas_are_done_and_permanent_failures_are_reported() {
     let synced = event(WatchKind::Synced);
     let completed = replica(status(1, 2, ReplicaState::Completed));
     let ready = after([object(2, json!({})), synced.clone(), completed]);
@@ -144,7 +144,7 @@ fn a_crash_loop_and_a_refused_definition_end_the_wait_but_a_failed_pull_does_not
 }
 
 #[test]
-fn a_failure_of_the_definition_before_does_not_count() {
+fn a_failure_of_the_previous_definition_does_not_count() {
     let ready = after([
         object(2, json!({})),
         replica(status(1, 1, ReplicaState::Failed)),
@@ -166,7 +166,7 @@ fn an_object_without_replicas_and_one_that_is_removed_are_done() {
 }
 
 #[test]
-fn only_changes_are_told_and_only_of_what_is_waited_for() {
+fn only_changes_of_awaited_objects_are_reported() {
     let mut ready = after([]);
     assert!(ready.observe(replica(status(1, 2, ReplicaState::Start))).is_some());
     assert!(ready.observe(replica(status(1, 2, ReplicaState::Start))).is_none());
@@ -178,7 +178,7 @@ fn only_changes_are_told_and_only_of_what_is_waited_for() {
 }
 
 #[test]
-fn what_is_tried_again_is_told_once() {
+fn a_retried_failure_is_reported_once() {
     let mut ready = after([]);
     let mut told = 0;
     for attempt in 1..=3 {
@@ -207,7 +207,7 @@ fn what_is_tried_again_is_told_once() {
 }
 
 #[test]
-fn gone_is_when_nothing_is_left() {
+fn an_object_is_gone_when_no_replica_is_left() {
     let mut waits = RemovalWait::new([web(), ObjectKey::new(Kind::Secret, "shop", "s")]);
     waits.observe(replica(status(1, 2, ReplicaState::Running)));
     waits.observe(replica(status(2, 2, ReplicaState::Delete)));

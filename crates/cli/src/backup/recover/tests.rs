@@ -41,7 +41,7 @@ fn runs(id: u64, cluster: &str, applied: u64) -> MemberQuery {
 }
 
 #[test]
-fn a_cluster_that_could_go_on_is_left_to_itself() {
+fn recovery_is_refused_while_the_cluster_can_still_reach_quorum() {
     let refusal =
         |voters: &[u64], asked: &[MemberQuery]| verdict(&survey(voters, 90), asked).refusal;
     assert!(refusal(&[1, 2, 3], &[silent(2), silent(3)]).is_none());
@@ -70,7 +70,7 @@ fn a_cluster_that_could_go_on_is_left_to_itself() {
 }
 
 #[test]
-fn what_can_be_lost_and_who_has_more_is_said() {
+fn the_verdict_reports_possible_data_loss_and_better_candidates() {
     let five = survey(&[1, 2, 3, 4, 5], 90);
     let asked = [runs(2, "c", 95), silent(3), silent(4), silent(5)];
     let told = verdict(&five, &asked);
@@ -86,7 +86,7 @@ fn what_can_be_lost_and_who_has_more_is_said() {
 }
 
 #[test]
-fn the_table_names_who_cannot_be_asked() {
+fn the_table_names_unreachable_nodes() {
     let text = table(&survey(&[1, 2, 3], 90), &[runs(2, "c", 95), silent(3)]).render(false);
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines.iter().any(|line| line.contains("stopped, this node, started 3 times")));
