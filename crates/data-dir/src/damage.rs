@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_member_leaves_and_a_damaged_node_that_is_alone_gets_its_backup() {
+    async fn a_damaged_member_leaves_and_a_damaged_single_node_restores_its_backup() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let data = &config.data.dir;

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_start_counts_and_nothing_is_lost_on_the_way() {
+    fn every_start_is_counted_and_the_record_round_trips() {
         let dir = tempfile::TempDir::new().unwrap();
         assert_eq!(NodeRecord::load(dir.path()).unwrap(), None);
         let record = NodeRecord {

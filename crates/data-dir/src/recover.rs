@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_survivor_keeps_its_state_and_what_its_log_was() {
+    async fn a_survivor_keeps_its_state_and_log_position() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let error = inspect_local_copy(&config).unwrap_err().to_string();

@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_kernel_knows_the_user_of_a_connection() {
+    async fn the_kernel_reports_the_user_of_a_connection() {
         for address in ["127.0.0.1:0", "[::1]:0", "[::ffff:127.0.0.1]:0"] {
             let Ok(listener) = TcpListener::bind(address).await else { continue };
             let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

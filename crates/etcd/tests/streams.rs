@@ -81,7 +81,7 @@ impl Stream {
 }
 
 #[tokio::test]
-async fn progress_is_told_after_everything_before_it() {
+async fn progress_is_sent_after_all_earlier_events() {
     let (store, _dir) = store(true).await;
     let options = options(&store).progress_interval(Duration::from_millis(100));
     let etcd = Etcd::start(options).await.unwrap();
@@ -108,7 +108,7 @@ async fn progress_is_told_after_everything_before_it() {
 }
 
 #[tokio::test]
-async fn large_revisions_come_in_pieces_when_asked_for() {
+async fn large_revisions_are_fragmented_on_request() {
     let (store, _dir) = store(true).await;
     let etcd = Etcd::start(options(&store)).await.unwrap();
     let mut stream = Stream::open(&connect(etcd.address()).await).await;
@@ -170,7 +170,7 @@ async fn a_stream_ends_when_the_server_stops() {
 }
 
 #[tokio::test]
-async fn a_server_that_stopped_leaves_its_address_to_the_next() {
+async fn a_stopped_server_releases_its_address() {
     let (store, _dir) = store(true).await;
     let mut options = options(&store);
     for _ in 0..5 {
@@ -187,7 +187,7 @@ async fn a_server_that_stopped_leaves_its_address_to_the_next() {
 /// A client that requires a leader is served as soon as writes succeed, even though the leadership
 /// notification comes later.
 #[tokio::test]
-async fn whoever_wants_a_leader_is_answered_from_the_first_moment() {
+async fn require_leader_requests_are_served_as_soon_as_writes_succeed() {
     for _ in 0..20 {
         let (store, _dir) = store(true).await;
         let etcd = Etcd::start(options(&store)).await.unwrap();
@@ -233,7 +233,7 @@ async fn without_a_quorum_only_serializable_reads_are_answered() {
 }
 
 #[tokio::test]
-async fn what_is_not_served_is_unimplemented() {
+async fn unsupported_calls_return_unimplemented() {
     let (store, _dir) = store(true).await;
     let etcd = Etcd::start(options(&store)).await.unwrap();
     let channel = connect(etcd.address()).await;

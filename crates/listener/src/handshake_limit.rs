@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_has_its_places_and_no_more() {
+    async fn handshakes_are_limited_per_address() {
         let addresses = HandshakeLimit::new(2, 6);
         let here: IpAddr = "2001:db8::1".parse().unwrap();
         let beside: IpAddr = "2001:db8::2:0:0:1".parse().unwrap();

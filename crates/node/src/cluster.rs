@@ -371,7 +371,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_id_that_the_cluster_gave_counts() {
+    async fn the_id_assigned_by_the_cluster_overrides_the_configured_one() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("smr.toml");
         let data = dir.path().join("data");

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disks_of_other_machines_are_told_from_those_of_this_one() {
+    fn network_disks_are_distinguished_from_local_ones() {
         assert_eq!(network_fs_name(0x6969), Some("NFS"));
         assert_eq!(network_fs_name(i64::from(0xff53_4d42_u32.cast_signed()) as u64), Some("SMB"));
         for (local, kind) in [("ext4", 0xef53), ("tmpfs", 0x0102_1994), ("btrfs", 0x9123_683e)] {

@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lost_data_key_is_not_replaced_by_one_that_opens_nothing() {
+    async fn a_lost_data_key_is_not_replaced_by_a_new_one() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let store = store(&config).await;
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_authority_s_key_leaves_the_disk_and_the_node_s_key_never_changes() {
+    async fn the_ca_key_is_removed_from_disk_and_the_node_key_never_changes() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let store = store(&config).await;

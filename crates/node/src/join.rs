@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_of_ours_goes_and_one_of_the_user_s_stays() {
+    fn our_token_file_is_deleted_and_a_user_provided_one_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         std::fs::create_dir(&data).unwrap();

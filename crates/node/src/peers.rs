@@ -361,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_came_while_the_node_was_away_is_listened_to() {
+    fn nodes_that_joined_while_this_node_was_down_are_accepted() {
         let gone = |text: &str, is_outlived| RemovedNode {
             text: text.to_owned(),
             dropped_by_recovery: is_outlived,

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_was_removed_on_purpose_drops_what_it_has() {
+    fn only_a_deliberately_removed_node_drops_its_state() {
         let removed = |refusal| {
             StopReason::from_claim(RemovalClaim { claimant: 1, refusal, text: "why".to_owned() })
                 .is_removed

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_of_a_minority_ends_nobody() {
+    fn a_removal_claim_by_a_minority_does_not_stop_the_node() {
         let believes = |by: &[u64], voters: &[u64], refusal| {
             conclusive_claim(&said(by, refusal), voters).map(|removal| removal.claimant)
         };

@@ -384,7 +384,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_store_that_stopped_ends_the_node() {
+    async fn a_stopped_store_stops_the_node() {
         let dir = tempfile::TempDir::new().unwrap();
         let store = Store::open(smr_store::Options::new(dir.path())).await.unwrap();
         let ended = tokio::spawn({
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_not_let_in_may_ask_again() {
+    fn a_node_whose_join_failed_may_retry() {
         let dir = tempfile::TempDir::new().unwrap();
         let pki = dir.path().join("pki");
         std::fs::write(dir.path().join("smr.lock"), "1").unwrap();
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_an_empty_or_our_own_directory_is_taken() {
+    fn only_a_new_empty_or_own_data_directory_is_accepted() {
         let dir = tempfile::TempDir::new().unwrap();
         assert!(reject_foreign_data_dir(&dir.path().join("new")).is_ok());
         assert!(reject_foreign_data_dir(dir.path()).is_ok());

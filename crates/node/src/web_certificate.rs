@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn another_certificate_is_taken_as_soon_as_it_is_whole() {
+    fn a_new_certificate_is_loaded_as_soon_as_it_is_complete() {
         let dir = tempfile::TempDir::new().unwrap();
         let files = DashboardFiles {
             certificate: dir.path().join("web.crt"),

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_of_neighbouring_versions_understand_what_is_answered_to_a_ping() {
+    fn ping_responses_are_compatible_between_adjacent_versions() {
         let older: Pong = serde_json::from_str(r#"{"epoch": 3, "diskFull": true}"#).unwrap();
         assert_eq!(older, Pong { epoch: 3, disk_full: true, ..Pong::default() });
         let newer: Pong = serde_json::from_str(r#"{"epoch": 3, "isOfTomorrow": [1]}"#).unwrap();

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_average_follows_and_an_answer_ends_the_trouble() {
+    fn round_trip_time_is_averaged_and_a_response_clears_the_error() {
         let counters = Counters::default();
         counters.record_failure(&PeerError::NoAddress { target: 2 });
         let mut stats = PeerStats::default();

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sealed_values_open_only_unchanged_in_their_place_and_with_their_key() {
+    fn values_decrypt_only_unmodified_in_their_context_and_with_their_key() {
         let key = DataKey::from_bytes(&[7; 32]);
         let sealed = key.encrypt("secret/shop/db#password", b"hunter2").unwrap();
         let opened = key.decrypt("secret/shop/db#password", &sealed).unwrap();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joiner_gets_the_same_key_and_keeps_one_that_is_there() {
+    fn a_joiner_gets_the_same_key_and_keeps_an_existing_one() {
         use std::os::unix::fs::PermissionsExt as _;
         let key = DataKey::from_bytes(&[7; 32]);
         let handed = DataKey::from_join(&key.expose_for_join()).unwrap();
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_file_is_made_once_and_a_damaged_one_is_refused() {
+    fn the_key_file_is_created_once_and_a_damaged_one_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("pki/data.key");
         let first = DataKey::load_or_create(&path).unwrap();

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_open_to_others_is_closed_when_it_is_read() {
+    fn a_file_accessible_to_others_is_restricted_when_read() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("key");
         fs::write(&path, b"x").unwrap();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_of_ours_are_closed_and_shared_ones_left() {
+    fn own_directories_are_restricted_and_shared_ones_left_alone() {
         let root = tempfile::tempdir().unwrap();
         let (own, shared) = (root.path().join("own"), root.path().join("shared"));
         for (dir, before, after) in [(&own, 0o755, 0o700), (&shared, 0o1777, 0o777)] {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn create_keeps_what_is_there() {
+    fn create_keeps_an_existing_file() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("key");
         assert!(create_private(&path, b"first").unwrap());

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn every_node_of_the_cluster_reads_a_pass_and_nobody_makes_one() {
+    fn every_node_verifies_a_pass_and_forged_ones_are_rejected() {
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
         let authority = || Authority::create(Duration::from_hours(24), now).unwrap();
         let data_key = DataKey::from_bytes(&[7; 32]);

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_that_nobody_sees_is_no_part_of_a_passphrase() {
+    fn a_byte_order_mark_is_not_part_of_a_passphrase() {
         let key = DataKey::from_bytes(&[7; 32]);
         let lock = KeyLock::new(&phrase("\u{feff}correct horse battery"), CHEAP).unwrap();
         let locked = lock.encrypt(&key, "here").unwrap();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_opens_only_with_its_passphrase_in_its_place() {
+    fn a_key_decrypts_only_with_its_passphrase_and_context() {
         let key = DataKey::from_bytes(&[7; 32]);
         let good = phrase("correct horse battery");
         let lock = KeyLock::new(&good, CHEAP).unwrap();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_before_it_costs_anything() {
+    fn invalid_passphrases_and_parameters_are_rejected_early() {
         assert_eq!(
             KeyLock::new(&phrase("short"), CHEAP).unwrap_err(),
             LockError::TooShort { found: 5 }

@@ -108,14 +108,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_hands_on_more_than_he_has() {
+    fn a_role_cannot_grant_more_than_it_has() {
         let covered = |role: Role| Role::ALL.into_iter().filter(|it| role.covers(*it)).count();
         assert_eq!(Role::ALL.map(covered), [0, 1, 2, 3, 0]);
         assert!(Role::Operator.covers(Role::Viewer) && !Role::Operator.covers(Role::Admin));
     }
 
     #[test]
-    fn words_round_trip_and_others_are_refused() {
+    fn role_names_round_trip_and_others_are_refused() {
         for role in Role::ALL {
             assert_eq!(role.as_str().parse::<Role>().unwrap(), role);
         }

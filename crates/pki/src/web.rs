@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_taken_with_its_own_key_only() {
+    fn a_certificate_is_accepted_with_its_own_key_only() {
         let (certificate, key) = made(&["SMR.example.com", "*.example.org", "192.0.2.1"]);
         let web = read(&certificate, &key).unwrap();
         assert_eq!(web.names(), ["smr.example.com", "*.example.org", "192.0.2.1"]);

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_comes_at_once_is_one_piece_and_nothing_waits_for_more() {
+    async fn ready_items_are_coalesced_without_waiting_for_more() {
         let (sender, mut receiver) = mpsc::unbounded_channel::<Bytes>();
         let pieces = coalesce(stream::poll_fn(move |context| receiver.poll_recv(context)));
         let mut pieces = pieces.boxed();

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_thrown_away_has_bounds() {
+    async fn discarding_an_unread_body_is_bounded() {
         let piece = || Ok::<_, Infallible>(Bytes::from(vec![0; 64 * 1024]));
         drain(Body::from_stream(stream::repeat_with(piece))).await;
         let start = tokio::time::Instant::now();

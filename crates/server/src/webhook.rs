@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_leaves_places_to_the_others() {
+    fn one_address_cannot_use_all_connection_slots() {
         let callers = RequestCounts::default();
         let [stranger, beside, server, proxy] =
             ["2001:db8::1", "2001:db8::2", "192.0.2.1", "127.0.0.1"]

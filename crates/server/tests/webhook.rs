@@ -72,7 +72,7 @@ async fn post(address: SocketAddr, headers: &str, body: &str) -> String {
 }
 
 #[tokio::test]
-async fn pushes_of_every_size_are_heard() {
+async fn pushes_of_every_size_are_accepted() {
     let lab = lab().await;
     let port = port(&lab, LONG).await;
     let small = push(port.address(), "one").await;
@@ -84,7 +84,7 @@ async fn pushes_of_every_size_are_heard() {
 }
 
 #[tokio::test]
-async fn strangers_take_neither_all_places_nor_the_memory() {
+async fn unauthenticated_clients_exhaust_neither_connections_nor_memory() {
     let lab = lab().await;
     let port = port(&lab, Duration::from_secs(3)).await;
     let before = memory();
@@ -118,7 +118,7 @@ fn memory() -> u64 {
 }
 
 #[tokio::test]
-async fn only_http_1_is_spoken() {
+async fn only_http_1_is_supported() {
     let lab = lab().await;
     let port = port(&lab, LONG).await;
     let mut stream = TcpStream::connect(port.address()).await.unwrap();

@@ -99,7 +99,7 @@ fn the_digest_cannot_be_left_out_or_replaced() {
 }
 
 #[test]
-fn a_damaged_key_of_the_file_is_told_apart_from_one_for_others() {
+fn a_damaged_file_key_is_distinguished_from_one_for_other_recipients() {
     let text = changed("some.yaml", "            YWdl", "            YWdm");
     assert!(matches!(refused(&text), Error::Header { field: "age", .. }));
 }

@@ -62,7 +62,7 @@ fn each_recipient_can_decrypt() {
 }
 
 #[test]
-fn a_file_for_others_names_them_and_us() {
+fn a_file_for_other_recipients_names_them_and_us() {
     let error = decrypt(&file("some.yaml"), &other()).expect_err("not for us");
     let Error::NoMatchingKey { recipients, ours: given } = &error else { panic!("{error}") };
     assert!(ours().recipients().eq(recipients));

@@ -15,7 +15,7 @@ fn decrypted(name: &str, text: &str) -> String {
 }
 
 #[test]
-fn variables_come_back_as_they_were() {
+fn variables_round_trip() {
     let [password, lines, comment] = [
         ("p a#s='s", "str", "PASSWORD:"),
         ("one\ntwo", "str", "LINES:"),
@@ -40,7 +40,7 @@ fn variables_come_back_as_they_were() {
 }
 
 #[test]
-fn ini_comes_back_with_quotes_where_they_are_needed() {
+fn ini_round_trips_with_quotes_where_they_are_needed() {
     let [top, password, comment] = [
         ("top", "str", "DEFAULT:name:"),
         ("a;b", "str", "db:password:"),

@@ -60,7 +60,7 @@ fn a_comment_among_the_items_of_a_list_is_no_item() {
 }
 
 #[test]
-fn bytes_are_a_text_if_they_can_be() {
+fn bytes_become_a_string_if_they_are_valid_text() {
     let [text, other] = [&b"text"[..], &[0x80, 0x81]].map(|bytes| seal(bytes, "bytes", "a:"));
     let decrypted = decrypt(&sealed(&format!("a: {text}\n"), b"text"), &ours()).expect("whole");
     assert!(decrypted.starts_with("a: \"text\"\n"));
@@ -80,7 +80,7 @@ fn an_unknown_type_is_named() {
 }
 
 #[test]
-fn files_for_other_services_name_them() {
+fn files_for_other_key_services_name_them() {
     let body = format!("a: {}\n", seal(b"x", "str", "a:"));
     let services = "    pgp:\n    - fp: A\n      enc: B\n    kms:\n    - arn: C\n    age: []\n";
     let text = format!("{body}sops:\n{services}    mac: D\n    lastmodified: E\n");
@@ -95,7 +95,7 @@ fn files_for_other_services_name_them() {
 }
 
 #[test]
-fn plain_definitions_are_not_taken_for_encrypted_ones() {
+fn plain_definitions_are_not_mistaken_for_encrypted_ones() {
     let inside = file("some.yaml").replace('\n', "\n    ");
     let holder = format!("kind: configuration\nspec:\n  file: |\n    {inside}\n");
     for text in ["", "sops: ENC[AES256_GCM,", "kind: secret\nspec:\n  sops: {mac: x}\n", &holder] {
@@ -112,7 +112,7 @@ fn part_of_a_file_in_plain_text_is_refused() {
 }
 
 #[test]
-fn a_large_file_takes_no_longer_than_its_size() {
+fn decryption_time_is_linear_in_file_size() {
     let value = "v".repeat(60);
     let line =
         |index| format!("k{index}: {}\n", seal(value.as_bytes(), "str", &format!("k{index}:")));
@@ -136,7 +136,7 @@ fn deep_nesting_does_no_harm() {
 
 proptest! {
     #[test]
-    fn every_text_stays_that_text(text in any::<String>()) {
+    fn every_string_round_trips(text in any::<String>()) {
         let file = sealed(&format!("a: {}\n", seal(text.as_bytes(), "str", "a:")), text.as_bytes());
         let decrypted = decrypt(&file, &ours()).expect("whole");
         prop_assert_eq!(&data(&decrypted)[0]["a"], &json!(text));

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn a_snapshot_round_trips() {
         for entries in [0, 1, 1000] {
             assert_eq!(read(&sample(entries)).unwrap(), entries);
         }

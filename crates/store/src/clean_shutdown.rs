@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_closed_state_or_one_of_this_run_of_the_system_is_believed() {
+    fn only_a_cleanly_closed_state_or_one_from_this_boot_is_trusted() {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state");
         fs::create_dir(&state).unwrap();

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_is_not_read_holds_little_and_learns_where_to_go_on() {
+    fn an_unread_watch_buffers_little_and_learns_where_to_resume() {
         let queue = Queue { state: Mutex::default(), notify: Notify::new() };
         let half = QUEUE_BYTES / 2;
         for revision in 5..7 {
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn one_large_change_is_handed_over_all_the_same() {
+    fn a_single_oversized_change_is_still_delivered() {
         let queue = Queue { state: Mutex::default(), notify: Notify::new() };
         queue.push(batch(5, QUEUE_BYTES * 2));
         assert!(matches!(queue.take(), QueuePoll::Batch(_)));

@@ -88,7 +88,7 @@ async fn a_flipped_bit_in_the_middle_of_the_log_is_named_with_file_and_offset() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_lost_its_end_is_told_from_a_torn_one_by_the_applied_state() {
+async fn the_applied_state_distinguishes_a_truncated_log_from_a_torn_one() {
     let dir = tempfile::tempdir().unwrap();
     written(dir.path(), 20).await.shutdown().await;
     tear(&log_file(dir.path()), b"value number 19");
@@ -100,7 +100,7 @@ async fn a_log_that_lost_its_end_is_told_from_a_torn_one_by_the_applied_state() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_of_the_last_record_is_not_taken_for_a_torn_append() {
+async fn damage_of_the_last_record_is_not_mistaken_for_a_torn_append() {
     let dir = tempfile::tempdir().unwrap();
     written(dir.path(), 20).await.shutdown().await;
     let at = flip(&log_file(dir.path()), b"value number 19");
@@ -213,7 +213,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// The log persists the commit point only with the next append, and none follows this snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_right_behind_a_snapshot_has_all_that_is_in_it() {
+async fn a_start_right_after_a_snapshot_has_all_its_data() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("data");
     let store = written(&dir, 20).await;
@@ -325,7 +325,7 @@ async fn a_directory_in_use_or_of_another_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_cannot_be_made_is_named() {
+async fn a_directory_that_cannot_be_created_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();

@@ -54,7 +54,7 @@ async fn a_refused_compare_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_replays_history_and_goes_on_live_without_gap() {
+async fn a_watch_replays_history_and_continues_live_without_gap() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(options(&dir)).await.unwrap();
     let first = store.put("/w/1", "x").await.unwrap();
@@ -106,7 +106,7 @@ async fn a_slow_watch_never_blocks_writers_and_misses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_tells_where_to_resume_while_it_still_replays() {
+async fn a_watch_reports_where_to_resume_while_it_still_replays() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(options(&dir)).await.unwrap();
     for i in 0..5 {
@@ -241,7 +241,7 @@ async fn a_lease_expires_and_takes_its_keys_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_is_compacted_by_itself() {
+async fn history_is_compacted_automatically() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(&dir);
     options.keep_revisions = 100;
@@ -304,7 +304,7 @@ async fn a_backup_is_consistent_verifiable_and_restorable() {
 
 /// Files are allocated, started, retired and reused concurrently, and must never be mixed up.
 #[tokio::test(flavor = "multi_thread")]
-async fn log_files_that_come_and_go_under_load_lose_nothing() {
+async fn log_rotation_under_load_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let small = || {
         let mut options = options(&dir);

@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_absent_has_its_default() {
+    fn absent_fields_have_their_defaults() {
         let settings: ClusterSettings = serde_json::from_str("{}").unwrap();
         assert_eq!(settings, ClusterSettings::default());
         let token: TokenCreate = serde_json::from_str(r#"{"role":"worker"}"#).unwrap();

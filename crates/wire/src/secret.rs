@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_travels_and_does_not_print() {
+    fn a_secret_serializes_and_does_not_print() {
         let secret = Secret::new("hunter2");
         assert_eq!(format!("{secret:?}"), "Secret([REDACTED])");
         assert_eq!(serde_json::to_string(&secret).unwrap(), "\"hunter2\"");

@@ -255,7 +255,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_file_of_the_first_format_is_one_only_when_nothing_is_missing() {
+    fn a_version_1_file_is_accepted_only_when_complete() {
         let dir = tempfile::tempdir().unwrap();
         let path = zipped(dir.path());
         assert_eq!(read(&path, &mut io::sink()).unwrap().origin, None);
@@ -269,7 +269,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_key_is_in_the_note_for_those_with_the_passphrase() {
+    fn the_backup_note_holds_the_key_encrypted_with_the_passphrase() {
         let key = DataKey::from_bytes(&[7; 32]);
         let mut note = note();
         assert!(note.decrypt_key(&phrase()).unwrap().is_none());

@@ -29,7 +29,7 @@ async fn a_slow_answer_times_out_and_the_connection_stays() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_fails_fast_and_is_called_again_when_it_is_heard_of() {
+async fn a_down_node_fails_fast_and_is_dialed_again_once_it_is_seen() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let (peers, address) = (cluster.peers(1), node.address());
@@ -54,7 +54,7 @@ async fn a_node_that_is_down_fails_fast_and_is_called_again_when_it_is_heard_of(
 }
 
 #[tokio::test]
-async fn a_caller_counts_as_heard_of() {
+async fn an_inbound_call_counts_as_contact() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let caller = cluster.node(1);
@@ -65,7 +65,7 @@ async fn a_caller_counts_as_heard_of() {
 }
 
 #[tokio::test]
-async fn a_shutdown_waits_for_what_is_being_answered() {
+async fn a_shutdown_waits_for_requests_in_progress() {
     let cluster = Cluster::new();
     let (asked, go) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let (told, wait) = (asked.clone(), go.clone());
@@ -88,7 +88,7 @@ async fn a_shutdown_waits_for_what_is_being_answered() {
 }
 
 #[tokio::test]
-async fn what_takes_longer_than_the_grace_is_cut() {
+async fn requests_that_outlast_the_grace_period_are_aborted() {
     let cluster = Cluster::new();
     let asked = Arc::new(Notify::new());
     let told = asked.clone();
@@ -104,7 +104,7 @@ async fn what_takes_longer_than_the_grace_is_cut() {
 }
 
 #[tokio::test]
-async fn connections_of_one_node_can_be_cut() {
+async fn connections_of_one_node_can_be_closed() {
     let cluster = Cluster::new();
     let asked = Arc::new(Notify::new());
     let told = asked.clone();

@@ -74,7 +74,7 @@ async fn sixty_four_requests_are_answered_at_the_same_time_on_one_connection() {
 }
 
 #[tokio::test]
-async fn signs_of_life_are_answered_while_a_large_snapshot_is_on_its_way() {
+async fn heartbeats_are_answered_while_a_large_snapshot_is_in_transit() {
     let cluster = Cluster::new();
     let beats = Arc::new(Notify::new());
     let enough = beats.clone();
@@ -105,7 +105,7 @@ async fn signs_of_life_are_answered_while_a_large_snapshot_is_on_its_way() {
 }
 
 #[tokio::test]
-async fn the_newest_address_wins_whoever_says_it() {
+async fn the_newest_address_wins_regardless_of_its_source() {
     let peers = Cluster::new().peers(1);
     let address = || peers.address(2).unwrap();
     let book = |it: &str| peers.set_members([(1, "me:1".to_owned()), (2, it.to_owned())].into());
@@ -132,7 +132,7 @@ async fn the_newest_address_wins_whoever_says_it() {
 }
 
 #[tokio::test]
-async fn what_happened_is_counted() {
+async fn calls_are_counted_in_the_stats() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let peers = cluster.peers(1);

@@ -100,7 +100,7 @@ async fn both_bodies_are_streamed_and_the_user_is_named() {
 }
 
 #[tokio::test]
-async fn an_api_that_is_not_there_is_a_refusal() {
+async fn an_unavailable_api_is_a_refusal() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let peers = ready(&cluster, &node);
@@ -118,7 +118,7 @@ fn upgrade_request() -> Request<Body> {
 }
 
 #[tokio::test]
-async fn a_connection_can_be_taken_over_by_the_caller() {
+async fn a_connection_can_be_upgraded_by_the_caller() {
     let cluster = Cluster::new();
     let node = node(&cluster);
     let peers = ready(&cluster, &node);
@@ -133,7 +133,7 @@ async fn a_connection_can_be_taken_over_by_the_caller() {
 }
 
 #[tokio::test]
-async fn a_connection_that_was_taken_over_is_cut_with_its_node() {
+async fn an_upgraded_connection_is_closed_with_its_node() {
     let cluster = Cluster::new();
     let node = node(&cluster);
     let peers = ready(&cluster, &node);
@@ -145,7 +145,7 @@ async fn a_connection_that_was_taken_over_is_cut_with_its_node() {
 }
 
 #[tokio::test]
-async fn a_connection_of_a_user_is_joined_with_the_other_nodes() {
+async fn a_user_connection_is_spliced_to_the_other_node() {
     let cluster = Cluster::new();
     let node = node(&cluster);
     let peers = ready(&cluster, &node);

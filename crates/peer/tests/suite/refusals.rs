@@ -31,7 +31,7 @@ async fn a_user_is_refused_in_the_handshake() {
 }
 
 #[tokio::test]
-async fn a_user_that_passes_the_handshake_is_refused_with_a_sentence() {
+async fn a_user_that_passes_the_handshake_is_refused_with_a_message() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     // The control API's TLS configuration accepts certificates of any role.
@@ -70,7 +70,7 @@ async fn another_node_at_the_address_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_authority_is_not_talked_to() {
+async fn a_node_of_another_ca_is_rejected() {
     let (ours, theirs) = (Cluster::new(), Cluster::new());
     let node = theirs.node(2);
     let error = knock(&ours.peers(1), &node).await.unwrap_err();
@@ -78,7 +78,7 @@ async fn a_node_of_another_authority_is_not_talked_to() {
 }
 
 #[tokio::test]
-async fn a_sender_that_is_not_its_certificate_is_refused() {
+async fn a_sender_that_does_not_match_its_certificate_is_refused() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let peers = peers(1, &cluster.member(4), CLUSTER, Timeouts::default());
@@ -102,7 +102,7 @@ async fn a_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test]
-async fn who_is_revoked_hears_nothing_more_on_an_open_connection() {
+async fn a_revoked_peer_receives_nothing_more_on_an_open_connection() {
     let cluster = Cluster::new();
     let subject = Subject::member("node-2", 2, &[], &[]).unwrap();
     let credentials = cluster.authority.issue(&subject, HOUR, Timestamp::now()).unwrap();
@@ -129,7 +129,7 @@ async fn who_is_revoked_hears_nothing_more_on_an_open_connection() {
 }
 
 #[tokio::test]
-async fn a_stranger_at_the_address_cannot_say_that_a_node_was_removed() {
+async fn an_impostor_at_the_address_cannot_claim_that_a_node_was_removed() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -150,7 +150,7 @@ async fn a_stranger_at_the_address_cannot_say_that_a_node_was_removed() {
 }
 
 #[tokio::test]
-async fn strangers_of_one_address_take_no_places_of_others() {
+async fn unauthenticated_connections_from_one_address_do_not_block_others() {
     let cluster = Cluster::new();
     let limits = Limits { handshakes_per_address: 2, ..Limits::default() };
     let node = cluster
@@ -228,7 +228,7 @@ async fn a_removed_node_learns_that_it_has_to_stop() {
 }
 
 #[tokio::test]
-async fn a_copy_learns_that_it_has_to_stop_and_the_original_goes_on() {
+async fn a_clone_learns_that_it_has_to_stop_and_the_original_continues() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let run = |instance: &str| Run { epoch: 4, instance: instance.to_owned() };
@@ -244,7 +244,7 @@ async fn a_copy_learns_that_it_has_to_stop_and_the_original_goes_on() {
 }
 
 #[tokio::test]
-async fn a_node_is_registered_by_another_or_told_why_not() {
+async fn a_node_is_registered_by_another_or_rejected_with_a_reason() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let peers = cluster.peers(1);
@@ -264,7 +264,7 @@ async fn a_node_is_registered_by_another_or_told_why_not() {
 }
 
 #[tokio::test]
-async fn who_is_gone_for_good_keeps_no_connection() {
+async fn a_permanently_removed_node_keeps_no_connection() {
     let cluster = Cluster::new();
     let mut plan = Plan::new(2);
     plan.limits.handshake_timeout = std::time::Duration::from_millis(100);
@@ -299,7 +299,7 @@ async fn an_unknown_node_is_refused_and_may_try_again() {
 }
 
 #[tokio::test]
-async fn an_expired_certificate_is_good_for_a_new_one_only() {
+async fn an_expired_certificate_is_valid_for_renewal_only() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let material = cluster.member_since(1, Timestamp::now() - HOUR * 3);

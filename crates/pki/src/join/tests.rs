@@ -42,7 +42,7 @@ fn forged<'a>(token: &'a JoinToken, forge: impl FnOnce(&mut Payload<'a>)) -> Str
 }
 
 #[test]
-fn a_token_is_one_short_line_that_comes_back_whole() {
+fn a_token_is_one_short_line_and_round_trips() {
     let token = token();
     let text = token.to_string();
     assert!(text.starts_with("smrjoin1-"));
@@ -63,7 +63,7 @@ fn a_token_is_one_short_line_that_comes_back_whole() {
 }
 
 #[test]
-fn debug_shows_nothing_that_lets_in() {
+fn debug_output_contains_no_credentials() {
     let token = token();
     let shown = format!("{token:?}");
     assert_eq!(
@@ -88,7 +88,7 @@ fn other_texts_and_other_versions_are_told_apart() {
 }
 
 #[test]
-fn a_token_without_its_end_is_cut_off_wherever_that_is() {
+fn a_token_truncated_at_any_point_is_reported_as_truncated() {
     let text = token().to_string();
     let whole = BASE64.decode(&text[9..]).unwrap().len();
     for length in "smrjoin".len()..text.len() {
@@ -102,7 +102,7 @@ fn a_token_without_its_end_is_cut_off_wherever_that_is() {
 }
 
 #[test]
-fn a_token_may_come_through_mails_and_chats() {
+fn a_token_survives_mail_and_chat_formatting() {
     let text = token().to_string();
     let (first, rest) = text.split_at(400);
     for pasted in [
@@ -129,7 +129,7 @@ fn a_token_that_was_changed_is_refused() {
 }
 
 #[test]
-fn a_token_is_good_for_its_time_only() {
+fn a_token_is_valid_only_until_it_expires() {
     let token = token();
     let text = token.to_string();
     let at = |seconds: i64| {
@@ -147,7 +147,7 @@ fn a_token_is_good_for_its_time_only() {
 }
 
 #[test]
-fn what_is_inside_must_fit_together() {
+fn the_contents_of_a_token_must_be_consistent() {
     let (token, other) = (token(), token());
     assert_eq!(
         refused(
@@ -218,7 +218,7 @@ fn framed(plain: &[u8]) -> String {
 }
 
 #[test]
-fn a_small_token_cannot_inflate_without_end() {
+fn token_decompression_is_bounded() {
     let text = framed(&vec![0; 1 << 20]);
     assert_eq!(refused(&text), "the join token does not contain a valid payload");
 }

@@ -94,7 +94,7 @@ fn an_export_is_one_line_that_imports_elsewhere() {
 }
 
 #[test]
-fn an_export_may_come_through_mails_and_chats() {
+fn an_export_survives_mail_and_chat_formatting() {
     let line = context("prod").export().unwrap().to_string();
     let lines: Vec<&str> =
         line.as_bytes().chunks(76).map(|l| std::str::from_utf8(l).unwrap()).collect();
@@ -150,7 +150,7 @@ fn every_way_an_import_fails_has_its_message() {
 }
 
 #[test]
-fn the_local_admin_context_is_made_kept_and_renewed() {
+fn the_local_admin_context_is_created_kept_and_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let store = ContextStore::open(dir.path());
     let authority = Authority::create(DAY * 100, start()).unwrap();
@@ -178,7 +178,7 @@ fn the_local_admin_context_is_made_kept_and_renewed() {
 }
 
 #[test]
-fn a_context_from_before_the_node_does_not_stay_active() {
+fn a_context_that_predates_the_node_does_not_stay_active() {
     let dir = tempfile::tempdir().unwrap();
     let store = ContextStore::open(dir.path());
     let authority = Authority::create(DAY * 100, start()).unwrap();
@@ -206,7 +206,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_exported_comes_back(name in "[a-z0-9][a-z0-9._-]{0,20}x", port in 1_u16..) {
+    fn an_export_round_trips(name in "[a-z0-9][a-z0-9._-]{0,20}x", port in 1_u16..) {
         let made = context("a").renamed(&name).unwrap().with_api(&format!("h:{port}")).unwrap();
         let line = made.export().unwrap().to_string();
         let back = ExportedContext::from_parts([line.as_str()]).unwrap().decrypt().unwrap();
@@ -231,7 +231,7 @@ proptest! {
 }
 
 #[test]
-fn other_nodes_belong_to_one_context_and_its_address() {
+fn failover_nodes_are_stored_per_context_and_address() {
     let dir = tempfile::tempdir().unwrap();
     let (store, prod) = (ContextStore::open(dir.path().join("contexts")), context("prod"));
     let other = "https://10.0.0.2:1443".to_owned();

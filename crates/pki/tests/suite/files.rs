@@ -20,7 +20,7 @@ fn load(dir: &Path) -> Result<Authority, smr_pki::PkiError> {
 }
 
 #[test]
-fn the_authority_is_made_once_with_private_files() {
+fn the_ca_is_created_once_with_private_files() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("data/pki");
     let first = load(&dir).unwrap();
@@ -31,7 +31,7 @@ fn the_authority_is_made_once_with_private_files() {
 }
 
 #[test]
-fn a_crash_between_key_and_certificate_is_mended() {
+fn a_crash_between_key_and_certificate_is_repaired() {
     let dir = tempfile::tempdir().unwrap();
     load(dir.path()).unwrap();
     fs::remove_file(dir.path().join("ca.crt")).unwrap();

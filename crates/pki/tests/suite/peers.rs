@@ -94,7 +94,7 @@ async fn another_node_at_the_address_is_named() {
 }
 
 #[tokio::test]
-async fn a_member_that_missed_a_new_authority_is_known_by_its_key_and_by_no_other() {
+async fn a_member_that_missed_a_ca_rotation_is_accepted_by_its_key_only() {
     let (old, new) = (Cluster::new(), Cluster::new());
     let (one, two) = (new.member(1), old.member(2));
     let keys = |credentials: &Credentials| {
@@ -122,7 +122,7 @@ async fn a_member_that_missed_a_new_authority_is_known_by_its_key_and_by_no_othe
 }
 
 #[tokio::test]
-async fn nobody_but_members_gets_in_between_nodes() {
+async fn only_members_can_connect_between_nodes() {
     let cluster = Cluster::new();
     let node = Subject::node("old", &[], &[]).unwrap();
     let old = cluster.authority.issue(&node, DAY, now()).unwrap();
@@ -201,7 +201,7 @@ async fn revoked_certificates_are_refused_by_both_sides_and_on_open_connections(
 }
 
 #[tokio::test]
-async fn a_node_that_was_away_for_long_is_let_in_only_where_it_can_enrol() {
+async fn a_long_absent_node_is_admitted_only_for_enrolment() {
     let cluster = Cluster::new();
     let expired = cluster.member_at(2, ago(DAY * 3));
     let one = cluster.member(1);
@@ -286,7 +286,7 @@ async fn a_node_enrols_again_with_the_key_it_is_known_by() {
 }
 
 #[test]
-fn only_members_are_signed_and_only_what_is_signed_by_its_key() {
+fn only_members_get_certificates_and_only_for_requests_signed_by_their_key() {
     let cluster = Cluster::new();
     let dir = tempfile::tempdir().unwrap();
     let key = NodeKey::load_or_create(&dir.path().join("node.key")).unwrap();
@@ -348,7 +348,7 @@ async fn a_joiner_finds_the_cluster_of_its_token_and_no_other() {
 }
 
 #[tokio::test]
-async fn clocks_that_differ_are_both_named() {
+async fn clock_skew_errors_name_both_times() {
     let cluster = Cluster::new();
     let ahead = now().checked_add(DAY).unwrap();
     let future = cluster.member_at(2, ahead);
@@ -390,7 +390,7 @@ impl RoundToSecond for Timestamp {
 }
 
 #[test]
-fn an_alert_is_explained_from_its_text_too_and_other_errors_are_not() {
+fn a_tls_alert_is_recognized_from_its_text_too_and_other_errors_are_not() {
     let http2 = std::io::Error::other("connection error: received fatal alert: CertificateRevoked");
     assert!(explain_handshake(&http2).unwrap().contains("was revoked"));
     for text in ["connection refused", "received fatal alert: ", "received fatal alert: Strange"] {

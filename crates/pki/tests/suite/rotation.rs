@@ -100,7 +100,7 @@ async fn at_every_step_every_node_talks_to_every_other() {
 }
 
 #[tokio::test]
-async fn a_context_made_during_a_rotation_outlives_it() {
+async fn a_context_created_during_a_rotation_outlives_it() {
     let begun = AuthoritySet::new(authority()).begin(authority()).unwrap();
     let kim = begun.issue(&Subject::user("kim", Role::Viewer).unwrap(), DAY, now()).unwrap();
     let bundle = kim.bundle();
@@ -113,7 +113,7 @@ async fn a_context_made_during_a_rotation_outlives_it() {
 }
 
 #[tokio::test]
-async fn a_token_made_during_a_rotation_leads_to_nodes_before_and_after_the_next_step() {
+async fn a_token_created_during_a_rotation_works_before_and_after_the_next_step() {
     let begun = AuthoritySet::new(authority()).begin(authority()).unwrap();
     let switched = begun.switch().unwrap();
     for token in [&begun, &switched].map(|set| set.join_token(&["a".to_owned()], DAY, now())) {
@@ -127,7 +127,7 @@ async fn a_token_made_during_a_rotation_leads_to_nodes_before_and_after_the_next
 }
 
 #[test]
-fn a_member_keeps_its_key_when_its_certificate_is_made_anew() {
+fn a_member_keeps_its_key_when_its_certificate_is_reissued() {
     let dir = tempfile::tempdir().unwrap();
     let (path, file) = (dir.path().join("node.pem"), dir.path().join("node.key"));
     let key = NodeKey::load_or_create(&file).unwrap();
@@ -178,7 +178,7 @@ fn steps_are_taken_in_order() {
 }
 
 #[test]
-fn stored_authorities_open_with_the_data_key_and_show_no_key() {
+fn stored_authorities_decrypt_with_the_data_key_and_show_no_key() {
     let data_key = DataKey::from_bytes(&[7; 32]);
     let set = AuthoritySet::new(authority());
     let begun = set.begin(authority()).unwrap();
@@ -220,7 +220,7 @@ fn a_stored_key_belongs_to_its_certificate() {
 }
 
 #[test]
-fn an_authority_is_made_of_what_is_its_own() {
+fn a_ca_loads_only_from_a_ca_certificate_and_its_matching_key() {
     let (one, two) = (authority(), authority());
     let key = one.key().to_pem();
     let read = Authority::from_pem(&one.certificate_pem(), key.expose_secret(), "the test");

@@ -136,7 +136,7 @@ async fn a_client_refuses_a_server_under_another_name_and_users_as_servers() {
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_serves_new_connections_while_old_ones_go_on() {
+async fn a_renewed_certificate_serves_new_connections_while_old_ones_continue() {
     let cluster = Cluster::new();
     let first = node(&cluster.authority);
     let material = TlsMaterial::new(&first).unwrap();

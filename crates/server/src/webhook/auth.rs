@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_knows_the_secret_is_heard() {
+    fn only_requests_with_the_secret_are_accepted() {
         let is_signed = |headers: &HeaderMap, body: &[u8], secret: &str| {
             let Ok(mut proof) = Verifier::new(headers, secret, Timestamp::now()) else {
                 return false;

@@ -95,7 +95,7 @@ fn request(
 }
 
 #[tokio::test]
-async fn every_role_may_what_the_table_says_and_nothing_else() {
+async fn every_role_has_exactly_the_permissions_in_the_table() {
     let lab = lab().await;
     lab.runtime.finish.notify_one();
     for role in Role::ALL {
@@ -191,7 +191,7 @@ async fn a_viewer_changes_nothing_and_sees_no_secret() {
 }
 
 #[tokio::test]
-async fn pages_of_other_sites_are_refused() {
+async fn cross_site_requests_are_refused() {
     let lab = lab().await;
     let admin = lab.client(Role::Admin);
     let from =

@@ -96,7 +96,7 @@ async fn a_machine_joins_with_a_token_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn tokens_that_ended_or_were_deleted_let_nobody_in() {
+async fn expired_or_deleted_tokens_are_rejected() {
     let lab = lab().await;
     let admin = lab.api(Role::Admin);
     let actor = Actor { name: "kim".to_owned(), role: Role::Admin };
@@ -137,7 +137,7 @@ async fn tokens_that_ended_or_were_deleted_let_nobody_in() {
 }
 
 #[tokio::test]
-async fn administrators_rule_nodes_and_settings() {
+async fn administrators_manage_nodes_and_settings() {
     let lab = lab().await;
     let admin = lab.api(Role::Admin);
     admin.join(&machine("two").request).await.unwrap();
@@ -165,7 +165,7 @@ async fn administrators_rule_nodes_and_settings() {
 }
 
 #[tokio::test]
-async fn the_lead_goes_to_whom_it_is_given() {
+async fn leadership_transfers_to_the_requested_node() {
     let lab = lab().await;
     let admin = lab.api(Role::Admin);
     let to = |to: &str| TransferRequest { to: Some(to.to_owned()) };
@@ -202,7 +202,7 @@ async fn certificates_are_listed_and_the_authority_is_replaced() {
 }
 
 #[tokio::test]
-async fn placement_is_explained_and_planned_and_rollouts_are_told() {
+async fn placement_is_explained_and_planned_and_rollouts_are_reported() {
     let lab = lab().await;
     let operator = lab.api(Role::Operator);
     let query = ApplyQuery::default();
@@ -247,7 +247,7 @@ async fn bodies_are_read_strictly() {
 }
 
 #[tokio::test]
-async fn without_a_leader_only_the_own_copy_can_be_read() {
+async fn without_a_leader_only_stale_reads_work() {
     let lab = lab_over(false, |_| ()).await;
     let admin = lab.api(Role::Admin);
     let (code, _) = refusal(admin.replicas(&ReplicaQuery::default()).await);

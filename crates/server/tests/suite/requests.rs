@@ -50,7 +50,7 @@ async fn every_failure_is_in_the_envelope() {
 }
 
 #[tokio::test]
-async fn an_object_is_found_as_what_it_is_only() {
+async fn an_object_is_found_only_under_its_own_kind() {
     let lab = lab().await;
     let secret = "kind: secret\nprefix: foo/configuration\nmeta: {group: g, name: n}\n\
                   spec: {data: {k: hunter2}}\n";
@@ -67,7 +67,7 @@ async fn an_object_is_found_as_what_it_is_only() {
 }
 
 #[tokio::test]
-async fn the_refusal_of_a_large_body_reaches_whoever_sends_all_of_it_first() {
+async fn a_client_that_sends_a_whole_oversized_body_receives_the_rejection() {
     let lab = lab_with(|config| config.body_limit = 1000).await;
     // Larger than the buffers along the connection.
     let large = bytes::Bytes::from(vec![b'x'; 24 * 1024 * 1024]);
@@ -107,7 +107,7 @@ async fn a_request_that_takes_too_long_is_answered() {
 }
 
 #[tokio::test]
-async fn a_client_that_never_finishes_its_handshake_is_cut_off_and_stops_nobody() {
+async fn a_client_that_never_finishes_its_handshake_is_dropped_and_blocks_nobody() {
     let lab = lab_with(|config| config.handshake_timeout = Duration::from_millis(100)).await;
     let mut silent = tokio::net::TcpStream::connect(lab.address).await.unwrap();
     let answered = lab.client(Role::Viewer).get(lab.url(routes::CONNECT)).send().await.unwrap();
@@ -125,7 +125,7 @@ async fn a_client_that_never_finishes_its_handshake_is_cut_off_and_stops_nobody(
 }
 
 #[tokio::test]
-async fn who_has_a_certificate_and_asks_nothing_is_not_waited_for() {
+async fn an_idle_authenticated_connection_is_closed() {
     let lab = lab_with(|config| config.handshake_timeout = Duration::from_millis(200)).await;
     for alpn in [Alpn::Http1, Alpn::Http] {
         let tls = client_config(&lab.user(Role::Viewer), alpn).unwrap();
@@ -287,7 +287,7 @@ async fn an_address_in_use_names_its_holder() {
 }
 
 #[tokio::test]
-async fn telemetry_is_plain_and_says_how_the_node_is() {
+async fn telemetry_is_plain_and_reports_node_health() {
     let lab = lab().await;
     let render: smr_server::RenderMetrics = std::sync::Arc::new(|| "smr_up 1\n".to_owned());
     let address = "127.0.0.1:0".parse().unwrap();

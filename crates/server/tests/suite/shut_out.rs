@@ -78,7 +78,7 @@ fn within(lab: &Lab, role: Role) -> (Client, String) {
 }
 
 #[tokio::test]
-async fn who_asks_within_the_process_passes_the_same_checks() {
+async fn in_process_requests_pass_the_same_checks() {
     let lab = lab().await;
     let (viewer, _) = within(&lab, Role::Viewer);
     assert_eq!(viewer.objects(&ObjectQuery::default()).await.unwrap().items.len(), 0);
@@ -94,7 +94,7 @@ async fn who_asks_within_the_process_passes_the_same_checks() {
 }
 
 #[tokio::test]
-async fn who_is_revoked_is_shut_out_of_open_connections() {
+async fn revocation_closes_open_connections() {
     let lab = lab().await;
     let credentials = lab.user(Role::Operator);
     let client = lab.api_with(&credentials);
@@ -104,7 +104,7 @@ async fn who_is_revoked_is_shut_out_of_open_connections() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_ends_ends_its_streams() {
+async fn certificate_expiry_ends_its_streams() {
     let lab = lab().await;
     let client = lab.api_with(&user(&lab.authority, Role::Viewer, Duration::from_secs(3)));
     let watch = client.watch(&WatchQuery::default()).await.unwrap();
@@ -116,7 +116,7 @@ async fn a_certificate_that_ends_ends_its_streams() {
 }
 
 #[tokio::test]
-async fn what_is_sent_slowly_is_not_done_for_who_was_revoked_meanwhile() {
+async fn a_slow_request_is_not_executed_if_its_user_was_revoked_meanwhile() {
     let lab = lab().await;
     let credentials = lab.user(Role::Admin);
     let tls = client_config(&credentials, Alpn::Http1).unwrap();
@@ -141,7 +141,7 @@ async fn what_is_sent_slowly_is_not_done_for_who_was_revoked_meanwhile() {
 }
 
 #[tokio::test]
-async fn strangers_of_one_address_do_not_take_the_places_of_others() {
+async fn unauthenticated_connections_from_one_address_do_not_block_others() {
     let lab = lab_with(|config| {
         config.handshakes = 4;
         config.handshakes_per_address = 2;

@@ -353,7 +353,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_brings_back_the_same_bytes(commands in vec(command(), 0..40)) {
+    fn a_snapshot_restores_the_same_bytes(commands in vec(command(), 0..40)) {
         let mut storage = MemoryView::new();
         run(&mut storage, &commands);
         let mut writer = SnapshotWriter::new(Vec::new(), b"").unwrap();
@@ -427,7 +427,7 @@ fn limits_and_duplicates_are_refused() {
 }
 
 #[test]
-fn a_transaction_inside_is_decided_before_anything_is_changed() {
+fn a_nested_transaction_is_evaluated_before_anything_is_changed() {
     let mut storage = MemoryView::new();
     let inside =
         Txn::new().when(Compare::absent("/a")).then(Op::put("/b", "absent")).or_else(Op::get("/a"));

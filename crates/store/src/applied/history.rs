@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn history_is_read_back_and_files_without_use_go() {
+    fn history_is_read_back_and_unused_files_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let (mut past, mut writer) = HistoryIndex::open(dir.path().to_owned(), |_| true).unwrap();
         for from in (2..40).step_by(2) {

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn many_changes_and_large_ones_are_due_and_too_many_are_urgent() {
+    fn many_or_large_changes_make_a_flush_due_and_too_many_make_it_urgent() {
         let mut recent = empty();
         assert_eq!(recent.add(others(0..FLUSH_CHANGES - 1, 1)).unwrap(), FlushUrgency::Later);
         assert_eq!(
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn history_goes_more_often_and_alone_and_is_not_given_up_before_sled_knows() {
+    fn history_is_flushed_separately_and_not_deleted_before_sled_is_updated() {
         let mut recent = empty();
         recent.add(others(0..3, 1)).unwrap();
         let entries = changes(HISTORY_START[0], 0..4, HISTORY_BYTES / 4);
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_to_a_disk_that_is_nearly_full() {
+    fn nothing_is_flushed_to_a_nearly_full_disk() {
         let mut recent = empty();
         recent.add(others(0..3, 1024)).unwrap();
         assert!(recent.begin_flush(true, FREE_BYTES).unwrap().is_none());
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failure_nothing_more_is_taken_and_what_is_there_stays() {
+    fn after_a_failure_writes_are_refused_and_existing_data_stays() {
         let mut recent = empty();
         recent.add(others(0..3, 1)).unwrap();
         assert!(recent.begin_flush(true, u64::MAX).unwrap().is_some());

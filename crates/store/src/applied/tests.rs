@@ -105,7 +105,7 @@ fn history_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn whatever_is_where_it_reads_like_a_plain_map() {
+fn reads_match_a_plain_map_wherever_the_data_is_stored() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let mut random = Random(0x5eed_1234_5678);
@@ -230,7 +230,7 @@ fn history_that_lost_anything_anywhere_is_noticed() {
 
 /// Older versions kept history in sled. Each version must detect a state written by the other.
 #[test]
-fn the_state_of_an_older_program_is_refused_and_ours_by_it() {
+fn states_of_older_and_newer_versions_reject_each_other() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let mut both = Both::open(&dir);
@@ -242,7 +242,7 @@ fn the_state_of_an_older_program_is_refused_and_ours_by_it() {
 }
 
 #[test]
-fn what_was_not_written_to_its_end_is_refused() {
+fn an_incompletely_written_state_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let mut both = Both::open(&dir);
@@ -274,7 +274,7 @@ fn make_old(dir: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_that_is_no_use_is_made_anew_with_its_history() {
+async fn an_unusable_state_is_rebuilt_with_its_history() {
     let root = tempfile::tempdir().unwrap();
     let mut options = crate::Options::new(root.path());
     options.keep_entries = 5;
@@ -309,7 +309,7 @@ async fn a_state_that_is_no_use_is_made_anew_with_its_history() {
 
 /// Runs readers, frozen views and a flushing thread concurrently.
 #[test]
-fn reads_are_right_while_changes_go_to_the_files() {
+fn reads_are_correct_during_a_flush() {
     let root = tempfile::tempdir().unwrap();
     let mut both = Both::open(&root.path().join("state"));
     let applied = Arc::clone(&both.applied);
@@ -352,7 +352,7 @@ fn reads_are_right_while_changes_go_to_the_files() {
 }
 
 #[test]
-fn after_a_failure_reads_are_right_and_the_next_start_builds_anew() {
+fn after_a_failure_reads_are_correct_and_the_next_start_rebuilds() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let mut both = Both::open(&dir);
@@ -374,7 +374,7 @@ fn after_a_failure_reads_are_right_and_the_next_start_builds_anew() {
 
 /// Sled hangs when it cannot write.
 #[test]
-fn on_a_full_disk_writing_ends_in_an_error_and_goes_on_when_there_is_room() {
+fn on_a_full_disk_writes_fail_and_resume_when_there_is_space() {
     let root = tempfile::tempdir().unwrap();
     let mut mount = std::process::Command::new("mount");
     let mount = mount.args(["-t", "tmpfs", "-o", "size=64m", "tmpfs"]).arg(root.path()).status();
@@ -407,7 +407,7 @@ fn on_a_full_disk_writing_ends_in_an_error_and_goes_on_when_there_is_room() {
 
 /// A snapshot from the leader replaces the whole state, regardless of concurrent activity.
 #[test]
-fn everything_is_replaced_while_others_read_and_bring_things_to_the_files() {
+fn the_state_is_replaced_during_concurrent_reads_and_flushes() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let mut source = Both::open(&root.path().join("source"));

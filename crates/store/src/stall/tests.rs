@@ -114,7 +114,7 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_follows_once_it_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_under_way_on_a_disk_that_stalls_is_in_doubt_soon_and_kept_if_the_others_have_it() {
+async fn a_write_on_a_stalled_disk_is_soon_in_doubt_and_kept_if_replicated() {
     let (dir, wires) = (tempfile::tempdir().unwrap(), Wires::default());
     let [one, two, three] = three(dir.path(), &wires).await;
     let release = stall(&one).await;

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_answered_for_a_target_that_did_not_say_it_has_the_entries_before() {
+    async fn no_response_is_synthesized_until_the_target_acknowledged_earlier_entries() {
         let dir = tempfile::tempdir().unwrap();
         let sender = sender(dir.path(), Arc::new(Dead::default()));
         let commits = Commits::default();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dead_connection_does_not_hold_up_what_is_due_next_for_ever() {
+    async fn a_dead_connection_does_not_block_later_messages_forever() {
         let dir = tempfile::tempdir().unwrap();
         let dead = Arc::new(Dead::default());
         let sender = sender(dir.path(), Arc::clone(&dead) as _);

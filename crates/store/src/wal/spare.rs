@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_given_up_in_order_even_when_one_resists() {
+    fn files_are_retired_in_order_even_when_one_cannot_be_removed() {
         let dir = tempfile::tempdir().unwrap();
         let spare = Spare {
             dir: dir.path().to_owned(),
@@ -185,7 +185,7 @@ mod tests {
         assert!(retired.is_empty() && !path(2).exists());
     }
     #[test]
-    fn some_of_what_is_given_up_is_used_again() {
+    fn some_retired_files_are_reused() {
         let dir = tempfile::tempdir().unwrap();
         let spare = Spare {
             dir: dir.path().to_owned(),

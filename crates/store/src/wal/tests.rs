@@ -131,7 +131,7 @@ fn last_frame(file: &[u8]) -> Option<(usize, usize)> {
 }
 
 #[test]
-fn a_copy_of_any_moment_opens_to_what_was_durable_then() {
+fn a_copy_taken_at_any_moment_opens_to_the_then_durable_state() {
     let root = tempfile::tempdir().unwrap();
     let (dir, image) = (root.path().join("wal"), root.path().join("image"));
     fs::create_dir(&dir).unwrap();
@@ -208,7 +208,7 @@ fn a_copy_of_any_moment_opens_to_what_was_durable_then() {
 }
 
 #[test]
-fn a_new_file_does_not_call_committed_what_is_in_no_file_yet() {
+fn a_new_segment_does_not_mark_unwritten_entries_as_committed() {
     let root = tempfile::tempdir().unwrap();
     let (dir, image) = (root.path().join("wal"), root.path().join("image"));
     fs::create_dir(&dir).unwrap();
@@ -251,7 +251,7 @@ fn a_new_file_does_not_call_committed_what_is_in_no_file_yet() {
 }
 
 #[test]
-fn a_message_is_short_and_never_empty() {
+fn a_batch_respects_the_size_limit_and_is_never_empty() {
     let dir = tempfile::tempdir().unwrap();
     let wal = Wal::open(dir.path(), SEGMENT).unwrap();
     let sizes = [5_000, 100, 100, 100, 900, 100];
@@ -264,7 +264,7 @@ fn a_message_is_short_and_never_empty() {
 }
 
 #[test]
-fn readers_of_what_is_given_up_meanwhile_find_no_damage() {
+fn readers_of_concurrently_recycled_files_see_no_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let wal = Wal::open(dir.path(), 2 * 1024 * 1024).unwrap();
     let ended = std::sync::atomic::AtomicBool::new(false);

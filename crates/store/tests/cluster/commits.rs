@@ -3,7 +3,7 @@
 use crate::support::{Cluster, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_get_the_last_of_some_writes_wherever_somebody_waits() {
+async fn followers_apply_the_last_write_with_or_without_a_waiting_writer() {
     let cluster = Cluster::start(3).await;
     for round in 0..3 {
         for i in 0..20 {

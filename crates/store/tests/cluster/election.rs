@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::support::{Cluster, ELECTION, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_cut_off_comes_back_without_raising_the_term() {
+async fn a_partitioned_member_rejoins_without_raising_the_term() {
     let cluster = Cluster::start(3).await;
     let term = cluster.store(1).status().term;
     cluster.net.isolate(3);
@@ -29,7 +29,7 @@ async fn a_member_that_was_cut_off_comes_back_without_raising_the_term() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_hears_nothing_but_is_heard_disturbs_nobody() {
+async fn a_member_that_can_send_but_not_receive_causes_no_election() {
     let cluster = Cluster::start(3).await;
     let term = cluster.store(1).status().term;
     cluster.net.cut(1, 3);
@@ -44,7 +44,7 @@ async fn a_member_that_hears_nothing_but_is_heard_disturbs_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_heard_but_hears_nobody_is_replaced() {
+async fn a_leader_that_can_send_but_not_receive_is_replaced() {
     let cluster = Cluster::start(3).await;
     cluster.net.cut(2, 1);
     cluster.net.cut(3, 1);

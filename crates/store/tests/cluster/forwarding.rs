@@ -89,7 +89,7 @@ async fn a_minority_refuses_at_once_and_never_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_on_its_own_says_since_when_and_who_is_missing() {
+async fn an_isolated_follower_reports_since_when_and_who_is_missing() {
     let cluster = Cluster::start(3).await;
     cluster.net.isolate(3);
     eventually("the silence to be noticed", || cluster.store(3).leader().is_none()).await;
@@ -103,7 +103,7 @@ async fn a_follower_on_its_own_says_since_when_and_who_is_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_waits_for_an_election_under_way() {
+async fn a_write_waits_for_an_election_in_progress() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(1).await;
     // The write never reached the old leader, so it is retried on the new one.

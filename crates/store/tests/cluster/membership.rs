@@ -47,7 +47,7 @@ async fn members_are_added_promoted_and_removed_again_and_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_not_there_is_told_and_can_come_later() {
+async fn an_unreachable_member_is_reported_and_can_be_added_later() {
     let mut cluster = Cluster::start_with(1, |options| {
         options.propose_timeout = Duration::from_secs(1);
     })

@@ -5,7 +5,7 @@ use smr_store::{OpenError, inspect, recover};
 use crate::support::{Cluster, as_member, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_survivor_of_a_lost_quorum_goes_on_with_everything_it_has() {
+async fn the_survivor_of_a_lost_quorum_continues_with_all_its_data() {
     let mut cluster = Cluster::start(3).await;
     for i in 0..20 {
         cluster.store(1).put(format!("/k{i}"), "v").await.unwrap();

@@ -56,11 +56,11 @@ async fn reverts(tune: fn(&mut Options), cut_the_log: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_an_old_copy_of_its_disk_harms_nobody() {
+async fn a_member_with_an_old_copy_of_its_disk_does_no_harm() {
     reverts(|_| {}, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nor_does_it_when_what_it_lacks_is_in_a_snapshot_only() {
+async fn an_old_disk_does_no_harm_when_the_missing_entries_are_in_a_snapshot_only() {
     reverts(|options| options.keep_entries = 5, true).await;
 }

@@ -26,7 +26,7 @@ async fn a_large_entry_arrives_over_a_slow_link_and_disturbs_no_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_large_entry_for_a_member_that_is_cut_off_arrives_when_it_is_back() {
+async fn a_large_entry_for_a_partitioned_member_arrives_when_it_is_back() {
     let cluster = Cluster::start(3).await;
     cluster.net.isolate(3);
     cluster.store(1).put("/large", vec![7; 1024 * 1024]).await.unwrap();

@@ -52,14 +52,14 @@ async fn transfers_under_load(count: u64) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_go_on_while_leadership_moves_among_three() {
+async fn writes_continue_during_leadership_transfers_among_three() {
     let longest = transfers_under_load(3).await;
     println!("longest write among three: {longest:?}");
     assert!(longest < Duration::from_secs(5), "{longest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_go_on_while_leadership_moves_among_five() {
+async fn writes_continue_during_leadership_transfers_among_five() {
     let longest = transfers_under_load(5).await;
     println!("longest write among five: {longest:?}");
     assert!(longest < Duration::from_secs(5), "{longest:?}");
@@ -89,7 +89,7 @@ async fn no_write_fails_while_one_member_after_the_other_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_steps_down_passes_on_to_one_that_answers() {
+async fn a_leader_that_steps_down_transfers_to_a_responsive_member() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(2).await;
     cluster.store(1).put("/k", "v").await.unwrap();

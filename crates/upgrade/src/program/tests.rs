@@ -23,7 +23,7 @@ fn mark(dir: &Path, sha256: &str) -> TrialMarker {
 }
 
 #[tokio::test]
-async fn a_program_is_exchanged_and_taken_back_and_the_reason_is_kept() {
+async fn a_binary_is_replaced_and_rolled_back_and_the_reason_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let (smr, new) = (dir.path().join("smr"), dir.path().join("smr.new"));
     script(&smr, "echo v0.1.0");
@@ -44,7 +44,7 @@ async fn a_program_is_exchanged_and_taken_back_and_the_reason_is_kept() {
 }
 
 #[test]
-fn a_mark_of_a_program_that_never_came_is_dropped() {
+fn a_trial_marker_for_a_binary_that_was_never_installed_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     script(&dir.path().join("smr"), "echo v0.1.0");
     mark(dir.path(), "00").save(dir.path()).unwrap();
@@ -54,7 +54,7 @@ fn a_mark_of_a_program_that_never_came_is_dropped() {
 }
 
 #[tokio::test]
-async fn what_is_no_program_for_this_machine_is_refused() {
+async fn a_binary_for_another_platform_or_a_non_binary_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("x");
     for text in ["exit 1", "echo hello", "echo v0.1.0; exit 1"] {
@@ -75,7 +75,7 @@ async fn what_is_no_program_for_this_machine_is_refused() {
 }
 
 #[test]
-fn where_the_node_may_not_write_it_says_so() {
+fn an_unwritable_directory_is_reported() {
     let nix = binary_file::replacement_blocker(Path::new("/nix/store/abc-smr/bin/smr")).unwrap();
     assert!(nix.contains("Nix store"), "{nix}");
     let proc = binary_file::replacement_blocker(Path::new("/proc/1/smr")).unwrap_or_default();
@@ -85,7 +85,7 @@ fn where_the_node_may_not_write_it_says_so() {
 }
 
 #[tokio::test]
-async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() {
+async fn an_invalid_request_is_rejected_before_anything_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let program = Program::find(dir.path()).unwrap();
     let empty = || futures_util::stream::empty().boxed();
@@ -107,7 +107,7 @@ async fn a_request_that_cannot_be_right_is_refused_before_anything_is_written() 
 }
 
 #[test]
-fn a_token_by_standard_input_is_not_asked_for_again() {
+fn a_token_from_stdin_is_not_requested_again() {
     let kept = |text: &str| trial::without_stdin_token(text.split(' ').map(Into::into)).len();
     assert_eq!(kept("start --token-file - --name a"), 3);
     assert_eq!(kept("start --token-file=- --name a"), 3);

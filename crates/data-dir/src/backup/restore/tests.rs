@@ -106,7 +106,7 @@ async fn on_a_fresh_machine_the_file_and_its_passphrase_are_enough() {
 }
 
 #[tokio::test]
-async fn what_is_there_is_put_aside_and_a_member_stays_who_it_was() {
+async fn existing_data_is_moved_aside_and_a_member_keeps_its_identity() {
     let dir = tempfile::tempdir().unwrap();
     let path = backup(dir.path(), true).await;
     let config = config(dir.path());
@@ -141,7 +141,7 @@ async fn what_is_there_is_put_aside_and_a_member_stays_who_it_was() {
 }
 
 #[tokio::test]
-async fn without_a_passphrase_only_the_data_key_proves_the_file() {
+async fn without_a_passphrase_only_the_data_key_authenticates_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = backup(dir.path(), false).await;
     let config = config(dir.path());
@@ -160,7 +160,7 @@ async fn without_a_passphrase_only_the_data_key_proves_the_file() {
 }
 
 #[tokio::test]
-async fn a_file_of_the_first_format_is_taken_on_ones_word() {
+async fn a_version_1_file_is_restored_only_with_the_unproved_flag() {
     let dir = tempfile::tempdir().unwrap();
     let path = store_backup(dir.path()).await;
     let config = config(dir.path());
