@@ -259,7 +259,7 @@ mod tests {
     const BRIDGE: (&str, &str, &str) = ("bridge", "172.17.0.5", "172.17.0.1");
 
     #[test]
-    fn only_what_is_on_several_networks_needs_a_route() {
+    fn only_containers_on_several_networks_need_a_route() {
         let both = container(&[BRIDGE, CLUSTER]);
         let found = ways(&both, &node());
         assert_eq!(found.len(), 1);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_route_is_made_once_for_each_start_and_tried_again_when_it_failed() {
+    async fn a_route_is_added_once_per_start_and_retried_after_a_failure() {
         let recorder = Arc::new(Recorder::default());
         let facts = NodeNetwork { ranges: ranges(), ..NodeNetwork::default() };
         let (_facts, network) = watch::channel(facts);
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn troubles_go_with_their_container_or_its_networks() {
+    async fn route_errors_are_cleared_with_their_container_or_its_networks() {
         let recorder = Arc::new(Recorder::default());
         recorder.refuses.store(true, std::sync::atomic::Ordering::Relaxed);
         let facts = NodeNetwork { ranges: ranges(), ..NodeNetwork::default() };

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_line_is_shown_without_values_of_the_container() {
+    fn the_last_line_is_shown_with_container_values_redacted() {
         let env = ["USER=shop", "PASSWORD=shop-s3cret", "N=1"].map(str::to_owned).into();
         let spec = EngineSpec { env, ..EngineSpec::default() };
         assert_eq!(

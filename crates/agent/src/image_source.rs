@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_registry_refuses_is_not_taken_from_another_node() {
+    fn an_image_that_a_registry_denies_is_not_copied_from_another_node() {
         let failed = |image: &str, failure| {
             let source = "no".into();
             may_copy_from_peers(

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whole_lines_are_chosen_in_whatever_pieces_they_come() {
+    async fn whole_lines_are_filtered_regardless_of_chunk_boundaries() {
         use Channel::{Stderr, Stdout};
         let pieces = [
             (Stdout, "GET /a 200\nGET /b 5"),
@@ -159,14 +159,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn times_before_lines_are_no_part_of_them() {
+    async fn timestamp_prefixes_are_not_matched() {
         let pieces = [(Channel::Stdout, "2026-01-31T10:00:00Z one\n2026-01-31T10:00:01Z 2026\n")];
         assert_eq!(found("^one$", true, &pieces).await, ["2026-01-31T10:00:00Z one\n"]);
         assert_eq!(found("2026", true, &pieces).await, ["2026-01-31T10:00:01Z 2026\n"]);
     }
 
     #[tokio::test]
-    async fn a_line_without_end_takes_bounded_memory() {
+    async fn an_unterminated_line_uses_bounded_memory() {
         let mut filter = LogFilter::new("x$", false).ok().unwrap();
         let long = "x".repeat(MAX_LINE_BYTES + 1);
         assert_eq!(filter.push(chunk(Channel::Stdout, &long)).bytes.len(), MAX_LINE_BYTES + 1);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused_with_the_place() {
+    fn an_invalid_filter_is_rejected_with_its_position() {
         for (find, hint) in [
             ("a(b", "unclosed group at character 2"),
             ("\u{e4}\u{e4}[z-a]", "invalid character class range"),

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_container_asks_the_node_and_what_it_was_told() {
+    fn a_plain_container_uses_the_node_resolver_then_its_configured_ones() {
         let spec = dressed("", &[], &["192.0.2.1"]);
         assert_eq!(spec.dns, ["172.17.0.1", "192.0.2.1"]);
         assert_eq!(
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn on_the_cluster_network_names_of_it_come_first() {
+    fn on_the_cluster_network_its_search_domains_come_first() {
         let spec = dressed("", &["cluster"], &[]);
         assert_eq!(spec.dns, ["172.17.0.1", "192.0.2.53"]);
         assert_eq!(
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_without_the_default_network_asks_on_its_own() {
+    fn a_container_off_the_default_network_uses_the_resolver_of_its_own() {
         assert_eq!(dressed("inner", &[], &[]).dns, ["172.20.0.1", "192.0.2.53"]);
         assert_eq!(dressed("elsewhere", &[], &["192.0.2.1"]).dns, ["192.0.2.1"]);
         assert!(dressed("host", &[], &[]).dns_search.is_empty());
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn one_word_names_are_forwarded_unless_the_definition_has_resolvers_of_its_own() {
+    fn single_label_names_are_forwarded_unless_the_definition_sets_resolvers() {
         let network = NodeNetwork { resolver: Some(resolver()), ..NodeNetwork::default() };
         let options = |mut spec: EngineSpec| {
             network.configure(&ReplicaKey::new("shop", "web", 1), &mut spec);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_where_the_engine_says_or_at_the_beginning() {
+    fn the_bridge_address_is_the_gateway_or_the_first_of_the_subnet() {
         let mut network = Network { driver: BRIDGE.to_owned(), ..Network::default() };
         assert_eq!(bridge_address(&network), None);
         network.subnets = vec!["fd00::/64".to_owned(), "172.17.9.0/16".to_owned()];
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_it_makes_a_container_another_one() {
+    fn empty_network_settings_are_omitted_from_the_serialized_spec() {
         let plain = serde_json::to_value(EngineSpec::default()).unwrap();
         assert!(plain.get("dns_search").is_none() && plain.get("gateway").is_none());
     }

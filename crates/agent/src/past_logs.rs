@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_back_in_the_part_that_is_asked_for() {
+    fn saved_logs_are_read_back_in_the_requested_range() {
         let all = VecDeque::from([
             chunk(Channel::Stdout, "2026-01-01T00:00:00.5Z begins\n"),
             chunk(Channel::Stderr, "2026-01-01T00:00:02Z cannot add the column\n"),

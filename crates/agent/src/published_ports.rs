@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_count_and_ports_go_with_their_replica() {
+    fn port_ranges_count_and_ports_are_released_with_their_replica() {
         let key = ReplicaKey::new("g", "media", 1);
         let mut status = ReplicaStatus::new(key.clone(), "n", 1, jiff::Timestamp::UNIX_EPOCH);
         let mapping = |(container, host): (&str, &str)| PortMapping {

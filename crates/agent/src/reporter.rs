@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_report_of_a_replica_counts_and_every_event() {
+    fn the_latest_status_of_a_replica_and_every_event_are_reported() {
         let mut batch = Batch::default();
         batch.add(report(1, true, "running"));
         batch.add(report(1, false, "deleted"));

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_are_not_admitted() {
+    fn unknown_clients_are_not_admitted() {
         let access = Access::new(&["10.10.0.0/16".parse().unwrap()]);
         let admits = |text: &str| access.admits(text.parse().unwrap());
         assert!(admits("127.0.0.1") && admits("::1") && admits("10.10.3.4"));
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_no_container() {
+    fn the_host_is_not_treated_as_a_container() {
         let access = Access::new(&["10.10.0.0/16", "10.10.0.1/32"].map(|it| it.parse().unwrap()));
         let may_be = |text: &str| access.may_be_container(text.parse().unwrap());
         assert!(may_be("10.10.3.4") && may_be("::ffff:10.10.3.4"));

@@ -132,20 +132,20 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4000))]
 
     #[test]
-    fn damaged_queries_are_answered_or_not(packet in damaged(query())) {
+    fn malformed_queries_do_not_panic(packet in damaged(query())) {
         feed(&ANSWERING, &packet, Transport::Udp);
         feed(&ANSWERING, &packet, Transport::Tcp);
     }
 
     #[test]
-    fn noise_does_no_harm(packet in proptest::collection::vec(any::<u8>(), 0..600)) {
+    fn random_bytes_do_no_harm(packet in proptest::collection::vec(any::<u8>(), 0..600)) {
         feed(&ANSWERING, &packet, Transport::Udp);
         let query = Query::new(u16::from_be_bytes([1, 2]), b"\x01a\0", 1);
         let _ = Reply::parse(&packet, &query);
     }
 
     #[test]
-    fn damaged_answers_of_upstreams_are_kept_whole_or_not_at_all(
+    fn malformed_upstream_answers_are_cached_whole_or_not_at_all(
         packet in damaged(proptest::collection::vec(any::<u8>(), 0..64).prop_map(|tail| {
             let head = [1, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 1];
             let question = [1, b'a', 0, 0, 1, 0, 1];

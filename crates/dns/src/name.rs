@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_read_backwards() {
+    fn reverse_names_are_parsed_as_addresses() {
         assert_eq!(to_text(&reverse("10.1.2.3".parse().unwrap())), "3.2.1.10.in-addr.arpa");
         let v6 = to_text(&reverse("fd00::1".parse().unwrap()));
         assert!(v6.starts_with("1.0.0.0.") && v6.ends_with(".0.0.d.f.ip6.arpa"), "{v6}");

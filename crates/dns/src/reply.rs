@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_records() {
+    fn ttls_come_from_the_records() {
         let query = Query::new(7, NAME, kind::A);
         let lifetime = |packet: &[u8]| Reply::parse(packet, &query).unwrap().lifetime;
         assert_eq!(lifetime(&message([0x81, 0x80], [1, 0, 0], &[A])), 100);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_says_the_time_that_is_left() {
+    fn a_cached_entry_reports_its_remaining_ttl() {
         let query = Query::new(7, NAME, kind::A);
         for records in [[A, OPT].concat(), [OPT, A].concat()] {
             let mut packet = message([0x81, 0x80], [0, 0, 2], &[&records]);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn lies_and_garbage_are_told_apart() {
+    fn unrelated_and_malformed_replies_are_distinguished() {
         let query = Query::new(7, NAME, kind::A);
         let good = message([0x81, 0x80], [1, 0, 0], &[A]);
         let check = |at: usize, value: u8, found: Mismatch| {

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_are_read_and_cookies_passed_over() {
+    fn edns_options_are_read_and_cookies_skipped() {
         let mut packet = plain(b"\0", kind::NS);
         packet[11] = 1;
         packet.extend([0, 0, 41, 16, 0, 0, 0, 0x80, 0, 0, 12]);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_odd_or_noise() {
+    fn other_packets_are_classified_as_unusual_or_ignored() {
         let good = plain(b"\x02ab\0", kind::A);
         for (at, value) in [(2, 0x09), (5, 2), (7, 1), (12, 0xc0), (17, 252), (19, 3)] {
             let mut packet = good.clone();

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 const WEB: &str = "cluster.shop-web-1.private.";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn noise_makes_it_neither_stop_nor_grow() {
+async fn random_bytes_cause_no_crash_or_memory_growth() {
     let (server, address) = serve(|_| {});
     let socket = StdSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(address).unwrap();

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_would_change_the_request_are_not_names() {
+    fn names_that_would_alter_the_request_are_rejected() {
         assert!(is_name("a-b_1.x") && is_image_reference("r:5000/a/b:1@sha256:00"));
         for text in ["", "../x", "a/b", "a?b", "a b", "-a"] {
             assert!(!is_name(text), "{text}");

@@ -97,7 +97,7 @@ async fn old_engines_are_joined_to_networks_one_by_one_and_new_ones_at_once() {
 }
 
 #[tokio::test]
-async fn a_hung_engine_hangs_nobody() {
+async fn a_hung_engine_does_not_block_callers() {
     let dir = tempfile::tempdir().unwrap();
     let limit = Duration::from_millis(100);
     for negotiates in [false, true] {
@@ -169,7 +169,7 @@ async fn an_engine_replaced_behind_an_open_connection_is_negotiated_again() {
 }
 
 #[tokio::test]
-async fn credentials_arrive_in_the_alphabet_engines_read_with_the_registry_named() {
+async fn credentials_use_the_engines_base64_alphabet_and_name_the_registry() {
     let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(dir.path().join("s"), |request| {
         if request.line.contains("/images/") {
@@ -216,7 +216,7 @@ async fn an_error_inside_a_pull_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_half_made_container_is_removed() {
+async fn a_partially_created_container_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(dir.path().join("s"), |request| {
         if request.line.contains("/archive") {

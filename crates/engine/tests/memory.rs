@@ -37,7 +37,7 @@ async fn run(engine: &MemoryEngine, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn failures_come_as_often_as_arranged_and_calls_are_recorded() {
+async fn injected_failures_occur_as_configured_and_calls_are_recorded() {
     let engine = engine();
     engine.fail(Operation::List, 2, ErrorClass::Other);
     for _ in 0..2 {
@@ -50,7 +50,7 @@ async fn failures_come_as_often_as_arranged_and_calls_are_recorded() {
 }
 
 #[tokio::test]
-async fn an_engine_out_of_reach_loses_events_but_not_containers() {
+async fn an_unreachable_engine_loses_events_but_not_containers() {
     let engine = engine();
     let id = run(&engine, "a").await;
     let mut events = engine.events(None).await.unwrap();
@@ -65,7 +65,7 @@ async fn an_engine_out_of_reach_loses_events_but_not_containers() {
 }
 
 #[tokio::test]
-async fn deaths_health_and_disappearance_are_told() {
+async fn exits_health_changes_and_removals_emit_events() {
     let engine = engine();
     run(&engine, "a").await;
     engine.add_foreign("theirs", "db:1");
@@ -89,7 +89,7 @@ async fn deaths_health_and_disappearance_are_told() {
 }
 
 #[tokio::test]
-async fn programs_end_by_themselves_and_a_later_run_is_another() {
+async fn programs_exit_on_their_own_and_each_run_is_distinct() {
     let engine = engine();
     engine
         .set_program("app:1", Program::exits_after(Duration::from_millis(20), 5).with_output("hi"));
@@ -103,7 +103,7 @@ async fn programs_end_by_themselves_and_a_later_run_is_another() {
 }
 
 #[tokio::test]
-async fn images_are_pulled_as_arranged() {
+async fn images_are_pulled_as_configured() {
     let engine = engine();
     engine.set_pull("new:1", Ok(()));
     engine.set_pull("secret:1", Err(PullFailure::Denied));

@@ -65,15 +65,15 @@ macro_rules! suite {
 
 suite! {
     containers::lifecycle,
-    containers::stop_kills_what_does_not_listen,
+    containers::stop_kills_a_container_that_ignores_the_signal,
     containers::exit_codes_and_waiting,
-    containers::what_cannot_be_created,
-    containers::strangers_are_left_alone,
+    containers::create_errors_are_classified,
+    containers::containers_of_another_owner_are_left_alone,
     containers::files_are_there_before_the_start,
     containers::files_are_there_where_copying_cannot_work,
     containers::an_emptied_command_is_not_that_of_the_image,
     containers::taken_ports_are_named,
-    containers::names_change,
+    containers::containers_are_renamed,
     containers::checks,
     containers::every_field_is_accepted,
     streams::logs,
@@ -90,7 +90,7 @@ suite! {
 /// A bind directory that held data may be missing because its disk is not mounted. Needs a real
 /// engine.
 #[tokio::test]
-async fn a_directory_that_was_used_before_is_not_made_anew() {
+async fn a_previously_used_directory_is_not_recreated() {
     let Some(f) = docker("directories") else { return };
     for selinux in ["", "z"] {
         let mut spec = f.spec("directory");
@@ -110,7 +110,7 @@ async fn a_directory_that_was_used_before_is_not_made_anew() {
 /// A directory may have submounts, as `/dev` has `/dev/shm`. Engines before version 25 make only
 /// the directory itself read-only, which the manual documents.
 #[tokio::test]
-async fn a_read_only_directory_is_so_with_all_that_is_mounted_below() {
+async fn a_read_only_directory_is_read_only_in_its_submounts() {
     let Some(f) = docker("read-only directories") else { return };
     let api = f.engine.info().await.unwrap().api;
     let minor: u32 = api.split_once('.').unwrap().1.parse().unwrap();
@@ -192,7 +192,7 @@ async fn files_of_this_host_are_mounted_and_their_copies_replace_missing_ones() 
 
 /// Covers directories made of resource files, and volume seeds.
 #[tokio::test]
-async fn directories_show_their_files_and_a_volume_begins_once() {
+async fn resource_directories_are_mounted_and_a_volume_is_seeded_once() {
     use smr_model::{ContainerFile, FileDirectory, Mount, MountKind};
     let Some(f) = docker("files of directories") else { return };
     let file = |path: &str, content: &str, base64| ContainerFile {

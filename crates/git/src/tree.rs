@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_never_lead_out() {
+    fn paths_never_escape_the_tree() {
         assert_eq!(join("a/b", "../c").as_deref(), Some("a/c"));
         assert_eq!(join("", "/tests/./minimal/").as_deref(), Some("tests/minimal"));
         assert_eq!(join("a", "../../b"), None);

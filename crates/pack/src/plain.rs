@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named() {
+    fn a_non_text_file_is_named() {
         let files = [("a.yaml", &b"title: Caf\xe9"[..])];
         let failed = read_plain_files(Path::new("x"), files.into_iter(), &|source| Ok(source));
         assert!(matches!(failed, Err(Error::Read { path, .. }) if path == Path::new("x/a.yaml")));

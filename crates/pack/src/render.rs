@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn many_small_definitions_have_an_end_together() {
+    fn the_total_size_of_many_small_definitions_is_bounded() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         write("variables.yaml", &format!("long: {}\nshort: a\n", "x".repeat(10_000)));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_is_used_with_what_is_around_it_and_in_it() {
+    fn a_used_variable_covers_its_parents_and_children() {
         let path = |text: &str| text.split('.').map(str::to_owned).collect::<Vec<_>>();
         let used = UsedVariables([path("web.tag"), path("env")].into());
         let has = |key: &str| used.has(&key.split('.').collect::<Vec<_>>());

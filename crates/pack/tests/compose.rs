@@ -56,7 +56,7 @@ fn a_directory_is_a_project_with_its_override_file_and_variables() {
 }
 
 #[test]
-fn a_project_of_others_gets_no_files_of_this_machine() {
+fn an_untrusted_project_gets_no_local_files() {
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), &[("secret.txt", "of this machine"), ("shop/site.conf", "own")]);
     let shop = dir.path().join("shop");
@@ -82,7 +82,7 @@ fn config(file: &str) -> String {
 }
 
 #[test]
-fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
+fn an_untrusted_project_cannot_choose_its_readable_directory() {
     let dir = tempfile::tempdir().unwrap();
     let outside = dir.path().join("empty.yaml");
     let taken = dir.path().join("secret.txt").display().to_string();
@@ -125,7 +125,7 @@ fn a_project_of_others_does_not_choose_the_folder_that_it_may_read() {
 }
 
 #[test]
-fn no_field_of_a_project_of_others_leads_out() {
+fn no_field_of_an_untrusted_project_escapes_its_directory() {
     let dir = tempfile::tempdir().unwrap();
     let shop = dir.path().join("shop");
     let secret = "services: {x: {image: 'of this machine', labels: [of-this-machine]}}\n";
@@ -173,7 +173,7 @@ fn no_field_of_a_project_of_others_leads_out() {
 }
 
 #[test]
-fn definitions_of_others_are_no_links_to_files_of_this_machine() {
+fn untrusted_definitions_cannot_link_to_local_files() {
     let dir = tempfile::tempdir().unwrap();
     let definition = "kind: configuration\nmeta: {group: g, name: a}\n";
     write(dir.path(), &[("secret.yaml", definition), ("pack/Pack.yaml", "name: a\n")]);
@@ -214,7 +214,7 @@ fn encrypted_files_are_read() {
 }
 
 #[test]
-fn mistakes_have_their_places() {
+fn errors_have_positions() {
     let dir = tempfile::tempdir().unwrap();
     write(dir.path(), &[("compose.yaml", "services:\n  web:\n    imag: busybox\n")]);
     let refused = read(dir.path(), &ComposeOptions::default()).unwrap_err().to_string();

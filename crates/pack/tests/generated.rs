@@ -34,7 +34,7 @@ fn shown(dir: &Path, compose: &ComposeOptions) -> String {
 }
 
 #[test]
-fn nothing_outside_of_the_folder_is_read_for_somebody_else() {
+fn an_untrusted_project_reads_nothing_outside_its_directory() {
     let corpus = generator::corpus(Path::new("../../integration/compose"));
     let reached = AtomicUsize::new(0);
     generator::each_seed(60, |seed| {

@@ -137,7 +137,7 @@ fn an_override_in_another_directory_continues_the_project_and_another_project_do
 }
 
 #[test]
-fn what_is_invalid_as_a_definition_has_its_line_of_the_compose_file() {
+fn an_invalid_definition_is_reported_at_its_compose_file_line() {
     let dir = directory(&[(
         "compose.yaml",
         "name: shop\nservices:\n  web:\n    image: web\n    dns: nowhere\n",

@@ -170,7 +170,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn of_removed_nodes_only_what_has_ended_there_stays() {
+    fn of_removed_nodes_only_statuses_of_completed_replicas_are_kept() {
         let status = |name, node| (keyspace::status(&ReplicaKey::new("g", name, 1), node), "{}");
         let kept = [
             (keyspace::removed(2), ""),
@@ -189,7 +189,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_history_of_an_object_goes_with_it_and_old_tokens_go_after_a_day() {
+    fn history_is_deleted_with_its_object_and_old_tokens_after_a_day() {
         let (live, removed) = (
             ObjectKey::new(Kind::Containers, "g", "a"),
             ObjectKey::new(Kind::Containers, "g", "b"),

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exit_with_the_host_is_no_death_to_a_rollout() {
+    fn an_exit_caused_by_the_host_is_not_a_rollout_failure() {
         let now = Timestamp::UNIX_EPOCH;
         let mut status = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);
         status.state = ReplicaState::Dead;
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_was_dead_before_its_change_did_not_die_of_it() {
+    fn a_replica_that_was_dead_before_a_change_is_not_blamed_on_it() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut status = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, at(10));
         (status.state, status.generation) = (ReplicaState::Dead, 2);

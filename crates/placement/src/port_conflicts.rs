@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taken_port_is_remembered_for_a_while_or_until_it_is_had() {
+    fn a_port_conflict_is_remembered_until_it_expires_or_the_bind_succeeds() {
         let now = Timestamp::UNIX_EPOCH;
         let (web, db) = (("g".to_owned(), "web".to_owned()), ("g".to_owned(), "db".to_owned()));
         let mut failed = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);

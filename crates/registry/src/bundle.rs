@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_on_is_what_was_signed() {
+    fn a_serialized_bundle_keeps_its_signature_and_files() {
         let mut bundle = bundle();
         let key = PrivateKey::from_pem(&new_key().0).unwrap();
         let trusted = [TrustedKey { name: "we".into(), key: key.public() }];

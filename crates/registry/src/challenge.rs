@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_asked_for_where_the_registry_says() {
+    fn tokens_are_requested_from_the_realm_in_the_challenge() {
         let bearer = choose(&[
             r#"Bearer realm="https://auth.example.com/token",service="r",scope="repository:a/b:pull,push""#,
         ]);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_enough_for_others() {
+    fn basic_authentication_is_the_fallback() {
         assert_eq!(choose(&[r#"Basic realm="lab""#]), Some(Challenge::Basic));
         assert_eq!(choose(&["Bearer", "Basic"]), Some(Challenge::Basic), "no address for tokens");
         assert_eq!(choose(&["Negotiate"]), None);

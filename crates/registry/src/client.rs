@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_told_in_the_words_of_the_registry() {
+    fn a_rejection_includes_the_message_of_the_registry() {
         let said = error_message(br#"{"errors":[{"code":"DENIED","message":"not\n yours"},{}]}"#);
         assert_eq!(said, "not yours");
         assert_eq!(error_message(b"<html>"), "");

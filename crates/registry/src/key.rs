@@ -268,7 +268,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_no_key_says_what_it_is() {
+    fn an_invalid_key_is_identified() {
         let (pkcs8, sec1) = new_key();
         let private = |pem: &str| PrivateKey::from_pem(pem).expect_err(pem);
         assert_eq!(private("x"), KeyError::NoPrivateKey);

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_and_version_are_texts_however_they_are_written() {
+    fn name_and_version_are_strings_in_any_notation() {
         let parse = |text: &str| PackMetadata::parse(text, Path::new("Pack.yaml"));
         let version = |text: &str| parse(&format!("name: a\nversion: {text}\n")).unwrap().version;
         assert_eq!(version("0.0.1"), "0.0.1");

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reference_says_why() {
+    fn an_invalid_reference_is_rejected_with_the_reason() {
         let why = |text: &str| text.parse::<Reference>().expect_err(text);
         for text in ["", ":1", "oci://localhost:5000", "oci://a.b/", "a.b/:1"] {
             assert!(matches!(why(text), ReferenceError::NoRepository { .. }), "{text}");
@@ -289,14 +289,14 @@ mod tests {
     }
 
     #[test]
-    fn registries_are_named_as_people_copy_them() {
+    fn pasted_registry_names_are_normalized() {
         assert_eq!(registry_name("https://Registry.example.com/").unwrap(), "registry.example.com");
         assert_eq!(registry_name("localhost:5000").unwrap(), "localhost:5000");
         assert!(registry_name("a/b").is_err() && registry_name("").is_err());
     }
 
     #[test]
-    fn this_machine_is_known_by_all_its_names() {
+    fn all_loopback_names_are_recognized() {
         for name in
             ["localhost", "localhost:5000", "127.0.0.1:1", "127.9.9.9", "[::1]:5000", "[::1]"]
         {

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_is_signed_by_whoever_signed_it() {
+    fn a_signature_verifies_with_the_signers_key() {
         let ((own, ours), (_, theirs)) = (key("we"), key("they"));
         let (digest, other) = (Digest::compute(b"a"), Digest::compute(b"b"));
         let signature = sign(&digest, &own, Some(Signer { name: "A".into(), email: "a@b".into() }));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_signature_says_about_its_key_proves_nothing() {
+    fn the_key_claimed_by_a_signature_is_not_trusted() {
         let ((own, _), (_, theirs)) = (key("we"), key("they"));
         let digest = Digest::compute(b"a");
         let mut signature = sign(&digest, &own, None);

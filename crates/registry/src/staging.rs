@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_there_as_a_whole_or_not_at_all() {
+    fn a_directory_is_staged_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("group/name");
         drop(filled(&target, "1"));

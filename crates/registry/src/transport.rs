@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_this_machine_and_named_registries_do_without_encryption() {
+    fn only_loopback_and_listed_registries_may_use_plain_http() {
         let mut options = Options::default();
         assert!(options.is_plain("localhost:5000"));
         assert!(!options.is_plain("registry.example.com"));

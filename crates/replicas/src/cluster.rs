@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_is_needed_is_watched_and_events_are_not() {
+    fn all_needed_keys_are_watched_and_events_are_not() {
         let KeyRange::Range { start, end } = watch_range() else { panic!("one range") };
         let inside = |prefix: &str| start.as_str() <= prefix && prefix < end.as_str();
         for prefix in PREFIXES {

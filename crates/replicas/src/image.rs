@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_runs_the_image_already_is_the_wanted_one() {
+    fn a_container_that_already_runs_the_image_matches() {
         let same = slot(Some(&["r.io/app@sha256:new"]));
         assert_eq!(hash(&same), "with");
         assert_eq!(same.replica.status.image, "r.io/app:1");

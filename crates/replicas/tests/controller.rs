@@ -174,7 +174,7 @@ const CREATE: ActionKind = ActionKind::Create(Role::Main);
 const PULL: ActionKind = ActionKind::Pull(Role::Main);
 
 #[test]
-fn nothing_is_begun_before_the_state_of_the_cluster_is_known() {
+fn nothing_starts_before_the_cluster_state_is_known() {
     let mut node = Node::starting(&definition("1"));
     node.controller.apply_container_list(node.now, 0, &[]);
     node.check(&[]);
@@ -186,7 +186,7 @@ fn nothing_is_begun_before_the_state_of_the_cluster_is_known() {
 
 /// After a full reload, late watch events must not restore older state.
 #[test]
-fn what_is_older_than_what_is_known_changes_nothing() {
+fn an_outdated_update_changes_nothing() {
     let mut node = Node::ready(&definition("1"));
     node.says();
     node.controller.load(20, &stored(&definition("3"), 3), &Plain);
@@ -200,7 +200,7 @@ fn what_is_older_than_what_is_known_changes_nothing() {
 }
 
 #[test]
-fn what_was_removed_while_nobody_watched_is_not_used_any_more() {
+fn objects_removed_during_a_watch_gap_are_no_longer_used() {
     let containers = "kind: containers\nmeta: {group: g, name: web}\n\
         spec: {image: i, tag: '1', envs: ['K=(( lookup \"secret/g/s:k\" ))']}\n";
     let both = format!(
@@ -216,7 +216,7 @@ fn what_was_removed_while_nobody_watched_is_not_used_any_more() {
 /// Correcting the credentials or pull policy resets the backoff, although neither changes the
 /// container.
 #[test]
-fn corrected_credentials_do_not_sit_out_the_delay_of_the_wrong_ones() {
+fn corrected_credentials_skip_the_backoff_of_the_wrong_ones() {
     for correction in ["registryAuth: dXNlcjpwYXNzd29yZA==", "pullPolicy: Always"] {
         let mut node = Node::ready(&definition("1"));
         node.says();
@@ -236,7 +236,7 @@ fn corrected_credentials_do_not_sit_out_the_delay_of_the_wrong_ones() {
 }
 
 #[test]
-fn what_failed_is_tried_again_when_its_time_has_come_and_not_before() {
+fn a_failed_action_is_retried_after_its_backoff_and_not_before() {
     let mut node = Node::ready(&definition("1"));
     node.says();
     node.failed(CREATE, ActionErrorKind::Refused);
@@ -252,7 +252,7 @@ fn what_failed_is_tried_again_when_its_time_has_come_and_not_before() {
 
 /// Repeated notifications of the same engine outage cause no work.
 #[test]
-fn an_engine_that_stays_away_wakes_nobody() {
+fn an_unavailable_engine_causes_no_wakeups() {
     let mut node = Node::ready(&definition("1"));
     node.says();
     node.failed(CREATE, ActionErrorKind::Unavailable);
@@ -282,7 +282,7 @@ fn a_change_is_settled_when_the_action_it_has_cancelled_has_ended() {
 
 /// A list that raced with the creation of a container does not prove that the container is absent.
 #[test]
-fn a_list_from_before_an_action_ended_removes_nothing() {
+fn a_list_taken_before_an_action_ended_removes_nothing() {
     let mut node = Node::ready(&definition("1"));
     node.says();
     let before = node.controller.change_counter();
@@ -299,7 +299,7 @@ fn a_list_from_before_an_action_ended_removes_nothing() {
 
 /// A managed container without an assignment is removed, regardless of who started it.
 #[test]
-fn a_container_that_nobody_wants_is_removed() {
+fn an_unwanted_container_is_removed() {
     let mut node = Node::ready(&definition("1"));
     node.says();
     let replica = ReplicaKey::new("g", "old", 1);

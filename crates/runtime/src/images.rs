@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn who_pushes_for_another_processor_is_told() {
+    fn pushing_an_image_for_another_architecture_is_reported() {
         assert_eq!(arch_warning("web:dev", "amd64", "x86_64"), None);
         assert_eq!(arch_warning("web:dev", "", "x86_64"), None);
         let told = arch_warning("web:dev", "arm64", "x86_64").unwrap();

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_are_found_where_there_are_some() {
+    fn a_valid_order_is_found_if_one_exists() {
         use OperationKind::{Read, Swapped, Wrote};
         check(&[], true);
         check(&[(Wrote(1), 1, Some(2)), (Read(Some(1)), 3, Some(4))], true);

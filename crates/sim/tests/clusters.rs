@@ -38,14 +38,14 @@ fn calm(nodes: u64, steps: u64) -> Options {
 }
 
 #[test]
-fn clusters_keep_their_promises() {
+fn clusters_keep_their_invariants() {
     for seed in 0..20 {
         holds(run(Options { seed, steps: 300, ..Options::default() }));
     }
 }
 
 #[test]
-fn clusters_without_faults_do_what_users_say() {
+fn clusters_without_faults_reach_the_desired_state() {
     for seed in 100..106 {
         holds(run(Options { seed, steps: 200, calm: true, ..Options::default() }));
     }
@@ -61,7 +61,7 @@ fn a_seed_replays_exactly() {
 
 /// Tries several seeds, because the number of unsynced records lost is random.
 #[test]
-fn acknowledging_before_the_sync_is_found() {
+fn acknowledging_before_the_sync_is_caught() {
     let of = |seed, bug| power_cut(Options { seed, bug, ..Options::default() });
     (0..4).for_each(|seed| holds(of(seed, None)));
     let found = (0..20).any(|seed| {
@@ -72,13 +72,13 @@ fn acknowledging_before_the_sync_is_found() {
 }
 
 #[test]
-fn taking_entries_that_do_not_fit_is_found() {
+fn accepting_mismatched_log_entries_is_caught() {
     finds(Bug::NoLogMatching, Check::CommittedStays, &trouble(3, 300), 60);
 }
 
 /// The same scenario passes without the bug.
 #[test]
-fn reading_without_a_majority_is_found() {
+fn reading_without_a_quorum_is_caught() {
     holds(stale_read(Options::default()));
     let wrong = stale_read(Options { bug: Some(Bug::ReadWithoutQuorum), ..Options::default() });
     assert_eq!(wrong.failure.map(|it| it.check), Some(Check::Linearizable), "{}", wrong.story);
@@ -86,7 +86,7 @@ fn reading_without_a_majority_is_found() {
 
 /// The same scenario passes without the bug.
 #[test]
-fn leading_on_without_a_link_is_found() {
+fn keeping_leadership_without_a_link_is_caught() {
     let of = |seed, bug| lost_link(Options { seed, bug, ..Options::default() });
     (0..10).for_each(|seed| holds(of(seed, None)));
     let wrong = of(0, Some(Bug::KeepLead));
@@ -94,18 +94,18 @@ fn leading_on_without_a_link_is_found() {
 }
 
 #[test]
-fn leaving_data_behind_is_found() {
+fn leaving_data_behind_is_caught() {
     finds(Bug::LeaveData, Check::DataStays, &trouble(3, 400), 120);
 }
 
 #[test]
-fn beginning_anew_beside_a_volume_is_found() {
+fn starting_empty_despite_an_existing_volume_is_caught() {
     finds(Bug::HideVolumes, Check::CountersContinue, &calm(3, 200), 40);
 }
 
 /// The same scenario passes without the bug.
 #[test]
-fn making_way_for_who_reaches_others_but_not_more_is_found() {
+fn transferring_leadership_to_a_node_that_reaches_no_more_is_caught() {
     let of = |seed, bug| lost_links(Options { seed, bug, ..Options::default() });
     (0..10).for_each(|seed| holds(of(seed, None)));
     let wrong = of(0, Some(Bug::AnyRival));
@@ -113,41 +113,41 @@ fn making_way_for_who_reaches_others_but_not_more_is_found() {
 }
 
 #[test]
-fn writing_after_the_term_is_found() {
+fn writing_after_the_term_is_caught() {
     finds(Bug::NoFence, Check::LeaderAssigns, &trouble(3, 300), 40);
 }
 
 #[test]
-fn deciding_on_a_stale_view_is_found() {
+fn deciding_on_a_stale_view_is_caught() {
     finds(Bug::StaleView, Check::SchedulableNodesOnly, &trouble(3, 300), 20);
 }
 
 #[test]
-fn running_what_is_assigned_elsewhere_is_found() {
+fn running_a_replica_assigned_elsewhere_is_caught() {
     finds(Bug::IgnoreMove, Check::NothingElseRuns, &calm(3, 150), 20);
 }
 
 #[test]
-fn missing_a_change_is_found() {
+fn missing_a_change_is_caught() {
     finds(Bug::LostWatch, Check::DesiredReplicasRun, &calm(3, 150), 20);
 }
 
 #[test]
-fn starting_before_the_other_stopped_is_found() {
+fn starting_before_the_other_stopped_is_caught() {
     finds(Bug::NoWait, Check::StopFirst, &calm(3, 200), 20);
 }
 
 #[test]
-fn touching_what_others_made_is_found() {
+fn touching_unmanaged_containers_is_caught() {
     finds(Bug::ForgetOwnership, Check::ForeignUntouched, &calm(2, 50), 5);
 }
 
 #[test]
-fn stopping_a_container_that_nodes_still_lead_to_is_found() {
+fn stopping_a_container_that_nodes_still_route_to_is_caught() {
     finds(Bug::StopAtOnce, Check::RoutesOnlyToReady, &calm(3, 150), 5);
 }
 
 #[test]
-fn leading_to_a_container_before_it_is_ready_is_found() {
+fn routing_to_a_container_before_it_is_ready_is_caught() {
     finds(Bug::ServeUnready, Check::RoutesOnlyToReady, &calm(3, 150), 10);
 }

@@ -6,7 +6,7 @@ use std::{path::PathBuf, process::Command};
 const PLUGINS: &str = "hosts: elsewhere [UNAVAIL=return NOTFOUND=return] files dns\n";
 
 #[test]
-fn a_static_program_asks_no_plugin_for_names() {
+fn a_static_binary_loads_no_nss_plugin() {
     if !std::fs::read_to_string("/proc/self/status").unwrap().contains("\nUid:\t0\t") {
         let reason = "another `/etc/nsswitch.conf` needs root";
         assert!(std::env::var_os("SMR_LAB").is_none_or(|value| value != "required"), "{reason}");

@@ -65,7 +65,7 @@ async fn apply(control: &Control, tag: &str) {
 
 /// A starting node waits to catch up with the cluster, but only up to a timeout.
 #[tokio::test]
-async fn without_quorum_the_node_goes_on_with_what_it_knows() {
+async fn without_quorum_the_node_continues_with_its_cached_state() {
     let mut lab = lab(None, NodeNetwork::default()).await;
     let store = lab.control.store().clone();
     let revision = caught_up(store.clone()).await.expect("this one answers");
@@ -82,7 +82,7 @@ async fn without_quorum_the_node_goes_on_with_what_it_knows() {
 
 /// Changes committed while the node was down apply before its first plan.
 #[tokio::test]
-async fn a_node_that_starts_begins_with_the_present_state() {
+async fn a_starting_node_begins_with_the_current_state() {
     let mut lab = lab(None, NodeNetwork::default()).await;
     let mut changes = lab.control_loop.watch();
     let before = lab.control_loop.controller.revision();
@@ -115,7 +115,7 @@ impl crate::RouteInstaller for Routes {
 /// Reconnecting a running container to a network loses its routes. The event alone must restore
 /// them, because this test never lists containers again.
 #[tokio::test]
-async fn a_network_given_back_comes_with_its_route_at_once() {
+async fn a_reconnected_network_gets_its_route_back_immediately() {
     use smr_engine::{EngineEventKind, NetworkRequest, Ownership};
     use smr_model::{EngineSpec, NetworkAttachment};
 

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn one_image_comes_from_any_node_that_has_it() {
+    fn an_identical_image_is_copied_from_any_node_that_has_it() {
         assert_eq!(
             chosen(&[offer("a", 0, 1), offer("a", 0, 1)], None),
             ("n1".into(), 2, String::new())
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn of_different_images_the_one_that_runs_counts_then_the_pushed_then_the_newest() {
+    fn the_running_image_is_preferred_then_the_pushed_then_the_newest() {
         let (old, new) = (offer("a", 0, 1), offer("b", 0, 9));
         let (node, _, warning) = chosen(&[new.clone(), offer("a", 2, 1)], Some("sha256:b"));
         assert_eq!(node, "n2");

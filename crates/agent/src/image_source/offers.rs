@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn images_are_found_by_tag_by_digest_and_by_what_runs() {
+    fn images_are_found_by_tag_by_digest_and_by_running_container() {
         let copy = format!("app:sha256-{}", "cd".repeat(32));
         let images = [
             image("a", &["web:dev"], &[]),

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trouble_is_told_once_and_its_end_too() {
+    fn an_error_and_its_resolution_are_each_reported_once() {
         let object = ObjectKey::new(Kind::Network, "shop", "back");
         let inventory = |state, message: &str| Inventory {
             revision: 1,

@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_takes_long_or_fails_holds_up_no_other() {
+    fn a_slow_or_failing_item_does_not_block_others() {
         let (mut queue, start) = (WorkQueue::default(), Instant::now());
         queue.set_desired(&desired(5, &["slow"]), start);
         assert_eq!(names(&queue.take_due(start)), ["make slow", "list 5"]);
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_asks_for_goes_and_is_told_until_it_has_gone() {
+    fn an_unwanted_item_is_removed_and_reported_until_it_is_gone() {
         let (mut queue, now) = (WorkQueue::default(), Instant::now());
         let there = || Some(vec![(Kind::Volume, "shop-data".to_owned())]);
         queue.set_desired(&desired(5, &["data"]), now);
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_again_while_it_goes_is_made_again() {
+    fn an_item_requested_during_its_removal_is_recreated() {
         let (mut queue, now) = (WorkQueue::default(), Instant::now());
         queue.set_desired(&desired(5, &[]), now);
         queue.take_due(now);
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_begun_without_an_engine_and_all_is_looked_at_when_it_is_back() {
+    fn work_waits_for_the_engine_and_all_items_are_rechecked_when_it_returns() {
         let (mut queue, now) = (WorkQueue::default(), Instant::now());
         let up = desired(5, &["data"]);
         queue.set_desired(&Desired { engine_up: false, ..up.clone() }, now);

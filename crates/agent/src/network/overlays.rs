@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn an_isolated_network_takes_the_place_of_the_engines_own() {
+    fn an_isolated_network_replaces_the_engines_default_network() {
         let mode = |names: &[&str], mode: &str| {
             let mut spec = listing(names);
             mode.clone_into(&mut spec.network_mode);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_is_made_when_the_resolver_is_on_its_network() {
+    fn a_container_is_created_once_the_resolver_listens_on_its_network() {
         let mut node = node(here("10.10.1.0/24"));
         node.resolver_pending = true;
         assert!(!node.is_resolver_ready(&listing(&["back"])));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_subnet_it_waits_and_what_is_there_stays() {
+    fn without_a_subnet_new_containers_wait_and_existing_ones_stay() {
         let desire = |node: &NodeNetwork, name: &str| {
             let key = ObjectKey::new(Kind::Network, "shop", name);
             let request = NetworkRequest { name: name.to_owned(), ..NetworkRequest::default() };

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_as_it_was_given_follows() {
+    fn only_files_that_the_application_did_not_modify_are_updated() {
         let first =
             seed(&[("page", "1"), ("settings", "1"), ("old", "1"), ("log", "1"), ("gone", "1")]);
         let last = SeededFiles::new("data", &first);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_changed_is_not_even_looked_at() {
+    fn unchanged_files_are_not_read() {
         let first = seed(&[("a", "1"), ("b", "1")]);
         let last = SeededFiles::new("data", &first);
         assert!(last.changed_paths(&first).is_empty());
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_was_cut_off_is_repeated_and_nothing_else_is_taken_for_one() {
+    fn an_interrupted_write_is_retried_without_overwriting_application_files() {
         let first = seed(&[("a", "one"), ("b", "one"), ("c", "one")]);
         let now = seed(&[("a", "twenty"), ("b", "twenty"), ("c", "twenty")]);
         let mut last = SeededFiles::new("data", &first);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_again_changes_nothing() {
+    fn reapplying_the_same_seed_changes_nothing() {
         let (first, now) = (seed(&[("a", "1"), ("b", "1")]), seed(&[("a", "2"), ("c", "2")]));
         let (files, _) = after(&SeededFiles::new("data", &first), &now, &[("a", "1"), ("b", "1")]);
         let files: Vec<(&str, &str)> =

@@ -46,7 +46,7 @@ async fn a_change_replaces_exactly_the_replicas_that_use_it() {
 }
 
 #[tokio::test]
-async fn a_replica_has_the_former_secret_until_its_turn_comes() {
+async fn a_replica_keeps_the_previous_secret_until_it_is_rolled_out() {
     let mut node = Node::start().await;
     node.apply(&secret("one", "old")).await;
     node.apply(&containers("web", "1", 1, &uses("secret", "one"))).await;
@@ -68,7 +68,7 @@ async fn a_replica_has_the_former_secret_until_its_turn_comes() {
 }
 
 #[tokio::test]
-async fn a_change_that_is_taken_in_is_seen_in_statuses() {
+async fn a_processed_change_is_reflected_in_statuses() {
     let node = Node::start().await;
     node.apply(&secret("one", "0")).await;
     node.apply(&containers("web", "1", 1, &uses("secret", "one"))).await;
@@ -88,7 +88,7 @@ async fn a_change_that_is_taken_in_is_seen_in_statuses() {
 }
 
 #[tokio::test]
-async fn a_missing_secret_is_waited_for_and_comes() {
+async fn a_replica_waits_for_a_missing_secret_and_starts_when_it_appears() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 1, &uses("secret", "later"))).await;
     let statuses = node.until_all(&["shop-web-1"], ReplicaState::Pending).await;
@@ -120,7 +120,7 @@ async fn a_removed_secret_leaves_the_running_container_alone() {
 }
 
 #[tokio::test]
-async fn a_resource_becomes_a_file_and_its_change_replaces() {
+async fn a_resource_becomes_a_file_and_changing_it_replaces_the_replica() {
     let node = Node::start().await;
     let resource = |text: &str| {
         format!(

@@ -15,7 +15,7 @@ fn database() -> String {
 }
 
 #[tokio::test]
-async fn dependents_start_after_what_they_depend_on() {
+async fn dependents_start_after_their_dependencies() {
     for name in ["*", "db", "data-db-2"] {
         let node = Node::start().await;
         let spec = format!("dependencies: [{{group: data, name: '{name}'}}]");
@@ -39,7 +39,7 @@ async fn dependents_start_after_what_they_depend_on() {
 }
 
 #[tokio::test]
-async fn a_dependency_that_comes_late_is_a_failure_first_and_solved_then() {
+async fn a_late_dependency_fails_first_and_then_resolves() {
     let node = Node::start().await;
     let spec = "dependencies: [{group: data, name: db, timeout: 300ms}]";
     node.apply(&containers("web", "1", 1, spec)).await;
@@ -88,7 +88,7 @@ async fn a_running_dependent_stays_when_its_dependency_dies() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_job_is_waited_for_and_a_failed_one_is_named() {
+async fn dependents_wait_for_a_job_to_complete_and_name_a_failed_one() {
     let node = Node::start().await;
     let soon = Duration::from_millis(300);
     node.engine.set_program("data-job-1", Program::exits_after(soon, 1));

@@ -37,7 +37,7 @@ fn differences(old: &str, new: &str) -> String {
 }
 
 #[tokio::test]
-async fn containers_of_earlier_versions_are_known_by_their_digests() {
+async fn containers_of_earlier_versions_are_recognized_by_their_digests() {
     let mut node = Node::without_agent().await;
     let sha = "0123456789abcdef".repeat(4);
     node.engine.add_image("web:latest");

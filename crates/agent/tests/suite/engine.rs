@@ -14,7 +14,7 @@ fn down(status: &EngineStatus) -> bool {
 }
 
 #[tokio::test]
-async fn after_an_outage_all_dead_replicas_are_back_once() {
+async fn after_an_outage_each_dead_replica_is_restarted_once() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 20, "")).await;
     let all_run = |all: &crate::support::Statuses| {
@@ -45,7 +45,7 @@ async fn after_an_outage_all_dead_replicas_are_back_once() {
 }
 
 #[tokio::test]
-async fn what_lives_through_an_outage_is_left_alone() {
+async fn containers_that_survive_an_outage_are_left_alone() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 2, "")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
@@ -83,7 +83,7 @@ async fn an_object_removed_during_an_outage_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_slow_engine_ends_at_what_was_wanted_last() {
+async fn a_slow_engine_converges_to_the_latest_desired_state() {
     let node = Node::start().await;
     for operation in [Operation::Create, Operation::Start, Operation::Stop, Operation::List] {
         node.engine.set_latency(operation, Duration::from_millis(120));
@@ -125,7 +125,7 @@ fn revisions(store: &Store) -> Vec<(String, u64)> {
 }
 
 #[tokio::test]
-async fn an_agent_after_a_crash_adopts_what_runs() {
+async fn after_a_crash_the_agent_adopts_running_containers() {
     let mut node = Node::start().await;
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     let spec = "readiness: [{name: up, command: [check]}]";
@@ -180,7 +180,7 @@ async fn an_agent_that_stops_leaves_containers_and_statuses() {
 }
 
 #[tokio::test]
-async fn containers_of_others_are_never_touched() {
+async fn unmanaged_containers_are_never_touched() {
     let node = Node::start().await;
     let foreign = node.engine.add_foreign("shop-web-1", "theirs:1");
     let other = node.engine.add_foreign("unrelated", "theirs:1");
@@ -205,7 +205,7 @@ async fn containers_of_others_are_never_touched() {
 }
 
 #[tokio::test]
-async fn leftovers_of_ours_that_nobody_wants_are_removed() {
+async fn orphaned_managed_containers_are_removed() {
     let mut node = Node::start().await;
     node.apply(&containers("web", "1", 2, "")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;

@@ -48,7 +48,7 @@ async fn a_container_that_dies_or_vanishes_comes_back() {
 }
 
 #[tokio::test]
-async fn a_failed_pull_is_shown_and_tried_again() {
+async fn a_failed_pull_is_reported_and_retried() {
     let node = Node::start().await;
     node.engine.set_pull("web:3", Err(PullFailure::Network));
     node.apply(&containers("web", "3", 1, "")).await;
@@ -78,7 +78,7 @@ async fn a_corrected_image_does_not_wait_for_the_next_attempt() {
 }
 
 #[tokio::test]
-async fn always_pulls_before_every_creation() {
+async fn pull_policy_always_pulls_before_every_creation() {
     let node = Node::start().await;
     node.engine.set_pull("web:1", Ok(()));
     node.apply(&containers("web", "1", 1, "pullPolicy: Always")).await;
@@ -96,7 +96,7 @@ async fn always_pulls_before_every_creation() {
 }
 
 #[tokio::test]
-async fn never_does_not_pull() {
+async fn pull_policy_never_does_not_pull() {
     let node = Node::start().await;
     node.engine.set_pull("web:3", Ok(()));
     node.apply(&containers("web", "3", 1, "pullPolicy: Never")).await;
@@ -108,7 +108,7 @@ async fn never_does_not_pull() {
 }
 
 #[tokio::test]
-async fn refused_calls_are_tried_again() {
+async fn refused_calls_are_retried() {
     let node = Node::start().await;
     node.engine.fail(Operation::Create, 1, ErrorClass::Refused);
     node.engine.fail(Operation::Start, 1, ErrorClass::Other);
@@ -125,7 +125,7 @@ async fn refused_calls_are_tried_again() {
 }
 
 #[tokio::test]
-async fn a_container_made_by_a_call_that_seemed_to_fail_is_found() {
+async fn a_container_created_by_a_call_that_seemed_to_fail_is_found() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 1, "")).await;
     node.until_running(&["shop-web-1"]).await;
@@ -142,7 +142,7 @@ async fn a_container_made_by_a_call_that_seemed_to_fail_is_found() {
 }
 
 #[tokio::test]
-async fn a_container_that_never_gets_ready_is_killed_and_tried_again() {
+async fn a_container_that_never_gets_ready_is_killed_and_retried() {
     let node = Node::start().await;
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 1));
     let spec = "readiness: [{name: up, command: [check], timeout: 300ms}]";
@@ -157,7 +157,7 @@ async fn a_container_that_never_gets_ready_is_killed_and_tried_again() {
 }
 
 #[tokio::test]
-async fn a_container_that_stops_being_alive_is_replaced() {
+async fn a_container_that_fails_its_liveness_check_is_replaced() {
     let node = Node::start().await;
     node.engine.set_program("check", Program::exits_after(Duration::ZERO, 0));
     let spec = "liveness: [{name: alive, command: [check], interval: 50ms, failures: 2}]";
@@ -173,7 +173,7 @@ async fn a_container_that_stops_being_alive_is_replaced() {
 
 /// An engine that was killed during a start keeps partial state, so only a new container can start.
 #[tokio::test]
-async fn a_container_that_never_starts_again_is_made_anew() {
+async fn a_container_that_cannot_be_restarted_is_recreated() {
     let node = Node::start().await;
     node.engine.fail_starts_permanently(2);
     node.apply(&containers("web", "1", 1, "")).await;
@@ -185,7 +185,7 @@ async fn a_container_that_never_starts_again_is_made_anew() {
 }
 
 #[tokio::test]
-async fn what_a_container_said_before_it_died_is_kept_until_the_replica_is_gone() {
+async fn logs_of_a_dead_container_are_kept_until_the_replica_is_removed() {
     let dir = tempfile::TempDir::new().unwrap();
     let mut node = Node::without_agent().await;
     node.past_logs = PastLogs::open(dir.path().join("logs")).unwrap();
@@ -211,7 +211,7 @@ async fn what_a_container_said_before_it_died_is_kept_until_the_replica_is_gone(
 }
 
 #[tokio::test]
-async fn what_the_engine_has_to_say_about_a_container_is_in_status_and_events() {
+async fn engine_messages_about_a_container_appear_in_status_and_events() {
     let node = Node::start().await;
     let warning = "Published ports are discarded when using host network mode";
     node.engine.warn_about("shop-web-1", warning);

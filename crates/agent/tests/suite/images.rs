@@ -38,7 +38,7 @@ async fn node() -> Node {
 }
 
 #[tokio::test]
-async fn what_no_registry_gives_is_copied_from_another_node() {
+async fn an_image_that_no_registry_has_is_copied_from_another_node() {
     let node = node().await;
     node.apply(&containers("web", "3", 2, "")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
@@ -47,7 +47,7 @@ async fn what_no_registry_gives_is_copied_from_another_node() {
 }
 
 #[tokio::test]
-async fn never_means_from_no_registry() {
+async fn pull_policy_never_only_excludes_registries() {
     let node = node().await;
     node.apply(&containers("web", "3", 1, "pullPolicy: Never")).await;
     node.until_running(&["shop-web-1"]).await;
@@ -55,7 +55,7 @@ async fn never_means_from_no_registry() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_not_answered_with_a_copy() {
+async fn a_full_disk_does_not_trigger_an_image_copy() {
     let node = node().await;
     node.engine.set_pull("web:3", Err(PullFailure::DiskFull));
     node.apply(&containers("web", "3", 1, "")).await;
@@ -65,7 +65,7 @@ async fn a_full_disk_is_not_answered_with_a_copy() {
 }
 
 #[tokio::test]
-async fn what_was_pushed_is_what_the_tag_means() {
+async fn a_tag_resolves_to_the_pushed_image() {
     let node = node().await;
     node.engine.set_pull("web:3", Ok(()));
     let digest = "memory:web:3";

@@ -12,7 +12,7 @@ const USES: &str = "networks: [{group: shop, name: front}]\n\
                     volumes: [{name: data, type: volume, mountPoint: /data}]";
 
 #[tokio::test]
-async fn they_are_there_before_and_gone_after() {
+async fn networks_and_volumes_are_created_before_containers_and_removed_after() {
     let node = Node::start().await;
     node.apply(&(containers("web", "1", 2, USES) + NETWORK + VOLUME)).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
@@ -47,7 +47,7 @@ async fn they_are_there_before_and_gone_after() {
 }
 
 #[tokio::test]
-async fn a_network_that_comes_later_is_waited_for() {
+async fn a_replica_waits_for_a_network_that_is_applied_later() {
     let node = Node::start().await;
     let spec = "networks: [{group: shop, name: front}]";
     node.apply(&containers("web", "1", 1, spec)).await;
@@ -60,7 +60,7 @@ async fn a_network_that_comes_later_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_network_that_cannot_be_made_is_shown_and_tried_again() {
+async fn a_failed_network_creation_is_reported_and_retried() {
     let node = Node::start().await;
     node.engine.fail(Operation::EnsureNetwork, 1, ErrorClass::Refused);
     let spec = "networks: [{group: shop, name: front}]";
@@ -72,7 +72,7 @@ async fn a_network_that_cannot_be_made_is_shown_and_tried_again() {
 }
 
 #[tokio::test]
-async fn a_network_removed_behind_our_back_is_made_again() {
+async fn an_externally_removed_network_is_recreated() {
     let node = Node::start().await;
     let spec = "networks: [{group: shop, name: front}]";
     node.apply(&(NETWORK.to_owned() + &containers("web", "1", 1, spec))).await;
@@ -85,7 +85,7 @@ async fn a_network_removed_behind_our_back_is_made_again() {
 }
 
 #[tokio::test]
-async fn what_was_made_for_objects_that_cannot_be_read_stays() {
+async fn infrastructure_of_unreadable_objects_is_kept() {
     let mut node = Node::start().await;
     let both = containers("web", "1", 1, USES) + &containers("job", "1", 1, USES);
     node.apply(&(both + NETWORK + VOLUME)).await;

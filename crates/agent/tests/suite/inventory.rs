@@ -38,7 +38,7 @@ async fn until(node: &Node, what: &str, wanted: impl Fn(&Inventory) -> bool) -> 
 }
 
 #[tokio::test]
-async fn what_cannot_be_made_is_told_and_so_is_its_end() {
+async fn a_creation_failure_and_its_resolution_are_reported() {
     let node = Node::start().await;
     node.engine.fail(Operation::EnsureNetwork, 2, ErrorClass::Refused);
     node.apply(&(NETWORK.to_owned() + VOLUME)).await;
@@ -52,7 +52,7 @@ async fn what_cannot_be_made_is_told_and_so_is_its_end() {
 }
 
 #[tokio::test]
-async fn a_changed_volume_differs_and_a_removed_one_is_told_until_it_has_gone() {
+async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone() {
     let node = Node::start().await;
     let data = ObjectKey::new(Kind::Volume, "shop", "data");
     node.apply(VOLUME).await;
@@ -95,7 +95,7 @@ impl Host for Lives {
 }
 
 #[tokio::test]
-async fn a_network_that_would_cut_the_host_off_is_never_made() {
+async fn a_network_that_would_disconnect_the_host_is_never_created() {
     for (range, chosen_by_engine) in [("10.20.0.0/16", false), ("172.18.0.0/16", true)] {
         let mut node = Node::without_agent().await;
         node.host = Some(Arc::new(Lives(range.parse().unwrap(), Mutex::default())));
@@ -114,7 +114,7 @@ async fn a_network_that_would_cut_the_host_off_is_never_made() {
 }
 
 #[tokio::test]
-async fn a_container_that_was_taken_from_its_network_is_joined_again() {
+async fn a_container_disconnected_from_its_network_is_reconnected() {
     let node = Node::start().await;
     node.apply(&(containers("web", "1", 1, USES) + NETWORK)).await;
     node.until_running(&["shop-web-1"]).await;
@@ -132,7 +132,7 @@ async fn a_container_that_was_taken_from_its_network_is_joined_again() {
 }
 
 #[tokio::test]
-async fn a_bridge_that_the_host_has_lost_is_given_back() {
+async fn a_bridge_that_the_host_lost_is_restored() {
     let mut node = Node::without_agent().await;
     let host = Arc::new(Lives("192.0.2.0/24".parse().unwrap(), Mutex::default()));
     node.host = Some(host.clone());
@@ -155,7 +155,7 @@ async fn a_bridge_that_the_host_has_lost_is_given_back() {
 }
 
 #[tokio::test]
-async fn a_network_that_another_program_left_is_removed_unless_somebody_is_on_it() {
+async fn a_network_left_by_another_program_is_removed_unless_it_is_in_use() {
     let node = Node::start().await;
     let other = node.engine.as_owner(Owner { cluster: "other".to_owned(), node: "1".to_owned() });
     let request = NetworkRequest { name: "cluster".to_owned(), ..NetworkRequest::default() };

@@ -23,7 +23,7 @@ async fn applied_replicas_run() {
 }
 
 #[tokio::test]
-async fn events_tell_every_state_in_order() {
+async fn events_report_every_state_in_order() {
     let node = Node::start().await;
     let key = ReplicaKey::new("shop", "web", 1);
     node.apply(&containers("web", "1", 1, "")).await;
@@ -45,7 +45,7 @@ async fn events_tell_every_state_in_order() {
 }
 
 #[tokio::test]
-async fn scaling_touches_only_what_is_missing_or_too_much() {
+async fn scaling_touches_only_missing_or_surplus_replicas() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 2, "")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
@@ -70,7 +70,7 @@ async fn scaling_touches_only_what_is_missing_or_too_much() {
 }
 
 #[tokio::test]
-async fn another_definition_replaces_every_replica() {
+async fn a_changed_definition_replaces_every_replica() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 2, "")).await;
     node.until_running(&["shop-web-1", "shop-web-2"]).await;
@@ -106,7 +106,7 @@ async fn a_restart_replaces_once() {
 }
 
 #[tokio::test]
-async fn run_once_replicas_complete_or_fail_and_rest() {
+async fn run_once_replicas_complete_or_fail_and_are_not_restarted() {
     let node = Node::start().await;
     node.engine.set_program("shop-good-1", Program::exits_after(Duration::ZERO, 0));
     node.engine.set_program("shop-bad-1", Program::exits_after(Duration::ZERO, 3));
@@ -145,7 +145,7 @@ async fn an_init_container_ends_before_the_main_one_starts() {
 }
 
 #[tokio::test]
-async fn another_init_container_runs_before_another_main_one() {
+async fn a_changed_init_container_runs_before_the_new_main_container() {
     let node = Node::start().await;
     node.engine.set_program("shop-web-1-init", Program::exits_after(Duration::ZERO, 0));
     let with_init = |tag: &str| {
@@ -166,7 +166,7 @@ async fn another_init_container_runs_before_another_main_one() {
 }
 
 #[tokio::test]
-async fn a_failing_init_container_is_tried_again() {
+async fn a_failing_init_container_is_retried() {
     let node = Node::start().await;
     node.engine.set_program("shop-web-1-init", Program::exits_after(Duration::ZERO, 4));
     let text = containers("web", "1", 1, "").replace("---\n", "")
@@ -180,7 +180,7 @@ async fn a_failing_init_container_is_tried_again() {
 }
 
 #[tokio::test]
-async fn removal_kills_what_does_not_obey_within_its_grace_time() {
+async fn removal_kills_a_container_that_outlasts_its_grace_period() {
     let node = Node::start().await;
     node.engine.set_program("web:1", Program::forever().ignoring_stop_signal());
     node.apply(&containers("web", "1", 2, "stopTimeout: 200ms")).await;

@@ -180,7 +180,7 @@ async fn a_node_that_was_down_drops_its_copy_when_it_is_back() {
 
 /// A replica runs its assigned generation, not the newest one.
 #[tokio::test]
-async fn definitions_reach_replicas_one_by_one() {
+async fn new_definitions_reach_replicas_one_by_one() {
     let mut pair = Pair::start().await;
     let control = pair.one.control.clone();
     pair.apply(&containers("web", "1", 2, ""), |_| 1).await;
@@ -239,7 +239,7 @@ async fn dependencies_are_seen_across_nodes() {
 
 /// A running container is kept while its assignment is missing or belongs to an earlier object.
 #[tokio::test]
-async fn what_has_no_assignment_yet_stays_as_it_is() {
+async fn a_container_without_a_current_assignment_is_kept() {
     let pair = Pair::start().await;
     pair.apply(&containers("web", "1", 1, ""), |_| 1).await;
     pair.until_only_on(&web(), 1).await;
@@ -258,7 +258,7 @@ async fn what_has_no_assignment_yet_stays_as_it_is() {
 }
 
 #[tokio::test]
-async fn nobody_starts_because_of_a_replica_whose_node_is_down() {
+async fn a_replica_on_a_down_node_does_not_satisfy_dependencies() {
     let pair = Pair::start().await;
     pair.apply(&containers_in("data", "db", "1", 1, ""), |_| 2).await;
     pair.until_only_on(&ReplicaKey::new("data", "db", 1), 2).await;

@@ -34,7 +34,7 @@ async fn until_told(node: &Node, why: &str) {
 }
 
 #[tokio::test]
-async fn a_subnet_is_asked_for_when_a_replica_needs_it_and_the_network_made_when_it_is_there() {
+async fn a_subnet_is_requested_on_demand_and_the_network_created_once_it_is_leased() {
     let node = Node::start().await;
     let mut asked = node.asked();
     node.apply(NETWORK).await;
@@ -71,7 +71,7 @@ async fn a_subnet_is_asked_for_when_a_replica_needs_it_and_the_network_made_when
 }
 
 #[tokio::test]
-async fn what_is_there_stays_until_the_node_knows_its_subnet_again() {
+async fn existing_networks_stay_until_the_node_knows_its_subnet_again() {
     let mut node = Node::start().await;
     set(&node, here("10.10.130.0/24"));
     node.apply(&(containers("web", "1", 1, USES) + NETWORK)).await;

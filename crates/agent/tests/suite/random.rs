@@ -121,7 +121,7 @@ async fn wanted(node: &Node) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
-async fn any_history_ends_at_what_is_wanted() {
+async fn any_history_converges_to_the_desired_state() {
     for seed in 1..=20 {
         let mut numbers = Numbers(u64::wrapping_mul(seed, 0x9e37_79b9_7f4a_7c15));
         let mut node = Node::start().await;

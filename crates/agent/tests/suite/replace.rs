@@ -37,7 +37,7 @@ async fn until_replaced(node: &Node, old: &str) {
 }
 
 #[tokio::test]
-async fn the_former_container_runs_until_the_new_one_is_ready() {
+async fn the_previous_container_runs_until_the_new_one_is_ready() {
     let (node, old) = running(1).await;
     node.apply(&containers("web", "2", 1, CHECKED)).await;
     node.until("the new one is checked", |all| {
@@ -56,7 +56,7 @@ async fn the_former_container_runs_until_the_new_one_is_ready() {
 }
 
 #[tokio::test]
-async fn the_former_container_is_taken_back_when_the_change_is() {
+async fn the_previous_container_is_restored_when_the_change_is_reverted() {
     let (node, old) = running(1).await;
     node.apply(&containers("web", "2", 1, CHECKED)).await;
     node.until_engine("both are there", |engine| {
@@ -80,7 +80,7 @@ async fn the_former_container_is_taken_back_when_the_change_is() {
 
 /// A host port cannot be bound twice, so the old container stops first.
 #[tokio::test]
-async fn with_a_port_of_the_host_the_former_container_goes_first() {
+async fn with_a_host_port_the_previous_container_stops_first() {
     let node = Node::start().await;
     let port = "ports: [{container: '80', host: '8080'}]";
     node.apply(&containers("web", "1", 1, port)).await;
@@ -94,7 +94,7 @@ async fn with_a_port_of_the_host_the_former_container_goes_first() {
 }
 
 #[tokio::test]
-async fn a_missing_image_is_pulled_while_the_former_container_keeps_its_name() {
+async fn a_missing_image_is_pulled_while_the_previous_container_keeps_its_name() {
     let (node, old) = running(0).await;
     node.engine.remove_image("web:2");
     node.apply(&containers("web", "2", 1, CHECKED)).await;
@@ -114,7 +114,7 @@ async fn a_missing_image_is_pulled_while_the_former_container_keeps_its_name() {
 
 /// Kills the agent at every step that the engine can block.
 #[tokio::test]
-async fn a_crash_at_any_point_of_a_replacement_ends_right() {
+async fn a_replacement_converges_after_a_crash_at_any_point() {
     let points: [(&str, Operation, &[&str]); 5] = [
         ("before it is set aside", Operation::Rename, &["shop-web-1"]),
         ("before the new one is made", Operation::Create, &["shop-web-1.previous"]),
@@ -145,7 +145,7 @@ async fn a_crash_at_any_point_of_a_replacement_ends_right() {
 
 /// The engine performs the operation, but its response is lost.
 #[tokio::test]
-async fn an_answer_that_is_lost_does_no_harm() {
+async fn a_lost_engine_response_does_no_harm() {
     for operation in [Operation::Rename, Operation::Create, Operation::Start, Operation::Remove] {
         let (node, old) = running(0).await;
         node.engine.fail(operation, 1, ErrorClass::Unavailable);

@@ -20,7 +20,7 @@ async fn a_burst_costs_few_transactions() {
 }
 
 #[tokio::test]
-async fn nothing_happens_nothing_is_written() {
+async fn an_idle_agent_writes_nothing() {
     let node = Node::start().await;
     node.apply(&containers("web", "1", 3, "")).await;
     node.until("three run", |all| {
@@ -47,7 +47,7 @@ async fn nothing_happens_nothing_is_written() {
 }
 
 #[tokio::test]
-async fn a_check_that_an_engine_without_root_does_not_let_through_says_so() {
+async fn a_check_that_a_rootless_engine_blocks_reports_the_cause() {
     let node = Node::start().await;
     node.engine.set_rootless();
     // Nothing listens on this port.

@@ -16,7 +16,7 @@ async fn until(node: &Node, path: &str, text: Option<&str>) {
 }
 
 #[tokio::test]
-async fn files_in_volumes_follow_their_resource_also_over_a_restart() {
+async fn seeded_volume_files_follow_their_resource_across_a_restart() {
     let dir = tempfile::TempDir::new().unwrap();
     let mut node = Node::without_agent().await;
     node.volume_seeds = VolumeSeeds::open(dir.path().join("seeds")).unwrap();

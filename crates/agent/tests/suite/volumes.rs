@@ -42,7 +42,7 @@ async fn search(node: &Node, volumes: &[&str]) -> u64 {
 }
 
 #[tokio::test]
-async fn a_search_is_answered_by_what_the_engine_has_then() {
+async fn a_volume_search_is_answered_from_the_current_engine_state() {
     let node = Node::start().await;
     until(&node, "a first list", |told| told.revision > 0).await;
     for name in ["empty", "other", "stuck"] {

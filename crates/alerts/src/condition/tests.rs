@@ -65,7 +65,7 @@ fn objects(view: &ClusterView) -> Vec<String> {
 }
 
 #[test]
-fn replicas_in_trouble_and_those_that_wait_are_found() {
+fn failing_and_waiting_replicas_are_detected() {
     use ReplicaState as S;
     let states = [S::Running, S::Backoff, S::Pending, S::Start, S::Completed, S::Failed];
     let mut replicas: Vec<ReplicaStatus> =
@@ -82,7 +82,7 @@ fn replicas_in_trouble_and_those_that_wait_are_found() {
 }
 
 #[test]
-fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
+fn a_down_node_is_one_alert_that_lists_its_replicas() {
     let replicas = vec![status(1, 2, ReplicaState::Backoff), status(2, 2, ReplicaState::Pending)];
     let mut view = ClusterView {
         replicas,
@@ -100,7 +100,7 @@ fn a_node_that_is_down_is_one_alert_with_what_runs_there() {
 }
 
 #[test]
-fn a_node_without_its_engine_is_found() {
+fn a_node_without_its_engine_is_detected() {
     let silent = node(1, |view| {
         view.status.engine_ready = false;
         "connection refused".clone_into(&mut view.status.engine_message);
@@ -114,7 +114,7 @@ fn a_node_without_its_engine_is_found() {
 }
 
 #[test]
-fn rollouts_that_stopped_themselves_are_found_and_those_that_people_paused_are_not() {
+fn rollouts_paused_by_a_failure_alert_and_manually_paused_ones_do_not() {
     let rollouts = [
         ("by-hand", rollout(RolloutState::Paused, Vec::new())),
         ("by-itself", rollout(RolloutState::Paused, vec![1])),
@@ -127,7 +127,7 @@ fn rollouts_that_stopped_themselves_are_found_and_those_that_people_paused_are_n
 }
 
 #[test]
-fn repositories_that_fail_or_stay_different_are_found() {
+fn failing_or_drifted_repositories_are_detected() {
     let gitops = vec![
         repository("a", GitopsState::InSync),
         repository("b", GitopsState::Drifted),
@@ -246,7 +246,7 @@ fn the_alert_of_a_removed_rollout_ends_at_once() {
 }
 
 #[test]
-fn a_crash_loop_is_one_alert_until_the_container_outlives_its_last_pause() {
+fn a_crash_loop_is_one_alert_until_the_container_outlives_its_last_backoff() {
     let crashing = |quick_deaths, pause: i64, life: i64, rounds: i64| {
         messages(|second| {
             let started = (second / (pause + life)).min(rounds - 1) * (pause + life) + pause;
@@ -264,7 +264,7 @@ fn a_crash_loop_is_one_alert_until_the_container_outlives_its_last_pause() {
 }
 
 #[test]
-fn a_failing_replica_is_not_well_again_because_its_node_goes_down() {
+fn a_failing_replica_is_not_resolved_because_its_node_goes_down() {
     let sent = messages(|second| ClusterView {
         replicas: vec![status(1, 1, ReplicaState::Backoff)],
         nodes: vec![if second < 100 { node(1, |_| ()) } else { node(1, down) }],
@@ -274,7 +274,7 @@ fn a_failing_replica_is_not_well_again_because_its_node_goes_down() {
 }
 
 #[test]
-fn a_short_outage_of_a_git_host_is_no_message() {
+fn a_short_outage_of_a_git_host_sends_no_alert() {
     let outage = |code: &str, failures, end| {
         messages(|second| {
             let mut it = repository("a", GitopsState::InSync);

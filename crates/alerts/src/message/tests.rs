@@ -22,7 +22,7 @@ pub(crate) fn alert(index: usize) -> Alert {
 }
 
 #[test]
-fn a_message_says_what_why_since_when_and_what_helps() {
+fn a_message_has_subject_reason_start_time_and_remedy() {
     let news = Notifications { fired: vec![alert(7)], resolved: Vec::new() };
     let message = Message::new(&news, "node-2");
     assert_eq!(message.title, "containers/shop/shop-web-7: backoff");
@@ -57,7 +57,7 @@ fn many_alerts_are_one_message_that_stays_readable() {
 }
 
 #[test]
-fn cuts_fall_between_characters() {
+fn truncation_respects_character_boundaries() {
     assert_eq!(truncate("short", 10), "short");
     assert_eq!(truncate("ääääääää", 10), "äää ...");
 }

@@ -55,7 +55,7 @@ impl Story {
 }
 
 #[test]
-fn trouble_is_told_once_when_it_begins_and_once_when_it_ends() {
+fn an_alert_is_sent_once_when_it_fires_and_once_when_it_resolves() {
     let mut it = Story::new();
     assert_eq!(it.look(0, &["a"]), Some(10));
     assert_eq!(it.send(0), (0, 0), "it may pass");
@@ -73,7 +73,7 @@ fn trouble_is_told_once_when_it_begins_and_once_when_it_ends() {
 }
 
 #[test]
-fn what_is_short_is_never_told_and_what_waits_has_more_time() {
+fn brief_conditions_never_fire_and_waiting_ones_get_more_time() {
     let mut it = Story::new();
     it.look(0, &["a"]);
     it.look(9, &[]);
@@ -90,7 +90,7 @@ fn what_is_short_is_never_told_and_what_waits_has_more_time() {
 }
 
 #[test]
-fn what_comes_and_goes_is_told_ever_less() {
+fn a_flapping_alert_is_sent_less_and_less_often() {
     let mut it = Story::new();
     let mut messages = 0;
     // Alternate two minutes of failure and two minutes of health, for a day.
@@ -104,7 +104,7 @@ fn what_comes_and_goes_is_told_ever_less() {
 }
 
 #[test]
-fn a_message_that_was_refused_comes_again_and_no_end_without_a_begin() {
+fn a_rejected_message_is_retried_and_only_fired_alerts_resolve() {
     let mut it = Story::new();
     it.look(0, &["a"]);
     it.look(10, &["a"]);
@@ -155,7 +155,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     /// In any history, the receiver ends up with the true state and gets no unjustified duplicates.
     #[test]
-    fn nothing_is_forgotten_and_nothing_repeated(steps in proptest::collection::vec(step(), 0..60)) {
+    fn no_notification_is_lost_or_repeated(steps in proptest::collection::vec(step(), 0..60)) {
         const OBJECTS: [&str; 3] = ["a", "b", "c"];
         let mut it = Story::new();
         let mut stored: BTreeMap<String, Alert> = BTreeMap::new();

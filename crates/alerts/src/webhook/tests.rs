@@ -22,7 +22,7 @@ fn header<'a>(post: &'a Post, name: &str) -> &'a str {
 }
 
 #[test]
-fn no_text_gets_out_of_its_block_or_calls_anybody() {
+fn text_cannot_escape_its_code_block_or_mention_users() {
     let evil = message("``` @everyone <!channel> & *x*");
     let slack = Post::new(ReceiverType::Slack, "/", None, &evil);
     let text = body(&slack)["text"].as_str().unwrap().to_owned();
@@ -33,7 +33,7 @@ fn no_text_gets_out_of_its_block_or_calls_anybody() {
 }
 
 #[test]
-fn what_is_long_is_cut_to_what_the_receiver_takes() {
+fn long_text_is_truncated_to_the_receivers_limit() {
     let long = message(&"ä".repeat(20_000));
     let discord = Post::new(ReceiverType::Discord, "/", None, &long);
     assert!(body(&discord)["content"].as_str().unwrap().chars().count() <= 2000);
@@ -41,7 +41,7 @@ fn what_is_long_is_cut_to_what_the_receiver_takes() {
 }
 
 #[test]
-fn tokens_go_where_each_receiver_looks_for_them() {
+fn tokens_are_sent_where_each_receiver_expects_them() {
     let it = message("text");
     let post = |kind| Post::new(kind, "/", Some("hunter2"), &it);
     assert_eq!(header(&post(ReceiverType::Webhook), "authorization"), "Bearer hunter2");

@@ -6,7 +6,7 @@ use smr_pki::Role;
 use crate::servers::{Encryption, Node, answer, mail, web};
 
 #[tokio::test]
-async fn every_webhook_gets_its_form() {
+async fn every_webhook_gets_its_payload_format() {
     let (address, mut received) = web(|_| answer("200 OK", "ok")).await;
     let node = Node::start().await;
     let token = node.file("token", "hunter2\n");
@@ -47,7 +47,7 @@ async fn every_webhook_gets_its_form() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_without_address_or_token() {
+async fn a_rejection_is_reported_without_url_or_token() {
     // Like some real servers, this one echoes the unknown path.
     let (address, _received) = web(|request| {
         let path = request.split(' ').nth(1).unwrap_or_default();
@@ -76,7 +76,7 @@ async fn a_refusal_is_told_without_address_or_token() {
 }
 
 #[tokio::test]
-async fn mail_is_sent_with_every_encryption_and_never_without_the_one_that_is_asked_for() {
+async fn mail_supports_every_tls_mode_and_never_downgrades() {
     let node = Node::start().await;
     let password = node.file("password", "hunter2\n");
     for (encryption, scheme) in
@@ -116,7 +116,7 @@ async fn mail_is_sent_with_every_encryption_and_never_without_the_one_that_is_as
 }
 
 #[tokio::test]
-async fn a_mail_server_that_refuses_says_why() {
+async fn a_mail_server_rejection_includes_the_reason() {
     let (address, _received, _) = mail(Encryption::None).await;
     let node = Node::start().await;
     let alerting = node.alerting(&format!(

@@ -47,7 +47,7 @@ async fn told(node: &Node, receiver: &str, state: ToldState) {
 }
 
 #[tokio::test]
-async fn the_next_leader_neither_repeats_the_begin_nor_forgets_the_end() {
+async fn a_new_leader_does_not_refire_an_alert_and_still_resolves_it() {
     let (address, mut received) = web(|_| answer("200 OK", "ok")).await;
     let node = Node::start().await;
     let alerting = node.alerting(&format!(
@@ -75,7 +75,7 @@ async fn the_next_leader_neither_repeats_the_begin_nor_forgets_the_end() {
 }
 
 #[tokio::test]
-async fn a_receiver_that_refuses_is_named_and_tried_again_and_keeps_nobody_else() {
+async fn a_failing_receiver_is_named_and_retried_without_blocking_others() {
     let works = Arc::new(AtomicBool::new(false));
     let is_up = Arc::clone(&works);
     let (address, mut received) = web(move |request| {
@@ -102,7 +102,7 @@ async fn a_receiver_that_refuses_is_named_and_tried_again_and_keeps_nobody_else(
 }
 
 #[tokio::test]
-async fn an_alert_ends_as_soon_as_its_replica_is_removed() {
+async fn an_alert_resolves_as_soon_as_its_replica_is_removed() {
     let (address, mut received) = web(|_| answer("200 OK", "ok")).await;
     let node = Node::start().await;
     let alerting = node.alerting(&format!(

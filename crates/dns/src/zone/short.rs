@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_that_of_the_own_group_then_of_the_only_other_one() {
+    fn a_short_name_resolves_in_the_own_group_then_in_the_only_other_one() {
         let zone = zone();
         for (group, name, expected) in [
             ("shop", "app", "10.0.0.1"),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn names_go_with_their_part() {
+    fn short_names_are_removed_with_their_zone_part() {
         let mut zone = zone();
         zone.replace_part("all", crate::ZonePart::default());
         assert_eq!(said(&zone, "shop", &["cluster"], "app"), "elsewhere");

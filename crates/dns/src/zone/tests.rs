@@ -84,7 +84,7 @@ fn search_domains_find_groups_by_name_alone() {
 }
 
 #[test]
-fn what_has_no_such_record_is_not_what_does_not_exist() {
+fn nodata_is_distinguished_from_nxdomain() {
     check("cluster.shop-web-1.private", kind::AAAA, "SOA of private.");
     check("cluster.shop.idle.private", kind::A, "SOA of private.");
     check("shop.private", kind::A, "NXDOMAIN SOA of private.");
@@ -107,7 +107,7 @@ fn other_names_are_not_ours() {
 }
 
 #[test]
-fn services_say_port_and_replica_with_its_address() {
+fn srv_records_have_port_replica_and_its_address() {
     let both = "0 1 80 cluster.shop-web-1.private. 0 1 80 cluster.shop-web-2.private.";
     check("_http._tcp.cluster.shop.web.private", kind::SRV, both);
     check("_80._tcp.cluster.shop.web.private", kind::SRV, both);
@@ -121,7 +121,7 @@ fn services_say_port_and_replica_with_its_address() {
 }
 
 #[test]
-fn addresses_have_names() {
+fn addresses_have_ptr_records() {
     check("2.1.10.10.in-addr.arpa", kind::PTR, "cluster.shop-web-1.private.");
     check("1.0.0.10.in-addr.arpa", kind::PTR, "alpha.node.private.");
     check("2.1.10.10.in-addr.arpa", kind::A, "SOA of 2.1.10.10.in-addr.arpa.");
@@ -130,7 +130,7 @@ fn addresses_have_names() {
 }
 
 #[test]
-fn the_zone_speaks_of_itself() {
+fn the_zone_apex_has_soa_ns_and_txt_records() {
     let soa = "node.private. hostmaster.private. 42 3600 600 86400 5";
     check("private", kind::SOA, soa);
     check("private", kind::NS, "node.private.");
@@ -145,7 +145,7 @@ fn the_zone_speaks_of_itself() {
 }
 
 #[test]
-fn nothing_is_said_before_the_state_is_known() {
+fn nothing_is_answered_before_the_state_is_known() {
     let zone = Zone::unready("private").unwrap();
     assert_eq!(said(&zone, "cluster.shop.web.private", kind::A), "SERVFAIL");
     assert_eq!(said(&zone, "example.com", kind::A), "elsewhere");
@@ -153,7 +153,7 @@ fn nothing_is_said_before_the_state_is_known() {
 }
 
 #[test]
-fn names_that_cannot_be_are_problems() {
+fn invalid_names_are_reported_as_problems() {
     let mut builder = shop();
     let long = "x".repeat(64);
     builder.replica(&Replica {
@@ -203,7 +203,7 @@ fn answers_rotate_and_every_replica_is_first() {
 }
 
 #[test]
-fn one_of_all_is_another_one_each_time() {
+fn the_any_prefix_returns_a_different_replica_each_time() {
     let mut builder = shop();
     for index in 1..=200 {
         replica(&mut builder, index, &[&format!("10.10.0.{index}")]);
@@ -228,7 +228,7 @@ fn one_of_all_is_another_one_each_time() {
 }
 
 #[test]
-fn what_does_not_fit_is_cut_at_a_record_and_marked() {
+fn an_oversized_answer_is_truncated_at_a_record_and_flagged() {
     let mut builder = ZoneBuilder::new("private").unwrap();
     for index in 1..=100 {
         replica(&mut builder, index, &[&format!("10.10.0.{index}")]);
@@ -299,7 +299,7 @@ proptest! {
 
     /// After any sequence of updates, the zone equals a newly built one.
     #[test]
-    fn a_zone_does_not_remember_what_it_was(changes in proptest::collection::vec(objects(), 1..12)) {
+    fn an_updated_zone_equals_a_rebuilt_one(changes in proptest::collection::vec(objects(), 1..12)) {
         let mut zone = ZoneBuilder::new("private").unwrap().build();
         let mut now = BTreeMap::new();
         for (revision, (object, replicas)) in changes.into_iter().enumerate() {

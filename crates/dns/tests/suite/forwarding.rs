@@ -29,7 +29,7 @@ async fn good() -> Upstream {
 }
 
 #[tokio::test]
-async fn an_answer_is_kept_as_long_as_it_says() {
+async fn an_answer_is_cached_for_its_ttl() {
     let upstream = good().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     for _ in 0..3 {
@@ -47,7 +47,7 @@ async fn an_answer_is_kept_as_long_as_it_says() {
 }
 
 #[tokio::test]
-async fn what_does_not_exist_is_remembered_if_it_is_said_how_long() {
+async fn negative_answers_are_cached_if_they_have_a_ttl() {
     let upstream = Upstream::start(|question, _| {
         let name = question.queries[0].name().to_ascii();
         let code =
@@ -74,7 +74,7 @@ async fn what_does_not_exist_is_remembered_if_it_is_said_how_long() {
 }
 
 #[tokio::test]
-async fn equal_questions_are_asked_once() {
+async fn identical_queries_are_forwarded_once() {
     let held = Arc::new(Mutex::new(None));
     let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let upstream = socket.local_addr().unwrap();
@@ -138,7 +138,7 @@ async fn a_dead_upstream_costs_little_and_is_left_out_until_it_answers() {
 }
 
 #[tokio::test]
-async fn an_upstream_that_refuses_is_not_the_last_word() {
+async fn a_refusing_upstream_falls_through_to_the_next() {
     let refuses =
         Upstream::start(|question, _| vec![answer_to(question, ResponseCode::Refused, &[])]).await;
     let fails =
@@ -154,7 +154,7 @@ async fn an_upstream_that_refuses_is_not_the_last_word() {
 }
 
 #[tokio::test]
-async fn answers_with_another_id_or_question_are_not_believed() {
+async fn answers_with_another_id_or_question_are_ignored() {
     let upstream = Upstream::start(|question, _| {
         let mut wrong_id = message_to(question, ResponseCode::NoError, &[(60, [6, 6, 6, 6])]);
         wrong_id.metadata.id ^= 1;
@@ -174,7 +174,7 @@ async fn answers_with_another_id_or_question_are_not_believed() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_cut_off_is_fetched_over_tcp() {
+async fn a_truncated_answer_is_fetched_over_tcp() {
     let upstream = Upstream::start(|question, _| {
         let mut message = message_to(question, ResponseCode::NoError, &[]);
         message.metadata.truncation = true;
@@ -195,7 +195,7 @@ async fn an_answer_that_is_cut_off_is_fetched_over_tcp() {
 }
 
 #[tokio::test]
-async fn an_upstream_that_knows_no_extensions_is_asked_without() {
+async fn an_upstream_without_edns_is_queried_without_it() {
     let upstream = Upstream::start(|question, _| {
         let code =
             if question.edns.is_some() { ResponseCode::FormErr } else { ResponseCode::NoError };
@@ -207,7 +207,7 @@ async fn an_upstream_that_knows_no_extensions_is_asked_without() {
 }
 
 #[tokio::test]
-async fn an_old_answer_is_better_than_none() {
+async fn a_stale_answer_is_served_when_upstreams_fail() {
     let alive = Arc::new(AtomicBool::new(true));
     let state = Arc::clone(&alive);
     let upstream = Upstream::start(move |question, _| {
@@ -234,7 +234,7 @@ async fn an_old_answer_is_better_than_none() {
 }
 
 #[tokio::test]
-async fn a_question_does_not_go_round_in_circles() {
+async fn a_forwarding_loop_is_broken() {
     let (first, a) = serve(|it| it.forward.deadline = Duration::from_secs(1));
     let (second, b) = serve(|it| it.upstreams = vec![a]);
     first.set_upstreams(&[b]);
@@ -254,7 +254,7 @@ async fn a_question_does_not_go_round_in_circles() {
 }
 
 #[tokio::test]
-async fn too_many_questions_are_refused_and_take_no_memory() {
+async fn excess_queries_are_refused_and_use_no_memory() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let (server, address) = serve(|it| {
         it.upstreams = vec![silent.local_addr().unwrap()];
@@ -269,7 +269,7 @@ async fn too_many_questions_are_refused_and_take_no_memory() {
 }
 
 #[tokio::test]
-async fn who_has_other_resolvers_is_sent_to_them() {
+async fn clients_with_custom_resolvers_are_forwarded_to_them() {
     let upstream = good().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     ask(address, "a.example.").await;

@@ -18,7 +18,7 @@ fn one(address: SocketAddr) -> BTreeSet<SocketAddr> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_answer_is_from_the_zone_before() {
+async fn no_answer_comes_from_the_previous_zone() {
     let (server, address) = serve(|_| {});
     for revision in 2..=200_u8 {
         server.set_zone(zone(u64::from(revision), [10, 10, 0, revision]));
@@ -30,7 +30,7 @@ async fn no_answer_is_from_the_zone_before() {
 }
 
 #[tokio::test]
-async fn addresses_come_and_go_while_it_runs() {
+async fn listen_addresses_are_added_and_removed_at_runtime() {
     let (server, first) = serve(|_| {});
     let second: SocketAddr = "127.0.0.2:0".parse().unwrap();
     let both: BTreeSet<_> = ["127.0.0.1:0".parse().unwrap(), second].into();
@@ -63,7 +63,7 @@ async fn both_families_are_served_by_the_same_threads() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_listened_on_is_explained() {
+async fn a_bind_failure_is_explained() {
     let (server, first) = serve(|_| {});
     let taken = StdSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let holder = StdSocket::bind(taken).unwrap();
@@ -91,7 +91,7 @@ async fn what_cannot_be_listened_on_is_explained() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_until_they_are_allowed() {
+async fn unknown_clients_are_refused_until_they_are_allowed() {
     // Find a non-loopback address of this host, which is also the source of its own packets.
     let probe = StdSocket::bind("0.0.0.0:0").unwrap();
     if probe.connect("192.0.2.1:9").is_err() {
@@ -113,7 +113,7 @@ async fn strangers_are_refused_until_they_are_allowed() {
 }
 
 #[tokio::test]
-async fn a_connection_carries_many_questions_and_ends_when_idle() {
+async fn a_connection_carries_many_queries_and_closes_when_idle() {
     let (server, address) = serve(|it| {
         it.tcp.idle = Duration::from_millis(200);
         it.tcp.per_client = 2;

@@ -26,7 +26,7 @@ fn asks(server: &Server, group: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_container_that_nobody_knows_yet_is_waited_for() {
+async fn a_query_from_a_not_yet_known_container_waits() {
     let upstream = upstream().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     server.allow(&["127.0.0.0/8".parse().unwrap()]);
@@ -47,7 +47,7 @@ async fn a_container_that_nobody_knows_yet_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_word_is_looked_for_below_the_search_domains_of_the_host() {
+async fn a_single_label_is_resolved_under_the_search_domains_of_the_host() {
     let upstream = upstream().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     asks(&server, "shop");

@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_sockets_unless_they_say_otherwise() {
+    fn endpoints_default_to_unix_sockets() {
         let socket = Endpoint::Unix("/run/docker.sock".into());
         assert_eq!(Endpoint::parse("/run/docker.sock"), socket);
         assert_eq!(Endpoint::parse("unix:///run/docker.sock"), socket);

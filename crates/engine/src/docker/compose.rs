@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_container_of_compose_writes_to_is_not_shared() {
+    fn mounts_written_by_a_compose_container_are_not_shared() {
         let mount = |kind, source: &str, is_known| Mount {
             kind,
             source: source.to_owned(),

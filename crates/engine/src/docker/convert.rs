@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_of_selinux_go_with_their_mounts_and_an_empty_check_is_none() {
+    fn selinux_labels_follow_their_mounts_and_an_empty_check_is_omitted() {
         let volume = Mount {
             kind: MountKind::Volume,
             source: "shop-data".into(),
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn host_names_end_where_the_kernel_ends_them() {
+    fn host_names_are_truncated_to_the_kernel_limit() {
         assert_eq!(host_name("a-b-1"), "a-b-1");
         assert_eq!(host_name(&format!("{}-1", "x".repeat(62))), "x".repeat(62));
     }

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_sorted_by_what_helps() {
+    fn engine_errors_are_classified_by_remedy() {
         let cases = [
             (404, "No such image: app:1", ErrorClass::ImageMissing),
             (404, "No such container: x", ErrorClass::NotFound),
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_for_other_processors_is_no_missing_one() {
+    fn an_image_for_another_architecture_is_not_reported_as_missing() {
         let message = "no matching manifest for linux/arm64/v8 in the manifest list entries";
         let error = ApiError::DockerStreamError { error: message.into() };
         let error = pull_error(&Endpoint::parse("/x.sock"), "x:9", error);
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_environment_variables_are_not_repeated() {
+    fn values_of_environment_variables_are_redacted() {
         let error = sort(400, "invalid environment variable: =hunter2");
         assert!(!error.full_message().contains("hunter2"));
     }

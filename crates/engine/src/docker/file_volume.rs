@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_left_some_time_ago_is_old() {
+    fn only_leftovers_past_the_age_limit_are_old() {
         let name = new_name();
         assert_ne!(name, new_name());
         let now = Timestamp::now();

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_arrives_as_its_bytes() {
+    fn binary_files_arrive_unchanged() {
         let file = ContainerFile {
             path: "/logo".into(),
             content: "/9j/AA==".into(),

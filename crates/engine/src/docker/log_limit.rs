@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_administrator_has_configured_stays() {
+    fn limits_configured_by_an_administrator_are_kept() {
         let unlimited = |driver: &str, option: &str| {
             let config = Some(HashMap::from([(option.to_owned(), "1".to_owned())]));
             is_unlimited(HostConfigLogConfig { typ: Some(driver.to_owned()), config })

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_made_at_its_first_use_only() {
+    fn a_directory_is_created_on_first_use_only() {
         let spec = |mount| EngineSpec {
             name: "g-a-1".to_owned(),
             mounts: vec![mount],

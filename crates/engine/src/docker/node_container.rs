@@ -399,7 +399,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_is_known_by_the_files_that_its_engine_mounts() {
+    fn a_container_is_identified_by_the_files_that_its_engine_mounts() {
         let id = "3c".repeat(32);
         let line = |source: &str, target: &str| {
             format!("24 21 254:0 {source} {target} rw,relatime - ext4 /dev/vda rw\n")

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_emptied_list_is_not_the_image_s_own() {
+    fn an_emptied_list_does_not_fall_back_to_the_image() {
         let list = |text: &str| match text {
             "" => Vec::new(),
             "[]" => vec![String::new()],

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_engine_that_was_stopped_is_not_started_by_asking() {
+    fn a_stopped_engine_is_not_socket_activated_by_a_probe() {
         let dir = tempfile::TempDir::new().unwrap();
         let (socket, proc) = (dir.path().join("docker.sock"), dir.path().join("proc"));
         fs::write(&socket, "").unwrap();

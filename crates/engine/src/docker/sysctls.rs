@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_of_the_first_interface_go_where_the_engine_takes_them() {
+    fn sysctls_of_the_first_interface_go_where_the_engine_expects_them() {
         let sysctl = |name: &str| (name.to_owned(), "1".to_owned());
         let (own, shared) = ("net.ipv4.conf.eth0.log_martians", "net.ipv4.ip_forward");
         let body = || {

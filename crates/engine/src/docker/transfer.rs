@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_layer_that_is_used_twice_is_left_out_only_if_nobody_needs_it() {
+    fn a_layer_used_twice_is_skipped_only_if_no_use_needs_it() {
         let (layers, places) = (texts(&["a", "e", "b", "e"]), texts(&["1", "2", "3", "4"]));
         let out =
             |without| omitted_paths(&layers, &places, without).into_iter().collect::<Vec<_>>();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_says_what_it_has_loaded() {
+    fn the_engine_reports_what_it_loaded() {
         assert_eq!(loaded_image("Loaded image ID: sha256:ab\n").as_deref(), Some("sha256:ab"));
         assert_eq!(loaded_image("Loaded image: web:dev\n").as_deref(), Some("web:dev"));
         assert_eq!(loaded_image("Loading layer"), None);

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_say_wait_and_end() {
+    fn scripts_print_wait_and_exit() {
         let program = shell("echo one two; sleep 2; exit 3; echo never").unwrap();
         let expected = Program::exits_after(Duration::from_secs(2), 3).with_output("one two");
         assert_eq!(program, expected);

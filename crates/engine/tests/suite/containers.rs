@@ -47,7 +47,7 @@ pub(crate) async fn lifecycle(f: &Fixture) {
     assert_eq!(class(f.engine.start(&id).await), ErrorClass::NotFound);
 }
 
-pub(crate) async fn stop_kills_what_does_not_listen(f: &Fixture) {
+pub(crate) async fn stop_kills_a_container_that_ignores_the_signal(f: &Fixture) {
     let mut spec = f.script("deaf", "trap '' TERM; sleep 3600");
     spec.init = false;
     let id = f.run(&spec, "deaf").await;
@@ -71,7 +71,7 @@ pub(crate) async fn exit_codes_and_waiting(f: &Fixture) {
     assert_eq!(class(f.engine.wait(&id).await), ErrorClass::NotFound);
 }
 
-pub(crate) async fn what_cannot_be_created(f: &Fixture) {
+pub(crate) async fn create_errors_are_classified(f: &Fixture) {
     let id = f.create(&f.spec("twice"), "twice").await;
     match f.engine.create(&f.spec("twice"), &f.own("twice")).await {
         Err(Error::Conflict { conflict: Conflict::Name(name), .. }) => {
@@ -103,7 +103,7 @@ pub(crate) async fn what_cannot_be_created(f: &Fixture) {
     assert_eq!(class(result), ErrorClass::NotOurs);
 }
 
-pub(crate) async fn strangers_are_left_alone(f: &Fixture) {
+pub(crate) async fn containers_of_another_owner_are_left_alone(f: &Fixture) {
     let spec = f.spec("theirs");
     let own = ownership(&*f.other, f.key("theirs"));
     let id = f.other.create(&spec, &own).await.unwrap();
@@ -214,7 +214,7 @@ pub(crate) async fn taken_ports_are_named(f: &Fixture) {
     f.discard(&second).await;
 }
 
-pub(crate) async fn names_change(f: &Fixture) {
+pub(crate) async fn containers_are_renamed(f: &Fixture) {
     let first = f.spec("renamed");
     let id = f.run(&first, "renamed").await;
     // List first, so that the rename has to update the cached entry.

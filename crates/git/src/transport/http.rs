@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn no_redirect_leaves_encryption_or_goes_on_for_ever() {
+    fn redirects_never_downgrade_tls_or_loop() {
         let refused = |from: &str, to: &str, count, is_list| {
             redirect_refusal(&from.parse().unwrap(), &to.parse().unwrap(), count, is_list)
         };

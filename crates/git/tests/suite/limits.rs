@@ -13,7 +13,7 @@ fn login() -> Credentials {
 }
 
 #[test]
-fn folders_in_folders_have_an_end() {
+fn directory_nesting_is_bounded() {
     run(|dir| {
         let copy = Repository::open(dir).unwrap();
         let inner = git2::Repository::open(dir).unwrap();
@@ -83,7 +83,7 @@ fn a_small_pack_does_not_become_a_large_one() {
 }
 
 #[test]
-fn names_have_an_end_too() {
+fn name_length_is_bounded() {
     run(|dir| {
         let server = Mock::start(|_| {
             let long = "x".repeat(1000);
@@ -130,7 +130,7 @@ fn a_password_does_not_follow_a_redirect_to_another_server() {
 }
 
 #[test]
-fn work_ends_when_nobody_waits_for_it() {
+fn work_stops_when_the_caller_is_gone() {
     run(|dir| {
         let inner = git2::Repository::init_bare(dir).unwrap();
         let file = inner.blob(b"text").unwrap();

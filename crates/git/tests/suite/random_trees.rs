@@ -34,7 +34,7 @@ fn count() -> u64 {
 }
 
 #[test]
-fn reading_ends_within_its_limits_whatever_a_repository_is_like() {
+fn reading_any_repository_stays_within_its_limits() {
     run(|dir| {
         let copy = Repository::open(dir).unwrap();
         let inner = git2::Repository::open(dir).unwrap();

@@ -89,7 +89,7 @@ fn the_same_commit_comes_over_every_protocol() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn errors_name_their_cause() {
     with_servers(|server, repository, copies| {
         let empty = server.repository("empty").unwrap();
         repository.commit("First", &[("a.yaml", "1")]).unwrap();
@@ -149,7 +149,7 @@ fn a_server_with_another_key_is_not_trusted() {
 }
 
 #[test]
-fn no_more_is_taken_than_is_allowed() {
+fn downloads_stay_within_the_size_limit() {
     with_servers(|server, repository, copies| {
         let mut random = smr_integration::Random::new(7);
         let text: String =
@@ -177,7 +177,7 @@ fn no_more_is_taken_than_is_allowed() {
 }
 
 #[test]
-fn links_do_not_lead_out() {
+fn symlinks_do_not_escape_the_repository() {
     with_servers(|_, repository, copies| {
         let link = |target: &str, name: &str| {
             let _ = std::fs::remove_file(repository.work().join(name));
@@ -205,7 +205,7 @@ fn links_do_not_lead_out() {
 }
 
 #[test]
-fn a_change_is_pushed_unless_somebody_was_faster() {
+fn a_change_is_pushed_unless_another_push_came_first() {
     with_servers(|server, repository, copies| {
         let files = [("a.yaml", "1"), ("dir/b.yaml", "2")];
         repository.commit("First", &files).unwrap();

@@ -148,7 +148,7 @@ async fn members_become_voters_and_only_the_leader_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_writes_nothing_and_its_replicas_run_elsewhere() {
+async fn a_partitioned_leader_writes_nothing_and_its_replicas_run_elsewhere() {
     let (wires, net) = (Wires::default(), FakeNet::default());
     let [one, two, three] = three(&wires, &net).await;
     apply(&one.control, &containers("web", "1", 3, UNIFORM)).await;
@@ -180,7 +180,7 @@ async fn a_leader_that_is_cut_off_writes_nothing_and_its_replicas_run_elsewhere(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_is_full_makes_way_for_one_that_has_room() {
+async fn a_leader_with_a_full_disk_transfers_leadership_to_a_node_with_space() {
     let (wires, net) = (Wires::default(), FakeNet::default());
     let one = node(1, &wires, &net).await;
     admit(&one.control, 1).await;
@@ -203,7 +203,7 @@ async fn a_leader_whose_disk_is_full_makes_way_for_one_that_has_room() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_link_to_somebody_makes_way_for_one_that_reaches_all() {
+async fn a_leader_missing_a_link_transfers_leadership_to_a_node_that_reaches_all() {
     let (wires, net) = (Wires::default(), FakeNet::default());
     let [one, two, three] = three(&wires, &net).await;
     apply(&one.control, &containers("web", "1", 3, UNIFORM)).await;
@@ -226,7 +226,7 @@ async fn a_leader_without_a_link_to_somebody_makes_way_for_one_that_reaches_all(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_answers_no_ping_does_not_make_the_lead_go_round() {
+async fn an_unresponsive_node_does_not_make_leadership_flap() {
     let (wires, net) = (Wires::default(), FakeNet::default());
     let [one, two, three] = three(&wires, &net).await;
     net.mute(3);

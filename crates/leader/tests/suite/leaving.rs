@@ -32,7 +32,7 @@ async fn a_removed_node_leaves_no_trace_but_its_id() {
 }
 
 #[tokio::test]
-async fn old_join_tokens_go() {
+async fn old_join_tokens_are_deleted() {
     let it = cluster(1).await;
     let store = it.control.store();
     let token = |expires: &str| format!(r#"{{"id":"x","expires":"{expires}"}}"#);

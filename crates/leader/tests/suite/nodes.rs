@@ -33,7 +33,7 @@ async fn replicas_of_a_lost_node_run_elsewhere() {
 }
 
 #[tokio::test]
-async fn a_replica_waits_for_its_node_as_long_as_it_is_told_to() {
+async fn a_replica_waits_for_its_node_for_the_configured_time() {
     let it = cluster(3).await;
     let grace = format!("{UNIFORM}  rescheduleGrace: 1s\n");
     it.apply(&containers("web", "1", 3, &grace)).await;
@@ -93,7 +93,7 @@ async fn a_node_without_its_engine_counts_as_lost_and_comes_back_with_it() {
 }
 
 #[tokio::test]
-async fn a_node_whose_disk_does_not_answer_counts_as_lost_until_it_does() {
+async fn a_node_with_a_stalled_disk_counts_as_lost_until_it_recovers() {
     let it = cluster(3).await;
     it.apply(&containers("web", "1", 3, UNIFORM)).await;
     it.until("it is placed", || it.nodes("web") == [1, 2, 3]).await;
@@ -111,7 +111,7 @@ async fn a_node_whose_disk_does_not_answer_counts_as_lost_until_it_does() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_drained_is_told_of_once_when_it_is_empty() {
+async fn a_drained_node_is_reported_once_when_it_is_empty() {
     let it = cluster(3).await;
     it.apply(&containers("web", "1", 3, UNIFORM)).await;
     it.until("it is placed", || it.nodes("web") == [1, 2, 3]).await;

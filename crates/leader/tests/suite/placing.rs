@@ -9,7 +9,7 @@ use smr_pki::{DataKey, Role};
 use crate::support::{UNIFORM, admit, cluster, containers, put, report};
 
 #[tokio::test]
-async fn what_is_applied_is_assigned() {
+async fn applied_replicas_are_assigned() {
     let it = cluster(3).await;
     it.apply(&containers("web", "1", 5, UNIFORM)).await;
     it.until("every replica has a node", || it.nodes("web") == [1, 1, 2, 2, 3]).await;
@@ -76,7 +76,7 @@ async fn a_deleted_object_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn an_object_of_the_same_name_is_another_one() {
+async fn a_recreated_object_of_the_same_name_is_a_new_object() {
     let it = cluster(1).await;
     it.apply(&containers("web", "1", 1, "")).await;
     it.until("it is placed", || it.nodes("web") == [1]).await;
@@ -108,7 +108,7 @@ async fn a_drained_node_is_evacuated() {
 }
 
 #[tokio::test]
-async fn data_keep_a_replica_where_it_is() {
+async fn data_pins_a_replica_to_its_node() {
     let it = cluster(2).await;
     let volume = "  volumes: [{type: bind, name: data, hostPath: /srv, mountPoint: /data}]\n  placement: {strategy: spread}\n";
     it.apply(&containers("db", "1", 1, volume)).await;
@@ -123,7 +123,7 @@ async fn data_keep_a_replica_where_it_is() {
 }
 
 #[tokio::test]
-async fn a_node_that_joins_gets_its_share_if_that_is_wanted() {
+async fn a_joining_node_gets_its_share_if_rebalancing_is_enabled() {
     let it = cluster(2).await;
     let settings = smr_wire::ClusterSettings {
         rebalance: smr_wire::Rebalance::OnJoin,
@@ -176,7 +176,7 @@ async fn statuses_alone_make_the_leader_write_nothing() {
 }
 
 #[tokio::test]
-async fn what_ran_to_its_end_is_not_run_again_when_its_node_goes_down() {
+async fn a_completed_replica_is_not_rerun_when_its_node_goes_down() {
     let it = cluster(3).await;
     it.apply(&containers("job", "1", 3, UNIFORM)).await;
     it.apply(&containers("web", "1", 3, UNIFORM)).await;

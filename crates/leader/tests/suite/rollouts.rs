@@ -15,7 +15,7 @@ fn quick(more: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_change_goes_through_replica_by_replica() {
+async fn a_change_rolls_out_replica_by_replica() {
     let it = cluster(3).await;
     let _agents = agents(&it.control, &[]);
     it.apply(&containers("web", "1", 3, &quick(""))).await;
@@ -76,7 +76,7 @@ async fn a_bad_change_pauses() {
 }
 
 #[tokio::test]
-async fn a_bad_change_is_taken_back_if_that_is_wanted() {
+async fn a_bad_change_is_rolled_back_if_configured() {
     let it = cluster(2).await;
     let _agents = agents(&it.control, &[2]);
     it.apply(&containers("web", "1", 2, &quick(""))).await;
@@ -116,7 +116,7 @@ async fn a_canary_is_promoted() {
 }
 
 #[tokio::test]
-async fn a_new_definition_that_says_where_moves_replicas_when_they_change() {
+async fn a_changed_placement_moves_replicas_as_they_are_updated() {
     let it = cluster(2).await;
     let _agents = agents(&it.control, &[]);
     let on = |node: u64| {

@@ -57,7 +57,7 @@ async fn an_object_that_asks_has_one_address_until_it_is_removed() {
 }
 
 #[tokio::test]
-async fn while_a_member_is_older_nothing_is_refused_and_nobody_has_addresses() {
+async fn with_an_older_member_nothing_is_rejected_and_no_addresses_are_assigned() {
     let it = cluster(2).await;
     create_network(&it.control).await;
     let second = it.control.store().get(&keyspace::node(2)).unwrap().unwrap();

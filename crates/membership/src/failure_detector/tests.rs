@@ -108,7 +108,7 @@ impl World {
 }
 
 #[test]
-fn a_leader_without_a_link_makes_way_for_a_node_that_has_it() {
+fn a_leader_missing_a_link_transfers_leadership_to_a_node_that_has_it() {
     let mut it = World::new(3);
     it.seconds(10);
     assert!(it.heirs.is_empty());
@@ -123,7 +123,7 @@ fn a_leader_without_a_link_makes_way_for_a_node_that_has_it() {
 }
 
 #[test]
-fn a_node_that_answers_no_ping_has_no_better_leader() {
+fn an_unresponsive_node_does_not_trigger_a_leadership_transfer() {
     let mut it = World::new(3);
     it.mute.insert(3);
     it.seconds(60);
@@ -142,7 +142,7 @@ fn a_dead_node_is_down_until_it_answers() {
 }
 
 #[test]
-fn an_answer_that_comes_late_says_nothing() {
+fn a_late_response_is_ignored() {
     let mut it = World::new(3);
     let pings = it.detector.ping();
     assert_eq!((pings.len(), it.detector.ping()), (2, vec![]));
@@ -154,7 +154,7 @@ fn an_answer_that_comes_late_says_nothing() {
 }
 
 #[test]
-fn silence_while_nobody_could_be_heard_does_not_count() {
+fn silence_while_no_node_was_reachable_does_not_count() {
     let mut it = World::new(3);
     it.dead.insert(3);
     it.seconds(3);
@@ -169,7 +169,7 @@ proptest! {
     /// For any set of broken links, the transfer target reaches strictly more nodes than the
     /// leader.
     #[test]
-    fn the_next_leader_reaches_more(
+    fn the_transfer_target_reaches_more_nodes_than_the_leader(
         nodes in 3_u64..7,
         cut in proptest::collection::btree_set((1_u64..7, 1_u64..7), 0..8),
         dead in proptest::option::of(2_u64..7),

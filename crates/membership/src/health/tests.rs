@@ -127,7 +127,7 @@ fn a_node_that_others_reach_stays() {
 }
 
 #[test]
-fn who_reaches_more_may_lead_better() {
+fn nodes_that_reach_more_peers_become_leader_candidates() {
     let mut it = Story::new(4);
     it.seconds(10);
     let others = |it: &Story| leader_candidates(it.now, &it.settings, &it.seen);
@@ -150,7 +150,7 @@ fn who_reaches_more_may_lead_better() {
 }
 
 #[test]
-fn a_leader_that_hears_nobody_judges_nobody() {
+fn an_isolated_leader_marks_no_node_down() {
     let mut it = Story::new(4);
     it.seconds(10);
     it.silent = vec![2, 3, 4];
@@ -158,7 +158,7 @@ fn a_leader_that_hears_nobody_judges_nobody() {
 }
 
 #[test]
-fn a_new_leader_waits_before_it_judges() {
+fn a_new_leader_waits_before_marking_nodes_down() {
     let mut it = Story::new(3);
     it.dead = vec![3];
     assert_eq!(it.seconds(3), []);
@@ -189,7 +189,7 @@ fn a_flapping_node_stays_down_until_it_is_steady() {
 }
 
 #[test]
-fn who_never_had_a_verdict_gets_one() {
+fn a_node_without_a_verdict_gets_one() {
     let mut it = Story::new(3);
     for node in it.seen.nodes.values_mut() {
         node.health = None;
@@ -211,7 +211,7 @@ fn a_witness_that_dies_is_replaced_by_another() {
 }
 
 #[test]
-fn nothing_is_asked_twice_while_it_is_under_way() {
+fn a_probe_in_progress_is_not_repeated() {
     let mut it = Story::new(4);
     it.seconds(10);
     it.now += SECOND * 3;
@@ -230,7 +230,7 @@ proptest! {
     /// A responding node is never marked down, and a dead one is whenever another node can confirm
     /// it.
     #[test]
-    fn verdicts_are_right_in_the_end(
+    fn verdicts_are_eventually_correct(
         nodes in 3u64..8,
         dead in proptest::collection::btree_set(2u64..8, 0..4),
         before in 0u32..30,
@@ -263,7 +263,7 @@ proptest! {
 }
 
 #[test]
-fn who_lost_the_engine_for_long_is_down_while_others_have_theirs() {
+fn a_node_long_without_its_engine_is_down_while_others_have_theirs() {
     let mut it = Story::new(3);
     it.seconds(10);
     it.away = vec![1, 3];
@@ -287,7 +287,7 @@ fn who_lost_the_engine_for_long_is_down_while_others_have_theirs() {
 }
 
 #[test]
-fn an_engine_is_not_missed_where_nobody_has_one() {
+fn no_node_is_marked_down_when_no_node_has_an_engine() {
     for nodes in 1..=3 {
         let mut it = Story::new(nodes);
         it.seconds(10);
@@ -297,7 +297,7 @@ fn an_engine_is_not_missed_where_nobody_has_one() {
 }
 
 #[test]
-fn who_has_a_disk_that_does_not_answer_is_down_until_it_does() {
+fn a_node_with_a_stalled_disk_is_down_until_it_recovers() {
     let mut it = Story::new(3);
     it.seconds(10);
     let stall = |it: &mut Story, seconds| {

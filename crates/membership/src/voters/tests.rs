@@ -104,7 +104,7 @@ fn workers_do_not_vote() {
 }
 
 #[test]
-fn a_demoted_leader_hands_over_first() {
+fn a_demoted_leader_transfers_leadership_first() {
     let mut it = electorate(4, &[1, 2, 3]);
     it.members.insert(1, member(1, NodeRole::Worker));
     check(&it, Some(Change::Transfer(2)));
@@ -116,7 +116,7 @@ fn a_demoted_leader_hands_over_first() {
 }
 
 #[test]
-fn a_dead_voter_is_replaced_after_a_while_if_somebody_is_fit() {
+fn a_dead_voter_is_replaced_after_a_while_if_a_candidate_is_eligible() {
     let mut it = electorate(4, &[1, 2, 3]);
     it.health.insert(3, health(Health::Down, 4));
     check(&it, None);
@@ -130,7 +130,7 @@ fn a_dead_voter_is_replaced_after_a_while_if_somebody_is_fit() {
 }
 
 #[test]
-fn removed_members_go() {
+fn removed_members_leave_the_raft_configuration() {
     let mut it = electorate(4, &[1, 2, 3]);
     it.removed.insert(3);
     check(&it, set(&[1, 2, 4]));
@@ -185,7 +185,7 @@ fn world() -> impl Strategy<Value = MembershipState> {
 
 proptest! {
     #[test]
-    fn changes_are_safe_and_come_to_an_end(start in world()) {
+    fn changes_are_safe_and_terminate(start in world()) {
         let mut it = start;
         let ready = |it: &MembershipState| it.has_ready_majority(&it.voters);
         for _ in 0..40 {

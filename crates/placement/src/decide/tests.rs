@@ -195,7 +195,7 @@ fn a_new_volume_that_running_replicas_share_is_created_on_one_node() {
 }
 
 #[test]
-fn a_new_replica_finds_the_volume_of_the_former_definition_that_it_gets() {
+fn a_new_replica_finds_the_volume_of_the_previous_definition_that_it_gets() {
     let mut cluster = Cluster::new(3);
     cluster.define("web", 1, &format!("{SPREAD}{SHARED}"));
     cluster.settle();
@@ -221,7 +221,7 @@ fn a_new_replica_finds_the_volume_of_the_former_definition_that_it_gets() {
 }
 
 #[test]
-fn who_waits_for_the_node_that_creates_a_volume_finds_it_there_once_it_exists() {
+fn a_replica_waiting_for_a_volume_finds_it_on_the_creating_node() {
     let mut cluster = Cluster::new(2);
     let volume = "  placement: {strategy: spread}\n  volumes: [{type: volume, name: common, mountPoint: /c}]\n";
     cluster.define("web", 1, volume);

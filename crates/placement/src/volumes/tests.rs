@@ -71,7 +71,7 @@ fn said(verdict: &VolumePlacement) -> String {
 }
 
 #[test]
-fn a_volume_that_a_node_has_is_found_once_all_have_looked() {
+fn an_existing_volume_is_found_once_all_nodes_have_reported() {
     let mut directory = VolumeDirectory::default();
     for node in 1..=3 {
         directory.set_list(node, list(5, &[]));
@@ -100,7 +100,7 @@ fn a_volume_that_a_node_has_is_found_once_all_have_looked() {
 }
 
 #[test]
-fn several_that_have_it_are_named_with_the_command() {
+fn a_volume_on_several_nodes_is_reported_with_the_command_to_run() {
     let mut directory = VolumeDirectory::default();
     directory.set_list(1, list(11, &[("data", Some(true))]));
     directory.set_list(2, list(11, &[("data", Some(true))]));
@@ -114,7 +114,7 @@ fn several_that_have_it_are_named_with_the_command() {
 }
 
 #[test]
-fn who_is_away_is_answered_for_by_its_last_list_and_who_never_gave_one_is_waited_for() {
+fn a_down_node_uses_its_last_list_and_one_without_a_list_is_waited_for() {
     let mut directory = VolumeDirectory::default();
     directory.set_list(1, list(11, &[]));
     directory.set_list(2, list(3, &[("data", None)]));
@@ -141,7 +141,7 @@ fn who_is_away_is_answered_for_by_its_last_list_and_who_never_gave_one_is_waited
 }
 
 #[test]
-fn records_of_others_count_before_engines() {
+fn volume_records_take_precedence_over_engine_lists() {
     let mut directory = VolumeDirectory::default();
     directory.set_list(1, list(11, &[("data", Some(true))]));
     record(&mut directory, "former", 1, "data", 3);
@@ -160,7 +160,7 @@ fn records_of_others_count_before_engines() {
 }
 
 #[test]
-fn replicas_that_are_apart_take_over_the_volume_of_their_index() {
+fn replicas_on_separate_nodes_take_over_the_volume_of_their_index() {
     let mut directory = VolumeDirectory::default();
     for (index, node) in [(1, 2), (2, 3)] {
         record(&mut directory, "former", index, "data", node);
@@ -218,7 +218,7 @@ fn volumes_on_different_nodes_are_named() {
 }
 
 #[test]
-fn nobody_is_asked_where_there_is_no_choice() {
+fn no_search_is_made_when_there_is_no_choice() {
     let directory = VolumeDirectory::default();
     let verdict = ask(&directory, &definition(DATA), 1, None, &nodes(1), 0);
     assert_eq!((verdict.blocked_reason, verdict.creates_volumes), (None, vec!["data".to_owned()]));

@@ -60,7 +60,7 @@ fn tree() -> tempfile::TempDir {
 }
 
 #[test]
-fn the_same_files_give_the_same_archive_and_come_out_again() {
+fn archives_are_reproducible_and_round_trip() {
     let (one, other) = (tree(), tree());
     let modified = File::options().write(true).open(one.path().join("Pack.yaml")).unwrap();
     modified.set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
@@ -80,7 +80,7 @@ fn the_same_files_give_the_same_archive_and_come_out_again() {
 }
 
 #[test]
-fn what_is_unpacked_for_a_moment_is_for_its_owner_alone() {
+fn temporary_unpacked_files_are_private_to_their_owner() {
     let packed = pack(tree().path()).unwrap().compressed;
     let zipped = zipped(&[("a/b/run.sh", 0o777, b"x"), ("a/c/", 0o777, b""), ("d", 0o666, b"x")]);
     for archive in [packed, zipped] {
@@ -106,7 +106,7 @@ fn what_is_unpacked_for_a_moment_is_for_its_owner_alone() {
 }
 
 #[test]
-fn links_are_told_and_not_left_out() {
+fn links_are_reported_and_not_skipped() {
     let dir = tree();
     symlink("Pack.yaml", dir.path().join("definitions/link")).unwrap();
     let err = pack(dir.path()).unwrap_err();
@@ -114,7 +114,7 @@ fn links_are_told_and_not_left_out() {
 }
 
 #[test]
-fn nothing_leads_out_of_a_pack() {
+fn no_path_escapes_a_pack() {
     let elsewhere = tempfile::tempdir().unwrap();
     let absolute = elsewhere.path().join("x").display().to_string();
     for path in ["../x", &absolute, "a/../../x", "a/..", "..", "./../x"] {
@@ -132,7 +132,7 @@ fn nothing_leads_out_of_a_pack() {
 }
 
 #[test]
-fn what_others_put_before_paths_is_no_mistake() {
+fn a_leading_dot_slash_in_paths_is_accepted() {
     let out = tempfile::tempdir().unwrap();
     let theirs = archive(&[
         (EntryType::Directory, "./", b""),
@@ -153,7 +153,7 @@ fn damaged_archives_are_refused() {
 }
 
 #[test]
-fn nothing_that_is_too_large_is_unpacked() {
+fn oversized_archives_are_not_unpacked() {
     let limits = Limits { bytes: 1 << 20, files: 100 };
     let read = |entries: &[_]| match walk(&archive(entries), &limits, |_, _| Ok(())) {
         Err(Error::Archive(bad)) => Some(bad),
@@ -195,7 +195,7 @@ fn zipped(entries: &[(&str, u32, &[u8])]) -> Vec<u8> {
 }
 
 #[test]
-fn a_zip_archive_is_unpacked_as_the_other_kind_is() {
+fn a_zip_archive_is_unpacked_like_a_tar_archive() {
     let archive = zipped(&[
         ("shop/", 0o755, b""),
         ("shop/Pack.yaml", 0o644, b"name: a"),

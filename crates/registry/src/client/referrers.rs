@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_referrers_keeps_what_others_wrote() {
+    fn a_referrers_list_keeps_entries_of_other_clients() {
         let one = Descriptor::for_bytes(IMAGE_MANIFEST, b"1");
         let first = with_entry(None, &one).unwrap();
         assert_eq!(with_entry(Some(&first), &one).unwrap(), first, "never twice");

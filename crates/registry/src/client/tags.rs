@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_part_of_a_list_is_where_the_registry_says() {
+    fn pagination_follows_the_link_from_the_registry() {
         let next = |text: &'static str| {
             next_link(&[(LINK, HeaderValue::from_static(text))].into_iter().collect())
         };

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_kept_for_their_owner_only_and_beside_others() {
+    fn credentials_are_stored_owner_only_alongside_others() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(".smrctl/auth.yaml");
         assert_eq!(found(&path, "a.example.com"), None);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_predecessor_wrote_is_read_and_kept() {
+    fn legacy_credentials_are_read_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("auth.yaml");
         let text = "https://a.example.com:\n    registry: a.example.com\n    username: me\n    \

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_is_asked_for_the_registry() {
+    async fn a_credential_helper_is_queried_for_the_registry() {
         let answer = r#"test "$1" = get && echo "{\"ServerURL\":\"$server\",\"Username\":\"$server\",\"Secret\":\"x\"}""#;
         let expected = ("a.example.com".to_owned(), "x".to_owned());
         assert_eq!(said(answer).await.unwrap(), Some(expected));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_fails_is_named_and_not_quoted() {
+    async fn a_failing_helper_is_named_and_its_output_not_shown() {
         let err = said("echo s3cret; exit 3").await.unwrap_err();
         assert!(matches!(err, HelperFailure::Exited(_)) && !format!("{err:?}").contains("s3cret"));
         assert!(matches!(said("echo s3cret").await, Err(HelperFailure::InvalidOutput)));

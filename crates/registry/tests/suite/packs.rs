@@ -52,7 +52,7 @@ async fn a_pack_comes_back_as_it_was_pushed() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_said_and_leaves_nothing() {
+async fn a_missing_pack_is_reported_and_leaves_nothing() {
     let Some(registry) = Registry::start(Kind::Open).await else { return };
     let client = registry.client(None);
     let here = tempfile::tempdir().unwrap();
@@ -80,7 +80,7 @@ async fn what_is_not_there_is_said_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_private_registry_wants_the_right_password() {
+async fn a_private_registry_requires_the_right_password() {
     let Some(registry) = Registry::start(Kind::Private).await else { return };
     let (reference, dir) = (registry.reference("a/b"), pack("1"));
     for password in [None, Some("wrong")] {
@@ -108,7 +108,7 @@ async fn a_private_registry_wants_the_right_password() {
 }
 
 #[tokio::test]
-async fn a_registry_with_a_certificate_of_its_own_is_trusted_when_that_is_named() {
+async fn a_registry_with_a_custom_certificate_is_trusted_when_configured() {
     let Some(registry) = Registry::start(Kind::Encrypted).await else { return };
     let Some(other) = Registry::start(Kind::Encrypted).await else { return };
     let client = |authorities| {

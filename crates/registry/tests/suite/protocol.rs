@@ -79,7 +79,7 @@ async fn a_list_of_signatures_is_taken_from_registries_that_have_one() {
 }
 
 #[tokio::test]
-async fn answers_without_end_and_of_others_are_refused() {
+async fn oversized_and_malformed_responses_are_rejected() {
     let registry = Canned::start(|_, request, _| match request {
         "GET /v2/a/b/manifests/large" => (200, String::new(), " ".repeat((4 << 20) + 1)),
         "GET /v2/a/b/manifests/broken" => (503, String::new(), String::new()),

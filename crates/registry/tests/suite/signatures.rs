@@ -23,7 +23,7 @@ fn key(name: &str) -> (PrivateKey, TrustedKey) {
 }
 
 #[tokio::test]
-async fn a_pack_is_as_it_was_signed_or_not() {
+async fn a_pack_verifies_only_as_it_was_signed() {
     let Some(registry) = Registry::start(Kind::Open).await else { return };
     let client = registry.client(None);
     let ((own, ours), (their, theirs)) = (key("we"), key("they"));

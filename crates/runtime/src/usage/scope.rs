@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn one_workload_is_told_alone() {
+    fn usage_can_be_scoped_to_one_workload() {
         let scope = Scope::parse(Some("shop/web")).unwrap();
         let mut told = list();
         scope.narrow(&mut told);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_workload_is_refused() {
+    fn a_scope_that_is_not_a_workload_is_rejected() {
         assert_eq!(Scope::parse(None).unwrap(), Scope::All);
         assert_eq!(Scope::parse(Some("nodes")).unwrap(), Scope::Nodes);
         for wrong in ["web", "/web", "shop/"] {

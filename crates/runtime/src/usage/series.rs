@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn use_is_what_the_counter_grew_by() {
+    fn usage_is_the_counter_delta() {
         let mut series = Series::default();
         series.add(reading("a", 10, 5_000));
         assert_eq!(used(&series), [0; 0], "one reading is none");
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn another_container_begins_anew_and_no_clock_divides_by_zero() {
+    fn a_new_container_resets_the_series_and_zero_elapsed_time_is_safe() {
         let mut series = Series::default();
         series.add(reading("a", 10, 5_000));
         series.add(reading("b", 15, 9_000));

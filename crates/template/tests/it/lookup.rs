@@ -62,7 +62,7 @@ fn computed_references_are_resolved() {
 }
 
 #[test]
-fn missing_objects_are_told_from_other_failures() {
+fn missing_objects_are_distinguished_from_other_failures() {
     let objects = Objects::default().with("secret/a/b", "k", "v").with(
         "configuration/a/inner",
         "k",

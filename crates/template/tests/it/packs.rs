@@ -54,7 +54,7 @@ const TEXTS: [&str; 22] = [
 ];
 
 #[test]
-fn a_text_is_the_same_text_wherever_it_is_put() {
+fn a_string_keeps_its_value_wherever_it_is_inserted() {
     for text in TEXTS {
         let variables = json!({ "x": text }).to_string();
         for (template, expected) in [
@@ -148,7 +148,7 @@ fn names_match_whatever_their_case_and_stay_as_they_are_written() {
 }
 
 #[test]
-fn what_the_template_says_stays_yaml() {
+fn template_text_stays_yaml() {
     let variables = "args: [\"a, b\", c]\nhosts: [x, y]\ncert: \"-- BEGIN\\n-- END\\n\"\nextra: \"k: 1\\nl: 2\"\nempty: \"\"\n";
     for (template, expected) in [
         ("{{ .args }}", json!(["a, b", "c"])),
@@ -194,7 +194,7 @@ fn each_line_knows_the_line_of_its_template() {
 }
 
 #[test]
-fn uses_of_variables_are_known_with_what_is_behind_them() {
+fn variable_uses_are_reported_with_their_full_paths() {
     let paths = |text: &str| -> Vec<String> {
         let checked = smr_template::check(text, Delimiters::Pack, false).unwrap();
         checked.paths.iter().map(|path| path.join(".")).collect()

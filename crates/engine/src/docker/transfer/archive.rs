@@ -160,7 +160,7 @@ mod tests {
         br#"[{"Config":"c.json","RepoTags":null,"Layers":["a/layer.tar","b/layer.tar"]}]"#;
 
     #[tokio::test]
-    async fn layers_are_found_and_left_out_whatever_the_pieces() {
+    async fn layers_are_found_and_skipped_regardless_of_chunk_boundaries() {
         let large = vec![7; 700_000];
         let files: [(&str, &[u8]); 4] = [
             ("a/layer.tar", &large),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_archive_that_breaks_off_is_an_error() {
+    async fn a_truncated_archive_is_an_error() {
         let whole = packed(&[("a", &[1; 5000])]);
         let broken: Archive<Error> =
             stream::iter([Ok(Bytes::from(whole[..2000].to_vec()))]).boxed();
