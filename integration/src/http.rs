@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_until_close_when_nothing_says_how_long() {
+    fn reads_until_close_without_a_content_length() {
         check("HTTP/1.1 200 OK\r\n\r\nall of it", 200, "all of it", false);
     }
 

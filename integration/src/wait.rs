@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missed_deadline_tells_what_was_awaited_and_what_was_seen() {
+    fn a_missed_deadline_reports_what_was_awaited_and_what_was_seen() {
         let missed: Result<()> = wait("two moons", Duration::ZERO, || Err("one moon".to_owned()));
         assert_eq!(
             missed.unwrap_err().to_string(),
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn looks_again_until_the_value_is_there() {
+    fn polls_until_the_value_is_there() {
         let mut looks = 0;
         let found = wait("third look", Duration::from_secs(5), || {
             looks += 1;

@@ -95,7 +95,7 @@ fn a_viewer_reads_but_neither_writes_nor_sees_secrets() {
 }
 
 #[test]
-fn a_user_made_on_the_command_line_may_what_its_role_allows() {
+fn a_user_created_on_the_command_line_has_the_rights_of_its_role() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
     node.apply(CONFIGURATION).unwrap();
@@ -130,7 +130,7 @@ fn an_operator_changes_workloads_but_does_not_see_secrets() {
 }
 
 #[test]
-fn an_expired_certificate_and_a_strangers_one_are_refused() {
+fn expired_and_foreign_certificates_are_refused() {
     let Some(lab) = Lab::require() else { return };
     let (node, authority) = node_with_authority(&lab);
     let last_year = Timestamp::now() - Duration::from_hours(24 * 365);

@@ -47,7 +47,7 @@ fn a_killed_node_finds_its_containers_again() {
 }
 
 #[test]
-fn a_container_that_vanishes_while_the_node_is_away_is_made_again() {
+fn a_container_that_vanishes_while_the_node_is_down_is_recreated() {
     let Some(lab) = Lab::require() else { return };
     let mut node = Node::start(&lab, "").unwrap();
     node.apply(THREE).unwrap();

@@ -76,7 +76,7 @@ fn receiver(node: &Client, address: &str) -> (u16, Receiver<Value>) {
 }
 
 #[test]
-fn a_replica_that_cannot_start_gives_one_message_and_its_mending_another_one() {
+fn a_replica_that_cannot_start_sends_one_alert_and_one_resolution() {
     let Some(lab) = Lab::require() else { return };
     let mut node = Node::prepare(&lab, &smr_binary().unwrap(), "").unwrap();
     let (port, received) = receiver(&node, "127.0.0.1:0");
@@ -115,7 +115,7 @@ fn count(messages: &[Value], list: &str, object: &str) -> usize {
 }
 
 #[test]
-fn another_leader_tells_the_end_of_what_the_lost_one_has_told() {
+fn a_new_leader_resolves_an_alert_that_the_lost_one_fired() {
     const PORT: u16 = 9999;
     let Some(rig) = Rig::require(3) else { return };
     let address = format!("{}:{PORT}", rig.hosts()[0].address());

@@ -29,7 +29,7 @@ spec: {data: {made: after the backup}}
 ";
 
 #[test]
-fn a_restored_node_has_what_the_backup_has_and_its_containers_go_on() {
+fn a_restored_node_has_the_backup_state_and_its_containers_keep_running() {
     let Some(lab) = Lab::require() else { return };
     lab.image("busybox").unwrap();
     let mut node = Node::start(&lab, "").unwrap();
@@ -170,7 +170,7 @@ fn a_backup_and_its_passphrase_are_enough_on_another_machine() {
 }
 
 #[test]
-fn without_a_passphrase_the_data_key_makes_the_backup_whole() {
+fn without_a_passphrase_the_data_key_completes_the_backup() {
     let Some(lab) = Lab::require() else { return };
     let mut node = Node::start(&lab, "").unwrap();
     node.apply(LATER).unwrap();

@@ -118,7 +118,7 @@ fn a_revoked_user_is_refused_everywhere_at_once() {
 }
 
 #[test]
-fn a_new_authority_takes_over_while_everything_runs() {
+fn the_ca_is_rotated_while_everything_runs() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     let before = with_three(&cluster);

@@ -151,7 +151,7 @@ fn a_drain_leaves_a_database_running_where_its_data_are() {
 }
 
 #[test]
-fn a_node_that_was_removed_while_it_was_off_drops_what_it_has() {
+fn a_node_that_was_removed_while_it_was_off_drops_its_state() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
@@ -174,7 +174,7 @@ fn a_node_that_was_removed_while_it_was_off_drops_what_it_has() {
 }
 
 #[test]
-fn replicas_spread_over_the_nodes_all_the_time_if_that_is_wanted() {
+fn replicas_are_rebalanced_continuously_if_enabled() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let settings = ["cluster", "settings", "rebalance=continuous", "moves_per_minute=600"];

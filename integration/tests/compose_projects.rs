@@ -278,7 +278,7 @@ fn compare(
 
 /// A project migrates from Compose to smr on the same machine with its data, and back.
 #[test]
-fn a_project_is_taken_over_with_its_data_and_given_back() {
+fn a_project_is_taken_over_with_its_data_and_handed_back_to_compose() {
     let Some(lab) = Lab::require() else { return };
     let program = compose::program().unwrap_or_else(|error| panic!("no Compose: {error:#}"));
     let compose = Compose { program, lab: &lab };

@@ -26,7 +26,7 @@ fn apply(node: &Node<'_>, yaml: &str) {
 }
 
 #[test]
-fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
+fn the_first_page_leads_to_the_reason_the_log_line_and_the_rollback() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
@@ -66,7 +66,7 @@ fn the_first_page_leads_to_the_reason_the_log_line_and_the_way_back() {
 }
 
 #[test]
-fn no_text_ever_runs_and_every_page_fits_a_phone() {
+fn no_text_is_executed_as_script_and_every_page_fits_a_phone() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
@@ -127,7 +127,7 @@ const LOST: &str = "import(document.querySelector('link[href*=\"session.js\"]').
 /// Browsers abort loading when a network interface appears or disappears, and each container has
 /// one.
 #[test]
-fn a_page_opens_while_network_cards_come_and_go() {
+fn a_page_opens_while_network_interfaces_change() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }

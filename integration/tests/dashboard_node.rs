@@ -30,7 +30,7 @@ fn link(node: &Node<'_>, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_link_signs_one_browser_in_as_long_as_its_user_counts() {
+fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }

@@ -53,7 +53,7 @@ fn open(node: &Node<'_>, arguments: &[&str]) -> (Dashboard, Browser) {
 
 #[test]
 #[ignore = "three engines, and waiting until nodes count as lost: more than a minute"]
-fn a_cluster_of_three_is_changed_read_and_cut() {
+fn rollouts_logs_and_lost_nodes_are_shown_on_a_cluster_of_three() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
@@ -132,7 +132,7 @@ fn lost_nodes_and_a_lost_quorum_are_told(rig: &Rig, dashboard: &Dashboard, brows
 }
 
 #[test]
-fn open_tabs_go_on_when_the_dashboard_was_started_again() {
+fn open_tabs_keep_working_after_a_dashboard_restart() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }
@@ -160,7 +160,7 @@ fn open_tabs_go_on_when_the_dashboard_was_started_again() {
 }
 
 #[test]
-fn a_viewer_sees_no_button_and_is_refused_by_hand() {
+fn a_viewer_sees_no_buttons_and_direct_requests_are_refused() {
     if !Lab::is_supported(browser::PROGRAMS) {
         return;
     }

@@ -45,7 +45,7 @@ fn wait_starts(cluster: &Cluster, host: u32, starts: u32) {
 }
 
 #[test]
-fn data_stay_where_they_are() {
+fn data_stays_on_its_node() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     cluster[1].apply(&database(1, 1)).unwrap();

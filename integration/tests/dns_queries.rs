@@ -75,7 +75,7 @@ const PINNED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn dig_gets_what_the_standards_say() {
+fn dig_gets_standard_conforming_answers() {
     let Some(world) = World::start() else { return };
     let mut wrong = Vec::new();
     for (arguments, expected) in PINNED {

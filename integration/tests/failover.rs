@@ -193,7 +193,7 @@ fn a_minority_keeps_its_containers_and_refuses_writes() {
 }
 
 #[test]
-fn a_cut_off_leader_is_replaced() {
+fn a_partitioned_leader_is_replaced() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = with_six(&rig);
     let old = cluster.leader(1).unwrap();
@@ -291,7 +291,7 @@ fn a_rolling_restart_of_all_nodes_restarts_no_container() {
 }
 
 #[test]
-fn replicas_of_a_node_without_engine_run_elsewhere_in_the_end() {
+fn replicas_of_a_node_without_engine_eventually_run_elsewhere() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = formed(&rig);
     // A stop-first replica waits for its previous node, but not indefinitely.

@@ -64,7 +64,7 @@ fn time_of(cluster: &Cluster<'_>, number: u32) -> Timestamp {
 }
 
 #[test]
-fn a_clock_that_jumps_disturbs_nothing() {
+fn a_clock_jump_disturbs_nothing() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "[telemetry]\nlog_level = \"debug\"\n").unwrap();
     // Issue the certificates well in the past, since ones from the future are rejected.
@@ -245,7 +245,7 @@ fn write_much(cluster: &Cluster<'_>, through: u32, name: &str) {
 }
 
 #[test]
-fn a_full_disk_on_one_node_stops_nobody_else() {
+fn a_full_disk_on_one_node_stops_no_other_node() {
     let Some(rig) = Rig::require(3) else { return };
     let disk = SmallDisk::of(&rig, 3);
     let mut cluster = Cluster::form(&rig, "").unwrap();
@@ -278,7 +278,7 @@ fn write_without_third(cluster: &Cluster<'_>) -> String {
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_hands_over_the_lead() {
+fn a_leader_with_a_full_disk_transfers_leadership() {
     let Some(rig) = Rig::require(3) else { return };
     let disk = SmallDisk::of(&rig, 3);
     let mut cluster = Cluster::form(&rig, "").unwrap();
@@ -344,7 +344,7 @@ impl Drop for Frozen {
 }
 
 #[test]
-fn a_leader_whose_disk_does_not_answer_is_replaced_and_its_replicas_run_elsewhere() {
+fn a_leader_with_a_stalled_disk_is_replaced_and_its_replicas_run_elsewhere() {
     let Some(rig) = Rig::require(3) else { return };
     let disk = OwnDisk::of(&rig, 3);
     let cluster = Cluster::form(&rig, "").unwrap();
@@ -408,7 +408,7 @@ fn a_clone_on_another_machine_is_refused() {
 }
 
 #[test]
-fn an_older_copy_elects_nobody() {
+fn an_older_copy_of_a_data_directory_cannot_elect_a_leader() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
@@ -437,7 +437,7 @@ fn an_older_copy_elects_nobody() {
 }
 
 #[test]
-fn a_node_that_has_moved_is_found_and_one_that_waits_says_for_what() {
+fn a_moved_node_is_found_and_a_waiting_node_reports_why() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
@@ -470,7 +470,7 @@ fn a_node_that_has_moved_is_found_and_one_that_waits_says_for_what() {
 }
 
 #[test]
-fn who_is_removed_before_its_first_start_is_told() {
+fn a_node_removed_before_its_first_start_is_notified() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     cluster.bootstrap().unwrap();

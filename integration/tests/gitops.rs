@@ -85,7 +85,7 @@ fn with_server(test: impl FnOnce(&Lab, &Node<'_>, &GitServer<'_>, &GitRepository
 }
 
 #[test]
-fn a_repository_is_applied_when_somebody_says_so() {
+fn a_repository_is_applied_on_manual_sync() {
     with_server(|lab, node, server, repository| {
         let pack = "name: plain\nversion: 1.0.0\n";
         let file = "packs/plain/definitions/busybox.yaml";
@@ -191,7 +191,7 @@ fn a_repository_is_kept_applied() {
 }
 
 #[test]
-fn what_runs_already_goes_on_when_a_repository_takes_it_over() {
+fn running_containers_are_kept_when_a_repository_takes_them_over() {
     with_server(|lab, node, _, repository| {
         let text = busybox("a", "one");
         apply(node, &text);
@@ -211,7 +211,7 @@ fn what_runs_already_goes_on_when_a_repository_takes_it_over() {
 }
 
 #[test]
-fn a_definition_is_changed_where_it_comes_from() {
+fn a_definition_is_changed_in_its_source_repository() {
     with_server(|lab, node, _, repository| {
         let text = format!("# Ours\n{}---\n{}", busybox("a", "one"), busybox("b", "one"));
         repository.commit("First", &[("deploy/all.yaml", &text)]).unwrap();
@@ -250,7 +250,7 @@ fn a_definition_is_changed_where_it_comes_from() {
 }
 
 #[test]
-fn a_repository_of_repositories_comes_and_goes_as_a_whole() {
+fn an_app_of_apps_is_applied_and_removed_as_a_whole() {
     with_server(|lab, node, _, repository| {
         let address = format!("file://{}", repository.bare().display());
         let child = |name: &str, auto: bool| {
@@ -287,7 +287,7 @@ fn a_repository_of_repositories_comes_and_goes_as_a_whole() {
 }
 
 #[test]
-fn one_file_makes_a_machine_the_application_of_a_repository() {
+fn one_file_bootstraps_a_machine_from_a_repository() {
     let Some(lab) = Lab::require() else { return };
     let launch = |program: &str| lab.command(program);
     let Some(server) = GitServer::require(lab.dir(), &launch) else { return };
@@ -363,7 +363,7 @@ fn run(command: &mut Command, dir: &std::path::Path) -> (bool, String) {
 }
 
 #[test]
-fn a_cluster_that_asks_for_signatures_takes_no_other_pack() {
+fn a_cluster_that_requires_signatures_rejects_other_packs() {
     let Some(lab) = Lab::require() else { return };
     let Some(_registry) = Registry::require(&lab, Some(LOGIN)) else { return };
     let dir = lab.dir().join("packs");
@@ -439,7 +439,7 @@ fn a_cluster_that_asks_for_signatures_takes_no_other_pack() {
 }
 
 #[test]
-fn the_older_words_do_the_same() {
+fn legacy_commands_behave_the_same() {
     with_server(|lab, node, _, repository| {
         let waits = "kind: containers\nmeta: {group: mysql, name: mysql}\nspec:\n  image: busybox\n  tag: latest\n  \
                      stopSignal: SIGKILL\n  args: [sleep, '3600']\n  ports: [{container: '3306'}]\n  readiness: \

@@ -99,7 +99,7 @@ fn happen(rig: &Rig, cluster: &mut Cluster, random: &mut Random, round: u32, ver
 }
 
 #[test]
-fn no_counter_begins_anew() {
+fn no_counter_is_reset_by_any_history() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();

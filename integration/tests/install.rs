@@ -72,7 +72,7 @@ fn a_container_is_a_whole_node() {
 }
 
 #[test]
-fn a_container_with_published_ports_answers_there() {
+fn a_container_with_published_ports_is_reachable_on_them() {
     let Some(machine) = Machine::require() else { return };
     answers(&machine, &page::commands("In a container with published ports"), IN_CONTAINER);
     let said = machine.run("docker exec smr /smrctl net status");
@@ -101,7 +101,7 @@ fn a_container_with_published_ports_answers_there() {
 }
 
 #[test]
-fn a_container_that_is_somebody_s_machine_is_not_stopped_with_the_node_in_it() {
+fn a_container_used_as_a_machine_is_not_stopped_with_the_node_in_it() {
     let Some(machine) = Machine::require() else { return };
     machine.release();
     // Run the binary without its image's labels and under a different main process.

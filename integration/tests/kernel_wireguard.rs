@@ -212,7 +212,7 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
 }
 
 #[test]
-fn a_kernels_wireguard_is_a_peer_of_ours_and_a_backend() {
+fn kernel_wireguard_works_as_a_peer_and_as_a_backend() {
     let Some(rig) = Rig::require(2) else { return };
     if !Vm::possible() {
         return;

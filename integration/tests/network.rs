@@ -90,7 +90,7 @@ fn deploy(cluster: &Cluster<'_>, replicas: u32) {
 }
 
 #[test]
-fn containers_of_all_hosts_reach_each_other_by_name_and_nobody_else_reads_it() {
+fn containers_of_all_hosts_reach_each_other_by_name_over_encrypted_links() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = form(&rig, 3);
     assert!(cluster[2].ok(&["get", "network/internal/cluster"]).is_ok(), "it is an object");

@@ -119,7 +119,7 @@ fn remove_shared(unit: &mut Value) {
 }
 
 #[test]
-fn good_configurations_give_unit_firewall_and_a_file_that_the_program_takes() {
+fn valid_configurations_give_a_unit_firewall_rules_and_an_accepted_file() {
     let Some(nix) = Nix::require() else { return };
     let configurations = nix.evaluate("configurations").unwrap();
     for (name, outcome) in configurations.as_object().unwrap() {
@@ -134,7 +134,7 @@ fn good_configurations_give_unit_firewall_and_a_file_that_the_program_takes() {
 }
 
 #[test]
-fn mistakes_are_told_with_what_to_do() {
+fn errors_are_reported_with_a_remedy() {
     let Some(nix) = Nix::require() else { return };
     let mut told = String::new();
     for (name, outcome) in nix.evaluate("mistakes").unwrap().as_object().unwrap() {
@@ -148,7 +148,7 @@ fn mistakes_are_told_with_what_to_do() {
 }
 
 #[test]
-fn a_value_of_the_wrong_type_is_refused_and_a_wrong_key_is_found_by_the_program() {
+fn a_wrong_type_is_refused_and_an_unknown_key_is_caught_by_the_binary() {
     let Some(nix) = Nix::require() else { return };
     let error = nix.evaluate("wrongType").unwrap_err();
     assert!(error.contains("`services.smr.settings.overlay.backend' is not of type"), "{error}");
@@ -161,7 +161,7 @@ fn a_value_of_the_wrong_type_is_refused_and_a_wrong_key_is_found_by_the_program(
 
 /// The NixOS unit and the generic unit must be equally hardened.
 #[test]
-fn the_service_is_that_of_other_distributions() {
+fn the_service_matches_that_of_other_distributions() {
     let Some(nix) = Nix::require() else { return };
     let outcome = nix.evaluate("configurations.alone").unwrap();
     assert!(!outcome["unit"].to_string().contains("/usr/"), "there is none: {outcome:#}");
@@ -187,7 +187,7 @@ fn the_service_is_that_of_other_distributions() {
 }
 
 #[test]
-fn the_flake_has_its_outputs_and_the_machines_of_its_tests_are_good_configurations() {
+fn the_flake_has_its_outputs_and_its_test_machines_are_valid_configurations() {
     let Some(nix) = Nix::require() else { return };
     let flake = nix.evaluate("flake").unwrap();
     let names = |it: &Value| it.as_object().unwrap().keys().cloned().collect::<Vec<_>>();

@@ -177,7 +177,7 @@ fn a_private_image_needs_the_credentials_and_nobody_sees_them() {
 }
 
 #[test]
-fn a_registry_out_of_reach_is_tried_again_and_told_apart_from_a_missing_tag() {
+fn an_unreachable_registry_is_retried_and_distinguished_from_a_missing_tag() {
     let Some(lab) = Lab::require() else { return };
     let Some(mut registry) = Registry::require(&lab, None) else { return };
     let image = registry.push("pull/app:1", "first").unwrap();
@@ -215,7 +215,7 @@ fn delay(status: &Value) -> Option<SignedDuration> {
 }
 
 #[test]
-fn always_follows_a_moved_tag_and_never_does_not_ask_the_registry() {
+fn pull_always_follows_a_moved_tag_and_pull_never_skips_the_registry() {
     let Some(lab) = Lab::require() else { return };
     let Some(registry) = Registry::require(&lab, None) else { return };
     let image = registry.push("pull/app:1", "first").unwrap();

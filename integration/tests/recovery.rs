@@ -121,7 +121,7 @@ fn shown(output: &Output) -> String {
 }
 
 #[test]
-fn one_survivor_of_three_goes_on_with_everything() {
+fn one_survivor_of_three_continues_with_all_data() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = form(&rig);
 

@@ -105,7 +105,7 @@ fn opened(clock: Clock) -> ReleasedDataNode {
 }
 
 #[test]
-fn a_released_data_folder_opens_with_everything_in_it() {
+fn a_released_data_directory_opens_with_everything_in_it() {
     let Some(clock) = Clock::at(Clock::RELEASE) else { return };
     let node = opened(clock);
     compare(&node);
@@ -123,7 +123,7 @@ fn the_log_and_the_snapshot_of_a_release_are_enough() {
 }
 
 #[test]
-fn a_released_data_folder_opens_after_ten_years() {
+fn a_released_data_directory_opens_after_ten_years() {
     let Some(clock) = Clock::at(Clock::LATE) else { return };
     compare(&opened(clock));
 }
@@ -145,7 +145,7 @@ fn a_released_backup_is_restored_with_everything_in_it() {
 }
 
 #[test]
-fn released_contexts_are_imported_and_let_in() {
+fn released_contexts_are_imported_and_accepted() {
     let Some(clock) = Clock::at(Clock::RELEASE) else { return };
     let node = opened(clock);
     for (name, may_reveal) in [("viewer", false), ("admin", true)] {

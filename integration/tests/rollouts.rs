@@ -153,7 +153,7 @@ fn events(docker: &smr_integration::Docker, since: i64) -> Vec<Value> {
 }
 
 #[test]
-fn a_rolling_change_and_its_undoing_keep_every_replica_served() {
+fn a_rolling_update_and_its_undo_keep_every_replica_served() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = formed(&rig);
     all_say(&rig, "one");
@@ -235,7 +235,7 @@ fn a_change_that_fails_stops_and_the_old_replicas_serve() {
 }
 
 #[test]
-fn another_secret_and_a_restart_keep_every_replica_served() {
+fn a_changed_secret_and_a_restart_keep_every_replica_served() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let secret = |say: &str| {

@@ -110,7 +110,7 @@ fn apply_busybox(machine: &Machine<'_>) {
 }
 
 #[test]
-fn the_page_on_joining_holds_word_for_word() {
+fn the_published_join_instructions_work_verbatim() {
     let Some(rig) = Rig::require(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };
@@ -164,7 +164,7 @@ fn the_page_on_joining_holds_word_for_word() {
 }
 
 #[test]
-fn the_older_page_with_names_and_a_peer_holds_too() {
+fn the_older_instructions_with_names_and_a_peer_work_too() {
     let Some(rig) = Rig::require(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };
@@ -185,7 +185,7 @@ fn the_older_page_with_names_and_a_peer_holds_too() {
 }
 
 #[test]
-fn the_first_page_holds_in_its_old_words() {
+fn the_original_quick_start_works_with_its_old_commands() {
     let Some(rig) = Rig::require(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };
@@ -216,7 +216,7 @@ fn the_first_page_holds_in_its_old_words() {
 }
 
 #[test]
-fn addresses_do_where_there_are_no_names() {
+fn ip_addresses_work_in_place_of_host_names() {
     let Some(rig) = Rig::require(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };
@@ -257,7 +257,7 @@ spec:
 ";
 
 #[test]
-fn machines_that_had_simplecontainer_are_taken_as_they_are() {
+fn machines_that_had_simplecontainer_are_accepted_as_they_are() {
     let Some(rig) = Rig::require(2) else { return };
     let machines = machines(&rig);
     let [one, two] = &machines[..] else { panic!("two machines") };

@@ -136,7 +136,7 @@ fn under_load<'rig>(cluster: &mut Cluster<'rig>, work: impl FnOnce(&mut Cluster<
 }
 
 #[test]
-fn a_new_version_goes_over_all_nodes_under_load_and_no_container_notices() {
+fn an_upgrade_of_all_nodes_under_load_disturbs_no_container() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = with_six(&rig);
     let next = text(&next_binary().unwrap());
@@ -197,7 +197,7 @@ fn forgetful(dir: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_version_that_does_not_start_is_taken_back_and_nothing_more_is_done() {
+fn a_version_that_does_not_start_is_rolled_back_and_the_upgrade_stops() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = with_six(&rig);
     let (before, begun, old) = (untouched(&cluster), SystemTime::now(), versions(&cluster));
@@ -264,7 +264,7 @@ fn wait_for(client: &Client, node: &str, sha256: &str, on_trial: bool) -> Progra
 }
 
 #[test]
-fn a_program_that_nobody_confirms_or_that_dies_is_taken_back() {
+fn an_unconfirmed_or_crashing_binary_is_rolled_back() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = with_six(&rig);
     let (next, before) = (next_binary().unwrap(), untouched(&cluster));

@@ -106,7 +106,7 @@ async fn until(
 }
 
 #[test]
-fn one_watch_tells_of_a_node_that_is_cordoned_and_of_a_change_under_way() {
+fn one_watch_reports_a_cordoned_node_and_a_rollout_in_progress() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
     node.apply(WEB).unwrap();
@@ -150,7 +150,7 @@ fn one_watch_tells_of_a_node_that_is_cordoned_and_of_a_change_under_way() {
 }
 
 #[test]
-fn only_the_lines_that_are_wanted_come_from_a_node() {
+fn log_lines_are_filtered_on_the_node() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
     node.apply(WEB).unwrap();

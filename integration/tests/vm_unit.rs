@@ -37,7 +37,7 @@ fn wait_state(machine: &mut SystemContainer, state: &str) {
     machine.until(line, &format!("{state}\n"), LIMIT).unwrap();
 }
 
-fn a_node_ends_for_good_when_it_is_told_to_and_only_then(release: Release) {
+fn the_service_stays_down_only_after_a_deliberate_stop(release: Release) {
     let Some(rig) = Rig::require(0) else { return };
     let mut machine = machine(&rig, release, &by_hand(rig.dir(), ""));
     machine.sh("systemctl start smr").unwrap();
@@ -55,7 +55,7 @@ fn a_node_ends_for_good_when_it_is_told_to_and_only_then(release: Release) {
     machine.sh("systemctl start smr && smrctl node ls").unwrap();
 }
 
-fn a_start_may_take_longer_than_systemd_waits_and_fail_often(release: Release) {
+fn a_start_may_outlast_the_systemd_timeout_and_fail_repeatedly(release: Release) {
     let Some(rig) = Rig::require(1) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let settings = format!(
@@ -103,7 +103,7 @@ fn a_start_may_take_longer_than_systemd_waits_and_fail_often(release: Release) {
     assert!(nodes.contains(&rig.address_of(NUMBER)), "{nodes}");
 }
 
-fn the_overlay_and_an_upgrade_work_with_the_rights_that_a_node_has(release: Release) {
+fn the_overlay_and_an_upgrade_work_with_the_privileges_of_the_unit(release: Release) {
     let Some(rig) = Rig::require(0) else { return };
     let mut contents = by_hand(rig.dir(), "");
     let next = rig.dir().join("smr-next");
@@ -171,23 +171,23 @@ macro_rules! tests {
             use super::{Release, SystemContainer};
 
             #[test]
-            fn a_node_ends_for_good_when_it_is_told_to_and_only_then() {
+            fn the_service_stays_down_only_after_a_deliberate_stop() {
                 if SystemContainer::possible(Release::$release) {
-                    super::a_node_ends_for_good_when_it_is_told_to_and_only_then(Release::$release);
+                    super::the_service_stays_down_only_after_a_deliberate_stop(Release::$release);
                 }
             }
 
             #[test]
-            fn a_start_may_take_longer_than_systemd_waits_and_fail_often() {
+            fn a_start_may_outlast_the_systemd_timeout_and_fail_repeatedly() {
                 if SystemContainer::possible(Release::$release) {
-                    super::a_start_may_take_longer_than_systemd_waits_and_fail_often(Release::$release);
+                    super::a_start_may_outlast_the_systemd_timeout_and_fail_repeatedly(Release::$release);
                 }
             }
 
             #[test]
-            fn the_overlay_and_an_upgrade_work_with_the_rights_that_a_node_has() {
+            fn the_overlay_and_an_upgrade_work_with_the_privileges_of_the_unit() {
                 if SystemContainer::possible(Release::$release) {
-                    super::the_overlay_and_an_upgrade_work_with_the_rights_that_a_node_has(Release::$release);
+                    super::the_overlay_and_an_upgrade_work_with_the_privileges_of_the_unit(Release::$release);
                 }
             }
         }

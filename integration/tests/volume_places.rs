@@ -61,7 +61,7 @@ fn wait_starts(rig: &Rig, cluster: &Cluster, container: &str, host: u32, starts:
 }
 
 #[test]
-fn a_replica_goes_where_its_volume_is_whoever_made_it() {
+fn a_replica_goes_to_its_volume_regardless_of_who_created_it() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let labels = |project: &str| json!({"com.docker.compose.project": project, "com.docker.compose.volume": "data"});

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_has_folders_once_and_an_end() {
+    fn an_archive_has_each_directory_once_and_a_trailer() {
         let mut archive = Archive::default();
         archive.file("etc/one", 0o600, b"1");
         archive.file("etc/two", 0o644, b"22");

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_module_needs_is_in_it() {
+    fn module_dependencies_are_read_from_the_module() {
         assert_eq!(
             needs(b"\x7fELF\0license=GPL\0depends=udp_tunnel,libx\0name=y\0"),
             ["udp_tunnel", "libx"]

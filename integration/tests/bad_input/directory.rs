@@ -7,7 +7,7 @@ use smr_integration::{Lab, Node};
 use crate::{GOOD, state, told::MessageSnapshot};
 
 #[test]
-fn a_damaged_data_directory_is_refused_and_nothing_is_made_up() {
+fn a_damaged_data_directory_is_refused_and_nothing_is_regenerated() {
     let Some(lab) = Lab::require() else { return };
     let mut node = Node::start(&lab, "[node]\nname = \"pinned\"\n").unwrap();
     node.apply(GOOD).unwrap();

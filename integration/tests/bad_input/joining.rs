@@ -115,7 +115,7 @@ fn altered(token: &str, at: usize) -> String {
 }
 
 #[test]
-fn who_may_not_join_is_told_why_and_the_cluster_stays_as_it_is() {
+fn a_rejected_joiner_gets_the_reason_and_the_cluster_is_unchanged() {
     let Some(lab) = Lab::require() else { return };
     let address = ["addr", "add", "10.77.0.1/32", "dev", "lo"];
     assert!(lab.command("ip").args(address).status().unwrap().success());

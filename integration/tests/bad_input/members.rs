@@ -53,7 +53,7 @@ fn wait_lead(cluster: &Cluster<'_>) {
 }
 
 #[test]
-fn members_that_are_needed_down_copied_or_removed() {
+fn errors_for_required_down_cloned_or_removed_members() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::prepare(&rig, "").unwrap();
     cluster.bootstrap().unwrap();

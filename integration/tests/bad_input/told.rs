@@ -99,7 +99,7 @@ fn without_lengths(text: &str) -> String {
 }
 
 #[test]
-fn what_differs_from_run_to_run_is_not_pinned() {
+fn output_that_varies_between_runs_is_not_pinned() {
     let text = "token `0123456789` expired at 2026-01-31T10:00:00.5Z, at https://10.77.0.1:1443.";
     let pinned = "token `HEX` expired at TIME, at https://10.77.0.1:1443.";
     assert_eq!(without_chance(text), pinned);

@@ -133,7 +133,7 @@ async fn transactions_are_run() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_tell_what_happened_and_what_happens() {
+async fn watches_report_past_and_live_events() {
     let ours = Ours::start().await;
     let at = ours.etcd.address();
     etcdctl(at, &["put", A, "old"]).await;
@@ -161,7 +161,7 @@ async fn watches_tell_what_happened_and_what_happens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_hold_keys_and_let_go_of_them() {
+async fn leases_hold_and_release_keys() {
     let ours = Ours::start().await;
     let at = ours.etcd.address();
     let granted = etcdctl(at, &["lease", "grant", "600"]).await;
@@ -192,7 +192,7 @@ async fn leases_hold_keys_and_let_go_of_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_and_status_are_told() {
+async fn members_and_status_are_reported() {
     let ours = Ours::start().await;
     let at = ours.etcd.address();
     let members = etcdctl(at, &["member", "list", "-w", "json"]).await;

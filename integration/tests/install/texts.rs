@@ -72,7 +72,7 @@ fn cluster_mode(one: &Machine, two: &Machine) {
 }
 
 #[test]
-fn cluster_mode_holds_for_root_and_for_a_user_of_the_group_docker() {
+fn the_cluster_mode_guide_works_for_root_and_for_the_docker_group() {
     let (Some(one), Some(two)) = (Machine::require(), Machine::require()) else { return };
     Machine::connect([&one, &two], HOSTS);
     for machine in [&one, &two] {
@@ -100,7 +100,7 @@ fn cluster_mode_holds_for_root_and_for_a_user_of_the_group_docker() {
 }
 
 #[test]
-fn the_introduction_holds_for_root() {
+fn the_introduction_works_for_root() {
     let Some(machine) = Machine::require() else { return };
     image(&machine);
     machine.ok(
@@ -110,7 +110,7 @@ fn the_introduction_holds_for_root() {
 }
 
 #[test]
-fn the_introduction_holds_for_a_user_of_the_group_docker() {
+fn the_introduction_works_for_a_user_in_the_docker_group() {
     let Some(machine) = Machine::require() else { return };
     image(&machine);
     machine.ok("./smr-*-linux-amd64/smrmgr install");

@@ -152,7 +152,7 @@ fn wait_problem(cluster: &Cluster<'_>, begin: &str) -> String {
 }
 
 #[test]
-fn a_backend_that_cannot_be_had_is_explained_once() {
+fn an_unusable_backend_is_explained_once() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::form(&rig, "[overlay]\nbackend = \"wireguard\"\n").unwrap();
     wait_mesh(&cluster, 2);

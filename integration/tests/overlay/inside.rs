@@ -86,7 +86,7 @@ fn all_ways_work(rig: &Rig) {
 }
 
 #[test]
-fn a_container_on_several_networks_has_all_of_them_whoever_starts_it() {
+fn a_container_on_several_networks_has_all_of_them_however_it_is_started() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     wait_mesh(&cluster, 2);
@@ -146,7 +146,7 @@ fn a_container_on_several_networks_has_all_of_them_whoever_starts_it() {
 }
 
 #[test]
-fn a_name_alone_finds_the_replicas_of_the_same_group() {
+fn a_short_name_finds_the_replicas_of_the_same_group() {
     let Some(rig) = Rig::require(2) else { return };
     if !Lab::is_supported(&["dnsmasq"]) {
         return;
@@ -219,7 +219,7 @@ fn the_host_may_ask_its_resolver_whatever_its_address() {
 }
 
 #[test]
-fn port_53_of_the_host_is_free_and_names_are_answered_all_the_same() {
+fn port_53_of_the_host_stays_free_and_names_still_resolve() {
     let Some(rig) = Rig::require(1) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     wait_mesh(&cluster, 1);

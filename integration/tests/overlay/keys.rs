@@ -123,7 +123,7 @@ fn signal(pid: u32, name: &str) {
 }
 
 #[test]
-fn keys_change_below_an_open_stream() {
+fn keys_rotate_during_an_open_stream() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = form(&rig);
     // Use unmanaged containers, which are not rescheduled while a node is down.

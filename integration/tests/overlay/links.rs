@@ -41,7 +41,7 @@ fn ip(rig: &Rig, host: u32, line: &str) {
 }
 
 #[test]
-fn a_host_without_power_is_reached_as_soon_as_it_is_back() {
+fn a_host_is_reached_as_soon_as_it_is_back_from_a_power_cut() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = form(&rig);
     let there = probe(&rig, 3);
@@ -106,7 +106,7 @@ fn a_partition_is_over_as_soon_as_the_cable_is_back() {
 }
 
 #[test]
-fn two_hosts_without_a_way_between_them_use_the_third() {
+fn two_partitioned_hosts_relay_through_the_third() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = form(&rig);
     let relay = cluster.leader(1).unwrap();
@@ -135,7 +135,7 @@ fn two_hosts_without_a_way_between_them_use_the_third() {
 /// Cuts the link between the leader and one node. No node is marked down, no replica moves, and all
 /// nodes can write.
 #[test]
-fn a_host_that_the_leader_does_not_reach_is_no_worse_off() {
+fn a_host_that_the_leader_cannot_reach_keeps_working() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = form(&rig);
     let led = cluster.leader(1).unwrap();

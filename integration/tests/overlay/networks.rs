@@ -187,7 +187,7 @@ fn check_member_of_two(rig: &Rig, all: &[NetworkMember]) {
 }
 
 #[test]
-fn networks_of_their_own_span_hosts_and_are_isolated() {
+fn user_defined_networks_span_hosts_and_are_isolated() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     wait_mesh(&cluster, 3);
@@ -289,17 +289,17 @@ fn check_plain(backend: &str) {
 }
 
 #[test]
-fn a_network_of_its_own_spans_hosts_by_vxlan() {
+fn a_user_defined_network_spans_hosts_by_vxlan() {
     check_plain("vxlan");
 }
 
 #[test]
-fn a_network_of_its_own_spans_hosts_without_a_device() {
+fn a_user_defined_network_spans_hosts_without_a_device() {
     check_plain("none");
 }
 
 #[test]
-fn networks_that_cannot_be_are_explained() {
+fn invalid_networks_are_explained() {
     let Some(rig) = Rig::require(2) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     wait_mesh(&cluster, 2);

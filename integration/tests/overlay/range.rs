@@ -36,7 +36,7 @@ fn ip(rig: &Rig, host: u32, line: &str) {
 }
 
 #[test]
-fn the_range_changes_when_nobody_uses_it_and_not_before() {
+fn the_range_changes_only_when_it_is_unused() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = Cluster::form(&rig, "").unwrap();
     wait_mesh(&cluster, 3);

@@ -78,7 +78,7 @@ fn purge(cluster: &mut Cluster<'_>) {
 }
 
 #[test]
-fn a_purged_host_is_as_before_and_the_rules_of_others_are_theirs() {
+fn a_purge_restores_the_host_and_keeps_foreign_rules() {
     let Some(rig) = Rig::require(1) else { return };
     let foreign = rig[1].dir().join("foreign.nft");
     std::fs::write(&foreign, FOREIGN).unwrap();
@@ -158,7 +158,7 @@ const CLOSED: &str = "table inet closed {
 ";
 
 #[test]
-fn a_closed_port_is_told_with_what_opens_it() {
+fn a_blocked_port_is_reported_with_the_command_that_opens_it() {
     let Some(rig) = Rig::require(3) else { return };
     let file = rig[3].dir().join("closed.nft");
     std::fs::write(&file, CLOSED).unwrap();

@@ -27,7 +27,7 @@ fn lintian_finds_nothing() {
 }
 
 #[test]
-fn it_has_the_program_where_the_unit_lets_it_be_exchanged() {
+fn the_binary_is_installed_where_the_unit_allows_replacing_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = write(folder.path(), "1.2.3");
     let tree = folder.path().join("tree");

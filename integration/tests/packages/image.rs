@@ -15,7 +15,7 @@ fn write(folder: &Path) -> String {
 }
 
 #[test]
-fn two_builds_give_one_image_that_tools_of_oci_read() {
+fn two_builds_give_the_same_image_that_oci_tools_can_read() {
     let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let [a, b] = folders.each_ref().map(|folder| fs::read(write(folder.path())).unwrap());
     assert!(a == b, "the archives of {} and {} bytes differ", a.len(), b.len());

@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use super::{output, xtask};
 
 #[test]
-fn a_release_is_complete_and_its_sums_hold() {
+fn a_release_is_complete_and_its_checksums_match() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("dist");
     xtask(&["dist", "--out", &out.to_string_lossy()]);
