@@ -15,7 +15,7 @@
 //! a valid peer. The crate uses no clock, socket or randomness: the same input gives the same plan,
 //! and two nodes with the same input agree on the path between them.
 //!
-//! Devices, sockets, routes and firewalls are in `smr-overlay`.
+//! The WireGuard device is in `smr-overlay`; routes and firewalls are in `smr-host-net`.
 
 mod change;
 mod config;

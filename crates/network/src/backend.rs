@@ -8,11 +8,9 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use async_trait::async_trait;
 use smr_config::Backend as BackendName;
+use smr_host_net::{EnsureOutcome, HostNet, HostPlan, Warning};
 use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, SubnetKey, rotation::AnnouncedKeys};
-use smr_overlay::{
-    device::PrivateKey,
-    host::{EnsureOutcome, HostNet, HostPlan, Warning},
-};
+use smr_overlay::device::PrivateKey;
 use smr_wire::NetworkPeer;
 
 use crate::{NetworkContext, lease::NodeSubnet, status::TunnelDevice};

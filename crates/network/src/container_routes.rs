@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use smr_agent::RequiredRoute;
-use smr_overlay::container_routes::{ContainerRoute, ensure};
+use smr_host_net::container_routes::{ContainerRoute, ensure};
 
 use crate::{overlay::error_chain, status::NetworkShared};
 

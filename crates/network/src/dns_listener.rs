@@ -8,7 +8,7 @@ use std::{
 };
 
 use smr_dns::{ListenError, Server};
-use smr_overlay::host::{Protocol, Redirect, Redirects};
+use smr_host_net::{Protocol, Redirect, Redirects};
 
 /// The port that containers send queries to.
 const DNS_PORT: u16 = 53;

@@ -212,7 +212,7 @@ impl DnsService {
 
 /// Returns the addresses of this host, or none if they cannot be listed.
 async fn own_addresses() -> Vec<IpAddr> {
-    match smr_overlay::container_routes::own_addresses().await {
+    match smr_host_net::container_routes::own_addresses().await {
         Ok(addresses) => addresses.into_iter().collect(),
         Err(error) => {
             tracing::debug!(%error, "cannot list the addresses of this host");

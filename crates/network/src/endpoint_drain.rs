@@ -6,8 +6,8 @@ use std::{net::IpAddr, time::Duration};
 use futures_util::future::join_all;
 use smr_agent::Withdrawn;
 use smr_control::Control;
+use smr_host_net::has_busy_connections;
 use smr_model::Health;
-use smr_overlay::host::has_busy_connections;
 use smr_peer::Peers;
 
 use crate::{AppliedRevisions, overlay::error_chain};

@@ -9,7 +9,7 @@ use std::{
 
 use smr_agent::{Networks, bridge_address};
 use smr_etcd::{Etcd, MemberInfo, Options};
-use smr_overlay::container_routes::own_addresses;
+use smr_host_net::container_routes::own_addresses;
 use tokio::sync::watch;
 
 use crate::NetworkContext;

@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 use smr_agent::{Networks, bridge_address};
 use smr_config::Config;
 use smr_engine::Network;
-use smr_overlay::host::{Ingress, Protocol, keep_ingress};
+use smr_host_net::{InputRule, Protocol, keep_input_rules};
 use tokio::sync::watch;
 
 use crate::{NetworkContext, etcd_api, overlay::error_chain};
@@ -33,7 +33,7 @@ pub(crate) async fn run(context: NetworkContext, mut networks: watch::Receiver<N
         context.shared.set_problems("firewall", problems);
     };
     let tag = context.config.overlay.interface.clone();
-    let keep = keep_ingress(&tag, wanted_rx, report);
+    let keep = keep_input_rules(&tag, wanted_rx, report);
     let mut addresses = context.shared.dns_addresses();
     let follow = async {
         loop {
@@ -67,7 +67,7 @@ fn required_rules(
     config: &Config,
     resolver: &BTreeSet<SocketAddr>,
     networks: &Networks,
-) -> Vec<Ingress> {
+) -> Vec<InputRule> {
     let etcd = (config.etcd.enabled && config.etcd.containers).then_some(etcd_api::PORT);
     let ports = |to: Ipv4Addr| {
         let own = resolver.iter().filter(move |it| it.ip() == IpAddr::V4(to)).map(SocketAddr::port);
@@ -82,7 +82,7 @@ fn required_rules(
     let bridges = networks.values().filter_map(subnet_and_gateway);
     bridges
         .flat_map(|(from, to)| {
-            ports(to).map(move |(protocol, port)| Ingress { from, to, protocol, port })
+            ports(to).map(move |(protocol, port)| InputRule { from, to, protocol, port })
         })
         .collect()
 }

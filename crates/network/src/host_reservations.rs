@@ -12,9 +12,9 @@ use std::{
 use ipnet::IpNet;
 use smr_config::Config;
 use smr_control::{Control, HostReservations, Listening};
+use smr_host_net::{HostError, HostNet};
 use smr_mesh::{AddressOwner, EssentialAddress, HostRoute, occupied};
 use smr_model::Protocol;
-use smr_overlay::host::{HostError, HostNet};
 
 use crate::{
     NetworkContext, backend, dns_listener::DnsAddresses, dns_service::host_resolver,

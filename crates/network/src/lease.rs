@@ -10,8 +10,8 @@ use ipnet::Ipv4Net;
 use smr_agent::{CLUSTER, ClusterNetwork};
 use smr_config::Config;
 use smr_control::Control;
+use smr_host_net::HostNet;
 use smr_mesh::{Lease, NetworkConfig, Origin, Severity, SubnetKey, conflicts};
-use smr_overlay::host::HostNet;
 use smr_pki::write_private;
 
 use crate::{

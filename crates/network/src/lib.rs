@@ -4,9 +4,9 @@
 //! Start reading at [`Network`], which starts the components. The modules:
 //!
 //! - `lease` leases the node's subnet; `range` changes the cluster's address range on request.
-//! - `overlay` gets peers and paths from `smr_mesh::plan` and applies them through `smr_overlay`,
-//!   recreating anything that is removed. `backend` has the differences between backends, and
-//!   `rotation` rotates keys.
+//! - `overlay` gets peers and paths from `smr_mesh::plan` and applies them through `smr_overlay`
+//!   and `smr_host_net`, recreating anything that is removed. `backend` has the differences between
+//!   backends, and `rotation` rotates keys.
 //! - `networks` leases subnets for networks with the `overlay` driver.
 //! - `dns_service` serves DNS; `zone_diff` computes zone updates from endpoint changes.
 //! - `services` maintains the kernel rules that forward virtual addresses to ready replicas;
@@ -21,7 +21,7 @@
 //! and relays through another node, even without a leader.
 //!
 //! The engine's networks and volumes are in `smr-agent` (`infrastructure`), and kernel
-//! configuration is in `smr-overlay`.
+//! configuration is in `smr-host-net`.
 //!
 //! Invariant: a feature that the machine lacks is reported in the status and never prevents the
 //! node from starting.

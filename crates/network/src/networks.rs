@@ -13,11 +13,11 @@ use smr_agent::{CLUSTER, ClusterNetwork, Networks};
 use smr_control::{
     Control, LeaseError, NetworkState, OverlayNetwork, Reflector, keyspace, network_objects,
 };
+use smr_host_net::Bridge;
 use smr_mesh::{
     Lease, NetworkConfig, SubnetKey, is_isolated_bridge, isolated_bridge, service_block, subnets_of,
 };
 use smr_model::ServiceAddresses;
-use smr_overlay::host::Bridge;
 use smr_store::KeyRange;
 use smr_wire::{NetworkService, NetworkSubnet};
 use tokio::sync::watch;

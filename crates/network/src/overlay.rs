@@ -9,12 +9,10 @@ use std::{
 use futures_util::future::BoxFuture;
 use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
 use smr_control::{Control, NetworkState, Reflector, keyspace};
+use smr_host_net::{Bridge, ClosedPort, HostNet, HostPlan, Warning};
 use smr_mesh::{LinkReport, Plan, PlanInput, PublicKey, plan, rotation::secondary_keys};
 use smr_model::Health;
-use smr_overlay::{
-    device::{Event, PeerConfig, PeerStatus},
-    host::{Bridge, ClosedPort, HostNet, HostPlan, Warning},
-};
+use smr_overlay::device::{Event, PeerConfig, PeerStatus};
 use smr_store::KeyRange;
 use tokio::{
     sync::{Notify, broadcast, watch},
@@ -170,7 +168,7 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
             {
                 tracing::warn!(error = %error_chain(&error), "cannot remove interface `{interface}`");
             }
-            let report = |outcome: Result<smr_overlay::host::EnsureOutcome, _>| {
+            let report = |outcome: Result<smr_host_net::EnsureOutcome, _>| {
                 if !backend.is_encrypted() {
                     shared.set_tunnel(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
                 }

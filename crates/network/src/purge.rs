@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use smr_agent::CLUSTER;
 use smr_config::Config;
 use smr_engine::{ContainerEngine, DockerEngine, Owner};
+use smr_host_net::HostNet;
 use smr_mesh::is_isolated_bridge;
-use smr_overlay::host::HostNet;
 
 /// The Docker bridge option that holds the interface name.
 pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";

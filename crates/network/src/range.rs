@@ -8,9 +8,9 @@ use ipnet::Ipv4Net;
 use smr_client::Client;
 use smr_config::{Config, overlay_range};
 use smr_control::{Actor, Control};
+use smr_host_net::HostNet;
 use smr_mesh::{Origin, Severity, conflicts, is_isolated_bridge};
 use smr_model::Health;
-use smr_overlay::host::HostNet;
 use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, NetworkRange};
 
 use crate::{backend, overlay::error_chain};

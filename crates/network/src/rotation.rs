@@ -184,7 +184,8 @@ impl Rotation {
                 if previous.map(|(key, _)| key) != Some(wanted.0) =>
             {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Err(error) = kernel.configure(&current, self.part.config.overlay.port) {
+                if let Err(error) = kernel.configure(current.bytes(), self.part.config.overlay.port)
+                {
                     self.configured_keys = previous;
                     return Err(error.into());
                 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use smr_endpoints::{Endpoints, LocalEndpoints};
-use smr_overlay::host::{Service, ServiceBridge, ServiceRouting};
+use smr_host_net::{Service, ServiceBridge, ServiceRouting};
 
 /// Group and name.
 pub(crate) type ObjectName = (String, String);

@@ -14,8 +14,8 @@ use smr_config::Config;
 use smr_control::Reflector;
 use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_engine::Network;
+use smr_host_net::{HostError, ServiceBridge, ServiceRouting, ServiceRules};
 use smr_mesh::is_isolated_bridge;
-use smr_overlay::host::{HostError, ServiceBridge, ServiceRouting, ServiceRules};
 use tokio::sync::watch;
 
 use crate::{

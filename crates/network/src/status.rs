@@ -13,11 +13,9 @@ use jiff::Timestamp;
 use smr_agent::{CLUSTER, NodeNetwork};
 use smr_config::Config;
 use smr_control::{Control, NetworkState};
+use smr_host_net::{HostNet, KernelWireGuard};
 use smr_mesh::Plan;
-use smr_overlay::{
-    device::{Device, PeerStatus},
-    host::{HostNet, KernelWireGuard},
-};
+use smr_overlay::device::{Device, PeerStatus};
 use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkStatus};
 use tokio::sync::watch;
 
@@ -206,7 +204,7 @@ impl NetworkShared {
             TunnelDevice::Kernel(kernel) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
                 let peers = kernel.status().unwrap_or_default();
-                let peer = |peer: &smr_overlay::host::KernelPeerStatus| NetworkPeer {
+                let peer = |peer: &smr_host_net::KernelPeerStatus| NetworkPeer {
                     node: planned(peer.key).and_then(|it| it.node),
                     public_key: peer.key.to_string(),
                     endpoint: peer.endpoint.map(|it| it.to_string()).unwrap_or_default(),

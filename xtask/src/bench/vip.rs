@@ -17,6 +17,6 @@ pub(super) fn vip(rest: &[&str]) -> Result<()> {
     if !apt::is_root() {
         bail!("network namespaces need root");
     }
-    let bench = ["--profile", "staging", "--package", "smr-overlay", "--example", "service_bench"];
+    let bench = ["--profile", "staging", "--package", "smr-host-net", "--example", "service_bench"];
     run(cargo().args(["run", "--quiet"]).args(bench).arg("--").args(rest))
 }

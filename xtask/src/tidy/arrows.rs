@@ -33,6 +33,7 @@ const CRATES: &[Crate] = &[
     on(2, "smr-pki", &[]),
     on(2, "smr-engine", &[]),
     on(2, "smr-overlay", &[]),
+    on(2, "smr-host-net", &[]),
     on(2, "smr-listener", &[]),
     on(2, "smr-pack", &[]),
     on(2, "smr-registry", &[]),

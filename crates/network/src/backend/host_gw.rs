@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
+use smr_host_net::HostPlan;
 use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, gateways};
-use smr_overlay::host::HostPlan;
 use smr_wire::NetworkPeer;
 
 use super::{Backend, LeaseInput, routed_peer};

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use smr_host_net::{HostPlan, Vxlan};
 use smr_mesh::{DEFAULT_PORT, Lease, NetworkConfig, Plan, PlanInput, vxlan_peers};
-use smr_overlay::host::{HostPlan, Vxlan};
 use smr_wire::NetworkPeer;
 
 use super::{Backend, LeaseInput, routed_peer};

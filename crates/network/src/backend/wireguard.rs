@@ -3,11 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use smr_host_net::HostNet;
 use smr_mesh::{DEFAULT_PORT, Lease, NetworkConfig};
-use smr_overlay::{
-    device::{Device, DeviceOptions, PrivateKey},
-    host::HostNet,
-};
+use smr_overlay::device::{Device, DeviceOptions, PrivateKey};
 
 use super::{Backend, LeaseInput};
 use crate::{NetworkContext, lease::NodeSubnet, overlay::error_chain, status::TunnelDevice};
@@ -111,7 +109,7 @@ async fn start_kernel_device(
     let created = async {
         let host = host.ok_or_else(|| anyhow::anyhow!("cannot configure the host network"))?;
         let mut kernel = host.kernel_device(&context.config.overlay.interface).await?;
-        kernel.configure(key, context.config.overlay.port)?;
+        kernel.configure(key.bytes(), context.config.overlay.port)?;
         Ok::<_, anyhow::Error>(kernel)
     };
     match created.await {

@@ -80,7 +80,7 @@ impl PrivateKey {
     }
 
     /// Returns the raw bytes. Only for the UAPI socket and the kernel.
-    pub(crate) fn bytes(&self) -> &[u8; 32] {
+    pub fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
 

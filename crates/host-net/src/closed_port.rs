@@ -1,0 +1,189 @@
+//! Detects host firewalls that block traffic from other nodes to the device's port.
+//!
+//! An accept in our own table would not help, because a packet must pass every chain on the hook.
+//! This module changes nothing: it reports the likely chain and the command that opens the port.
+
+use crate::{
+    HostError, HostNet,
+    firewall::nft_error,
+    legacy,
+    netlink::Netlink,
+    nft::{self, Family, RuleInfo},
+};
+
+/// The netfilter hook number for packets to the host itself.
+const INPUT_HOOK: u32 = 1;
+
+/// A default-deny chain that has no rule for the port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClosedPort {
+    /// The chain, like `inet filter input` or `iptables INPUT`.
+    pub chain: String,
+    /// The command that opens the port, for the operator.
+    pub command: String,
+}
+
+impl HostNet {
+    /// Returns the chains that probably block this UDP port. Replies to the host's own packets may
+    /// still pass, so report these only when no traffic arrives.
+    pub async fn closed_port(&self, port: u16) -> Result<Vec<ClosedPort>, HostError> {
+        let mut closed = closed_in_nft(port)?;
+        if let Some(program) = legacy::filter_program().await
+            && is_closed_in_iptables(&legacy::input_rules(program).await?, port)
+        {
+            closed.push(ClosedPort {
+                chain: format!("{program} INPUT"),
+                command: format!("{program} -I INPUT -p udp --dport {port} -j ACCEPT"),
+            });
+        }
+        Ok(closed)
+    }
+}
+
+fn closed_in_nft(port: u16) -> Result<Vec<ClosedPort>, HostError> {
+    let list_error = |source| nft_error("list firewall rules", source);
+    let mut socket =
+        Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
+    let mut closed = Vec::new();
+    for (family, name) in [(Family::Inet, "inet"), (Family::V4, "ip")] {
+        let chains = nft::chains(&mut socket, family).map_err(list_error)?;
+        let is_input = |hook: Option<(u32, i32)>| hook.is_some_and(|(hook, _)| hook == INPUT_HOOK);
+        for chain in chains.iter().filter(|chain| is_input(chain.hook)) {
+            let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(list_error)?;
+            if is_closed(&rules, &chain.name, chain.drops, port) {
+                let has_ufw = chains.iter().any(|it| it.name.starts_with("ufw-"));
+                closed.push(ClosedPort {
+                    chain: format!("{name} {} {}", chain.table, chain.name),
+                    command: open_port_command(name, &chain.table, &chain.name, has_ufw, port),
+                });
+            }
+        }
+    }
+    Ok(closed)
+}
+
+/// Returns whether a chain denies by default and no rule in its table accepts the port.
+fn is_closed(rules: &[RuleInfo], chain: &str, drops: bool, port: u16) -> bool {
+    let opens = |rule: &RuleInfo| {
+        rule.accepts && rule.udp_ports.as_ref().is_some_and(|ports| ports.contains(&port))
+    };
+    let mut own = rules.iter().filter(|rule| rule.chain == chain);
+    let refuses = match own.find(|rule| rule.unconditional && (rule.denies || rule.accepts)) {
+        Some(last) => last.denies,
+        None => drops,
+    };
+    refuses && !rules.iter().any(opens)
+}
+
+fn open_port_command(family: &str, table: &str, chain: &str, has_ufw: bool, port: u16) -> String {
+    match (family, table, chain) {
+        (_, "firewalld", _) => {
+            format!("firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload")
+        }
+        ("ip", "filter", "INPUT") if has_ufw => format!("ufw allow {port}/udp"),
+        ("ip", "filter", "INPUT") => {
+            format!("iptables -I INPUT -p udp --dport {port} -j ACCEPT")
+        }
+        _ => format!("nft insert rule {family} {table} {chain} udp dport {port} accept"),
+    }
+}
+
+/// Like `is_closed`, for the output of `iptables -S INPUT`.
+fn is_closed_in_iptables(rules: &[Vec<String>], port: u16) -> bool {
+    let option_value = |rule: &[String], option: &str| {
+        rule.windows(2).find(|words| words[0] == option).map(|words| words[1].clone())
+    };
+    let opens = |rule: &Vec<String>| {
+        let ports = option_value(rule, "--dport").or_else(|| option_value(rule, "--dports"));
+        let contains = |ports: &str| {
+            ports.split(',').any(|part| {
+                let (first, last) = part.split_once(':').unwrap_or((part, part));
+                let number = |text: &str| text.parse::<u16>().ok();
+                number(first).zip(number(last)).is_some_and(|(a, b)| (a..=b).contains(&port))
+            })
+        };
+        option_value(rule, "-j").as_deref() == Some("ACCEPT")
+            && option_value(rule, "-p")
+                .is_none_or(|protocol| protocol == "udp" || protocol == "all")
+            && ports.as_deref().is_some_and(contains)
+    };
+    let policy = rules.iter().find(|rule| rule.first().is_some_and(|word| word == "-P"));
+    let terminal_denies = rules.iter().find_map(|rule| match rule.as_slice() {
+        [command, _, jump, verdict, ..] if command == "-A" && jump == "-j" => {
+            match verdict.as_str() {
+                "DROP" | "REJECT" => Some(true),
+                "ACCEPT" => Some(false),
+                _ => None,
+            }
+        }
+        _ => None,
+    });
+    let drops = policy.and_then(|rule| rule.last()).is_some_and(|verdict| verdict == "DROP");
+    terminal_denies.unwrap_or(drops) && !rules.iter().any(opens)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(accepts: bool, unconditional: bool, udp: Option<u16>) -> RuleInfo {
+        RuleInfo {
+            table: "t".to_owned(),
+            chain: "input".to_owned(),
+            handle: 1,
+            comment: None,
+            unconditional,
+            counters: None,
+            denies: !accepts,
+            accepts,
+            udp_ports: udp.map(|port| port..=port),
+            body: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_chain_is_closed_if_nothing_opens_the_port() {
+        let closed = |rules: &[RuleInfo], drops| is_closed(rules, "input", drops, 51820);
+        let (ssh, ours) = (rule(true, false, Some(22)), rule(true, false, Some(51820)));
+        let (all, none) = (rule(true, true, None), rule(false, true, None));
+        assert!(closed(&[], true) && !closed(&[], false));
+        assert!(closed(std::slice::from_ref(&ssh), true));
+        assert!(!closed(&[ssh.clone(), ours.clone()], true));
+        assert!(closed(&[ssh.clone(), none.clone()], false), "the last rule refuses");
+        assert!(!closed(&[all, none], true), "nothing comes to the last rule");
+        let elsewhere = RuleInfo { chain: "allowed".to_owned(), ..ours };
+        assert!(!closed(&[ssh, elsewhere], true), "in a chain that is jumped to");
+    }
+
+    #[test]
+    fn the_legacy_form_says_the_same() {
+        let refuses = |text: &str| {
+            let lines = text.lines().map(|line| line.split(' ').map(str::to_owned).collect());
+            is_closed_in_iptables(&lines.collect::<Vec<Vec<String>>>(), 51820)
+        };
+        assert!(!refuses("-P INPUT ACCEPT"));
+        assert!(refuses("-P INPUT DROP\n-A INPUT -i lo -j ACCEPT"));
+        assert!(refuses("-P INPUT ACCEPT\n-A INPUT -j REJECT --reject-with icmp-host-prohibited"));
+        assert!(!refuses("-P INPUT DROP\n-A INPUT -p udp -m udp --dport 51820 -j ACCEPT"));
+        assert!(!refuses(
+            "-P INPUT DROP\n-A INPUT -p udp -m multiport --dports 53,51000:52000 -j ACCEPT"
+        ));
+        assert!(refuses("-P INPUT DROP\n-A INPUT -p tcp -m tcp --dport 51820 -j ACCEPT"));
+    }
+
+    #[test]
+    fn the_command_fits_the_firewall() {
+        let command =
+            |family, table, chain, ufw| open_port_command(family, table, chain, ufw, 51820);
+        assert_eq!(
+            command("inet", "filter", "input", false),
+            "nft insert rule inet filter input udp dport 51820 accept"
+        );
+        assert_eq!(
+            command("ip", "filter", "INPUT", false),
+            "iptables -I INPUT -p udp --dport 51820 -j ACCEPT"
+        );
+        assert_eq!(command("ip", "filter", "INPUT", true), "ufw allow 51820/udp");
+        assert!(command("inet", "firewalld", "filter_INPUT", false).starts_with("firewall-cmd "));
+    }
+}

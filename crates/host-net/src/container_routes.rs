@@ -1,0 +1,173 @@
+//! Routes inside containers.
+//!
+//! When a container is on several networks, the engine gives the default route to one of them and
+//! does not always allow choosing which. If that is not the overlay network, traffic for other
+//! nodes is misrouted. Such a container gets an explicit route to all nodes, with its overlay
+//! address as the source.
+
+use std::{collections::BTreeSet, fs::File, io, net::IpAddr, os::fd::AsFd as _};
+
+use futures_util::TryStreamExt as _;
+use ipnet::IpNet;
+use rtnetlink::{
+    Handle, RouteMessageBuilder,
+    packet_route::{address::AddressMessage, route::RouteProtocol},
+};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use thiserror::Error;
+
+use crate::{ROUTE_PROTOCOL, read_address};
+
+/// A route to add inside a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerRoute {
+    /// The PID of a process in the container.
+    pub process: u32,
+    /// The container's address on the network. If the process's network namespace lacks it, the PID
+    /// belongs to another process and nothing is changed.
+    pub address: IpAddr,
+    /// The destination: the subnets of other nodes, or of all nodes.
+    pub range: IpNet,
+    /// The next hop: the host's address on the network.
+    pub gateway: IpAddr,
+}
+
+/// An error adding a route inside a container.
+#[derive(Debug, Error)]
+pub enum ContainerRouteError {
+    /// The network namespace of the process could not be entered.
+    #[error(
+        "cannot enter the network namespace of process `{process}`: smr needs the capability CAP_SYS_ADMIN and, in a \
+         container, `--pid host`"
+    )]
+    Enter {
+        /// The PID.
+        process: u32,
+        /// The OS error.
+        source: io::Error,
+    },
+    /// The process is not in the expected network namespace: it has exited, or the PID belongs to
+    /// another process.
+    #[error(
+        "process `{process}` does not have the address `{address}`: if smr runs in a container, it needs `--pid host`"
+    )]
+    WrongNamespace {
+        /// The PID.
+        process: u32,
+        /// The expected address.
+        address: IpAddr,
+    },
+    /// The kernel rejected a request.
+    #[error("cannot {action}: the kernel rejected the request")]
+    Rejected {
+        /// The attempted operation.
+        action: String,
+        /// The OS error.
+        source: io::Error,
+    },
+}
+
+/// Adds or replaces routes inside containers. Returns one result per route, in order.
+pub async fn ensure(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRouteError>> {
+    let processes: Vec<u32> = routes.iter().map(|route| route.process).collect();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    // Use a dedicated thread: one that has switched network namespaces cannot be reused.
+    let thread = std::thread::Builder::new().name("inside".to_owned());
+    let started = thread.spawn(move || {
+        let _ = sender.send(routes.iter().map(add_in_namespace).collect());
+    });
+    let outcomes = match started {
+        Ok(_) => receiver.await.map_err(|_| io::ErrorKind::Other),
+        Err(error) => Err(error.kind()),
+    };
+    outcomes.unwrap_or_else(|kind| {
+        let failed = |process| ContainerRouteError::Enter { process, source: kind.into() };
+        processes.into_iter().map(|process| Err(failed(process))).collect()
+    })
+}
+
+/// Returns the addresses of this host, including loopback.
+pub async fn own_addresses() -> Result<BTreeSet<IpAddr>, ContainerRouteError> {
+    let found = with_netlink(async |kernel| addresses(&kernel).await).await?;
+    Ok(found.into_iter().map(|(_, net)| net.addr()).collect())
+}
+
+/// Moves the calling thread into the container's network namespace and adds the route.
+fn add_in_namespace(route: &ContainerRoute) -> Result<(), ContainerRouteError> {
+    let runtime = || -> io::Result<tokio::runtime::Runtime> {
+        let network = File::open(format!("/proc/{}/ns/net", route.process))?;
+        move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build()
+    };
+    let runtime = runtime()
+        .map_err(|source| ContainerRouteError::Enter { process: route.process, source })?;
+    runtime.block_on(with_netlink(async |kernel| add(&kernel, route).await))
+}
+
+/// Runs `work` with a netlink socket, which stays bound to the calling thread's current network
+/// namespace.
+async fn with_netlink<T>(
+    work: impl AsyncFnOnce(Handle) -> Result<T, ContainerRouteError>,
+) -> Result<T, ContainerRouteError> {
+    let (connection, handle, _) = rtnetlink::new_connection().map_err(|source| {
+        ContainerRouteError::Rejected { action: "open a netlink socket".to_owned(), source }
+    })?;
+    let connection = tokio::spawn(connection);
+    let done = work(handle).await;
+    connection.abort();
+    done
+}
+
+async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRouteError> {
+    let ContainerRoute { process, address, range, gateway } = *route;
+    // Stream the list: a container can give itself any number of addresses.
+    let listed = kernel.address().get().execute();
+    let found = listed.try_fold(None, |found, message| {
+        let own = read_address(&message).filter(|net| net.addr() == address);
+        std::future::ready(Ok(found.or(own.map(|net| (message.header.index, net)))))
+    });
+    let found = found.await.map_err(|error| netlink_error("list addresses".to_owned(), error))?;
+    let (link, own) = found.ok_or(ContainerRouteError::WrongNamespace { process, address })?;
+    // The whole range is on-link, so no route is needed.
+    if own.trunc().contains(&range) {
+        return Ok(());
+    }
+    let message = RouteMessageBuilder::<IpAddr>::new()
+        .destination_prefix(range.network(), range.prefix_len())
+        .and_then(|builder| builder.gateway(gateway))
+        .and_then(|builder| builder.pref_source(address))
+        .map_err(|error| ContainerRouteError::Rejected {
+            action: format!("create a route to `{range}` via `{gateway}`"),
+            source: io::Error::other(error),
+        })?
+        .output_interface(link)
+        .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
+        .build();
+    let added = kernel.route().add(message).replace().execute().await;
+    added.map_err(|error| {
+        netlink_error(format!("add route `{range}` for process `{process}`"), error)
+    })
+}
+
+/// Returns all addresses with their interface indexes.
+async fn addresses(kernel: &Handle) -> Result<Vec<(u32, IpNet)>, ContainerRouteError> {
+    let found: Vec<AddressMessage> = kernel
+        .address()
+        .get()
+        .execute()
+        .try_collect()
+        .await
+        .map_err(|error| netlink_error("list addresses".to_owned(), error))?;
+    Ok(found
+        .iter()
+        .filter_map(|message| Some((message.header.index, read_address(message)?)))
+        .collect())
+}
+
+fn netlink_error(action: String, error: rtnetlink::Error) -> ContainerRouteError {
+    let source = match error {
+        rtnetlink::Error::NetlinkError(message) => message.to_io(),
+        other => io::Error::other(other),
+    };
+    ContainerRouteError::Rejected { action, source }
+}

@@ -1,0 +1,143 @@
+//! Tests with foreign firewalls: the nftables backend of Docker 29 and later, and chains that block
+//! the port.
+
+use std::sync::Arc;
+
+use smr_host_net::HostNet;
+use tokio::sync::watch;
+
+use crate::{
+    eventually,
+    lab::{self, Firewall, Lab, run},
+    plan,
+};
+
+/// The rules of Docker 29 with `firewall-backend = nftables` for a bridge with one container that
+/// publishes a port.
+const DOCKER_29: &str = r#"table ip docker-bridges {
+  chain filter-forward-in__br0 { }
+  chain filter-forward-out__br0 {
+    ct state established,related counter accept
+    counter accept comment "OUTGOING"
+  }
+  chain nat-postrouting-out__br0 {
+    oifname != "br0" ip saddr 10.10.1.0/24 counter masquerade comment "MASQUERADE"
+  }
+  map filter-forward-in-jumps {
+    type ifname : verdict
+    elements = { "br0" : jump filter-forward-in__br0 }
+  }
+  map filter-forward-out-jumps {
+    type ifname : verdict
+    elements = { "br0" : jump filter-forward-out__br0 }
+  }
+  map nat-postrouting-out-jumps {
+    type ifname : verdict
+    elements = { "br0" : jump nat-postrouting-out__br0 }
+  }
+  chain filter-FORWARD {
+    type filter hook forward priority filter; policy accept;
+    oifname vmap @filter-forward-in-jumps
+    iifname vmap @filter-forward-out-jumps
+  }
+  chain nat-POSTROUTING {
+    type nat hook postrouting priority srcnat; policy accept;
+    iifname vmap @nat-postrouting-out-jumps
+  }
+  chain raw-PREROUTING {
+    type filter hook prerouting priority raw; policy accept;
+    ip daddr 10.10.1.2 iifname != "br0" counter drop comment "DROP DIRECT ACCESS"
+  }
+}
+"#;
+
+/// The way Docker rewrites its chain whenever a container starts or stops.
+const CHAIN: &str = r#"flush chain ip docker-bridges filter-forward-in__br0
+table ip docker-bridges {
+  chain filter-forward-in__br0 {
+    ct state established,related counter accept
+    iifname "br0" counter accept comment "ICC"
+    ip daddr 10.10.1.2 tcp dport 80 counter accept
+    counter drop comment "UNPUBLISHED PORT DROP"
+  }
+}
+"#;
+
+fn nft(text: &str) {
+    // Every test is PID 2 in its own namespace, so a file name based on the PID would not be
+    // unique.
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    assert_eq!(run(&format!("nft -f {}", file.path().display())), "");
+}
+
+#[test]
+fn dockers_own_tables_let_the_overlay_in() {
+    lab::isolated("foreign::dockers_own_tables_let_the_overlay_in", async || {
+        let lab = Lab::build(Firewall::None);
+        nft(DOCKER_29);
+        nft(CHAIN);
+        let before = lab.snapshot();
+        let host = Arc::new(HostNet::new("smr").unwrap());
+        let (plans, planned) = watch::channel(Some(plan()));
+        let kept = Arc::clone(&host);
+        let keeper = tokio::spawn(async move { kept.maintain(planned, |_| ()).await.unwrap() });
+        let both = || lab.far.ping("10.10.1.2") && lab.container.ping("10.10.2.2");
+        eventually("at first", both).await;
+        assert!(!lab.world.ping("10.10.1.2"), "others are still kept out");
+        lab.far.count("ip saddr 10.10.1.2 icmp type echo-request");
+        assert!(lab.container.ping("10.10.2.2"));
+        assert_eq!(lab.far.counted(), 1, "packets keep their source");
+        let rules = || run("nft -a list table ip docker-bridges");
+        assert_eq!(rules().matches("smr: ").count(), 2, "{}", rules());
+        nft(CHAIN);
+        eventually("after Docker replaced its chain", || {
+            rules().matches("smr: ").count() == 2 && both()
+        })
+        .await;
+        assert_eq!(host.ensure(&plan()).await.unwrap().changes, Vec::<String>::new());
+        drop(plans);
+        keeper.await.unwrap();
+        host.remove().await.unwrap();
+        lab.device_is_as_before();
+        assert_eq!(lab.snapshot(), before);
+    });
+}
+
+#[test]
+fn a_closed_port_is_found_with_what_opens_it() {
+    lab::isolated("foreign::a_closed_port_is_found_with_what_opens_it", async || {
+        let _lab = Lab::build(Firewall::None);
+        let host = HostNet::new("smr").unwrap();
+        let closed = async || host.closed_port(51820).await.unwrap();
+        assert_eq!(closed().await, []);
+        nft(
+            "table inet guard { chain in { type filter hook input priority 0; policy drop; ct state established accept; tcp dport 22 accept; }; }",
+        );
+        let found = closed().await;
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert_eq!(found[0].chain, "inet guard in");
+        assert_eq!(run(&found[0].command), "");
+        assert_eq!(closed().await, [], "the command opens it");
+        nft("delete table inet guard");
+        for rule in ["udp dport 51820 accept", "udp dport { 53, 51820 } accept"] {
+            nft(&format!(
+                "table inet guard {{ chain in {{ type filter hook input priority 0; policy drop; {rule}; }}; }}"
+            ));
+            assert_eq!(closed().await, [], "{rule}");
+            nft("delete table inet guard");
+        }
+        for program in ["iptables-nft", "iptables-legacy"] {
+            run(&format!("{program} -A INPUT -i lo -j ACCEPT; {program} -A INPUT -j REJECT"));
+            let found = closed().await;
+            assert_eq!(found.len(), 1, "{program}: {found:?}");
+            assert!(found[0].chain.ends_with("INPUT"), "{found:?}");
+            assert_eq!(run(&found[0].command), "");
+            assert_eq!(closed().await, [], "{program}: the command opens it");
+            run(&format!("{program} -F INPUT; {program} -P INPUT DROP"));
+            assert_eq!(closed().await.len(), 1, "{program}: the policy");
+            run(&format!("{program} -P INPUT ACCEPT"));
+            assert_eq!(closed().await, []);
+        }
+    });
+}
