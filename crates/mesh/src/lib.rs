@@ -49,7 +49,8 @@ pub use lease::{BackendData, Lease};
 pub use mtu::{MINIMUM_MTU, mtu};
 pub use plan::{Peer, Plan, PlanInput, Problem, VxlanPeer, gateways, plan, trace, vxlan_peers};
 pub use ports::{
-    HostPort, PortForwarding, PortRouting, PortTarget, PortTargets, TransitPath, Transport,
+    HostPort, PortForwarding, PortRouting, PortTarget, PortTargets, TransitPath, TransitPeer,
+    Transport,
 };
 pub use report::{Leases, LinkReport, Observation, Reports};
 pub use services::{

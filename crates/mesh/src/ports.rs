@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
 };
 
 use ipnet::IpNet;
@@ -85,6 +85,17 @@ pub struct TransitPath {
     /// Whether the backend carries packets with any source address. If it does not, the entry node
     /// masquerades the clients that it forwards.
     pub keeps_client_address: bool,
+    /// The other nodes.
+    pub peers: BTreeMap<NodeNumber, TransitPeer>,
+}
+
+/// Another node, as the rules for published ports need to know it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TransitPeer {
+    /// The node's address outside the overlay.
+    pub address: IpAddr,
+    /// The next hop to the node's transit addresses; `None` if the device finds the node itself.
+    pub gateway: Option<Ipv4Addr>,
 }
 
 /// The desired forwarding of all published ports on one node.
