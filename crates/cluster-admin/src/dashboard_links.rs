@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_leads_where_a_browser_gets() {
+    fn a_link_targets_an_address_that_a_browser_can_reach() {
         for (at, url) in [
             ("one", "https://one.example.com:8443/one"),
             ("3", "https://10.0.0.3:9000/three"),

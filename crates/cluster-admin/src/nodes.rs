@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vote_that_is_needed_is_told_from_one_that_is_not() {
+    fn required_voters_are_distinguished_from_spare_ones() {
         let all = |_: &u64| true;
         assert_eq!(voters_left(&[1, 2, 3], 3, all), Some(2));
         assert_eq!(voters_left(&[1, 2, 3], 3, |it| *it != 2), Some(1), "too few of three");

@@ -279,14 +279,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_that_the_cluster_takes() {
+    fn names_are_valid_cluster_names() {
         assert_eq!(object_name("My_App.web"), "my-app-web");
         assert_eq!(object_name("_x_"), "x");
         assert_eq!(sanitized_name("./Nginx/site.conf"), "nginx-site.conf");
     }
 
     #[test]
-    fn templates_of_others_are_texts() {
+    fn template_delimiters_in_compose_values_are_escaped() {
         assert_eq!(escape_template("a (b) $(c)"), "a (b) $(c)");
         assert_eq!(escape_template("(( .x ))"), "(( \"((\" )) .x ))");
         assert_eq!(escape_template("a$$((1+(2))) ((("), "a(( \"$$((\" ))1+(2))) (( \"(((\" ))");

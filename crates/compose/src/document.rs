@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn every_text_is_read_again_as_it_was() {
+    fn every_string_round_trips() {
         let texts = [
             "a",
             "",
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_belong_to_the_line_below_and_to_their_own() {
+    fn comments_attach_to_the_next_line_or_their_own() {
         let text = "a:\n  # one\n  # two\n  b: 'x # y' # three\n  c: |\n    # text\n  d: e#f\n";
         assert_eq!(comments_above(&place(text, 4, 6)), [(2, "# one"), (3, "# two")]);
         assert_eq!(trailing_comment(&place(text, 4, 6)), Some("# three"));

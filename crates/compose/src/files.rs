@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_seen_from_their_directory() {
+    fn paths_are_relative_to_their_directory() {
         for (dir, path, expected) in [
             ("/srv/shop", "./site.conf", "/srv/shop/site.conf"),
             ("/srv/shop", "../common/a.env", "/srv/common/a.env"),

@@ -137,7 +137,7 @@ mod tests {
     use crate::location::SourceFile;
 
     #[test]
-    fn what_is_said_has_an_end() {
+    fn the_report_size_is_bounded() {
         let location = |line| SourceLocation {
             source: Arc::new(SourceFile::new("a.yaml".to_owned(), "".into(), "".into())),
             line,

@@ -223,7 +223,7 @@ mod tests {
     use crate::budget::Budget;
 
     #[test]
-    fn every_form_means_what_it_means_in_compose() {
+    fn every_interpolation_form_matches_compose() {
         let get = |name: &str| match name {
             "A" => Some("a".to_owned()),
             "EMPTY" => Some(String::new()),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_in_variables_have_an_end() {
+    fn nested_interpolation_is_bounded() {
         let get = |name: &str| (name == "LONG").then(|| "x".repeat(100));
         let filled = |text: &str| {
             let mut meter =

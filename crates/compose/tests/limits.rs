@@ -54,7 +54,7 @@ fn services(line: impl Fn(usize) -> String, count: usize) -> String {
 }
 
 #[test]
-fn services_that_extend_each_other_have_an_end() {
+fn recursive_extends_is_bounded() {
     let chain = |number| format!("  s{number}: {{image: x, extends: s{}}}", number + 1);
     let project = |count| {
         files([("compose.yaml", services(chain, count) + &format!("  s{count}: {{image: x}}\n"))])
@@ -81,7 +81,7 @@ fn services_that_extend_each_other_have_an_end() {
 }
 
 #[test]
-fn files_that_include_each_other_have_an_end() {
+fn recursive_includes_are_bounded() {
     let project = |count: usize, times: usize| -> BTreeMap<String, String> {
         let name =
             |number| if number == 0 { "compose.yaml".to_owned() } else { format!("{number}.yaml") };
@@ -105,7 +105,7 @@ fn files_that_include_each_other_have_an_end() {
 }
 
 #[test]
-fn texts_that_contain_each_other_have_an_end() {
+fn nested_text_expansion_is_bounded() {
     let web = "services: {web: {image: x, env_file: .env}}\n".to_owned();
     let env = (1..30)
         .map(|it| format!("V{it}=$V{0}$V{0}$V{0}$V{0}\n", it - 1))
@@ -156,7 +156,7 @@ impl Files for Directories {
 }
 
 #[test]
-fn files_are_looked_at_up_to_a_number() {
+fn the_number_of_inspected_files_is_bounded() {
     let convert = |count: usize| {
         let line =
             |number| format!("  s{number}: {{image: x, volumes: ['./d{number}:/d', './d0:/e']}}");
@@ -174,7 +174,7 @@ fn files_are_looked_at_up_to_a_number() {
 }
 
 #[test]
-fn ways_between_services_are_followed_once() {
+fn dense_dependency_graphs_are_traversed_once() {
     // This graph has far too many paths to enumerate.
     let all =
         |count: usize| (0..count).map(|it| format!("s{it}, ")).collect::<Vec<String>>().concat();

@@ -35,7 +35,7 @@ fn said(text: &str) -> String {
 }
 
 #[test]
-fn every_mistake_has_its_message() {
+fn every_error_has_its_message() {
     let pinned = fs::read_to_string(FILE).unwrap();
     let mut now = String::new();
     for case in pinned.split("\n## ").skip(1) {

@@ -77,7 +77,7 @@ fn every_project_becomes_valid_definitions() {
 }
 
 #[test]
-fn directories_stay_where_they_are_if_the_node_is_here() {
+fn directories_are_bind_mounted_when_the_node_is_local() {
     let (text, said) = definitions("chat", ConvertOptions { local: true, comments: false });
     assert!(text.contains("{type: bind, hostPath: data, mountPoint: /data}"), "{text}");
     assert!(!text.contains("placement:"), "{text}");
@@ -85,7 +85,7 @@ fn directories_stay_where_they_are_if_the_node_is_here() {
 }
 
 #[test]
-fn the_node_of_the_project_gets_its_files_themselves_and_others_get_copies() {
+fn the_project_node_mounts_the_original_files_and_others_get_copies() {
     let (text, _) = definitions("site", ConvertOptions { local: true, comments: false });
     let directory = "{type: files, name: html, hostPath: html, mountPoint: /usr/share/nginx/html}";
     assert!(text.contains(directory), "{text}");
@@ -139,7 +139,7 @@ fn project(text: &str, local: bool) -> (String, String) {
 }
 
 #[test]
-fn what_only_its_owner_may_read_stays_private() {
+fn owner_only_files_stay_private() {
     let is_in_a_secret = |text: &str| {
         let (before, after) = text.split_once("the key").unwrap();
         assert!(before.rsplit("kind: ").next().unwrap().starts_with("secret"), "{text}");
@@ -165,7 +165,7 @@ fn what_only_its_owner_may_read_stays_private() {
 }
 
 #[test]
-fn who_reads_what_another_service_writes_gets_no_copy() {
+fn a_directory_written_by_another_service_is_not_copied() {
     let text = "services:
   app: {image: app, volumes: ['./uploads:/srv/uploads', './private.json:/acme.json']}
   web: {image: web, volumes: ['./uploads:/www:ro', './uploads/new:/new:ro', './private.json:/key:ro']}
@@ -196,7 +196,7 @@ fn who_reads_what_another_service_writes_gets_no_copy() {
 }
 
 #[test]
-fn a_directory_that_is_missing_is_made() {
+fn a_missing_directory_is_created() {
     let (text, said) = mounted("./music:/music:ro", true);
     assert!(
         text.contains("{type: bind, hostPath: music, mountPoint: /music, readOnly: true}"),

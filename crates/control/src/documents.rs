@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_mistakes_is_shortened() {
+    fn a_long_error_list_is_truncated() {
         let body = "---\na: 1\n".repeat(1000);
         let Err(Error::Invalid { details }) = Documents::read(&body, "flood") else {
             panic!("a document without kind is a mistake")

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_resource() {
+    fn other_strings_are_not_a_resource_selector() {
         for bad in ["nope/g/n", "secret//n", "secret/g/n/x", "secret/g/"] {
             let query = EventQuery { resource: Some(bad.to_owned()), ..Default::default() };
             assert!(Filter::parse(&query).is_err(), "{bad}");

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn another_count_is_no_turn_and_another_secret_is() {
+    fn a_changed_secret_needs_a_rollout_and_a_changed_count_does_not() {
         let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
         let first = GenerationInputs::default();
         assert_eq!(first.next(2, (&one, &more), None, None), first);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_former_replicas_look_up_is_no_turn() {
+    fn a_value_used_only_by_previous_generations_needs_no_rollout() {
         let one = definition(1, 1);
         let mark = GenerationInputs::default().next(
             2,
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn going_back_keeps_what_was_looked_up_until_something_but_the_count_changes() {
+    fn a_rollback_pins_looked_up_values_until_more_than_the_count_changes() {
         let (one, more, other) = (definition(1, 1), definition(1, 3), definition(2, 1));
         let now = GenerationInputs {
             turn: 2,
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_old_have_none_and_none_is_not_written() {
+    fn old_records_have_no_inputs_and_empty_inputs_are_not_written() {
         let mark: GenerationInputs = serde_json::from_str("{}").unwrap();
         assert!(mark.is_empty());
         assert_eq!(serde_json::to_string(&mark).unwrap(), "{}");

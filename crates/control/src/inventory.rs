@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_changes_a_volume_hears_that_it_stays() {
+    fn changing_a_volume_in_place_gives_a_warning() {
         let result = |kind, action, path: &str| ApplyResult {
             key: ObjectKey::new(kind, "shop", "data"),
             action,

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_said_before_it_went_down_does_not_count() {
+    fn statuses_from_a_down_node_are_marked_not_ready() {
         let names = BTreeMap::from([(2, "berta".to_owned())]);
         let down = BTreeMap::from([(2, "no response for 5 s".to_owned())]);
         let nodes = NodeStates { names, down, ..NodeStates::default() };

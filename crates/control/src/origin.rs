@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_through_another_node_moves_nothing_unless_it_says_so() {
+    fn a_change_through_another_node_moves_nothing_unless_requested() {
         let nodes = [1, 2].map(|id| (id, format!("n{id}"))).into();
         let of = |more: &str, stored, here| {
             let site = ApplyOptions { here, ..ApplyOptions::default() };
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_of_this_machine_are_refused_for_what_runs_on_another() {
+    fn local_directories_are_rejected_for_workloads_on_another_node() {
         let nodes = [(1, "n1".to_owned())].into();
         let bind =
             definition("  volumes: [{type: bind, hostPath: /srv/shop, mountPoint: /data}]\n");

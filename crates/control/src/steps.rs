@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_and_what_looks_it_up_are_one_step() {
+    fn a_secret_and_its_consumers_are_merged_into_one_step() {
         let steps = vec![
             step(0, &["a"], 2),
             step(1, &[], 1),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_transaction_takes_is_no_step() {
+    fn a_step_larger_than_a_transaction_is_rejected() {
         let many = (0..400).map(|index| step(index, &["a"], 3)).collect();
         assert!(merge_linked(many).is_none());
         assert!(merge_linked((0..400).map(|index| step(index, &[], 3)).collect()).is_some());

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic_of_a_shell_is_told_from_templates() {
+    fn shell_arithmetic_is_distinguished_from_templates() {
         check_one(
             "kind: resource\nmeta: {group: a, name: b}\nspec:\n  data:\n    \
              run: 'while ((1)); do :; done'\n    \

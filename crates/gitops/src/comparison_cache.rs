@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_that_took_too_much_is_read_again_when_it_or_its_object_changed() {
+    fn a_commit_over_the_limits_is_reread_when_it_or_its_object_changed() {
         let (settled, key) = (ComparisonCache::default(), ObjectKey::new(Kind::Gitops, "g", "n"));
         let why = Failure::timed_out(std::time::Duration::from_secs(1));
         settled.set_costly(&key, "a", 1, why.clone());
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_looked_at_again_when_it_or_its_definition_changed() {
+    fn an_object_is_compared_again_when_it_or_its_definition_changed() {
         let owner =
             |name: &str| Owner { kind: Kind::Gitops, group: "g".to_owned(), name: name.to_owned() };
         let wanted = |value: &str| {

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_repositories_leave_places_to_the_others() {
+    fn slow_repositories_leave_capacity_for_the_others() {
         let has =
             |quick, slow| [false, true].map(|is_slow| Load { quick, slow }.has_capacity(is_slow));
         assert_eq!(has(0, 0), [true, true]);

@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remarks_have_an_end() {
+    fn the_number_of_remarks_is_bounded() {
         let warnings = vec![Warning { message: "\u{e4}".repeat(1000) }];
         let notes: Vec<String> = (0..30).map(|number| number.to_string()).collect();
         let remarks = LoadedDefinitions { wanted: Vec::new(), warnings, notes }.remarks();

@@ -170,7 +170,7 @@ spec:
     }
 
     #[test]
-    fn fields_come_and_go() {
+    fn fields_are_added_and_removed() {
         check("web", json!({"spec": {"replicas": null}}), &[("  replicas: 2\n", "")]);
         check("web", json!({"spec": {"nothing": null}}), &[]);
         check(
@@ -204,7 +204,7 @@ spec:
     }
 
     #[test]
-    fn other_files_keep_their_ways() {
+    fn crlf_is_preserved_and_ambiguous_files_are_rejected() {
         let key = ObjectKey::new(Kind::Secret, "g", "s");
         let windows =
             "kind: secret\r\nmeta:\r\n  group: g\r\n  name: s\r\nspec:\r\n  data:\r\n    a: b\r\n";

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_encrypted_is_in_no_message() {
+    fn decrypted_values_appear_in_no_message() {
         let values = ["s3cret", "s3cret-and-more", "1", "first line\n  second line\n"];
         let values = values.map(|value| Zeroizing::new(value.to_owned()));
         let decryptor = Decryptor::new("");
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_definition_may_be_in_all_of_them() {
+    fn a_decrypted_variables_file_marks_all_definitions_as_sensitive() {
         let decryptor = Decryptor::new("");
         let all = BTreeSet::from(["a.yaml", "b.yaml"]);
         decryptor.decrypted.borrow_mut().add("a.yaml", &[]);

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_has_a_folder_that_is_no_path() {
+    fn each_url_has_a_directory_name_without_path_components() {
         let name = |text: &str| clone_dir_name(&RepoUrl::parse(text).unwrap(), "");
         let address = RepoUrl::parse("https://host/a/app").unwrap();
         assert_ne!(clone_dir_name(&address, "main"), clone_dir_name(&address, "dev"));

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_ends_with_its_time_its_object_and_its_caller() {
+    async fn work_ends_on_timeout_on_object_removal_and_with_its_caller() {
         let (sender, ended) = mpsc::channel();
         let never = CancellationToken::new();
         let late = run(Duration::from_millis(1), &never, endless(sender.clone())).await;
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_is_a_failure_and_a_deep_call_is_none() {
+    async fn a_panic_is_a_failure_and_deep_recursion_is_not() {
         fn depth(left: usize) -> usize {
             let room = std::hint::black_box([left; 64]);
             if left == 0 { 0 } else { depth(left - 1) + room[0] - left + 1 }

@@ -100,7 +100,7 @@ mod tests {
     const TEXT: &str = "kind: configuration\nmeta: {group: g, name: n}\nspec: {data: {a: b}}\n";
 
     #[test]
-    fn a_file_is_parsed_again_when_it_says_something_else() {
+    fn a_file_is_parsed_again_when_its_content_changes() {
         let files = ParsedFiles::default();
         let read = |texts: &[(&str, &str)]| {
             let mut turn = files.begin_pass();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_each_time() {
+    fn a_parse_error_is_reported_each_time() {
         let files = ParsedFiles::default();
         for _ in 0..2 {
             assert!(files.begin_pass().read("kind: no-such-kind\n", "a.yaml").is_err());

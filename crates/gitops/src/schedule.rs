@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_tried_again_sooner_and_never_later() {
+    fn failures_are_retried_sooner_and_never_later() {
         let now = Timestamp::UNIX_EPOCH;
         let after = |code, interval: Option<u64>| {
             let (interval, last) = (interval.map(Duration::from_secs), Failure::git(code, ""));
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repository_is_asked_when_it_is_new_changed_or_due() {
+    fn a_repository_is_fetched_when_it_is_new_changed_or_due() {
         let now = Timestamp::UNIX_EPOCH;
         let later = now + SignedDuration::from_secs(1);
         let commit = Some(GitCommit::default());

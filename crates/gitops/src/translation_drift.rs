@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_changed_or_removed_comes_back() {
+    fn changed_or_removed_objects_are_restored() {
         let mut objects = vec![
             object("web", State::Drifted),
             object("changed", State::Drifted),

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_legacy_form_says_the_same() {
+    fn legacy_iptables_gives_the_same_result() {
         let refuses = |text: &str| {
             let lines = text.lines().map(|line| line.split(' ').map(str::to_owned).collect());
             is_closed_in_iptables(&lines.collect::<Vec<Vec<String>>>(), 51820)

@@ -295,7 +295,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn damaged_answers_are_passed_over(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
+        fn malformed_responses_are_skipped(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
             let _ = parse_connection(&bytes);
             let tuple = Attributes::new().bytes(1, &bytes).bytes(2, &bytes);
             let _ = parse_connection(&[&HEADER[..], Attributes::new().nested(1, tuple).as_slice()].concat());

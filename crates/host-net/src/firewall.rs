@@ -474,7 +474,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_somebody_else_adds_is_not_ours() {
+    fn rules_added_by_other_programs_are_not_ours() {
         let written = [("forward", "one"), ("guard", "two"), ("forward", "three")];
         let written = written.map(|(chain, comment)| Rule(chain, Expressions::new(), comment));
         let shown = |rules: &[(&str, Option<&str>)], chains: usize| TableListing {

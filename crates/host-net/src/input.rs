@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_refuses_gets_rules() {
+    fn only_rejecting_chains_get_rules() {
         let input = chain("INPUT", Some(INPUT_HOOK), false);
         let chains =
             [input.clone(), chain("FORWARD", Some(2), true), chain("nixos-fw", None, false)];
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_are_right_stay() {
+    fn correct_rules_are_kept() {
         let from = "172.18.0.0/16".parse().unwrap();
         let to = Ipv4Addr::new(172, 18, 0, 1);
         let ask = InputRule { from, to, protocol: Protocol::Udp, port: 53 };

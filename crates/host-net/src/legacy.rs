@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_right_stays_and_what_is_outdated_goes() {
+    fn correct_rules_are_kept_and_outdated_ones_removed() {
         let listing = DOCKER.replace(
             "-A DOCKER-USER -j RETURN",
             "-A DOCKER-USER -i smr0 -o old -m comment --comment \"smr: smr0 to old\" -j ACCEPT\n\
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_pass_a_chain_that_refuses_and_no_other() {
+    fn containers_are_allowed_only_through_rejecting_chains() {
         let words = ["-s", "172.18.0.0/16"].map(str::to_owned).to_vec();
         let wanted = [(words, "dns".to_owned())];
         let steps = |listing: &str| text(input_steps(listing, "smr input: ", &wanted));
@@ -408,13 +408,13 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_does_not_decide() {
+    fn a_jump_is_not_a_verdict() {
         let listing = "-P FORWARD DROP\n-A FORWARD -j OTHER\n-A FORWARD -i a -o b -m comment --comment \"smr: a to b\" -j ACCEPT";
         assert_eq!(text(steps(listing, "smr", &[pair("a", "b")])), Vec::<String>::new());
     }
 
     #[test]
-    fn words_in_quotes_are_one() {
+    fn a_quoted_string_is_one_token() {
         assert_eq!(
             split_args(r#"-A X --comment "a \"b\" c" -j DROP"#),
             ["-A", "X", "--comment", r#"a "b" c"#, "-j", "DROP"]

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_attributes_end_the_walk() {
+    fn malformed_attributes_end_the_iteration() {
         for bytes in [&[0, 0, 1, 0][..], &[200, 0, 1, 0, 5], &[3, 0, 1, 0], &[1]] {
             assert_eq!(attributes(bytes).count(), 0);
         }

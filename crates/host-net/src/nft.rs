@@ -425,7 +425,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn damaged_answers_are_passed_over(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200), kind in 0_u16..12) {
+        fn malformed_responses_are_skipped(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200), kind in 0_u16..12) {
             let _ = read_rule(&bytes);
             let whole = Attributes::new().text(1, "t").text(2, "c").bytes(3, &[0; 8]).bytes(7, &bytes);
             let inner = Attributes::new().nested(1, Attributes::new().text(1, "immediate").bytes(2, &bytes));

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_there_only_in_front_of_what_refuses() {
+    fn a_rule_exists_only_in_front_of_a_drop_rule() {
         let (ours, old) =
             ((Some("smr: smr0 to 10.10.1.0/24"), false), (Some("smr: smr0 to 10.9.0.0/24"), false));
         let (drop, other) = ((None, true), (Some("mine"), false));

@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_is_read_again() {
+    fn encoded_peers_round_trip() {
         let peer = peer("[fd00::1]:7", &["10.10.2.0/24", "fd00:2::/64"]);
         let set = Change::Set(PublicKey([7; 32]), peer.clone(), true, false);
         let body =
@@ -433,7 +433,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn damaged_answers_are_passed_over(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
+        fn malformed_responses_are_skipped(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
             let _ = read_peers([bytes.as_slice()].into_iter());
             let peer = Attributes::new().bytes(1, &[1; 32]).bytes(4, &bytes).bytes(6, &bytes).bytes(9, &bytes);
             let body = Attributes::new().nested(8, Attributes::new().nested(0, peer));
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn only_differences_are_told() {
+    fn only_differences_are_sent() {
         let (one, two) =
             (peer("1.1.1.1:1", &["10.10.1.0/24"]), peer("2.2.2.2:2", &["10.10.2.0/24"]));
         let plan = |peers: &[(u8, &Peer)]| Plan {
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_nothing_is_silent_until_something_comes() {
+    fn a_peer_is_silent_until_a_packet_arrives() {
         let peer = Peer { node: Some(1), keepalive: Some(25), ..peer("1.1.1.1:1", &[]) };
         let sent = |bytes| KernelPeerStatus { rx_bytes: bytes, ..status(1, &peer) };
         let start = Instant::now();
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_asked_nothing_owes_no_answer() {
+    fn unanswered_keepalives_do_not_mark_a_peer_dead() {
         let peer = Peer { node: None, keepalive: Some(25), ..peer("1.1.1.1:1", &[]) };
         let start = Instant::now();
         let look = |tx, seconds| {

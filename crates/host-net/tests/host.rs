@@ -162,8 +162,8 @@ fn packets_for_the_overlay_never_leave_by_another_interface() {
 
 /// Flushed rules and deleted routes are restored immediately; other programs' changes are kept.
 #[test]
-fn what_is_flushed_is_made_again() {
-    lab::isolated("what_is_flushed_is_made_again", async || {
+fn flushed_rules_are_recreated() {
+    lab::isolated("flushed_rules_are_recreated", async || {
         let lab = Lab::build(Firewall::Nft);
         let host = Arc::new(HostNet::new("smr").unwrap());
         let (sender, receiver) = watch::channel(Some(plan()));
@@ -221,8 +221,8 @@ fn what_is_flushed_is_made_again() {
 
 /// A restarted process adopts the previous one's objects, even if the plan has changed.
 #[test]
-fn a_new_process_goes_on_and_cleans_up() {
-    lab::isolated("a_new_process_goes_on_and_cleans_up", async || {
+fn a_new_process_takes_over_and_cleans_up() {
+    lab::isolated("a_new_process_takes_over_and_cleans_up", async || {
         let lab = Lab::build(Firewall::Nft);
         run(
             "iptables -A FORWARD -s 8.8.8.8 -m comment --comment 'smr of somebody else' -j DROP; ip route add 10.99.0.0/16 via 192.0.2.2",
@@ -255,8 +255,8 @@ fn a_new_process_goes_on_and_cleans_up() {
 
 /// Docker starts after us, and an unknown firewall is present too.
 #[test]
-fn rules_move_when_docker_comes() {
-    lab::isolated("rules_move_when_docker_comes", async || {
+fn rules_move_when_docker_starts() {
+    lab::isolated("rules_move_when_docker_starts", async || {
         let lab = Lab::build(Firewall::None);
         let host = HostNet::new("smr").unwrap();
         host.ensure(&plan()).await.unwrap();
@@ -288,8 +288,8 @@ fn rules_move_when_docker_comes() {
 
 /// Containers on an `overlay` network reach each other on all nodes, and no other containers.
 #[test]
-fn a_closed_network_is_reached_from_its_own_only() {
-    lab::isolated("a_closed_network_is_reached_from_its_own_only", async || {
+fn an_isolated_network_is_reachable_only_from_itself() {
+    lab::isolated("an_isolated_network_is_reachable_only_from_itself", async || {
         let lab = Lab::build(Firewall::Nft);
         lab.far.sh("ip addr add 10.10.5.2/32 dev eth0; ip addr add 10.10.6.2/32 dev eth0");
         let host = HostNet::new("smr").unwrap();
@@ -360,8 +360,8 @@ fn dockers_protection_in_legacy_iptables_lets_the_overlay_in() {
 }
 
 #[test]
-fn both_versions_of_ip_are_guarded() {
-    lab::isolated("both_versions_of_ip_are_guarded", async || {
+fn both_ip_versions_are_guarded() {
+    lab::isolated("both_ip_versions_are_guarded", async || {
         let _lab = Lab::build(Firewall::Nft);
         run(
             "echo 0 > /proc/sys/net/ipv6/conf/all/disable_ipv6; echo 0 > /proc/sys/net/ipv6/conf/smr0/disable_ipv6",
@@ -405,8 +405,8 @@ fn both_versions_of_ip_are_guarded() {
 }
 
 #[test]
-fn segments_are_made_to_fit() {
-    lab::isolated("segments_are_made_to_fit", async || {
+fn tcp_mss_is_clamped_to_the_mtu() {
+    lab::isolated("tcp_mss_is_clamped_to_the_mtu", async || {
         let lab = Lab::build(Firewall::Nft);
         let host = HostNet::new("smr").unwrap();
         host.ensure(&HostPlan { mtu: 1300, ..plan() }).await.unwrap();
@@ -419,8 +419,8 @@ fn segments_are_made_to_fit() {
 }
 
 #[test]
-fn the_host_tells_what_it_is_like() {
-    lab::isolated("the_host_tells_what_it_is_like", async || {
+fn the_host_reports_its_uplink_and_routes() {
+    lab::isolated("the_host_reports_its_uplink_and_routes", async || {
         let _lab = Lab::build(Firewall::None);
         run("ip route add 10.10.64.0/18 via 192.0.2.9");
         let host = HostNet::new("smr").unwrap();
@@ -581,14 +581,14 @@ fn hosts_on_a_link_need_no_device_where_docker_uses_legacy_iptables() {
 }
 
 #[test]
-fn hosts_on_a_link_need_no_device_nor_a_firewall() {
-    let name = "hosts_on_a_link_need_no_device_nor_a_firewall";
+fn hosts_on_a_link_need_no_device_and_no_firewall() {
+    let name = "hosts_on_a_link_need_no_device_and_no_firewall";
     lab::isolated(name, || without_a_device(Firewall::None));
 }
 
 #[test]
-fn a_kernel_without_wireguard_says_so() {
-    lab::isolated("a_kernel_without_wireguard_says_so", async || {
+fn a_kernel_without_wireguard_is_reported() {
+    lab::isolated("a_kernel_without_wireguard_is_reported", async || {
         let has = run("ip link add wgtest type wireguard 2>&1 && ip link del wgtest").is_empty();
         let host = HostNet::new("smr").unwrap();
         match host.kernel_device("smr0").await {

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unused_network_may_become_any() {
+    fn an_unused_network_may_change_to_any_range() {
         let changed = check_change(
             &config("10.10.0.0/16", 24),
             &config("172.30.0.0/16", 26),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_used_network_may_grow_and_nobody_moves() {
+    fn a_used_network_may_grow_without_moving_nodes() {
         let leases = leases(3);
         let containers = ["`shop/web` (1 container)".to_owned()];
         let users = RangeUsers { containers: &containers, ..users(&leases) };
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_leased_from_is_refused_and_so_is_what_is_there() {
+    fn invalid_and_unchanged_ranges_are_rejected() {
         let none = Leases::new();
         assert_eq!(
             refused(&config("10.20.0.0/16", 8), &users(&none)),

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_what_the_contract_says() {
+    fn the_written_config_matches_the_contract() {
         let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
         assert_eq!(
             config.to_json(),

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_that_the_hosts_are_in_is_theirs() {
+    fn a_range_with_host_addresses_is_occupied() {
         let found = occupied(net("10.74.0.0/24"), &host(), &[net("10.74.0.0/24")]).unwrap();
         assert_eq!(
             found.to_string(),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrower_route_leads_past_the_network() {
+    fn a_more_specific_route_bypasses_the_network() {
         let wide = net("10.0.0.0/8");
         assert_eq!(occupied(wide, &host(), &[net("10.74.0.0/24"), net("0.0.0.0/0")]), None);
         assert_eq!(occupied(wide, &host(), &[net("0.0.0.0/0")]).unwrap().addresses.len(), 3);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_some_are_named() {
+    fn a_long_list_of_addresses_is_abbreviated() {
         let node = |n: u8| at(&format!("10.74.0.{n}"), AddressOwner::Node(format!("n{n}")));
         let many: Vec<EssentialAddress> = (1..=9).map(node).collect();
         let text = occupied(net("10.74.0.0/24"), &many, &[]).unwrap().to_string();

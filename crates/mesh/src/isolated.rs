@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_is_kept_and_away_from_those_of_nodes() {
+    fn a_subnet_is_stable_and_disjoint_from_node_subnets() {
         let (config, none) = (config(), Pools::new());
         let mut present = leases(&[("10.10.1.0/24", 1, None), ("10.10.2.0/24", 2, None)]);
         let first = choose_isolated(&config, &present, &none, "back", None, 1).unwrap();
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_that_cannot_be_is_explained() {
+    fn an_invalid_pool_is_explained() {
         let present = leases(&[("10.10.1.0/24", 1, None), ("10.10.200.0/24", 1, Some("front"))]);
         let others = pools(&[("back", "10.10.64.0/20"), ("front", "10.10.200.0/24")]);
         let check = |name: &str, pool: &str| {

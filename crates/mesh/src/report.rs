@@ -86,7 +86,7 @@ mod tests {
     use crate::{NetworkConfig, PublicKey};
 
     #[test]
-    fn a_report_says_what_was_seen() {
+    fn a_report_contains_the_observations() {
         let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
         let lease = |node: u8| {
             Lease::wireguard(node.into(), [10, 77, 0, node].into(), 51820, PublicKey([node; 32]))

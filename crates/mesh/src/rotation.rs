@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_alive_is_waited_for_but_not_for_ever() {
+    fn a_live_peer_is_waited_for_until_the_timeout() {
         let keys = OwnKeys { first: key(1), second: Some(key(2)) };
         let lease = AnnouncedKeys { in_use: key(1), next: Some(key(2)), previous: None };
         let mut audience = PeerProgress { behind: 1, ..HEARD };
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_former_key_is_accepted_longer_where_foreign_peers_are() {
+    fn the_previous_key_is_accepted_longer_with_foreign_peers() {
         let keys = OwnKeys { first: key(1), second: Some(key(2)) };
         let lease = AnnouncedKeys { in_use: key(2), next: None, previous: Some(key(1)) };
         let last = Step::Announce(AnnouncedKeys::only(key(2)));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_somebody_put_there_by_hand_are_announced() {
+    fn manually_installed_keys_are_announced() {
         let lease = AnnouncedKeys { in_use: key(8), next: Some(key(9)), previous: None };
         let keys = OwnKeys { first: key(1), second: None };
         let only = AnnouncedKeys::only(key(1));
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_other_key_of_a_node_stands_in_for_it_unless_somebody_has_it() {
+    fn the_secondary_key_of_a_node_is_its_alias_unless_another_node_has_it() {
         let lease = |node: u8, keys: AnnouncedKeys| {
             let address = [10, 77, 0, node].into();
             Lease::wireguard(node.into(), address, 51820, keys.in_use).with_keys(&keys)
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_in_change_is_flannels_json_still() {
+    fn a_lease_during_rotation_is_still_flannels_json() {
         let keys = AnnouncedKeys { in_use: key(1), next: Some(key(2)), previous: None };
         let lease = Lease::wireguard(3, [10, 77, 0, 2].into(), 51820, key(9)).with_keys(&keys);
         let json = lease.to_json();

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn larger_leases_of_foreign_peers_are_passed_over() {
+    fn larger_leases_of_foreign_peers_are_skipped() {
         let config = config("10.10.0.0/16", 24);
         assert_eq!(
             choose_subnet(&config, &leases(&[("10.10.0.0-17", 9)]), None, 1).unwrap(),
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn exhaustion_says_numbers_and_what_to_do() {
+    fn the_exhaustion_error_has_counts_and_a_remedy() {
         let config = config("10.10.0.0/22", 24);
         let taken = leases(&[("10.10.1.0-24", 1), ("10.10.2.0-24", 2), ("10.10.3.0-24", 3)]);
         let error = choose_subnet(&config, &taken, None, 4).unwrap_err();

@@ -70,7 +70,7 @@ fn step(leases: &mut Leases, node: u64, network: u8, release: bool) -> Result<()
 
 proptest! {
     #[test]
-    fn leases_are_apart_and_every_subnet_leads_to_its_node(
+    fn leases_are_disjoint_and_every_subnet_routes_to_its_node(
         steps in prop::collection::vec((1_u64..7, 0_u8..5, prop::bool::weighted(0.2)), 1..60)
     ) {
         let (config, pools) = (config(), pools());

@@ -90,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn exhaustion_is_said_only_when_nothing_is_left(taken in prop::collection::btree_set(0_u8..16, 0..16), node in 1_u64..99) {
+    fn exhaustion_is_reported_only_when_nothing_is_left(taken in prop::collection::btree_set(0_u8..16, 0..16), node in 1_u64..99) {
         let config = NetworkConfig::new("10.10.0.0/20".parse().unwrap(), 24, "wireguard");
         let leases: Leases = taken.iter().map(|third| (SubnetKey::parse(&format!("10.10.{third}.0-24")).unwrap(), lease(500))).collect();
         let left = (1_u8..16).filter(|third| !taken.contains(third)).count();
@@ -150,21 +150,21 @@ proptest! {
     }
 
     #[test]
-    fn nodes_that_are_down_and_in_nobodys_way_change_nothing((nodes, _, down) in small_networks()) {
+    fn down_nodes_that_relay_nothing_do_not_change_the_plan((nodes, _, down) in small_networks()) {
         let (_, leases) = network(&nodes);
         let plans = |down| plans(&nodes, &leases, &Reports::new(), down);
         prop_assert_eq!(plans(&down), plans(&BTreeSet::new()));
     }
 
     #[test]
-    fn parsers_take_anything(key in ".{0,40}", json in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn parsers_do_not_panic(key in ".{0,40}", json in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = SubnetKey::parse(&key);
         let _ = (Lease::parse(&key, &json), NetworkConfig::parse(&json), LinkReport::parse(&key, &json));
     }
 }
 
 #[test]
-fn two_hundred_nodes_with_many_cuts_still_form_one_network() {
+fn two_hundred_nodes_with_many_broken_links_still_form_one_network() {
     let nodes: BTreeSet<u64> = (1..=200).collect();
     let (_, leases) = network(&nodes);
     // Every node cannot reach three others.

@@ -108,7 +108,7 @@ fn a_service_has_one_address_in_each_network_and_keeps_it() {
 }
 
 #[test]
-fn another_range_moves_all_and_a_lost_lease_none() {
+fn a_new_range_changes_all_addresses_and_a_lost_lease_none() {
     let mut cluster = Cluster::new(config("10.10.0.0/16", 24));
     for number in 0..300 {
         cluster.services.insert(service(number), networks(&["back"]));
@@ -127,7 +127,7 @@ fn another_range_moves_all_and_a_lost_lease_none() {
 }
 
 #[test]
-fn a_service_that_is_created_again_has_its_address_and_no_other_gets_it_before() {
+fn a_recreated_service_gets_its_reserved_address_back() {
     let mut cluster = Cluster::new(config("10.10.0.0/16", 24));
     cluster.services.insert(service(1), networks(&["back"]));
     cluster.settle();
@@ -142,7 +142,7 @@ fn a_service_that_is_created_again_has_its_address_and_no_other_gets_it_before()
 }
 
 #[test]
-fn a_full_range_leaves_nodes_their_subnets_and_says_so() {
+fn a_full_range_keeps_node_subnets_and_is_reported() {
     for len in [24, 27, 29] {
         let mut cluster = Cluster::new(config("10.10.0.0/21", len));
         for number in 0..1000 {

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_column_and_what_is_allowed() {
+    fn errors_name_the_column_and_the_allowed_values() {
         check("  ", "is empty; expected a rule such as `node.labels.zone==eu`");
         let operators = "allowed: ==, !=, <, <=, >, >=";
         check("node.name", &format!("column 10: an operator is missing; {operators}"));

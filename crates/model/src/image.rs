@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_means_the_same_image_has_one_full_name() {
+    fn equivalent_image_references_have_one_full_name() {
         for name in ["web", "web:latest", "docker.io/web", "index.docker.io/library/web:latest"] {
             assert_eq!(full_image_name(name), "docker.io/library/web:latest", "{name}");
         }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_of_a_registry_have_one_place() {
+    fn credentials_of_a_registry_have_one_key() {
         let name = |host| registry_login(host).map(|key| key.name);
         assert_eq!(name("index.docker.io"), name(registry_of("web:1")));
         assert_eq!(name("r.io:5000").as_deref(), Some("r.io_5000"));

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_named_is_ready_as_far_as_the_node_has_looked() {
+    fn unlisted_objects_are_ready_up_to_the_inventory_revision() {
         let of = |name: &str, revision| {
             let key = ObjectKey::new(Kind::Network, "shop", name);
             let inventory = inventory();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_an_object_is_known_by_its_name_on_the_engine() {
+    fn leftovers_of_an_object_are_identified_by_their_engine_name() {
         let volume = |group: &str, name: &str| ObjectKey::new(Kind::Volume, group, name);
         let inventory = inventory();
         assert_eq!(inventory.leftover_reason(&volume("shop-a", "b"), 7), Some("in use"));

@@ -455,7 +455,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_come_back_as_what_they_were_built_from() {
+    fn keys_round_trip() {
         let mut key = ObjectKey::new(Kind::Secret, "shop", "db");
         assert_eq!(object(&key), "/smr/object/simplecontainer.io/v1/secret/shop/db");
         assert_eq!(parse_object(&object(&key)).unwrap(), key);
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_key_is_none() {
+    fn invalid_keys_are_rejected() {
         for key in
             ["/smr/object/a/b/secret/g", "/smr/object/a/b/nope/g/n", "/smr/object/a/b/secret//n"]
         {

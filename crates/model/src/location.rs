@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_image_declares_is_known_by_its_mount_point() {
+    fn image_declared_volumes_are_identified_by_their_mount_point() {
         let mut known = ReplicaVolumes::default();
         known.claim(&[claim(VolumeOrigin::Image, "abc", 1, false)]).unwrap();
         assert!(known.claim(&[claim(VolumeOrigin::Image, "def", 2, false)]).is_err());

@@ -105,7 +105,7 @@ mod tests {
     ];
 
     #[test]
-    fn usual_modes_are_read_in_every_way_of_writing() {
+    fn common_modes_are_parsed_in_every_notation() {
         for mode in USUAL {
             for text in [
                 format!("0{mode:o}"),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_mean_two_modes_is_not_guessed() {
+    fn an_ambiguous_mode_is_not_guessed() {
         let message = |text| parse(text).unwrap_err().to_string();
         assert_eq!(
             message("510"),

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_first_release_does_not_know_is_new() {
+    fn only_fields_unknown_to_the_first_release_are_new() {
         let containers = "kind: containers\nmeta: {group: a, name: b}\nspec:\n  image: x\n  ";
         let old = "tag: '1'\n  dependencies: [{group: a, name: c}]\n  volumes: [{type: volume, name: d, \
                    mountPoint: /d}]\n  readiness: [{tcp: '80'}]\n";

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_port_is_named() {
+    fn an_invalid_port_is_named() {
         let container = "is not a port; allowed: `80`, `53/udp`, `8000-8010`";
         let host = "is not a host port; allowed: `8080`, `127.0.0.1:8080`, `8000-8010`";
         check("", "", &format!("ports[0].container: `` {container}"));

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_gos() {
+    fn durations_use_go_syntax() {
         let message = |text: &str| {
             format!("`{text}` is not a duration; use a value such as `30s`, `1m30s` or `500ms`")
         };
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn processors_are_thousandths() {
+    fn cpus_are_parsed_as_millicores() {
         check::<Cpus>("0.5", "500m");
         check::<Cpus>("500m", "500m");
         check::<Cpus>("2", "2");

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_shown_without_who_they_let_in() {
+    fn urls_are_shown_without_credentials() {
         for (address, shown) in [
             ("https://t0ken@host/app.git", Some("https://******@host/app.git")),
             ("HTTP://me:p%40ss@host:8080/a@b", Some("HTTP://******@host:8080/a@b")),

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_the_same_in_every_encoding_that_says_which_it_is() {
+    fn text_decodes_the_same_in_every_self_identifying_encoding() {
         for mark in ["", "\u{feff}"] {
             let marked = format!("{mark}{TEXT}");
             let wide = || marked.chars().map(u32::from);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_says_what_it_is() {
+    fn non_text_input_is_identified() {
         let why = |bytes: &[u8]| decode_text(bytes.to_vec()).unwrap_err();
         assert_eq!(
             why(b"a: 1\r\nb: Caf\xe9\r\n"),

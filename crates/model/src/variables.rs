@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stay_and_values_go() {
+    fn masking_keeps_names_and_hides_values() {
         let spec = json!({
             "image": "postgres",
             "envs": ["USER=******", "PASSWORD=******", "EMPTY=******"],
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_viewer_was_shown_stands_for_what_is_stored() {
+    fn a_masked_value_stands_for_the_stored_one() {
         let mut new = masked();
         // Reordered, and with a new variable added.
         new["spec"]["envs"] = json!(["NEW=1", "PASSWORD=******", "USER=******"]);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mask_without_a_stored_value_is_told_by_its_field() {
+    fn a_mask_without_a_stored_value_is_reported_by_field() {
         for (pointer, value, field) in [
             ("/spec/envs/1", json!("OTHER=******"), "spec.envs[1]"),
             ("/spec/args", json!(["******"]), "spec.args"),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_that_may_be_masked_is_told_as_a_pointer() {
+    fn every_maskable_field_is_listed_as_a_pointer() {
         let (open, shown) = (definition(), masked());
         let mut restored = shown.clone();
         for pointer in variable_fields() {

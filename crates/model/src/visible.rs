@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_in_a_message_acts_or_hides() {
+    fn control_and_invisible_characters_in_messages_are_escaped() {
         assert_eq!(escape_invisible("a\u{1b}[31m\nb\t"), "a\\u{1b}[31m\\nb\\t");
         assert_eq!(escape_invisible("a\u{a0}b\u{202e}c"), "a\\u{a0}b\\u{202e}c");
         assert_eq!(escape_invisible("größer 値 👩‍🔧 a b"), "größer 値 👩‍🔧 a b");

@@ -18,7 +18,7 @@ fn issues(text: &str) -> String {
 }
 
 #[test]
-fn every_mistake_gives_its_pinned_message() {
+fn every_error_gives_its_pinned_message() {
     let mut cases = CASES.trim_end_matches('\n').split("\n========");
     let mut pinned = cases.next().expect("an introduction").to_owned();
     let mut count = 0;

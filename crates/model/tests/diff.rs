@@ -75,7 +75,7 @@ fn secret_values_are_masked_keys_are_not() {
 }
 
 #[test]
-fn scaling_is_told_from_other_changes() {
+fn scaling_is_distinguished_from_other_changes() {
     let check = |old: &str, new: &str, expected: bool| {
         let (old, new) = (read("containers", old), read("containers", new));
         assert_eq!(is_scale_only(&old, &new), expected);

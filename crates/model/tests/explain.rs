@@ -26,7 +26,7 @@ fn paths_lead_to_fields() {
 }
 
 #[test]
-fn words_and_limits_are_told() {
+fn allowed_values_and_limits_are_shown() {
     let restart = explain("containers.restart").unwrap();
     assert_eq!(restart.allowed[2], "never: The replica runs once.");
     assert_eq!(explain("containers.replicas").unwrap().allowed, ["0 to 1000"]);

@@ -31,7 +31,7 @@ fn same(written: &str, meant: &str) {
 }
 
 #[test]
-fn fields_of_other_tools_are_those_they_mean() {
+fn field_names_of_other_tools_are_accepted_as_aliases() {
     same("  mem_limit: 64m\n  cmd: [a]", "  memory: 64MiB\n  args: [a]");
     same("  environment: {LEVEL: debug, PORT: 80}", "  envs: [LEVEL=debug, PORT=80]");
     same("  env:\n    - {name: A, value: 'x: y'}\n    - B=2", "  envs: ['A=x: y', B=2]");
@@ -64,7 +64,7 @@ fn mounts_stay_read_only() {
 }
 
 #[test]
-fn checks_may_begin_like_those_of_images() {
+fn checks_accept_cmd_and_cmd_shell_prefixes() {
     let plain = "  healthcheck: {command: ['true']}\n  liveness: [{command: [a, b]}]";
     same("  healthcheck: {test: [CMD, 'true']}\n  liveness: [{command: [CMD, a, b]}]", plain);
     let shell = "  healthcheck: {command: [/bin/sh, -c, a || b]}";
@@ -73,7 +73,7 @@ fn checks_may_begin_like_those_of_images() {
 }
 
 #[test]
-fn a_mode_is_octal_in_every_way_of_writing() {
+fn a_mode_is_octal_in_every_notation() {
     let files = |permissions: &str| {
         let mount = "group: a, name: b, key: k, mountPoint: /a";
         format!("  resources: [{{{mount}, permissions: {permissions}}}]")
@@ -103,7 +103,7 @@ fn a_mode_is_octal_in_every_way_of_writing() {
 }
 
 #[test]
-fn stored_modes_are_taken_at_their_word() {
+fn stored_modes_are_not_reinterpreted() {
     let mut value = serde_json::json!({
         "kind": "containers", "meta": {"group": "a", "name": "b"},
         "spec": {"image": "x", "envs": ["A=1", "A=2"], "resources": [{"group": "a", "name": "b",
@@ -165,14 +165,14 @@ fn lists_of_objects_are_definitions() {
 }
 
 #[test]
-fn lines_may_end_as_on_old_macs() {
+fn cr_line_endings_are_accepted() {
     let text = "# a comment\nkind: volume\nmeta:\n  group: a\n  name: b\n";
     assert_eq!(taken(&text.replace('\n', "\r")).0, taken(text).0);
     assert_eq!(taken(&text.replace('\n', "\r\n")).0, taken(text).0);
 }
 
 #[test]
-fn what_nobody_sees_is_named() {
+fn invisible_characters_are_reported() {
     let said = |data: &str| {
         let text = format!("kind: secret\nmeta: {{group: a, name: b}}\nspec:\n  data:\n{data}\n");
         let parsed = read(&text);
@@ -207,7 +207,7 @@ fn what_nobody_sees_is_named() {
 }
 
 #[test]
-fn documented_definitions_are_taken() {
+fn documented_definitions_are_accepted() {
     let (definitions, warnings) = taken(
         "kind: Volume\nprefix: staging\nmeta: {group: shop, name: data}\nspec: {driver: local}\n---\n\
          kind: gitops\nprefix: simplecontainers.io/v1\nmeta: {group: shop, name: apps}\nspec:\n  \

@@ -268,7 +268,7 @@ proptest! {
     }
 
     #[test]
-    fn canonical_json_is_read_again(definition in definition()) {
+    fn canonical_json_round_trips(definition in definition()) {
         let json = canonical_json(&definition);
         let again: Definition = serde_json::from_str(&json).unwrap();
         prop_assert_eq!(&again, &definition);
@@ -277,7 +277,7 @@ proptest! {
 
     /// Every valid definition round-trips through YAML and JSON.
     #[test]
-    fn written_definitions_are_read_again(definition in definition()) {
+    fn written_definitions_round_trip(definition in definition()) {
         let valid = validate(&definition).iter().all(|p| p.severity != smr_model::Severity::Error);
         let yaml = to_yaml(&definition);
         let parsed = parse(&yaml, &source());
@@ -297,7 +297,7 @@ proptest! {
     }
 
     #[test]
-    fn differences_mirror(old in definition(), new in definition()) {
+    fn differences_are_symmetric(old in definition(), new in definition()) {
         let paths = |changes: Vec<smr_model::Change>| {
             let mut paths: Vec<String> = changes.into_iter().map(|c| c.path).collect();
             paths.sort();
@@ -324,7 +324,7 @@ proptest! {
     }
 
     #[test]
-    fn quantities_are_written_as_they_are_read(text in "[0-9.]{1,9}(ns|us|ms|s|m|h|d|Ki|MiB|g|b)?") {
+    fn quantities_round_trip(text in "[0-9.]{1,9}(ns|us|ms|s|m|h|d|Ki|MiB|g|b)?") {
         if let Ok(duration) = text.parse::<GoDuration>() {
             prop_assert_eq!(duration.to_string().parse(), Ok(duration));
         }

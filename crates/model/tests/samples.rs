@@ -124,7 +124,7 @@ fn owners_are_set_apart() {
 }
 
 #[test]
-fn json_values_take_the_same_way() {
+fn json_values_are_parsed_the_same_way() {
     let value = serde_json::json!({
         "kind": "containers", "meta": {"group": "a", "name": "b"},
         "spec": {"image": "nginx", "tag": 1.25, "memory": 8_388_608, "ports": [{"container": 80}]},
@@ -150,7 +150,7 @@ fn json_values_take_the_same_way() {
 }
 
 #[test]
-fn yaml_written_is_read_again() {
+fn written_yaml_round_trips() {
     for text in [SHOP, MINIMAL, MERGE] {
         for document in read(text).documents {
             let yaml = to_yaml(&document.definition);

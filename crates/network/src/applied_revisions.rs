@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_are_as_new_as_the_older_part() {
+    async fn the_applied_revision_is_the_minimum_of_dns_and_services() {
         let answered = AppliedRevisions::new(true, true);
         answered.dns.set_applied(0, 7);
         assert_eq!(answered.wait_for_revision(0).await, 0);

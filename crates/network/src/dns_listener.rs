@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_to_a_port_that_is_listened_on_is_redirected() {
+    fn dns_is_redirected_only_to_a_listening_port() {
         let bridges = [Ipv4Addr::new(172, 17, 0, 1), Ipv4Addr::new(172, 18, 0, 1)];
         let open = with_port(10_053)(&bridges[0]);
         let found = |port| redirectable(&bridges.into(), port, &[open].into());

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_ask_at_the_address_of_their_own_bridge() {
+    fn containers_query_dns_at_the_address_of_their_own_bridge() {
         let network = |driver: &str, subnet: &str| Network {
             name: subnet.to_owned(),
             driver: driver.to_owned(),

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_stays_until_another_one_takes_its_place() {
+    fn a_key_is_kept_until_it_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let keys = Keys::load(dir.path()).unwrap();
         let first = keys.own().first;
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_cannot_be_read_now_is_not_thrown_away() {
+    fn a_temporarily_unreadable_key_is_not_discarded() {
         let dir = tempfile::tempdir().unwrap();
         drop(Keys::load(dir.path()).unwrap());
         let second = dir.path().join(NEXT_KEY_FILE);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_told_and_never_shown() {
+    fn an_invalid_key_is_reported_and_never_shown() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(KEY_FILE), "hunter2\n").unwrap();
         let told = Keys::load(dir.path()).err().unwrap().to_string();

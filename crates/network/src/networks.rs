@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_is_given_back_when_the_engine_no_longer_has_it() {
+    fn a_subnet_is_released_when_the_engine_no_longer_has_it() {
         let state = state(&[("10.10.130.0-24", 1, "back"), ("10.10.131.0-24", 2, "back")]);
         let subnet = SubnetKey::parse("10.10.130.0-24").unwrap();
         for (engine, released) in [
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_of_a_former_key_is_written_anew() {
+    fn a_lease_with_a_previous_key_is_rewritten() {
         let mut state = state(&[("10.10.1.0-24", 1, ""), ("10.10.130.0-24", 1, "back")]);
         let subnet = SubnetKey::parse("10.10.130.0-24").unwrap();
         state.leases.insert(subnet, lease(9).for_network("back"));

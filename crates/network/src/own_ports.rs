@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_ports_make_way_and_written_ones_stay() {
+    fn default_ports_yield_on_conflict_and_configured_ones_stay() {
         let range = (10_000..=10_100).chain([51_820]).map(|port| (port, Protocol::Udp));
         let published: HostPorts =
             range.chain([(10_101, Protocol::Tcp), (51_821, Protocol::Tcp)]).collect();

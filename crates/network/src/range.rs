@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_configuration_says_is_in_the_way() {
+    async fn a_configured_range_blocks_a_range_change() {
         let text = "[overlay]\ncidr = \"10.30.0.0/16\"\nsubnet_len = 25\n";
         assert_eq!(
             refusals(text, "100.127.0.0/16", Some(24)).await,
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ranges_that_cannot_be_are_explained() {
+    async fn invalid_ranges_are_explained() {
         let said = |cidr: &str, subnet_len| {
             let range = NetworkRange { cidr: cidr.to_owned(), subnet_len };
             parse_range(&range).unwrap_err().message

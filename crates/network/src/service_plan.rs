@@ -176,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn addresses_lead_to_all_replicas_that_answer_and_to_no_other(
+        fn addresses_route_to_exactly_the_serving_replicas(
             steps in proptest::collection::vec((step(), any::<bool>()), 1..40)
         ) {
             let mut endpoints = Endpoints::new(1);

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_says_whose_it_is() {
+    fn a_name_is_traced_to_its_object() {
         let none = BTreeSet::new();
         for (host, object, target) in [
             ("api", "containers/shop/app", "10.10.3.2"),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_virtual_address_is_named_and_whether_this_node_leads_to_it() {
+    fn a_virtual_address_is_traced_along_with_its_local_route() {
         let led = BTreeSet::from([VIRTUAL]);
         for host in ["db", "db.blog", "10.10.200.3"] {
             let (_, text, targets) = explain(host, &led);

@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_known_by_a_name_has_the_address_that_others_send_to() {
+    fn a_node_with_a_host_name_resolves_to_its_lease_address() {
         let mut endpoints = Endpoints::default();
         let steps = [
             Step::Member { node: 1, address: Some(1) },
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_one_replica_concerns_it_and_its_object() {
+    fn a_replica_change_affects_only_it_and_its_object() {
         let (mut endpoints, own) = (Endpoints::default(), Arc::new(LocalEndpoints::default()));
         let around = ZoneSettings { domain: "private".to_owned(), ..ZoneSettings::default() };
         let mut diff = ZoneDiff::default();
@@ -495,7 +495,7 @@ mod tests {
         /// For any changes and any batching, incremental updates yield the same zone as a full
         /// rebuild.
         #[test]
-        fn what_is_new_is_enough(steps in proptest::collection::vec((step(), any::<bool>()), 1..40)) {
+        fn incremental_updates_equal_a_full_rebuild(steps in proptest::collection::vec((step(), any::<bool>()), 1..40)) {
             let (mut endpoints, mut own) = (Endpoints::new(1), LocalEndpoints::default());
             let (mut happened, mut ranges) = (Vec::new(), BTreeSet::new());
             let mut around = ZoneSettings { domain: "private".to_owned(), ..ZoneSettings::default() };

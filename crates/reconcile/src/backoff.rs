@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_death_is_free_and_the_tenth_is_bounded() {
+    fn the_first_restart_is_immediate_and_the_tenth_delay_is_bounded() {
         assert_eq!(crash_delay(1, "a"), Duration::ZERO);
         let second = crash_delay(2, "a");
         assert!(second <= Duration::from_millis(100) && second >= Duration::from_millis(90));
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_do_not_come_back_together() {
+    fn restart_delays_are_jittered() {
         assert_ne!(crash_delay(6, "web-1"), crash_delay(6, "web-2"));
         assert_eq!(crash_delay(6, "web-1"), crash_delay(6, "web-1"));
     }

@@ -254,12 +254,12 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_exist_is_waited_for() {
+    fn a_missing_dependency_is_waited_for() {
         check("db", &[], Some("waiting for `shop/db`, which does not exist yet"));
     }
 
     #[test]
-    fn one_can_wait_for_less_than_ready_or_for_the_end_of_what_is_no_job() {
+    fn a_dependency_can_wait_for_start_or_for_the_exit_of_a_non_job() {
         let about = |condition, state, is_job| {
             let on = Dependency {
                 group: "shop".into(),
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_required_is_waited_for_only_if_it_exists() {
+    fn an_optional_dependency_is_waited_for_only_if_it_exists() {
         let on = |required| Dependency {
             group: "shop".into(),
             name: "db".into(),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_job_is_waited_for_however_long_it_takes() {
+    fn job_completion_is_waited_for_without_timeout() {
         let waits = |state, generation, text: &str| {
             let message = format!("waiting for `shop/db` to complete: shop-db-1 ({text})");
             let expected = DependencyState::Waiting { message, timeout: JOB_TIMEOUT };
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_readiness_checks_serves_while_it_runs() {
+    fn a_replica_with_readiness_checks_is_not_a_job() {
         let mut spec = ContainersSpec { restart: RestartPolicy::Never, ..Default::default() };
         assert!(is_job(&spec));
         spec.readiness.push(smr_model::spec::Probe::default());

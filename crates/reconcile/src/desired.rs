@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_stays_until_it_is_known_what_is_to_become_of_it() {
+    fn a_running_container_is_kept_until_its_desired_state_is_known() {
         check(None, true, true, &[], "unchanged: not scheduled on a node yet");
         check(None, true, false, &[], "absent");
         let here = assigned(1);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_of_unknown_order_waits_for_the_other_node() {
+    fn a_replica_with_unknown_update_order_waits_for_the_other_node() {
         let status = RemoteStatus {
             state: ReplicaState::Running,
             ready: true,

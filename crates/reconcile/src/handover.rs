@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_here_waits_only_when_the_other_has_to_stop_first() {
+    fn an_incoming_replica_waits_only_when_the_other_has_to_stop_first() {
         use UpdateOrder::{StartFirst, StopFirst};
         check(1, false, &[], StopFirst, ReplicaRole::Run);
         check(1, false, &[other(2, true)], StartFirst, ReplicaRole::Run);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_elsewhere_stays_until_it_is_ready_there() {
+    fn an_outgoing_replica_stays_until_it_is_ready_elsewhere() {
         use UpdateOrder::{StartFirst, StopFirst};
         check(2, true, &[], StopFirst, ReplicaRole::Leave);
         check(2, true, &[], StartFirst, ReplicaRole::Keep(2));
@@ -210,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_assigned_nowhere_is_left() {
+    fn an_unassigned_replica_is_left_alone() {
         let order = || UpdateOrder::StartFirst;
         assert_eq!(handover(1, None, true, &[], order), ReplicaRole::Leave);
         assert_eq!(handover(1, Some(&assigned(None)), true, &[], order), ReplicaRole::Leave);
     }
 
     #[test]
-    fn nothing_runs_twice_where_that_cannot_work() {
+    fn start_first_is_used_only_where_two_containers_can_coexist() {
         use UpdateOrder::{StartFirst, StopFirst};
         let none = ReplicaVolumes::default();
         let check = |spec: &ContainersSpec, moved, replaced| {

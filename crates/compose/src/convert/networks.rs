@@ -222,7 +222,7 @@ mod tests {
     use crate::{ConvertOptions, MemoryFiles, Options, convert, load};
 
     #[test]
-    fn an_endpoint_mode_is_that_of_the_object() {
+    fn the_endpoint_mode_is_carried_over_to_the_object() {
         let endpoint = |deploy: &str| {
             let text = format!("services: {{web: {{image: busybox{deploy}}}}}\n");
             let files = MemoryFiles([("compose.yaml".into(), text.into_bytes())].into());

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_taken_where_somebody_listens() {
+    fn a_port_is_reserved_where_the_node_listens() {
         let taken = |port, protocol, at: Option<&str>| {
             ground()
                 .conflicting_listener(port, protocol, at.map(|it| it.parse().unwrap()))

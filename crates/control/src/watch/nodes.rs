@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_a_node_comes_at_once_and_what_is_placed_on_it_soon() {
+    fn node_changes_are_sent_immediately_and_placement_changes_on_the_next_poll() {
         let status = "/smr/status/containers/g/n/1/7";
         for (key, version, drains, told) in [
             ("/smr/node-settings/7", 3, false, Urgency::Immediate),

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_watched_is_chosen_by_words() {
+    fn the_watch_scope_is_selected_by_name() {
         use Watched as W;
         for (what, shown, marked) in [
             (None, &[W::Objects, W::Replicas][..], false),

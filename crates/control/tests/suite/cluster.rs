@@ -34,7 +34,7 @@ async fn say(it: &Control, id: u64, state: Health) {
 }
 
 #[tokio::test]
-async fn nodes_are_shown_with_what_the_cluster_says() {
+async fn nodes_are_listed_with_their_cluster_state() {
     let it = founded().await;
     let (_, _) = second(&it).await;
     let nodes = it.nodes().await.unwrap().items;
@@ -75,7 +75,7 @@ async fn nodes_are_shown_with_what_the_cluster_says() {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_on_a_node_is_summed_up() {
+async fn resource_requests_on_a_node_are_summed() {
     let it = founded().await;
     let text = containers("g", "web")
         .replace("image: web", "image: web, cpuReservation: 500m, memoryReservation: 64MiB");
@@ -93,7 +93,7 @@ async fn what_is_asked_for_on_a_node_is_summed_up() {
 }
 
 #[tokio::test]
-async fn a_removed_node_is_gone_for_good() {
+async fn node_removal_is_permanent() {
     let it = founded().await;
     let (second, two) = second(&it).await;
     let error = ApiError::from(
@@ -129,7 +129,7 @@ async fn a_removed_node_is_gone_for_good() {
 }
 
 #[tokio::test]
-async fn administrators_of_a_removed_machine_are_out_but_for_the_one_who_asks() {
+async fn node_removal_revokes_its_admin_certificates_except_the_callers() {
     let it = founded().await;
     let (second, _) = second(&it).await;
     let subject = Subject::user("admin", Role::Admin).unwrap();
@@ -163,7 +163,7 @@ async fn the_last_voter_stays() {
 }
 
 #[tokio::test]
-async fn a_survivor_goes_on_alone() {
+async fn a_surviving_node_continues_alone() {
     let it = founded().await;
     let (second, two) = second(&it).await;
     let id = it.cluster_id().unwrap();
@@ -269,7 +269,7 @@ async fn certificates_of_machines_are_listed_and_revoked_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_member_renews_its_certificate_and_nobody_else_does() {
+async fn only_a_member_can_renew_its_certificate() {
     let it = founded().await;
     let two = machine(Some("two"), "192.0.2.2");
     let answer = join(&it, &two, &admin()).await.unwrap();
@@ -303,7 +303,7 @@ async fn a_member_renews_its_certificate_and_nobody_else_does() {
 }
 
 #[tokio::test]
-async fn a_revoked_node_does_not_come_back_when_its_certificate_has_ended() {
+async fn a_revoked_node_does_not_come_back_when_its_certificate_expires() {
     let it = founded().await;
     let two = machine(Some("two"), "192.0.2.2");
     let first = join(&it, &two, &admin()).await.unwrap();
@@ -334,7 +334,7 @@ fn step(action: RotateAction) -> RotateRequest {
 }
 
 #[tokio::test]
-async fn the_authority_is_replaced_in_steps_that_wait_for_everybody() {
+async fn ca_rotation_steps_wait_for_all_nodes() {
     use RotateAction::{Begin, Cancel, Finish, Switch};
     let it = founded().await;
     let (second, two) = second(&it).await;

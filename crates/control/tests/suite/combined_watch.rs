@@ -181,7 +181,7 @@ fn json(value: &impl serde::Serialize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn whoever_is_cut_off_again_and_again_ends_with_what_is_there() {
+async fn a_repeatedly_disconnected_watcher_converges_to_the_current_state() {
     let (mut resumed, mut anew) = (0, 0);
     for seed in 1..=12 {
         let it = control().await;
@@ -255,7 +255,7 @@ async fn whoever_is_cut_off_again_and_again_ends_with_what_is_there() {
 }
 
 #[tokio::test]
-async fn a_node_is_told_when_it_is_cordoned_and_when_something_is_placed_on_it() {
+async fn a_node_event_is_sent_on_cordon_and_on_placement() {
     let it = control().await;
     it.put_node(&node_status(1)).await.unwrap();
     let what = Some("nodes".to_owned());
@@ -276,7 +276,7 @@ async fn a_node_is_told_when_it_is_cordoned_and_when_something_is_placed_on_it()
 }
 
 #[tokio::test]
-async fn names_come_without_definitions_and_old_queries_without_new_fields() {
+async fn name_watches_omit_definitions_and_old_queries_omit_new_fields() {
     let it = control().await;
     it.apply(&crate::support::secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
     let first = async |names, what: Option<&str>| {

@@ -22,7 +22,7 @@ fn wanted(role: &str, ttl_seconds: u64) -> DashboardLinkCreate {
 }
 
 #[tokio::test]
-async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
+async fn a_link_is_valid_once_in_the_whole_cluster_and_for_five_minutes() {
     let it = founded().await;
     let kim = identity("kim", Role::Operator);
     let nobody =
@@ -67,7 +67,7 @@ async fn a_link_is_good_once_in_the_whole_cluster_and_for_five_minutes() {
 }
 
 #[tokio::test]
-async fn a_browser_gets_no_more_than_its_user_has() {
+async fn a_browser_session_has_no_more_rights_than_its_user() {
     let it = founded().await;
     serve(&it, "https://node-1.example.com:8443").await;
     let viewer = identity("ann", Role::Viewer);

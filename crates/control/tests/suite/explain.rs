@@ -89,7 +89,7 @@ async fn every_node_and_every_refusing_filter_is_named() {
 }
 
 #[tokio::test]
-async fn a_plan_says_where_documents_would_go_and_writes_nothing() {
+async fn a_plan_shows_placement_and_writes_nothing() {
     let it = control().await;
     node(&it, 1, 8 * GIB).await;
     node(&it, 2, 4 * GIB).await;

@@ -45,7 +45,7 @@ async fn mark(it: &Control, name: &str) -> GenerationInputs {
 }
 
 #[tokio::test]
-async fn a_changed_secret_begins_a_generation_of_what_looks_it_up() {
+async fn a_changed_secret_starts_a_generation_of_its_consumers() {
     let it = control().await;
     let first = apply(&it, &(secret("key", "one") + &web("web") + &containers("g", "other"))).await;
     assert!(first.followers.is_empty());
@@ -84,7 +84,7 @@ async fn a_changed_secret_begins_a_generation_of_what_looks_it_up() {
 }
 
 #[tokio::test]
-async fn a_file_with_both_begins_one_generation() {
+async fn a_file_with_a_secret_and_its_consumer_starts_one_generation() {
     let it = control().await;
     apply(&it, &(secret("key", "one") + &web("web"))).await;
     let done = apply(&it, &(web("web") + &secret("key", "two"))).await;
@@ -97,7 +97,7 @@ async fn a_file_with_both_begins_one_generation() {
 }
 
 #[tokio::test]
-async fn a_secret_that_is_deleted_and_comes_back_is_a_change() {
+async fn a_deleted_and_recreated_secret_is_a_change() {
     let it = control().await;
     apply(&it, &(secret("key", "one") + &web("web"))).await;
     let s = object(Kind::Secret, "s");
@@ -114,7 +114,7 @@ async fn a_secret_that_is_deleted_and_comes_back_is_a_change() {
 }
 
 #[tokio::test]
-async fn going_back_brings_the_former_secret_until_there_is_another_one() {
+async fn undo_restores_the_previous_secret_until_it_changes_again() {
     let it = control().await;
     apply(&it, &(secret("key", "good") + &web("web"))).await;
     apply(&it, &secret("key", "bad")).await;
@@ -133,7 +133,7 @@ async fn going_back_brings_the_former_secret_until_there_is_another_one() {
 }
 
 #[tokio::test]
-async fn a_restart_of_an_object_is_a_generation_and_one_of_a_replica_is_not() {
+async fn restarting_an_object_is_a_generation_and_restarting_a_replica_is_not() {
     let it = control().await;
     apply(&it, &web("web")).await;
     let all = it.restart("g", "web", &kim()).await.unwrap();
@@ -152,7 +152,7 @@ async fn a_restart_of_an_object_is_a_generation_and_one_of_a_replica_is_not() {
 }
 
 #[tokio::test]
-async fn one_secret_of_more_objects_than_a_transaction_takes() {
+async fn a_secret_can_have_more_consumers_than_fit_in_a_transaction() {
     let it = control().await;
     let all: String = (0..600).map(|number| web(&format!("w{number}"))).collect();
     apply(&it, &(secret("key", "one") + &all)).await;
@@ -187,7 +187,7 @@ fn pulled(policy: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_tag_that_moved_is_a_change_when_somebody_applies_or_asks() {
+async fn a_moved_tag_is_a_change_on_apply_or_on_request() {
     let it = control().await;
     let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
     it.set_registries(registry.clone());
@@ -223,7 +223,7 @@ async fn a_tag_that_moved_is_a_change_when_somebody_applies_or_asks() {
 }
 
 #[tokio::test]
-async fn what_all_replicas_run_already_is_no_change() {
+async fn an_image_that_all_replicas_already_run_is_not_a_change() {
     let it = control().await;
     apply(&it, &pulled("Always")).await;
     let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
@@ -239,7 +239,7 @@ async fn what_all_replicas_run_already_is_no_change() {
 }
 
 #[tokio::test]
-async fn a_tag_that_was_pushed_counts_with_the_next_apply_or_restart() {
+async fn a_pushed_tag_takes_effect_with_the_next_apply_or_restart() {
     let it = control().await;
     let web = containers("g", "web");
     let image = async || mark(&it, "web").await.images.get("web:1").cloned();

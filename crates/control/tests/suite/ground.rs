@@ -50,7 +50,7 @@ fn web(spec: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
+async fn a_range_with_addresses_in_use_is_rejected_with_the_reason() {
     let it = node().await;
     apply(&it, &network("back", "ipv4AddressPool: 10.60.0.0/16")).await.unwrap();
     let refused = [
@@ -88,7 +88,7 @@ async fn a_range_that_somebody_needs_is_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn ports_and_data_of_nodes_are_theirs() {
+async fn ports_and_data_directories_of_nodes_are_reserved() {
     let it = node().await;
     let refused = [
         (

@@ -38,7 +38,7 @@ async fn kinds(it: &Control) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_announcement_waits_for_those_who_have_not_applied_it() {
+async fn an_announcement_waits_for_nodes_that_have_not_applied_it() {
     let it = network().await;
     let own = it.network().own_announcement().unwrap().unwrap();
     assert_eq!((own.keys, own.is_consistent), (AnnouncedKeys::only(key(1)), true));
@@ -60,7 +60,7 @@ async fn an_announcement_waits_for_those_who_have_not_applied_it() {
 }
 
 #[tokio::test]
-async fn what_is_applied_is_said_only_while_somebody_waits_for_it() {
+async fn applied_keys_are_published_only_during_a_rotation() {
     let it = network().await;
     let said = || it.store().get("/smr/mesh-keys/1").unwrap().map(|kv| kv.value);
     it.network().put_keys_applied(it.revision()).await.unwrap();
@@ -80,7 +80,7 @@ async fn what_is_applied_is_said_only_while_somebody_waits_for_it() {
 }
 
 #[tokio::test]
-async fn who_asked_for_another_key_is_in_the_event() {
+async fn the_event_names_who_requested_a_key_rotation() {
     let it = network().await;
     assert!(!it.network().is_key_rotation_requested());
     let asked =
@@ -117,7 +117,7 @@ async fn nodes_that_have_no_key_are_not_asked() {
 }
 
 #[tokio::test]
-async fn a_range_is_judged_and_changed_once() {
+async fn a_range_is_validated_and_changed_once() {
     let it = control().await;
     found(&it).await;
     let range = "10.20.0.0/16".parse().unwrap();

@@ -21,7 +21,7 @@ fn refused(registration: Registration) -> RegistrationRefused {
 }
 
 #[tokio::test]
-async fn the_first_node_founds_the_cluster_once() {
+async fn the_first_node_bootstraps_the_cluster_once() {
     let it = control().await;
     assert_eq!(it.cluster_id().unwrap(), None);
     let member = found(&it).await;
@@ -69,7 +69,7 @@ async fn a_copy_of_the_data_directory_is_told_apart_from_the_original() {
 }
 
 #[tokio::test]
-async fn two_processes_with_one_epoch_are_never_both_taken() {
+async fn two_processes_with_one_epoch_never_both_register() {
     let it = founded().await;
     let (one, two) = (facts(2, "one"), facts(2, "two"));
     let (one, two) = tokio::join!(it.admin().register_self(&one), it.admin().register_self(&two));
@@ -80,7 +80,7 @@ async fn two_processes_with_one_epoch_are_never_both_taken() {
 }
 
 #[tokio::test]
-async fn a_node_from_the_time_without_members_becomes_the_first_one() {
+async fn a_node_from_before_clustering_becomes_the_first_member() {
     let it = control().await;
     it.store().put(keyspace::CLUSTER_ID, "old").await.unwrap();
     let member = registered(it.admin().register_founder(&facts(1, "first"), now()).await.unwrap());
@@ -91,7 +91,7 @@ async fn a_node_from_the_time_without_members_becomes_the_first_one() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_no_member_is_told_so() {
+async fn a_non_member_is_rejected_as_such() {
     let it = founded().await;
     let options = Options { node_id: 9, node_name: "nine".to_owned() };
     let nine = Control::new(it.store().clone(), DataKey::from_bytes(&[7; 32]), options);
@@ -217,7 +217,7 @@ async fn a_single_use_token_admits_one_of_two_at_once() {
 }
 
 #[tokio::test]
-async fn a_token_ends_and_can_be_deleted() {
+async fn a_token_expires_and_can_be_deleted() {
     let it = founded().await;
     let caller = joiner(&token(&it, TokenCreate { uses: 2, ..TokenCreate::default() }).await);
     let new = machine(None, "192.0.2.2");
@@ -237,7 +237,7 @@ async fn a_token_ends_and_can_be_deleted() {
 }
 
 #[tokio::test]
-async fn a_token_of_another_cluster_or_another_serial_lets_nobody_in() {
+async fn a_token_of_another_cluster_or_another_serial_is_rejected() {
     let (it, other) = (founded().await, founded().await);
     let new = machine(None, "192.0.2.2");
     let stranger = joiner(&token(&other, TokenCreate::default()).await);
@@ -258,7 +258,7 @@ async fn a_token_of_another_cluster_or_another_serial_lets_nobody_in() {
 }
 
 #[tokio::test]
-async fn requests_that_cannot_be_a_node_are_refused() {
+async fn invalid_join_requests_are_rejected() {
     let it = founded().await;
     let good = machine(Some("web"), "192.0.2.2").request;
     let tampered = good.request.replacen('M', "N", 3);
@@ -317,7 +317,7 @@ async fn nodes_that_cannot_reach_each_other_do_not_join() {
 }
 
 #[tokio::test]
-async fn without_authorities_nobody_joins() {
+async fn joining_fails_without_a_ca() {
     let it = control().await;
     let error = join(&it, &machine(None, "192.0.2.2"), &admin()).await.unwrap_err();
     assert_eq!((error.code(), error.is_transient()), (Code::Unavailable, true));

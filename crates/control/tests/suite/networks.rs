@@ -46,7 +46,7 @@ fn leases(it: &Fixture, name: &str) -> Vec<(String, Lease)> {
 }
 
 #[tokio::test]
-async fn a_subnet_of_a_network_is_leased_once_follows_the_node_and_is_given_back() {
+async fn a_network_subnet_is_leased_once_follows_the_node_and_is_released() {
     let it = node().await;
     assert!(matches!(
         it.network().lease_network("back", None).await,
@@ -129,7 +129,7 @@ async fn pools_are_checked_when_they_are_applied_and_kept_free() {
 }
 
 #[tokio::test]
-async fn what_a_node_remembers_is_no_subnet_of_its_networks() {
+async fn a_remembered_subnet_leased_to_a_network_is_not_reused_for_the_node() {
     let it = node().await;
     apply(&it, &network("back", "")).await.unwrap();
     let subnet = it.network().lease_network("back", None).await.unwrap();

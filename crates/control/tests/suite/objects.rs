@@ -40,7 +40,7 @@ async fn apply_creates_then_leaves_alone_then_updates() {
 }
 
 #[tokio::test]
-async fn a_mistake_in_one_document_changes_nothing() {
+async fn an_error_in_one_document_changes_nothing() {
     let it = control().await;
     let before = it.revision();
     let body =
@@ -62,7 +62,7 @@ async fn a_mistake_in_one_document_changes_nothing() {
 }
 
 #[tokio::test]
-async fn warnings_are_told_beside_mistakes() {
+async fn warnings_are_reported_along_with_errors() {
     let it = control().await;
     let body =
         "kind: containers\nmeta: {group: g, name: web}\nspec:\n  imagee: web\n  replcas: 2\n";
@@ -75,7 +75,7 @@ async fn warnings_are_told_beside_mistakes() {
 }
 
 #[tokio::test]
-async fn a_mistake_in_a_template_is_told_with_its_place() {
+async fn a_template_error_is_reported_with_its_position() {
     let it = control().await;
     let web = "kind: containers\nmeta: {group: g, name: web}\nspec:\n  image: web\n  envs:\n  - A=b\n  \
                - B=(( nope ))\n  readiness:\n  - command: [ls, '(( x']\n";
@@ -114,7 +114,7 @@ async fn many_documents_are_one_transaction() {
 }
 
 #[tokio::test]
-async fn secrets_are_sealed_masked_and_revealed_on_request() {
+async fn secrets_are_encrypted_masked_and_revealed_on_request() {
     let Fixture { control: it, dir } = control().await;
     let s = key(Kind::Secret, "s");
     it.apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
@@ -169,7 +169,7 @@ async fn a_masked_value_applied_again_keeps_the_stored_one() {
 }
 
 #[tokio::test]
-async fn registry_credentials_are_sealed_too() {
+async fn registry_credentials_are_encrypted_too() {
     let it = control().await;
     let body =
         containers("g", "web").replace("image: web", "registryAuth: a2ltOnNlY3JldA==, image: web");
@@ -212,7 +212,7 @@ async fn a_token_in_the_address_of_a_repository_is_not_shown() {
 }
 
 #[tokio::test]
-async fn patch_goes_through_the_same_checks() {
+async fn patch_is_validated_like_apply() {
     let it = control().await;
     let web = key(Kind::Containers, "web");
     it.apply(&containers("g", "web"), "c.yaml", false, &kim()).await.unwrap();
@@ -227,7 +227,7 @@ async fn patch_goes_through_the_same_checks() {
 }
 
 #[tokio::test]
-async fn people_change_what_is_owned_and_other_owners_do_not() {
+async fn users_can_change_owned_objects_and_other_owners_cannot() {
     let it = control().await;
     let owner = Owner { kind: Kind::Gitops, group: "g".to_owned(), name: "repo".to_owned() };
     for name in ["repo", "other"] {
@@ -284,7 +284,7 @@ async fn containers_of_two_objects_never_share_names() {
 }
 
 #[tokio::test]
-async fn networks_and_volumes_of_two_objects_are_never_one_of_the_engine() {
+async fn networks_and_volumes_of_two_objects_never_share_an_engine_name() {
     let network = |group: &str, name: &str| {
         format!("kind: network\nmeta: {{group: {group}, name: {name}}}\n---\n")
     };
@@ -380,7 +380,7 @@ async fn volumes_and_networks_stay_while_containers_use_them() {
 }
 
 #[tokio::test]
-async fn what_only_looks_like_a_use_keeps_nothing() {
+async fn an_apparent_reference_does_not_block_removal() {
     let it = control().await;
     // An exact object name takes precedence over another object's engine name.
     let nearer = "kind: volume\nmeta: {group: g, name: g-dv}\n---\n";
@@ -398,7 +398,7 @@ async fn what_only_looks_like_a_use_keeps_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn applies_at_the_same_time_all_arrive() {
+async fn concurrent_applies_all_succeed() {
     let it = control().await;
     let mut tasks = Vec::new();
     for n in 0..8 {

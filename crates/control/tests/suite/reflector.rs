@@ -57,7 +57,7 @@ async fn outrun(store: &Store) {
 }
 
 #[tokio::test]
-async fn a_cache_is_what_is_stored_whatever_was_missed() {
+async fn a_cache_converges_to_the_store_after_missed_events() {
     let it = control().await;
     let store = it.store();
     put(store, "/c/before", vec![1]).await;
@@ -89,7 +89,7 @@ async fn a_cache_is_what_is_stored_whatever_was_missed() {
 }
 
 #[tokio::test]
-async fn who_has_read_everything_is_told_what_came_since_or_to_read_again() {
+async fn a_reflector_resumes_from_a_revision_or_signals_a_resync() {
     let it = control().await;
     let store = it.store();
     let read = store.revision();

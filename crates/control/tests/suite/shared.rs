@@ -81,7 +81,7 @@ async fn list(it: &Control) -> Vec<ReplicaStatus> {
 }
 
 #[tokio::test]
-async fn the_last_generations_are_kept_and_open() {
+async fn recent_generations_are_kept_and_can_be_decrypted() {
     let it = control().await;
     for tag in 1..=KEPT_GENERATIONS + 3 {
         assert_eq!(apply(&it, &web(&tag.to_string())).await, tag);
@@ -111,7 +111,7 @@ async fn the_last_generations_are_kept_and_open() {
 }
 
 #[tokio::test]
-async fn what_replicas_still_run_is_kept() {
+async fn generations_that_replicas_still_run_are_kept() {
     let it = control().await;
     apply(&it, &web("1")).await;
     apply(&it, &web("2")).await;
@@ -153,7 +153,7 @@ async fn only_containers_have_a_history() {
 }
 
 #[tokio::test]
-async fn a_record_of_old_gets_its_history_with_the_next_change() {
+async fn an_old_record_gets_its_history_with_the_next_change() {
     let it = control().await;
     apply(&it, &web("1")).await;
     it.store().delete(&keyspace::history(&web_key(), 1)).await.unwrap();
@@ -165,7 +165,7 @@ async fn a_record_of_old_gets_its_history_with_the_next_change() {
 }
 
 #[tokio::test]
-async fn a_change_at_another_node_moves_an_object_only_when_it_says_so() {
+async fn a_change_at_another_node_moves_an_object_only_on_request() {
     let it = control().await;
     let member = br#"{"id": 1, "name": "n1"}"#;
     it.store().put(format!("{}1", keyspace::NODES), member.to_vec()).await.unwrap();
@@ -194,7 +194,7 @@ async fn a_change_at_another_node_moves_an_object_only_when_it_says_so() {
 }
 
 #[tokio::test]
-async fn names_of_the_engine_are_reserved_in_the_same_transaction() {
+async fn engine_names_are_reserved_in_the_same_transaction() {
     let it = control().await;
     // `a-b` / `c` and `a` / `b-c` would both be `a-b-c-1`.
     let bodies: Vec<(String, String)> = (0..20)
@@ -230,7 +230,7 @@ async fn a_name_is_free_again_when_its_object_is_gone() {
 }
 
 #[tokio::test]
-async fn a_replica_is_shown_as_the_node_it_is_assigned_to_says() {
+async fn a_replica_is_shown_as_its_assigned_node_reports_it() {
     let it = control().await;
     report(&it, &[on(1, 1)]).await;
     assert_eq!(list(&it).await[0].node, "n1", "without an assignment what there is");
@@ -267,7 +267,7 @@ async fn a_replica_is_shown_as_the_node_it_is_assigned_to_says() {
 }
 
 #[tokio::test]
-async fn names_of_nodes_come_from_what_is_known_of_them() {
+async fn node_names_come_from_member_records() {
     let it = control().await;
     let record = br#"{"id": 2, "name": "berlin"}"#;
     it.store().put(&keyspace::member(2), record.to_vec()).await.unwrap();
@@ -288,7 +288,7 @@ async fn changes(it: &Control, query: &WatchQuery, count: usize) -> Vec<WatchEve
 }
 
 #[tokio::test]
-async fn a_watch_tells_one_story_of_a_replica_that_moves() {
+async fn a_watch_follows_the_assigned_node_of_a_moving_replica() {
     let it = control().await;
     report(&it, &[on(1, 1)]).await;
     let from = it.revision() + 1;
@@ -333,7 +333,7 @@ async fn a_watch_tells_one_story_of_a_replica_that_moves() {
 }
 
 #[tokio::test]
-async fn a_watch_of_the_future_knows_what_came_before() {
+async fn a_watch_from_a_future_revision_accounts_for_earlier_changes() {
     let it = control().await;
     let from = it.revision() + 2;
     let query =
@@ -347,7 +347,7 @@ async fn a_watch_of_the_future_knows_what_came_before() {
 }
 
 #[tokio::test]
-async fn a_batch_writes_what_did_not_change_meanwhile() {
+async fn a_batch_writes_only_entries_that_did_not_change_meanwhile() {
     let it = control().await;
     apply(&it, &web("1")).await;
     let seen = it.object(&web_key()).await.unwrap().unwrap().revision;
@@ -398,7 +398,7 @@ async fn begin(it: &Control, state: RolloutState) {
 }
 
 #[tokio::test]
-async fn people_pause_resume_and_promote_rollouts() {
+async fn rollouts_can_be_paused_resumed_and_promoted() {
     let it = control().await;
     let change = async |action| {
         it.change_rollout("g", "web", action, None, &kim()).await.map(|done| done.rollout.unwrap())
@@ -457,7 +457,7 @@ async fn a_rollout_is_shown_with_replicas_and_history() {
 }
 
 #[tokio::test]
-async fn undo_applies_a_former_definition_as_a_new_generation() {
+async fn undo_applies_a_previous_definition_as_a_new_generation() {
     let it = control().await;
     let undo = async |to| it.change_rollout("g", "web", RolloutAction::Undo, to, &kim()).await;
     apply(&it, &web("1")).await;
@@ -482,7 +482,7 @@ async fn undo_applies_a_former_definition_as_a_new_generation() {
 }
 
 #[tokio::test]
-async fn stale_reads_say_so() {
+async fn stale_reads_are_marked() {
     let it = control().await;
     apply(&it, &web("1")).await;
     let stale = it.with_stale_reads(true);
@@ -494,7 +494,7 @@ async fn stale_reads_say_so() {
 }
 
 #[tokio::test]
-async fn history_opens_after_a_restart() {
+async fn history_can_be_decrypted_after_a_restart() {
     let Fixture { control: first, dir } = control().await;
     apply(&first, &web("1")).await;
     first.store().shutdown().await;
@@ -503,7 +503,7 @@ async fn history_opens_after_a_restart() {
 }
 
 #[tokio::test]
-async fn what_left_a_project_is_named_until_it_is_removed() {
+async fn objects_dropped_from_a_project_are_listed_until_removed() {
     let it = control().await;
     let service = |name: &str| crate::support::containers("shop", name);
     let options = ApplyOptions { is_project: true, ..ApplyOptions::default() };

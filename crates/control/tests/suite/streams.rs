@@ -54,7 +54,7 @@ async fn reports_restarts_and_details_of_replicas() {
 }
 
 #[tokio::test]
-async fn the_ring_of_events_goes_on_after_a_restart_and_forgets_the_oldest() {
+async fn the_event_ring_survives_a_restart_and_drops_the_oldest() {
     let Fixture { control: it, dir } = control().await;
     for _ in 0..3 {
         it.report(Report { events: vec![running("g-web-1")], ..Report::default() }).await.unwrap();
@@ -73,7 +73,7 @@ async fn the_ring_of_events_goes_on_after_a_restart_and_forgets_the_oldest() {
 }
 
 #[tokio::test]
-async fn followers_get_the_past_and_then_what_happens() {
+async fn followers_get_past_events_and_then_live_ones() {
     let it = control().await;
     it.apply(&configuration("a", "x"), "a.yaml", false, &kim()).await.unwrap();
     let follow = EventQuery { follow: true, ..EventQuery::default() };
@@ -94,7 +94,7 @@ async fn followers_get_the_past_and_then_what_happens() {
 }
 
 #[tokio::test]
-async fn watches_show_the_present_then_changes_and_resume() {
+async fn watches_send_the_current_state_then_changes_and_can_resume() {
     let it = control().await;
     it.apply(&(configuration("a", "x") + &secret("hunter2")), "a.yaml", false, &kim())
         .await
@@ -135,7 +135,7 @@ async fn watches_show_the_present_then_changes_and_resume() {
 }
 
 #[tokio::test]
-async fn a_quiet_stream_says_that_it_is_alive() {
+async fn an_idle_stream_sends_heartbeats() {
     let it = control().await;
     let what = Some("replicas".to_owned());
     let mut watch = it.watch(&WatchQuery { what, ..WatchQuery::default() }).await.unwrap();

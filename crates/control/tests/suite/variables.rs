@@ -122,7 +122,7 @@ async fn a_masked_variable_keeps_its_value() {
 }
 
 #[tokio::test]
-async fn what_an_older_version_stored_is_encrypted_once_and_no_generation_begins() {
+async fn plaintext_from_an_older_version_is_encrypted_once_without_a_new_generation() {
     let it = control().await;
     it.apply(&database("1", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
     it.apply(&database("2", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();

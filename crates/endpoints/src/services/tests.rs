@@ -113,7 +113,7 @@ impl Cluster {
 }
 
 #[test]
-fn what_is_written_decides_and_otherwise_what_is_stored() {
+fn an_explicit_endpoint_mode_overrides_the_stored_one() {
     let mut cluster = Cluster::new();
     cluster.object("a", &json!({}));
     cluster.object("b", &json!({"endpoint": "vip"}));
@@ -136,7 +136,7 @@ fn what_is_written_decides_and_otherwise_what_is_stored() {
 }
 
 #[test]
-fn an_address_is_for_each_network_that_containers_are_on() {
+fn each_network_with_containers_gets_an_address() {
     let mut cluster = Cluster::new();
     let network = |name: &str| format!("/smr/object/simplecontainer.io/v1/network/shop/{name}");
     cluster.put(&network("back"), &json!({"definition": {"spec": {"driver": "overlay"}}}));
@@ -163,7 +163,7 @@ fn an_address_is_for_each_network_that_containers_are_on() {
 }
 
 #[test]
-fn addresses_come_when_the_last_member_knows_them_and_go_with_the_object() {
+fn addresses_need_support_on_all_members_and_are_released_with_the_object() {
     let mut cluster = Cluster::new();
     cluster.node(2, SERVICE_ADDRESSES - 1);
     cluster.object("a", &json!({"endpoint": "vip"}));
@@ -189,7 +189,7 @@ fn addresses_come_when_the_last_member_knows_them_and_go_with_the_object() {
 }
 
 #[test]
-fn without_a_range_the_record_says_why() {
+fn without_a_range_the_record_has_the_reason() {
     let mut cluster = Cluster::new();
     let config = cluster.config.take();
     cluster.object("a", &json!({"endpoint": "vip"}));

@@ -66,7 +66,7 @@ async fn a_project_is_applied_with_its_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn programs_stay_programs_and_fields_without_a_meaning_are_told() {
+async fn executables_stay_executable_and_ignored_fields_are_reported() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("apps").unwrap();
     let compose = "services:
@@ -117,7 +117,7 @@ async fn programs_stay_programs_and_fields_without_a_meaning_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repository_reads_no_files_of_the_node_and_ends_no_node() {
+async fn a_repository_cannot_read_node_files_or_stop_a_node() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("apps").unwrap();
     let path = |name: &str| it.dir.path().join(name).display().to_string();

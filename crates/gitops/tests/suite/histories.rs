@@ -84,7 +84,7 @@ async fn history(it: &Fixture, seed: u64) -> u32 {
 /// Simulates an older version that translated the same commit differently and wrote `old` instead
 /// of `new`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_that_is_applied_is_not_applied_again_because_it_is_read_differently() {
+async fn an_applied_commit_is_not_reapplied_when_its_translation_changes() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("reread").unwrap();
     repository.commit("First", &[("a.yaml", &configuration("a", "new"))]).unwrap();

@@ -9,7 +9,7 @@ use smr_wire::GitopsState;
 use super::support::{Fixture, configuration};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_is_kept_applied_and_each_file_counts_alone() {
+async fn a_directory_is_kept_applied_and_files_are_independent() {
     let Some(it) = Fixture::new().await else { return };
     let dir = it.dir.path().join("manifests");
     fs::create_dir(&dir).unwrap();
@@ -39,7 +39,7 @@ async fn a_directory_is_kept_applied_and_each_file_counts_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_others_say_is_left_to_them() {
+async fn objects_owned_by_another_source_are_left_alone() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("app").unwrap();
     repository.commit("First", &[("a.yaml", &configuration("a", "repository"))]).unwrap();

@@ -177,7 +177,7 @@ async fn only_packs_that_every_node_trusts_change_anything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistakes_in_an_applied_pack_change_nothing_and_are_placed() {
+async fn errors_in_an_applied_pack_change_nothing_and_have_positions() {
     let Some(registry) = Registry::start().await else { return };
     let Some(it) = Fixture::new().await else { return };
     let client = registry.client();

@@ -8,7 +8,7 @@ use smr_wire::GitopsState;
 use super::support::{Fixture, configuration, kim};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_released_application_stays_and_belongs_to_nobody() {
+async fn a_released_application_stays_and_has_no_owner() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("app").unwrap();
     repository.commit("First", &[("a.yaml", &configuration("a", "1"))]).unwrap();

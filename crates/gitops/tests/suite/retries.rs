@@ -23,7 +23,7 @@ async fn failing_host(head: &'static str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_host_is_retried_soon_or_when_it_says() {
+async fn a_busy_host_is_retried_soon_or_as_it_requests() {
     let Some(it) = Fixture::new().await else { return };
     for (name, head, code, seconds) in [
         ("busy", "502 Bad Gateway", "Unreachable", 2..10),

@@ -55,7 +55,7 @@ impl Case<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_a_server_is_said() {
+async fn server_errors_are_reported() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("app").unwrap();
     let case = Case { it: &it, repository: &repository };
@@ -190,7 +190,7 @@ const SAID: [&str; 11] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_definitions_is_said() {
+async fn definition_errors_are_reported() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("app").unwrap();
     let case = Case { it: &it, repository: &repository };
@@ -282,7 +282,7 @@ const KEYS: [&str; 2] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secrets_come_encrypted() {
+async fn encrypted_secrets_are_decrypted() {
     let Some(it) = Fixture::new().await else { return };
     let repository = it.server.repository("app").unwrap();
     let case = Case { it: &it, repository: &repository };

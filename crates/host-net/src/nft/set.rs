@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_that_touch_are_joined() {
+    fn adjacent_networks_are_merged() {
         let networks: Vec<IpNet> = ["10.0.1.0/24", "10.0.0.0/24", "255.255.255.0/24", "fd00::/64"]
             .map(|net| net.parse().unwrap())
             .into();

@@ -185,29 +185,29 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
 }
 
 #[test]
-fn a_closed_network_is_apart_from_all_else() {
-    lab::isolated("closed::a_closed_network_is_apart_from_all_else", async || {
+fn an_isolated_network_is_separated_from_all_others() {
+    lab::isolated("closed::an_isolated_network_is_separated_from_all_others", async || {
         apart(HostNet::new("smr").unwrap(), true, true).await;
     });
 }
 
 #[test]
-fn a_closed_network_is_apart_on_a_kernel_without_kinds() {
-    lab::isolated("closed::a_closed_network_is_apart_on_a_kernel_without_kinds", async || {
+fn isolation_works_without_interface_kind_matching() {
+    lab::isolated("closed::isolation_works_without_interface_kind_matching", async || {
         apart(HostNet::new("smr").unwrap().without_kinds(), true, false).await;
     });
 }
 
 #[test]
-fn a_closed_network_is_apart_without_a_device() {
-    lab::isolated("closed::a_closed_network_is_apart_without_a_device", async || {
+fn isolation_works_without_a_device() {
+    lab::isolated("closed::isolation_works_without_a_device", async || {
         apart(HostNet::new("smr").unwrap(), false, true).await;
     });
 }
 
 #[test]
-fn a_closed_network_is_apart_without_a_device_on_a_kernel_without_kinds() {
-    let name = "closed::a_closed_network_is_apart_without_a_device_on_a_kernel_without_kinds";
+fn isolation_works_without_a_device_or_interface_kind_matching() {
+    let name = "closed::isolation_works_without_a_device_or_interface_kind_matching";
     lab::isolated(name, async || {
         apart(HostNet::new("smr").unwrap().without_kinds(), false, false).await;
     });

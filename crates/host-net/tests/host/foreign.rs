@@ -105,8 +105,8 @@ fn dockers_own_tables_let_the_overlay_in() {
 }
 
 #[test]
-fn a_closed_port_is_found_with_what_opens_it() {
-    lab::isolated("foreign::a_closed_port_is_found_with_what_opens_it", async || {
+fn a_blocked_port_is_reported_with_a_fix() {
+    lab::isolated("foreign::a_blocked_port_is_reported_with_a_fix", async || {
         let _lab = Lab::build(Firewall::None);
         let host = HostNet::new("smr").unwrap();
         let closed = async || host.closed_port(51820).await.unwrap();

@@ -40,8 +40,8 @@ impl Program {
 }
 
 #[test]
-fn a_port_that_another_program_has_leads_to_ours() {
-    lab::isolated("redirect::a_port_that_another_program_has_leads_to_ours", async || {
+fn a_port_held_by_another_program_is_redirected_to_ours() {
+    lab::isolated("redirect::a_port_held_by_another_program_is_redirected_to_ours", async || {
         let lab = Lab::build(Firewall::Nft);
         // The rule that Docker adds for a published port.
         run(

@@ -8,9 +8,9 @@ use crate::{
 };
 
 #[test]
-fn another_program_s_table_does_not_take_packets_of_the_overlay() {
+fn a_table_of_another_program_does_not_capture_overlay_packets() {
     lab::isolated(
-        "rules::another_program_s_table_does_not_take_packets_of_the_overlay",
+        "rules::a_table_of_another_program_does_not_capture_overlay_packets",
         async || {
             let lab = Lab::build(Firewall::Nft);
             let before = run("ip rule; ip -6 rule");

@@ -180,15 +180,15 @@ fn services_are_reached_where_docker_uses_legacy_iptables() {
 }
 
 #[test]
-fn services_are_reached_where_answers_pass_by_the_firewall() {
-    lab::isolated("services::services_are_reached_where_answers_pass_by_the_firewall", || {
+fn services_are_reached_where_replies_bypass_the_firewall() {
+    lab::isolated("services::services_are_reached_where_replies_bypass_the_firewall", || {
         reached(Firewall::Nft, Filtered::Nowhere)
     });
 }
 
 #[test]
-fn replicas_come_and_go() {
-    lab::isolated("services::replicas_come_and_go", async || {
+fn replicas_are_added_and_removed() {
+    lab::isolated("services::replicas_are_added_and_removed", async || {
         let lab = Lab::build(Firewall::Nft);
         let near = neighbour();
         HostNet::new("smr").unwrap().ensure(&host_plan()).await.unwrap();

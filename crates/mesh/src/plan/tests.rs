@@ -71,7 +71,7 @@ fn every_other_node_is_a_peer_with_its_own_subnet() {
 }
 
 #[test]
-fn two_nodes_that_are_cut_meet_at_the_third() {
+fn two_partitioned_nodes_relay_through_the_third() {
     let mut net = Net::new(3);
     net.cut(1, &[2]);
     let (one, two, three) = (net.plan(1), net.plan(2), net.plan(3));
@@ -118,7 +118,7 @@ fn two_relays_in_a_row_work_when_one_is_not_enough() {
 }
 
 #[test]
-fn a_node_behind_nat_is_sent_to_where_it_was_seen() {
+fn a_node_behind_nat_is_reached_at_its_observed_endpoint() {
     let mut net = Net::new(4);
     let seen = |text: &str| LinkReport {
         endpoints: [(2, text.parse().unwrap())].into(),
@@ -135,7 +135,7 @@ fn a_node_behind_nat_is_sent_to_where_it_was_seen() {
 }
 
 #[test]
-fn one_odd_view_of_a_node_is_not_that_of_all() {
+fn a_minority_observation_does_not_override_the_leased_endpoint() {
     let mut net = Net::new(5);
     let (odd, said) = ("192.168.0.9:51820", "10.77.0.2:51820");
     let sees = |unreachable: &[u64]| LinkReport {
@@ -191,7 +191,7 @@ fn leases_that_cannot_be_used_are_named() {
 }
 
 #[test]
-fn a_preshared_key_is_that_of_all_peers_and_does_not_print() {
+fn a_preshared_key_applies_to_all_peers_and_does_not_print() {
     let mut net = Net::new(2);
     net.config.backend.psk = Some(PresharedKey::new([42; 32]));
     let plan = net.plan(1);
@@ -221,7 +221,7 @@ fn vxlan_peers_come_from_their_leases() {
 }
 
 #[test]
-fn gateways_are_the_addresses_of_the_others_and_other_backends_are_told() {
+fn gateways_are_peer_addresses_and_other_backends_are_reported() {
     let mut net = Net::new(1);
     net.config.backend.kind = "host-gw".to_owned();
     net.leases.insert(subnet(2), Lease::host_gw(2, [10, 77, 0, 2].into()));

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_placed() {
+    fn errors_have_positions() {
         let allowed = "allowed: `containers/GROUP/NAME`, `label.NAME==VALUE`";
         check("", &format!("column 1: the affinity target is missing; {allowed}"));
         check("! db", &format!("column 3: invalid affinity target `db`; {allowed}"));

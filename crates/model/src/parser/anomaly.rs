@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_quotes_around_a_text_are_odd() {
+    fn only_typographic_quotes_around_a_whole_value_are_flagged() {
         for text in ["“a”", "„a b“", "«a»", "‘a’", "A=“b”", "“a", "A_1=“b c”"]
         {
             assert!(quotes(text).is_some(), "{text}");

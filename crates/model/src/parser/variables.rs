@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_is_what_is_written_and_what_it_means() {
+    fn a_variable_keeps_its_source_text_and_typed_value() {
         let variables =
             read("# of the shop\nTag: 1.10\nopen: yes\nend:\nname: \"7\"\n---\n").unwrap();
         let plain = |text: &str, value| Variable::Plain { text: text.to_owned(), value };
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_a_place_and_show_no_values() {
+    fn errors_have_a_position_and_show_no_values() {
         for (text, expected) in [
             ("- hunter2\n", "v.yaml:1:1: expected variables as `NAME: VALUE` lines\n"),
             (

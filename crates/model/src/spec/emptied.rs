@@ -24,7 +24,7 @@ mod tests {
     use super::super::ContainersSpec;
 
     #[test]
-    fn an_empty_list_and_no_word_stay_apart() {
+    fn an_empty_list_differs_from_an_absent_one() {
         let read = |text: &str| serde_json::from_str::<ContainersSpec>(text).unwrap();
         let silent = read(r#"{"image": "a"}"#);
         assert!(silent.args.is_empty() && silent.entrypoint.is_empty());

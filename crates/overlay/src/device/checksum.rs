@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn any_split_and_any_length_give_what_the_plain_way_gives() {
+    fn any_split_and_length_match_the_reference_checksum() {
         let data: Vec<u8> = (0..1500_u32).map(|at| (at * 7 + at / 3) as u8).collect();
         for length in [0, 1, 2, 3, 4, 5, 20, 21, 1399, 1400, 1499] {
             let plain = data[..length].chunks(2).fold(0_u64, |sum, pair| {

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
+    fn an_invalid_key_is_rejected() {
         for text in ["", "AAAA", "not base64 at all", &"A".repeat(44)] {
             assert!(text.parse::<PublicKey>().is_err(), "{text}");
         }

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_kept_alive_is_given_up_and_tried_again_with_data() {
+    fn a_peer_without_keepalive_is_given_up_and_retried_on_data() {
         let start = Instant::now();
         let mut life = Liveness::new(0);
         for at in 0..u64::from(MAX_ATTEMPTS) {
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silence_after_new_signs_of_life_is_a_new_one() {
+    fn silence_is_timed_again_after_a_received_packet() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let mut life = Liveness::new(0);

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_strange_packets_have_no_destination() {
+    fn short_and_malformed_packets_have_no_destination() {
         assert_eq!(destination(&[]), None);
         assert_eq!(destination(&[0x45; 19]), None);
         assert_eq!(destination(&[0x60; 39]), None);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_somebody_serves_is_left_alone() {
+    fn a_socket_that_another_process_serves_is_left_alone() {
         let folder = folder("served");
         let path = folder.join("smr0.sock");
         let other = UnixListener::bind(&path).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_put_in_its_place_stays() {
+    fn a_file_that_replaced_the_socket_is_kept() {
         let folder = folder("replaced");
         let path = folder.join("smr0.sock");
         let ours = Uapi::bind(&folder, "smr0").unwrap();

@@ -45,7 +45,7 @@ fn a_key_changes_under_traffic() {
 }
 
 #[test]
-fn the_key_before_ends_with_its_grace() {
+fn the_previous_key_expires_with_its_grace_period() {
     let Some(lab) = Lab::new() else { return };
     let a = Node::start(&lab.a, 1);
     let options = DeviceOptions {

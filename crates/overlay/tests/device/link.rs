@@ -68,7 +68,7 @@ fn a_restarted_node_that_knows_no_endpoints_is_found_by_the_others() {
 }
 
 #[test]
-fn a_peer_that_is_said_to_be_back_is_asked_at_once() {
+fn a_peer_reported_as_back_is_contacted_immediately() {
     let Some(lab) = Lab::new() else { return };
     let (a, b) = lab.pair();
     let before = a.device.status().peers[0].latest_handshake.unwrap();
@@ -141,7 +141,7 @@ fn a_stream_survives_a_restart_of_the_device() {
 }
 
 #[test]
-fn a_deleted_interface_is_noticed_and_made_anew() {
+fn a_deleted_interface_is_detected_and_recreated() {
     let Some(lab) = Lab::new() else { return };
     let (a, b) = lab.pair();
     assert!(a.device.status().healthy);
@@ -160,7 +160,7 @@ fn a_deleted_interface_is_noticed_and_made_anew() {
 }
 
 #[test]
-fn a_path_that_carries_less_than_its_first_link_carries_all() {
+fn a_path_with_a_smaller_mtu_than_its_first_link_carries_all_packets() {
     let Some(lab) = Lab::new() else { return };
     let _router = lab.narrow(1300);
     let (_a, _b) = lab.pair();
@@ -169,7 +169,7 @@ fn a_path_that_carries_less_than_its_first_link_carries_all() {
 }
 
 #[test]
-fn a_transfer_over_a_lossy_link_is_whole() {
+fn a_transfer_over_a_lossy_link_is_intact() {
     let Some(lab) = Lab::new() else { return };
     let (_a, _b) = lab.pair();
     for space in [&lab.a, &lab.b] {

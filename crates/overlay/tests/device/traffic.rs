@@ -65,7 +65,7 @@ fn datagrams_of_all_lengths_arrive_as_they_were() {
 }
 
 #[test]
-fn without_offload_a_transfer_is_whole_too() {
+fn a_transfer_without_offload_is_intact_too() {
     let Some(lab) = Lab::new() else { return };
     let start = |space: &Space, number| {
         let options = DeviceOptions::new(&space.interface, PrivateKey::generate());
@@ -79,7 +79,7 @@ fn without_offload_a_transfer_is_whole_too() {
 }
 
 #[test]
-fn who_sends_with_a_foreign_address_is_not_heard() {
+fn packets_with_a_spoofed_source_are_dropped() {
     let Some(lab) = Lab::new() else { return };
     let (a, b) = lab.pair();
     lab.a.ip(&format!("addr add 10.88.7.7/32 dev {}", a.device.interface()));
@@ -92,7 +92,7 @@ fn who_sends_with_a_foreign_address_is_not_heard() {
 }
 
 #[test]
-fn packets_for_nobody_are_counted() {
+fn unroutable_packets_are_counted() {
     let Some(lab) = Lab::new() else { return };
     let a = Node::start(&lab.a, 1);
     assert!(!lab.a.ping("10.88.9.1"));
@@ -104,7 +104,7 @@ fn packets_for_nobody_are_counted() {
 }
 
 #[test]
-fn garbage_from_the_network_harms_nobody() {
+fn garbage_from_the_network_does_no_harm() {
     let Some(lab) = Lab::new() else { return };
     let (a, b) = lab.pair();
     let noise = lab.a.enter(|| UdpSocket::bind("10.99.0.1:0").unwrap()).join().unwrap();

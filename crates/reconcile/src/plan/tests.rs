@@ -239,7 +239,7 @@ fn scale_and_probe_changes_touch_no_container() {
 }
 
 #[test]
-fn a_missing_image_is_pulled_and_the_creation_tried_again() {
+fn a_missing_image_is_pulled_and_the_creation_retried() {
     let mut story = Story::new(rendered("a"));
     let create = story.plan().action.unwrap();
     let problem = ActionError {
@@ -313,7 +313,7 @@ fn the_sixth_quick_death_is_a_crash_loop_and_a_restart_revives_it() {
 }
 
 #[test]
-fn run_once_rests_when_done_and_fails_when_not() {
+fn a_run_once_replica_completes_on_success_and_fails_otherwise() {
     for (code, state) in [(0, ReplicaState::Completed), (3, ReplicaState::Failed)] {
         let mut once = rendered("a");
         once.restart = RestartPolicy::Never;
@@ -357,7 +357,7 @@ fn failed_readiness_kills_and_counts_as_a_death() {
 }
 
 #[test]
-fn dependencies_that_come_late_are_failed_first_and_solved_then() {
+fn late_dependencies_fail_first_and_then_resolve() {
     let mut story = Story::new(rendered("a"));
     let waiting = DependencyState::Waiting {
         message: "waits for db".into(),
@@ -376,7 +376,7 @@ fn dependencies_that_come_late_are_failed_first_and_solved_then() {
 }
 
 #[test]
-fn what_cannot_be_rendered_waits_and_a_running_container_is_kept() {
+fn a_render_failure_waits_and_a_running_container_is_kept() {
     let missing = || Err(Reason::new("MissingObject", "no secret"));
     let mut story = Story::new(rendered("a"));
     let target = story.replica.wanted.as_ref().unwrap().target.clone();
@@ -483,7 +483,7 @@ fn a_paused_container_is_not_checked_and_not_failed() {
 }
 
 #[test]
-fn only_a_killed_main_process_died_for_want_of_memory() {
+fn only_a_killed_main_process_counts_as_oom_killed() {
     for (code, text) in [
         (137, "the main process was killed (out of memory)"),
         (
@@ -503,7 +503,7 @@ fn only_a_killed_main_process_died_for_want_of_memory() {
 }
 
 #[test]
-fn a_failed_job_is_the_reason_at_once_and_its_success_lets_others_go_on() {
+fn a_failed_job_is_the_reason_at_once_and_its_success_unblocks_dependents() {
     let mut story = Story::new(rendered("a"));
     let message = "`shop/migrate` has failed".to_owned();
     story.replica.wanted.as_mut().unwrap().dependencies = DependencyState::Failed { message };
@@ -518,7 +518,7 @@ fn a_failed_job_is_the_reason_at_once_and_its_success_lets_others_go_on() {
 
 /// Waiting causes one transition, no matter how often the replica is planned.
 #[test]
-fn waiting_replicas_do_not_tell_the_same_again() {
+fn waiting_replicas_do_not_repeat_their_reason() {
     let still = |story: &mut Story, state| {
         story.plan();
         story.check(state);
@@ -546,7 +546,7 @@ fn waiting_replicas_do_not_tell_the_same_again() {
 }
 
 #[test]
-fn without_an_engine_nothing_is_called_gone_and_nothing_seen_is_forgotten() {
+fn without_an_engine_the_last_observed_state_is_kept() {
     let mut story = Story::new(rendered("a"));
     story.run();
     let (id, main) = (story.replica.status.container_id.clone(), story.replica.main.take());

@@ -159,7 +159,7 @@ configuration:
 }
 
 #[test]
-fn a_variable_may_build_on_what_its_name_meant_before() {
+fn a_variable_may_refer_to_its_own_previous_value() {
     let spec = r#"
 envs: ["NAME=(( .name ))"]
 configuration: {name: "my-(( .name ))"}"#;
@@ -167,7 +167,7 @@ configuration: {name: "my-(( .name ))"}"#;
 }
 
 #[test]
-fn variables_in_a_circle_are_a_reason() {
+fn circular_variables_are_reported_as_a_reason() {
     let spec = "configuration: {a: '(( .b ))', b: '(( .a ))'}";
     refused(spec, "TemplateFailed", &["spec.configuration.a", "no value for `.b`"]);
 }
@@ -264,7 +264,7 @@ fn no_reason_contains_a_secret() {
 }
 
 #[test]
-fn what_is_missing_is_remembered_as_used() {
+fn missing_objects_are_recorded_as_used() {
     let spec = r#"envs: ['A=(( lookup "secret/shop/later:key" ))']"#;
     let (rendered, used) = world(&containers(spec)).try_render(1);
     assert!(rendered.is_err());
@@ -286,7 +286,7 @@ fn files_have_owner_and_mode_and_may_be_raw() {
 }
 
 #[test]
-fn what_is_no_text_may_come_from_a_secret() {
+fn binary_content_may_come_from_a_secret() {
     let objects = |value: &str| {
         containers("resources: [{group: shop, name: files, key: k, mountPoint: /k}]")
             + &format!(

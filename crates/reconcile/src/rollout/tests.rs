@@ -171,7 +171,7 @@ fn without_a_change_there_is_no_rollout() {
 }
 
 #[test]
-fn without_a_monitor_time_the_next_follows_a_ready_one_and_the_end_is_still_watched() {
+fn without_monitor_time_the_next_follows_a_ready_one_and_the_last_is_watched() {
     let mut it = Story::new(2);
     assert_eq!(it.step(), [1]);
     it.pass(30);
@@ -269,7 +269,7 @@ fn a_replica_that_never_gets_ready_is_a_failure() {
 /// With a bad image every retry changes the state. It must count as failed even if no evaluation
 /// ran at the deadline, for example during a leader change.
 #[test]
-fn a_replica_that_is_tried_again_and_again_is_a_failure_whenever_it_is_looked_at() {
+fn a_replica_that_keeps_retrying_is_a_failure_whenever_it_is_observed() {
     let mut it = Story::new(2);
     it.step();
     it.pass(200);
@@ -301,7 +301,7 @@ fn a_death_within_the_monitor_time_is_a_failure_and_later_only_a_wait() {
 }
 
 #[test]
-fn rollback_brings_all_back_and_is_final() {
+fn rollback_reverts_all_replicas_and_is_final() {
     let mut it = Story::new(4);
     it.policy.on_failure = Some(FailureAction::Rollback);
     it.step();
@@ -336,7 +336,7 @@ fn a_rollback_is_not_rolled_back() {
 }
 
 #[test]
-fn a_rollback_that_fails_too_leaves_what_is_ready_alone() {
+fn a_rollback_that_fails_too_leaves_ready_replicas_alone() {
     let mut it = Story::new(4);
     it.policy.on_failure = Some(FailureAction::Rollback);
     for _ in 0..2 {
@@ -363,7 +363,7 @@ fn a_rollback_that_fails_too_leaves_what_is_ready_alone() {
 }
 
 #[test]
-fn without_the_definition_from_before_a_rollback_is_a_pause() {
+fn without_the_previous_definition_a_rollback_is_a_pause() {
     let mut it = Story::new(3);
     it.policy.on_failure = Some(FailureAction::Rollback);
     it.bad.insert(2);
@@ -423,7 +423,7 @@ fn a_canary_that_dies_is_a_failure() {
 }
 
 #[test]
-fn a_newer_definition_goes_on_from_where_replicas_are() {
+fn a_newer_definition_continues_from_the_current_replica_states() {
     let mut it = Story::new(4);
     it.step();
     it.obey();
@@ -496,7 +496,7 @@ fn a_move_long_after_the_change_is_no_failure() {
 }
 
 #[test]
-fn what_has_no_node_does_not_hold_up_the_others() {
+fn an_unscheduled_replica_does_not_block_the_others() {
     let mut it = Story::new(2);
     it.replicas.get_mut(&1).unwrap().reachable = false;
     assert_eq!(it.step(), [1, 2]);
@@ -507,7 +507,7 @@ fn what_has_no_node_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn what_was_moved_after_its_time_does_not_hold_up_the_end() {
+fn a_replica_moved_after_its_monitor_time_does_not_delay_completion() {
     let mut it = Story::new(1);
     assert_eq!(it.step(), [1]);
     // There was no leader for a while, and the new leader first moves the replica.

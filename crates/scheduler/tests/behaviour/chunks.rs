@@ -85,7 +85,7 @@ fn replicas_of_a_lost_node_go_to_the_fittest_other() {
 }
 
 #[test]
-fn a_returning_node_gets_nothing_back_by_itself() {
+fn replicas_do_not_move_back_to_a_returning_node_automatically() {
     let web = object("web", &spread(3, Uniform, &[]));
     let web = web.with_replicas(vec![on(1, 1), on(2, 1), on(3, 3)]);
     let nodes = vec![node(1), node(2), node(3)];
@@ -93,7 +93,7 @@ fn a_returning_node_gets_nothing_back_by_itself() {
 }
 
 #[test]
-fn the_home_node_is_strict_while_it_is_open() {
+fn the_origin_node_is_strict_while_it_is_available() {
     let first = object("a", &published(plain(), "80", "80"));
     let second = object("b", &published(plain(), "80", "80"));
     let both = vec![first, second.clone()];

@@ -215,7 +215,7 @@ proptest! {
 
     /// Scheduling from scratch satisfies every rule.
     #[test]
-    fn rules_hold_and_only_what_fits_nowhere_is_pending(nodes in nodes(), objects in objects()) {
+    fn rules_hold_and_only_unschedulable_replicas_are_pending(nodes in nodes(), objects in objects()) {
         let places = placed(&new_cluster(&nodes, &objects, false));
         let count: u32 = objects.iter().map(|it| it.spec.replica_count()).sum();
         prop_assert_eq!(places.len(), count as usize);
@@ -257,7 +257,7 @@ proptest! {
 
     /// Replicas stay on nodes that are up and not drained, and scheduling again changes nothing.
     #[test]
-    fn what_is_placed_stays(nodes in nodes(), objects in objects()) {
+    fn placed_replicas_do_not_move(nodes in nodes(), objects in objects()) {
         let first = new_cluster(&nodes, &objects, true);
         let places = placed(&first);
         for object in &objects {
@@ -320,7 +320,7 @@ proptest! {
 
     /// Placing identical replicas at once gives the same result as placing them one by one.
     #[test]
-    fn many_at_once_are_many_in_a_row(nodes in nodes(), object in an_object("a"), count in 3..12_u32) {
+    fn batch_placement_equals_sequential_placement(nodes in nodes(), object in an_object("a"), count in 3..12_u32) {
         prop_assume!(object.spec.placement.is_some());
         let spec = ContainersSpec { replicas: Some(count), ..object.spec.clone() };
         let object = Object { spec, ..object };
@@ -342,7 +342,7 @@ proptest! {
 
     /// Incremental updates end with the same counts as loading the final state at once.
     #[test]
-    fn counting_survives_changes(
+    fn incremental_counts_equal_a_full_recount(
         before in nodes(), after in nodes(), objects in objects(), gone in 0..6_usize,
     ) {
         let mut scheduler = Scheduler::from_cluster(&new_cluster(&before, &objects, true));

@@ -64,7 +64,7 @@ fn strategies_rank_nodes() {
 }
 
 #[test]
-fn random_uses_many_nodes_and_never_changes_its_mind() {
+fn random_uses_many_nodes_and_is_stable() {
     let web = object("web", &placed(40, |it| it.strategy = Some(Strategy::Random)));
     let few = cluster((1..=4).map(node).collect(), vec![web.clone()]);
     let counts = |placement: &smr_scheduler::Placement| {
@@ -197,7 +197,7 @@ fn ports_collide_by_address_and_protocol() {
 }
 
 #[test]
-fn what_fits_stays_and_policies_are_kept() {
+fn replicas_that_fit_stay_and_policies_are_kept() {
     let moved = Node { labels: BTreeMap::new(), ..node(1) };
     let nodes = vec![moved, labelled(2, "disk", "ssd")];
     let web = |reschedule: Reschedule, changed: bool| {
@@ -222,7 +222,7 @@ fn what_fits_stays_and_policies_are_kept() {
 }
 
 #[test]
-fn what_ran_to_its_end_is_not_run_again_elsewhere() {
+fn a_completed_replica_is_not_rerun_elsewhere() {
     let place = |node: Node, done: bool, reschedule: Reschedule| {
         let mut spec = placed(1, |it| it.constraints = vec!["node.name==n2".to_owned()]);
         spec.reschedule = reschedule;
@@ -240,7 +240,7 @@ fn what_ran_to_its_end_is_not_run_again_elsewhere() {
 }
 
 #[test]
-fn a_port_that_another_program_has_is_had_elsewhere() {
+fn a_replica_moves_when_another_program_holds_its_port() {
     let place = |change: &dyn Fn(&mut ContainersSpec), blocked: &[u64]| {
         let mut spec = ContainersSpec::default();
         change(&mut spec);
@@ -267,7 +267,7 @@ fn down(id: u64) -> Node {
 }
 
 #[test]
-fn a_lost_node_is_waited_for_as_long_as_said() {
+fn a_lost_node_is_waited_for_as_long_as_configured() {
     let mut spec = placed(1, |_| {});
     spec.reschedule_grace = Some(GoDuration::from_secs(30));
     let web = object("web", &spec).with_replicas(vec![on(1, 1)]);
@@ -345,7 +345,7 @@ fn volumes_pin_replicas_to_their_data() {
 }
 
 #[test]
-fn data_elsewhere_are_remembered_while_a_node_is_away() {
+fn data_locations_are_remembered_while_a_node_is_down() {
     let spec = placed(1, |it| it.strategy = Some(Strategy::Global));
     // Its data dates from before the strategy became `global`.
     let replica = Replica { index: 2, data_on: Some(1), ..Replica::default() };
@@ -446,7 +446,7 @@ fn rules_that_no_node_satisfies_stop_nothing() {
 }
 
 #[test]
-fn held_replicas_count_as_they_were() {
+fn held_replicas_count_with_their_previous_requests() {
     let held = Request { memory: 6 << 30, ..Request::default() };
     let old = Replica { old_request: Some(Box::new(held)), changed: true, ..on(1, 1) };
     let a = object("a", &sized(placed(1, |_| {}), 0, 1 << 30)).with_replicas(vec![old]);
@@ -527,7 +527,7 @@ fn removals_are_reported() {
 }
 
 #[test]
-fn a_volume_that_several_make_is_made_on_one_node() {
+fn a_volume_shared_by_several_replicas_is_created_on_one_node() {
     let makes = |index, node: Option<u64>, volume: &str| Replica {
         index,
         node,
@@ -558,7 +558,7 @@ fn a_volume_that_several_make_is_made_on_one_node() {
 }
 
 #[test]
-fn a_replica_whose_data_are_searched_waits_and_says_so() {
+fn a_replica_waits_with_a_reason_while_its_data_is_searched() {
     let hold = Some(smr_model::Reason::new("VolumeSearch", "looks for `v`"));
     let spec = placed(1, |_| {});
     let with = |node| {

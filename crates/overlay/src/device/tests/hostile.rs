@@ -93,7 +93,7 @@ fn a_million_mutated_datagrams() {
 }
 
 #[test]
-fn a_flood_of_handshakes_is_answered_by_cookies_and_who_uses_them_gets_in() {
+fn a_handshake_flood_gets_cookies_and_a_peer_that_uses_them_connects() {
     let now = Instant::now();
     let (mut a, mut b) = (Host::new(1), Host::new(2));
     a.plane.apply(&[b.peer()]);
@@ -129,7 +129,7 @@ fn a_flood_of_handshakes_is_answered_by_cookies_and_who_uses_them_gets_in() {
 
 proptest! {
     #[test]
-    fn any_bytes_from_the_interface_are_taken(packets in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..100), 0..20)) {
+    fn any_bytes_from_the_interface_are_handled(packets in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..100), 0..20)) {
         let now = Instant::now();
         let mut a = Host::new(1);
         let everything = ["0.0.0.0/0", "::/0"].map(|text| text.parse().unwrap()).to_vec();

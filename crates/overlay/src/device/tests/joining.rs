@@ -209,7 +209,7 @@ proptest! {
 }
 
 #[test]
-fn a_stream_is_written_in_few_pieces() {
+fn a_stream_is_written_in_few_segments() {
     let made =
         Made { flow: 1, length: 1360, v6: false, tcp: true, push: false, options: false, odd: 0 };
     let sent = packets(&vec![made; 96]);
@@ -224,7 +224,7 @@ fn a_stream_is_written_in_few_pieces() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_taken_apart_or_refused(mut bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0_u8..6, segment in 0_u16..100) {
+    fn any_bytes_are_segmented_or_rejected(mut bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0_u8..6, segment in 0_u16..100) {
         if bytes.len() > 10 {
             bytes[1] = kind;
             bytes[4..6].copy_from_slice(&segment.to_ne_bytes());
@@ -236,7 +236,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_joined_or_passed_on(all in prop::collection::vec((prop::collection::vec(any::<u8>(), 20..90), 0_u8..4), 1..40)) {
+    fn any_bytes_are_coalesced_or_passed_through(all in prop::collection::vec((prop::collection::vec(any::<u8>(), 20..90), 0_u8..4), 1..40)) {
         let mut gro = Gro::new(true);
         let mut written = 0;
         for (mut packet, kind) in all.clone() {

@@ -27,7 +27,7 @@ fn packets_wait_for_the_handshake_and_arrive_in_order() {
 }
 
 #[test]
-fn what_waits_is_bounded() {
+fn the_pending_packet_queue_is_bounded() {
     let now = Instant::now();
     let (mut a, b) = (Host::new(1), Host::new(2));
     a.plane.apply(&[b.peer()]);
@@ -39,7 +39,7 @@ fn what_waits_is_bounded() {
 }
 
 #[test]
-fn applying_the_same_again_keeps_sessions_and_places() {
+fn reapplying_peers_keeps_sessions_and_roamed_endpoints() {
     let now = Instant::now();
     let (mut a, mut b) = pair(now);
     let mut events = a.plane.subscribe();
@@ -81,7 +81,7 @@ fn a_replayed_datagram_is_dropped() {
 }
 
 #[test]
-fn a_peer_that_does_not_answer_is_tried_at_both_places() {
+fn an_unresponsive_peer_is_tried_at_both_endpoints() {
     let start = Instant::now();
     let (mut a, mut b) = pair(start);
     let wire = b.send(&[datagram(2, 1, b"here")], start);
@@ -98,7 +98,7 @@ fn a_peer_that_does_not_answer_is_tried_at_both_places() {
 }
 
 #[test]
-fn both_keys_work_during_the_grace() {
+fn both_keys_work_during_the_grace_period() {
     let now = Instant::now();
     let (mut a, mut b) = pair(now);
     let old = b.key;
@@ -200,7 +200,7 @@ fn b_networks() -> Vec<ipnet::IpNet> {
 }
 
 #[test]
-fn a_stand_in_has_the_addresses_of_that_peer_and_no_others() {
+fn a_secondary_key_has_only_the_allowed_ips_of_its_primary() {
     let now = Instant::now();
     let (mut a, mut b) = pair(now);
     let other = PeerConfig { key: PrivateKey::generate().public(), ..Host::new(3).peer() };

@@ -31,7 +31,7 @@ impl DatagramSink for Counters {
 }
 
 #[test]
-fn messages_of_a_peer_leave_in_order_whoever_encrypts_them() {
+fn packets_of_a_peer_leave_in_order_whichever_thread_encrypts_them() {
     let now = Instant::now();
     let mut a = Host::new(1);
     let mut others: Vec<Host> = (2..8).map(Host::new).collect();

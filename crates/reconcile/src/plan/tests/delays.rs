@@ -18,7 +18,7 @@ fn waits_after(story: &mut Story, action: &Action, kind: ActionErrorKind) -> Pla
 }
 
 #[test]
-fn a_stop_that_is_refused_is_tried_again_later() {
+fn a_refused_stop_is_retried_later() {
     let mut with_probe = rendered("a");
     with_probe.readiness.push(probe());
     let mut story = Story::new(with_probe);
@@ -42,7 +42,7 @@ fn a_stop_that_is_refused_is_tried_again_later() {
 }
 
 #[test]
-fn a_check_that_cannot_be_made_is_made_again_later() {
+fn a_check_that_cannot_run_is_retried_later() {
     let mut with_probe = rendered("a");
     with_probe.readiness.push(probe());
     for kind in [ActionErrorKind::NotFound, ActionErrorKind::Unavailable] {
@@ -62,7 +62,7 @@ fn a_check_that_cannot_be_made_is_made_again_later() {
 }
 
 #[test]
-fn a_container_that_is_gone_before_its_start_is_made_again_later() {
+fn a_container_that_is_gone_before_its_start_is_recreated_later() {
     let mut story = Story::new(rendered("a"));
     let create = story.plan().action.unwrap();
     let outcome = story.good_outcome(&create);
@@ -76,7 +76,7 @@ fn a_container_that_is_gone_before_its_start_is_made_again_later() {
 }
 
 #[test]
-fn whatever_fails_while_one_is_made_or_removed_waits() {
+fn every_create_or_remove_failure_backs_off() {
     let mut story = Story::new(rendered("a"));
     for kind in [ActionErrorKind::Refused, ActionErrorKind::Unavailable, ActionErrorKind::NotFound]
     {
@@ -99,7 +99,7 @@ fn whatever_fails_while_one_is_made_or_removed_waits() {
 
 /// A probe that fails after its container vanished must not affect the next container.
 #[test]
-fn a_failed_check_ends_no_other_container() {
+fn a_failed_check_stops_no_other_container() {
     let mut with_probe = rendered("a");
     with_probe.readiness.push(probe());
     let mut story = Story::new(with_probe);
@@ -118,7 +118,7 @@ fn a_failed_check_ends_no_other_container() {
 
 /// State about a wrong image name does not affect the corrected one.
 #[test]
-fn what_is_known_of_an_image_is_not_said_of_another() {
+fn the_state_of_one_image_is_not_reported_for_another() {
     let mut story = Story::new(rendered("wrong"));
     let create = story.plan().action.unwrap();
     story.record_outcome(&create, problem(ActionErrorKind::ImageMissing));
@@ -139,7 +139,7 @@ fn what_is_known_of_an_image_is_not_said_of_another() {
 
 /// The engine may keep state from an interrupted start, so the same container would fail forever.
 #[test]
-fn a_container_whose_start_failed_is_made_anew_after_a_delay() {
+fn a_container_whose_start_failed_is_recreated_after_a_delay() {
     for kind in [ActionErrorKind::Refused, ActionErrorKind::Unavailable] {
         let mut story = Story::new(rendered("a"));
         let mut last = jiff::SignedDuration::ZERO;
@@ -167,7 +167,7 @@ fn a_container_whose_start_failed_is_made_anew_after_a_delay() {
 }
 
 #[test]
-fn an_init_container_whose_start_failed_is_made_anew_after_a_delay() {
+fn an_init_container_whose_start_failed_is_recreated_after_a_delay() {
     let mut with_init = rendered("a");
     with_init.init = Some(EngineSpec { image: "i".into(), ..EngineSpec::default() });
     let mut story = Story::new(with_init);
@@ -183,7 +183,7 @@ fn an_init_container_whose_start_failed_is_made_anew_after_a_delay() {
 
 /// Covers a container created before smr restarted, and a start that succeeded despite an error.
 #[test]
-fn a_made_container_is_started_and_a_running_one_kept_whatever_its_start_answered() {
+fn a_created_container_is_started_and_a_running_one_kept_despite_start_errors() {
     let mut story = Story::new(rendered("a"));
     let create = story.plan().action.unwrap();
     let outcome = story.good_outcome(&create);

@@ -57,7 +57,7 @@ impl Story {
 }
 
 #[test]
-fn the_next_container_is_ready_before_the_one_from_before_goes() {
+fn the_new_container_is_ready_before_the_previous_one_is_removed() {
     let mut story = Story::changed();
     let mut kinds = Vec::new();
     while let Some(action) = story.plan().action {
@@ -91,7 +91,7 @@ fn the_next_container_is_ready_before_the_one_from_before_goes() {
 }
 
 #[test]
-fn what_is_not_ready_is_not_kept() {
+fn a_container_that_is_not_ready_is_not_kept() {
     let mut with_probe = rendered("a");
     with_probe.readiness.push(probe());
     let mut story = Story::new(with_probe);
@@ -101,7 +101,7 @@ fn what_is_not_ready_is_not_kept() {
 }
 
 #[test]
-fn a_crash_of_smr_at_any_point_leaves_no_gap_and_ends_right() {
+fn a_crash_of_smr_at_any_point_leaves_no_gap_and_converges() {
     for point in 0..8 {
         for (effect, stored) in [(true, true), (true, false), (false, true), (false, false)] {
             let mut story = Story::changed();
@@ -119,7 +119,7 @@ fn a_crash_of_smr_at_any_point_leaves_no_gap_and_ends_right() {
 }
 
 #[test]
-fn when_the_next_one_fails_the_one_from_before_serves_and_the_status_says_so() {
+fn when_the_new_container_fails_the_previous_one_serves_and_is_reported() {
     let mut story = Story::changed();
     assert!(story.step() && story.step());
     for _ in 0..3 {
@@ -146,7 +146,7 @@ fn when_the_next_one_fails_the_one_from_before_serves_and_the_status_says_so() {
 /// A previous container that exits, for example in an engine restart, is restarted until its
 /// replacement is ready.
 #[test]
-fn the_one_from_before_is_started_again_while_the_next_one_is_not_ready() {
+fn the_previous_container_is_restarted_while_the_new_one_is_not_ready() {
     let mut story = Story::changed();
     assert!(story.step());
     let old = story.replica.previous.as_ref().unwrap().id.clone();
@@ -172,7 +172,7 @@ fn the_one_from_before_is_started_again_while_the_next_one_is_not_ready() {
 }
 
 #[test]
-fn one_from_before_that_does_not_start_again_is_removed() {
+fn a_previous_container_that_fails_to_restart_is_removed() {
     let mut story = Story::changed();
     assert!(story.step());
     story.replica.previous.as_mut().unwrap().state = EngineState::Exited;
@@ -187,7 +187,7 @@ fn one_from_before_that_does_not_start_again_is_removed() {
 }
 
 #[test]
-fn a_refused_creation_leaves_the_one_from_before_alone() {
+fn a_refused_creation_leaves_the_previous_container_alone() {
     let mut story = Story::changed();
     assert!(story.step());
     for _ in 0..3 {
@@ -233,7 +233,7 @@ fn a_newer_target_replaces_the_new_one_and_never_the_old() {
 }
 
 #[test]
-fn the_one_from_before_is_taken_back_when_it_is_wanted_again() {
+fn the_previous_container_is_restored_when_it_is_desired_again() {
     for steps in 1..4 {
         let mut story = Story::changed();
         for _ in 0..steps {
@@ -260,7 +260,7 @@ fn the_one_from_before_is_taken_back_when_it_is_wanted_again() {
 /// A rollout judges a generation by its status, so the crash of an older container must not be
 /// attributed to it.
 #[test]
-fn a_death_is_not_told_of_the_generation_that_mends_it() {
+fn a_crash_is_not_attributed_to_the_generation_that_fixes_it() {
     let again = |wanted: DesiredReplica| DesiredReplica { generation: 3, ..wanted };
     for next in [wanted(rendered("a")), start_first("a"), start_first("c")] {
         // The new definition arrives before the crash is observed, during the cleanup, or after it.
@@ -314,7 +314,7 @@ fn an_image_that_is_missing_is_pulled_before_anything_is_moved() {
 }
 
 #[test]
-fn one_that_cannot_be_removed_does_not_disturb_the_next() {
+fn a_previous_container_that_cannot_be_removed_does_not_disturb_the_new_one() {
     let mut story = Story::changed();
     assert!(story.step() && story.step() && story.step());
     for _ in 0..3 {
@@ -334,7 +334,7 @@ fn one_that_cannot_be_removed_does_not_disturb_the_next() {
 
 /// A change during the slow removal of the previous container shows in the status immediately.
 #[test]
-fn what_runs_is_not_taken_for_what_is_wanted_while_the_one_from_before_is_removed() {
+fn a_change_while_the_previous_container_is_removed_shows_in_the_status() {
     let mut story = Story::changed();
     assert!(story.step() && story.step() && story.step());
     let retire = story.plan().action.unwrap();
@@ -350,7 +350,7 @@ fn what_runs_is_not_taken_for_what_is_wanted_while_the_one_from_before_is_remove
 }
 
 #[test]
-fn an_unwanted_replica_leaves_nothing_from_before() {
+fn an_unwanted_replica_leaves_no_previous_container() {
     let mut story = Story::changed();
     assert!(story.step() && story.step() && story.step());
     story.replica.wanted = None;

@@ -48,7 +48,7 @@ fn kinds(story: &mut Story) -> Vec<ActionKind> {
 }
 
 #[test]
-fn where_the_data_are_is_written_down_before_the_first_start_and_only_then() {
+fn the_data_location_is_recorded_before_the_first_start_and_only_then() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
     let (create, start) = (ActionKind::Create(Role::Main), ActionKind::Start(Role::Main));
     assert_eq!(kinds(&mut story), [create, ActionKind::Claim, start]);
@@ -58,7 +58,7 @@ fn where_the_data_are_is_written_down_before_the_first_start_and_only_then() {
 }
 
 #[test]
-fn a_container_does_not_start_while_that_cannot_be_written_down() {
+fn a_container_does_not_start_until_its_data_location_is_recorded() {
     let mut story = Story::new(with_volume(MountKind::Bind, "/srv/db"));
     let create = story.plan().action.unwrap();
     let outcome = story.good_outcome(&create);
@@ -79,7 +79,7 @@ fn a_container_does_not_start_while_that_cannot_be_written_down() {
 }
 
 #[test]
-fn a_replica_whose_data_are_elsewhere_waits_and_says_so() {
+fn a_replica_whose_data_is_elsewhere_waits_with_a_reason() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
     let why = Reason::new(DATA_ELSEWHERE, "its data (`data`) is on node `b`");
     story.replica.locations.elsewhere = Some(why.clone());
@@ -89,7 +89,7 @@ fn a_replica_whose_data_are_elsewhere_waits_and_says_so() {
 }
 
 #[test]
-fn what_runs_since_before_is_written_down_without_being_touched() {
+fn the_location_of_a_running_container_is_recorded_without_a_restart() {
     let mut story = Story::new(with_volume(MountKind::Volume, "data"));
     kinds(&mut story);
     story.replica.locations.volumes = ReplicaVolumes::default();
@@ -108,7 +108,7 @@ fn what_runs_since_before_is_written_down_without_being_touched() {
 }
 
 #[test]
-fn the_volume_an_image_declares_goes_on_to_the_next_container_and_ends_with_the_object() {
+fn an_image_volume_passes_to_the_next_container_and_is_removed_with_the_object() {
     let mut image_only = rendered("db");
     image_only.main.name = "shop-db-1".to_owned();
     let name = image_volume("shop-db-1", "/data");
@@ -163,7 +163,7 @@ fn a_volume_keeps_its_replica_as_long_as_the_definition_has_it() {
 }
 
 #[test]
-fn before_anything_is_written_down_a_container_tells_where_the_data_are() {
+fn without_a_record_the_container_determines_the_data_location() {
     let definition = |movable| {
         let text = format!(
             "kind: containers\nmeta: {{group: a, name: b}}\nspec: {{image: x, volumes: [{{type: volume, \

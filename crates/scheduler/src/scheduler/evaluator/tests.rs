@@ -53,7 +53,7 @@ fn workload(number: usize, (cpu, memory, replicas, kind): (u64, u64, u32, u8)) -
 
 proptest! {
     #[test]
-    fn the_search_by_order_finds_what_looking_at_all_finds(
+    fn the_ordered_search_matches_an_exhaustive_search(
         nodes in prop::collection::vec((0_u64..4, 0_u64..4_000, prop::bool::weighted(0.1)), 1..24),
         workloads in prop::collection::vec((0_u64..900, 0_u64..900, 0_u32..4, 0_u8..16), 1..24),
         lost in any::<prop::sample::Index>(),
