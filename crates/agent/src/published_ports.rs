@@ -69,6 +69,7 @@ mod tests {
         let mapping = |(container, host): (&str, &str)| PortMapping {
             container: container.into(),
             host: host.into(),
+            mode: None,
         };
         status.ports = [("1-2/udp", "[::]:11-12"), ("80", "8080"), ("81", "")].map(mapping).into();
         let mut ports = PublishedPorts::new([(&key, &status)].into_iter());

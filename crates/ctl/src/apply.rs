@@ -287,6 +287,7 @@ mod tests {
         let port = |container: &str, host: &str| PortMapping {
             container: container.into(),
             host: host.into(),
+            mode: None,
         };
         let ports =
             [port("80", "8080"), port("53/udp", "53"), port("81", "127.0.0.1:81"), port("82", "")];

@@ -4,7 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::definition::{Definition, Spec};
+use crate::{
+    definition::{Definition, Spec},
+    spec::Port,
+};
 
 /// The kind of change to a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -59,15 +62,22 @@ pub fn diff(old: &Definition, new: &Definition) -> Vec<Change> {
     changes
 }
 
-/// Returns whether only the replica count or the endpoint mode changed, in which case the remaining
-/// replicas need no update.
+/// Returns whether only the replica count changed, or how clients reach the replicas: the endpoint
+/// mode, routes and the publishing of ingress ports. The remaining replicas then need no update.
 pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
     let scale = |definition: &Definition| {
         let mut definition = definition.clone();
         match &mut definition.spec {
             Spec::Containers(spec, _) => {
-                let outside = (spec.replica_count(), spec.endpoint.take());
+                let routes = std::mem::take(&mut spec.routes);
+                let outside =
+                    (spec.replica_count(), spec.endpoint.take(), routes, spec.ports.clone());
                 spec.replicas = None;
+                for port in &mut spec.ports {
+                    // Keep only what the engine gets.
+                    let host = if port.is_ingress() { String::new() } else { port.host.clone() };
+                    *port = Port { container: port.container.clone(), host, ..Port::default() };
+                }
                 Some((outside, definition))
             }
             _ => None,

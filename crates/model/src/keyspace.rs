@@ -10,6 +10,7 @@
 //! | `/smr/object/<prefix>/<version>/<kind>/<group>/<name>` | definition, uid, generation, the node it was applied at; confidential values and variables are encrypted | apply |
 //! | `/smr/history/<object>/<generation>` | the same record for the last 10 generations and any that replicas still run; for secrets and similar kinds, the versions that were in use | apply |
 //! | `/smr/name/<kind>/<name>` | the object that owns a name on the engines | apply |
+//! | `/smr/route-claim` | empty; its revision serializes the changes that claim a route, or port 80 or 443 | apply |
 //! | `/smr/restart/<group>/<name>/<index>` | token of the last restart request | users |
 //! | `/smr/replica-stop/<group>/<name>` | `StoppedReplicas`: replicas stopped by `smrctl stop` | users |
 //! | `/smr/replica/<group>/<name>/<index>` | `Assignment`: node or reason, generation | leader |
@@ -111,6 +112,8 @@ pub const CLUSTER_SETTINGS: &str = "/smr/cluster/settings";
 pub const EVENTS: &str = "/smr/event/";
 /// Prefix of engine name reservations. Each holds the key of the owning object.
 pub const NAMES: &str = "/smr/name/";
+/// Key whose revision serializes the changes that claim a route, or port 80 or 443.
+pub const ROUTE_CLAIM: &str = "/smr/route-claim";
 /// Prefix of each node's progress in applying its peers' WireGuard keys.
 pub const KEYS_APPLIED: &str = "/smr/mesh-keys/";
 /// Prefix of WireGuard key rotation requests.

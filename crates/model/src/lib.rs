@@ -27,6 +27,7 @@ mod parser;
 mod ports;
 mod quantity;
 mod redact;
+mod routes;
 mod run;
 mod schema;
 mod service_addresses;
@@ -65,9 +66,12 @@ pub use node_volumes::{ListedVolume, NodeVolumes, VolumeSearch, is_directory, is
 pub use parser::{
     Document, Parsed, Variable, Variables, field_path, parse, parse_value, parse_variables, tree,
 };
-pub use ports::{PortError, port_mappings, ports};
+pub use ports::{
+    IngressPort, MAX_INGRESS_PORTS, PortError, ingress_ports, port_mappings, ports, published_ports,
+};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use redact::{MASK, confidential, hide_login, redact};
+pub use routes::{HTTP_PORTS, is_allowed_target, is_redirect_loop, route_ports};
 pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
     Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, Ulimit,
@@ -75,8 +79,8 @@ pub use run::{
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use status::{
-    DEFINITIONS_VERSION, EngineState, Event, ImageState, NEW_FIELDS, NodeStatus, PortMapping,
-    RELEASED_APPLICATIONS, Reason, ReplicaState, ReplicaStatus, SERVICE_ADDRESSES,
+    DEFINITIONS_VERSION, EngineState, Event, INGRESS, ImageState, NEW_FIELDS, NodeStatus,
+    PortMapping, RELEASED_APPLICATIONS, Reason, ReplicaState, ReplicaStatus, SERVICE_ADDRESSES,
     STOPPED_REPLICAS,
 };
 pub use stopped::StoppedReplicas;

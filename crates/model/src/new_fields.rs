@@ -42,6 +42,16 @@ impl Definition {
     }
 }
 
+impl ContainersSpec {
+    /// Returns the paths of the fields in use that require version [`INGRESS`](crate::INGRESS),
+    /// relative to the specification.
+    pub fn ingress_fields(&self) -> Vec<String> {
+        let ports = self.ports.iter().enumerate().filter(|(_, port)| port.is_ingress());
+        let routes = (!self.routes.is_empty()).then(|| "routes".to_owned());
+        ports.map(|(index, _)| format!("ports[{index}].mode")).chain(routes).collect()
+    }
+}
+
 fn collect_new_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
     let options = serde_json::to_value(&spec.engine).unwrap_or_default();
     let options = options.as_object().into_iter().flat_map(|map| map.keys());

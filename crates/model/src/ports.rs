@@ -2,12 +2,35 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use crate::{
     issue::{Problem, Severity},
     run::{PortBinding, Protocol},
-    spec::{ContainersSpec, Port},
+    spec::{ContainersSpec, Port, ProxyProtocol},
     status::PortMapping,
 };
+
+/// Maximum number of ingress ports per object, with ranges expanded. Each costs every node a socket
+/// and a chain of rules.
+pub const MAX_INGRESS_PORTS: usize = 256;
+
+/// A single port that is published on every node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IngressPort {
+    /// Port on the nodes.
+    pub host: u16,
+    /// Port in the container.
+    pub container: u16,
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// Whether all connections from one address go to the same replica.
+    pub has_affinity: bool,
+    /// Networks that may connect; all when empty.
+    pub allow: Vec<IpNet>,
+    /// The PROXY protocol header to send, if any.
+    pub proxy_protocol: Option<ProxyProtocol>,
+}
 
 /// An error parsing a port.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +69,8 @@ pub enum PortError {
     },
 }
 
-/// Returns all port bindings of a specification in source order, with ranges expanded.
+/// Returns the engine's port bindings in source order, with ranges expanded. An ingress port is
+/// only exposed, because the nodes publish it themselves.
 ///
 /// Problem paths are relative to the specification, such as `ports[2].host`.
 pub fn ports(spec: &ContainersSpec) -> Result<Vec<PortBinding>, Vec<Problem>> {
@@ -54,6 +78,9 @@ pub fn ports(spec: &ContainersSpec) -> Result<Vec<PortBinding>, Vec<Problem>> {
     let mut problems = Vec::new();
     for (index, port) in spec.ports.iter().enumerate() {
         match expand(port) {
+            Ok(more) if port.is_ingress() => {
+                bindings.extend(more.into_iter().map(|it| PortBinding { host: None, ..it }));
+            }
             Ok(more) => bindings.extend(more),
             Err((field, error)) => problems.push(Problem {
                 severity: Severity::Error,
@@ -66,16 +93,54 @@ pub fn ports(spec: &ContainersSpec) -> Result<Vec<PortBinding>, Vec<Problem>> {
     if problems.is_empty() { Ok(bindings) } else { Err(problems) }
 }
 
+/// Returns the ports that have a fixed host port in either mode, with ranges expanded. Invalid
+/// entries are skipped.
+pub fn published_ports(ports: &[Port]) -> impl Iterator<Item = PortBinding> {
+    let bindings = ports.iter().flat_map(|port| expand(port).unwrap_or_default());
+    bindings.filter(|binding| binding.host.is_some_and(|host| host != 0))
+}
+
+/// Returns the ports with `mode: ingress`, with ranges expanded. Invalid entries are skipped, so an
+/// unreadable `allow` never opens a port to everyone.
+pub fn ingress_ports(ports: &[Port]) -> Vec<IngressPort> {
+    let mut found = Vec::new();
+    for port in ports.iter().filter(|port| port.is_ingress()) {
+        let allow: Option<Vec<IpNet>> = port.allow.iter().map(|it| allowed_network(it)).collect();
+        let Some(allow) = allow else { continue };
+        found.extend(published_ports(std::slice::from_ref(port)).filter_map(|binding| {
+            Some(IngressPort {
+                host: binding.host?,
+                container: binding.container,
+                protocol: binding.protocol,
+                has_affinity: port.affinity.is_some(),
+                allow: allow.clone(),
+                proxy_protocol: port.proxy_protocol,
+            })
+        }));
+    }
+    found
+}
+
+/// Parses an entry of `allow`: a network or a single address.
+pub(crate) fn allowed_network(text: &str) -> Option<IpNet> {
+    let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
+    text.parse::<IpNet>().ok().or_else(single).map(|network| network.trunc())
+}
+
 /// Returns the ports for display: one per entry in the definition.
 pub fn port_mappings(spec: &ContainersSpec) -> Vec<PortMapping> {
     spec.ports
         .iter()
-        .map(|port| PortMapping { container: port.container.clone(), host: port.host.clone() })
+        .map(|port| PortMapping {
+            container: port.container.clone(),
+            host: port.host.clone(),
+            mode: port.mode.filter(|_| port.is_ingress()),
+        })
         .collect()
 }
 
 /// Expands one entry into bindings. Errors include the name of the invalid field.
-fn expand(port: &Port) -> Result<Vec<PortBinding>, (&'static str, PortError)> {
+pub(crate) fn expand(port: &Port) -> Result<Vec<PortBinding>, (&'static str, PortError)> {
     let (range, protocol) = match port.container.split_once('/') {
         Some((range, protocol)) => (range, self::protocol(protocol).map_err(|e| ("container", e))?),
         None => (port.container.as_str(), Protocol::Tcp),
@@ -182,6 +247,31 @@ mod tests {
         check("8000-8002", "", "8000/tcp 8001/tcp 8002/tcp");
         check("8000-8001", "9000-9001", "9000->8000/tcp 9001->8001/tcp");
         check("65535", "65535", "65535->65535/tcp");
+    }
+
+    #[test]
+    fn ingress_ports_are_exposed_but_not_bound_by_the_engine() {
+        let port = |container: &str, host: &str, allow: &[&str]| Port {
+            container: container.to_owned(),
+            host: host.to_owned(),
+            mode: Some(crate::spec::PortMode::Ingress),
+            allow: allow.iter().map(|it| (*it).to_owned()).collect(),
+            ..Port::default()
+        };
+        let list = vec![
+            port("53-54/udp", "5353-5354", &["10.1.2.3/8", "::1"]),
+            port("81", "8081", &["nobody"]),
+            Port { mode: None, ..port("80", "8080", &[]) },
+        ];
+        let found = ingress_ports(&list);
+        let numbers: Vec<_> = found.iter().map(|it| (it.host, it.container, it.protocol)).collect();
+        assert_eq!(numbers, [(5353, 53, Protocol::Udp), (5354, 54, Protocol::Udp)]);
+        assert_eq!(format!("{:?}", found[1].allow), "[10.0.0.0/8, ::1/128]");
+        let spec = ContainersSpec { ports: list, ..Default::default() };
+        let bound: Vec<_> = ports(&spec).unwrap().iter().map(|it| it.host).collect();
+        assert_eq!(bound, [None, None, None, Some(8080)]);
+        let shown: Vec<_> = port_mappings(&spec).iter().map(ToString::to_string).collect();
+        assert_eq!(shown, ["*:5353-5354->53-54/udp", "*:8081->81/tcp", "8080:80"]);
     }
 
     #[test]

@@ -106,6 +106,10 @@ fn schema(shape: &Shape) -> Value {
         }
         Shape::List(inner) => json!({"type": "array", "items": schema(inner)}),
         Shape::Map(inner) => json!({"type": "object", "additionalProperties": schema(inner)}),
+        Shape::Object(inner) if inner.title == "Route" => {
+            let short = json!({"type": "string", "examples": ["shop.example.com"]});
+            json!({"anyOf": [short, object(inner)]})
+        }
         Shape::Object(inner) => object(inner),
         Shape::Any => json!({}),
     }

@@ -257,6 +257,7 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("Dependency", &["group", "name"]),
     ("NetworkRef", &["name"]),
     ("Port", &["container"]),
+    ("Route", &["host"]),
     ("Volume", &["mountPoint"]),
     ("ObjectNameRef", &["group", "name"]),
     ("ResourceMount", &["group", "name", "key", "mountPoint"]),

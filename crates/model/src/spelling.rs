@@ -35,6 +35,7 @@ const FOREIGN_FIELDS: &[(&str, &str, Foreign)] = &[
     ("ContainersSpec", "env", Same("envs")),
     ("ContainersSpec", "environment", Same("envs")),
     ("ContainersSpec", "port", Same("ports")),
+    ("ContainersSpec", "route", Same("routes")),
     ("ContainersSpec", "volume", Same("volumes")),
     ("ContainersSpec", "cap_add", Same("capabilities")),
     ("ContainersSpec", "mem_limit", Same("memory")),
@@ -87,6 +88,7 @@ const FOREIGN_FIELDS: &[(&str, &str, Foreign)] = &[
     ("Port", "hostIP", Refused("write `host: \"127.0.0.1:8080\"`")),
     ("Port", "ip", Refused("write `host: \"127.0.0.1:8080\"`")),
     ("Port", "protocol", Refused("write `container: 53/udp`")),
+    ("Route", "basicAuth", Refused("write `auth: {group: GROUP, name: NAME}`")),
     ("Healthcheck", "test", Same("command")),
     ("NetworkSpec", "subnet", Same("ipv4AddressPool")),
     ("HttpauthSpec", "user", Same("username")),
@@ -125,8 +127,9 @@ const CRITICAL_FIELDS: &[(&str, &[&str])] = &[
     ("DataSpec", &["data"]),
     ("NetworkSpec", &["internal"]),
     ("Permissions", &["permissions", "owner", "group"]),
-    ("Port", &["host"]),
+    ("Port", &["host", "allow"]),
     ("ResourceMount", &["permissions"]),
+    ("Route", &["auth", "path"]),
     ("Volume", &["readOnly"]),
 ];
 

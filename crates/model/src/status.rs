@@ -243,6 +243,31 @@ pub struct PortMapping {
     /// Published host port or `address:port`; empty when not published.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub host: String,
+    /// `ingress` if the port is published on every node; absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<crate::spec::PortMode>,
+}
+
+impl PortMapping {
+    /// Returns whether the port is published on every node.
+    pub fn is_ingress(&self) -> bool {
+        self.mode == Some(crate::spec::PortMode::Ingress)
+    }
+}
+
+/// Displays as `80`, `8080:80`, or `*:8080->80/tcp` for a port on every node.
+impl std::fmt::Display for PortMapping {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { container, host, .. } = self;
+        if self.is_ingress() {
+            let protocol = if container.contains('/') { "" } else { "/tcp" };
+            write!(f, "*:{host}->{container}{protocol}")
+        } else if host.is_empty() {
+            f.write_str(container)
+        } else {
+            write!(f, "{host}:{container}")
+        }
+    }
 }
 
 /// Observed status of one replica.
@@ -315,9 +340,13 @@ pub struct ReplicaStatus {
     /// Token of the last restart request that was carried out.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub restart_token: String,
-    /// Ports.
+    /// Ports. While a previous container still serves the replica, these are its ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortMapping>,
+    /// The container port of each route, by host and path. Like `ports`, it describes the serving
+    /// container.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub route_ports: std::collections::BTreeMap<String, u16>,
     /// Dependencies as `<group>.<name>`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependencies: Vec<String>,
@@ -368,6 +397,7 @@ impl ReplicaStatus {
             restart_token: String::new(),
             warnings: Vec::new(),
             ports: Vec::new(),
+            route_ports: std::collections::BTreeMap::new(),
             dependencies: Vec::new(),
             serving: std::collections::BTreeMap::new(),
             addresses: std::collections::BTreeMap::new(),
@@ -401,7 +431,7 @@ pub struct Event {
 /// The definition format version that this binary fully supports. Older nodes ignore unknown
 /// fields, so [`Definition::new_fields`](crate::Definition::new_fields) are rejected while such a
 /// node is a member.
-pub const DEFINITIONS_VERSION: u32 = 4;
+pub const DEFINITIONS_VERSION: u32 = 5;
 
 /// The version that introduced [`Definition::new_fields`](crate::Definition::new_fields).
 pub const NEW_FIELDS: u32 = 1;
@@ -415,6 +445,9 @@ pub const SERVICE_ADDRESSES: u32 = 3;
 
 /// The version that introduced stopped replicas.
 pub const STOPPED_REPLICAS: u32 = 4;
+
+/// The version that introduced ports on every node and HTTP routes.
+pub const INGRESS: u32 = 5;
 
 /// Status that a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

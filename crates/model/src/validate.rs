@@ -6,8 +6,10 @@ mod mounts;
 mod names;
 mod other;
 mod placement;
+mod ports;
 mod probes;
 mod process;
+mod routes;
 
 use crate::{
     definition::{Definition, Spec},

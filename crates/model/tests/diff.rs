@@ -87,6 +87,27 @@ fn scaling_is_distinguished_from_other_changes() {
     check("spec: {image: a}", "spec: {image: a, endpoint: vip}", true);
     check("spec: {image: a, endpoint: vip}", "spec: {image: a, endpoint: dns, replicas: 2}", true);
     check("spec: {image: a, endpoint: vip}", "spec: {image: b}", false);
+    check("spec: {image: a}", "spec: {image: a, routes: [a.test]}", true);
+    let port = |rest: &str| format!("spec: {{image: a, ports: [{{container: 80, {rest}}}]}}");
+    let ingress = port("host: 81, mode: ingress");
+    check(&ingress, &port("host: 82, mode: ingress, affinity: client, allow: ['::1']"), true);
+    check(&ingress, &port(""), true);
+    check(&ingress, &port("host: 81"), false);
+    check(&ingress, &ingress.replace("80", "90"), false);
+    check(&port("host: 81"), &port("host: 81, mode: host"), true);
+    check(&port("host: 81"), &port("host: 82"), false);
+}
+
+#[test]
+fn all_spellings_of_a_route_are_the_same_definition() {
+    let routes = |text: &str| read("containers", &format!("spec: {{image: a, routes: {text}}}"));
+    let long = routes("[{host: a.test}, {host: a.test, path: /Api}, {host: b.test, tls: off}]");
+    assert_eq!(routes("[A.test./, a.TEST/Api/, {host: B.test, path: /, tls: 'off'}]"), long);
+    let mut value = serde_json::to_value(&long).unwrap();
+    assert_eq!(value["spec"]["routes"][0], json!({"host": "a.test"}));
+    value["spec"]["routes"][1] = json!("a.test/Api");
+    let parsed = smr_model::parse_value(&value, &SourceName::new("request"));
+    assert_eq!(parsed.documents[0].definition, long);
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn allowed_values_and_limits_are_shown() {
     let ports = explain("containers.ports").unwrap();
     let fields: Vec<(&str, bool)> =
         ports.fields.iter().map(|f| (f.name.as_str(), f.required)).collect();
-    assert_eq!(fields, [("container", true), ("host", false)]);
+    assert_eq!(fields[..3], [("container", true), ("host", false), ("mode", false)]);
 }
 
 #[test]
@@ -52,7 +52,10 @@ fn unknown_paths_come_with_the_closest_one() {
         "unknown field `hosst` in `containers.spec.ports[]`, did you mean \
          `containers.spec.ports[].host`?"
     );
-    assert_eq!(explain("containers.ports.x").unwrap_err().known, ["container", "host"]);
+    assert_eq!(
+        explain("containers.ports.x").unwrap_err().known,
+        ["container", "host", "mode", "affinity", "allow", "proxyProtocol"]
+    );
 }
 
 #[test]

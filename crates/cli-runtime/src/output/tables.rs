@@ -150,10 +150,7 @@ pub(super) fn replica_colour(replica: &ReplicaStatus) -> CellColour {
 }
 
 pub(super) fn ports(replica: &ReplicaStatus) -> String {
-    let ports = replica.ports.iter().map(|port| match port.host.as_str() {
-        "" => port.container.clone(),
-        host => format!("{host}:{}", port.container),
-    });
+    let ports = replica.ports.iter().map(ToString::to_string);
     or_dash(ports.collect::<Vec<_>>().join(", "))
 }
 
@@ -203,8 +200,8 @@ mod tests {
         let mut web = replica("web", 2, ReplicaState::Running, 75);
         web.engine_state = Some(EngineState::Running);
         web.ports = vec![
-            PortMapping { container: "80".into(), host: "8080".into() },
-            PortMapping { container: "443".into(), host: String::new() },
+            PortMapping { container: "80".into(), host: "8080".into(), mode: None },
+            PortMapping { container: "443".into(), host: String::new(), mode: None },
         ];
         let mut waits = replica("web", 10, ReplicaState::DependsChecking, 1);
         waits.image_state = ImageState::Idle;

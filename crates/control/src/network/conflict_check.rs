@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use ipnet::IpNet;
 use smr_mesh::{EssentialAddress, occupied, overlaps};
 use smr_model::{
-    Definition, ObjectKey, PortBinding, Spec, ports,
+    Definition, ObjectKey, PortBinding, Spec, ports, published_ports,
     spec::{ContainersSpec, NetworkSpec, VolumeType},
 };
 use smr_state::RangeQuery;
@@ -45,15 +45,13 @@ fn is_cluster_network(key: &ObjectKey) -> bool {
     (key.group.as_str(), key.name.as_str()) == ("internal", "cluster")
 }
 
-/// Returns the host ports that the containers would bind, each with whether it is through host
+/// Returns the host ports that the containers would use, each with whether it is through host
 /// networking.
 fn host_ports(spec: &ContainersSpec) -> Vec<(PortBinding, bool)> {
-    let is_host = spec.network_mode == "host";
-    let bindings = ports(spec).unwrap_or_default().into_iter();
-    bindings
-        .filter(|it| is_host || it.host.is_some_and(|port| port != 0))
-        .map(|it| (it, is_host))
-        .collect()
+    if spec.network_mode == "host" {
+        return ports(spec).unwrap_or_default().into_iter().map(|it| (it, true)).collect();
+    }
+    published_ports(&spec.ports).map(|it| (it, false)).collect()
 }
 
 /// Returns the host paths that the containers mount, each with its field path.

@@ -61,6 +61,19 @@ fn containers(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
         dashes(spec, root, name, walk);
     }
     variables(spec, root, walk);
+    if let Some(Value::Array(routes)) = spec.get_mut("routes") {
+        routes.iter_mut().for_each(route);
+    }
+}
+
+/// Gives each host and path one spelling, because routes are claimed and matched by it.
+fn route(route: &mut Value) {
+    if let Some(Value::String(host)) = route.get_mut("host") {
+        *host = host.trim_end_matches('.').to_ascii_lowercase();
+    }
+    if let Some(Value::String(path)) = route.get_mut("path") {
+        path.truncate(path.trim_end_matches('/').len());
+    }
 }
 
 /// Removes the leading `CMD` or `CMD-SHELL` that images and Compose files put before a check's

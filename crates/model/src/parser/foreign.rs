@@ -28,6 +28,7 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
             rewrite_items(node, items, named_variable)
         }
         ("ContainersSpec", "ports", Content::List(items)) => rewrite_items(node, items, port),
+        ("ContainersSpec", "routes", Content::List(items)) => rewrite_items(node, items, route),
         ("ContainersSpec", "volumes", Content::List(items)) => rewrite_items(node, items, volume),
         ("ContainersSpec", "capabilities", Content::Map(entries)) => capabilities(entries),
         ("ContainersSpec", "resources", Content::Map(_)) => Rewritten::Refused(
@@ -101,6 +102,16 @@ fn named_variable(item: &Node) -> Option<Node> {
     }
     let text = format!("{}={}", scalar(get(entries, &["name"])?)?, scalar(value)?);
     Some(Node { anomaly: value.anomaly.clone(), ..Node::text(item.position, text) })
+}
+
+/// Expands the short forms `HOST` and `HOST/PATH`. A URL stays whole, so that validation can say
+/// what is wrong with it.
+fn route(item: &Node) -> Option<Node> {
+    let text = scalar(item)?;
+    let slash = text.find('/').filter(|_| !text.contains("://"));
+    let (host, path) = text.split_at(slash.unwrap_or(text.len()));
+    let entries = vec![entry(item, "host", host), entry(item, "path", path)];
+    Some(Node { anomaly: item.anomaly.clone(), ..with_content(item, Content::Map(entries)) })
 }
 
 /// Rewrites `8080:80`, `127.0.0.1:8080:80/udp`, and mappings with a separate address or protocol.

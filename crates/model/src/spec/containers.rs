@@ -75,7 +75,8 @@ pub struct ContainersSpec {
     /// Ports, published where `host` is given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<Port>,
-    /// Host names that every node serves over HTTPS. An entry is a name, or a mapping with options.
+    /// Host names that every node serves over HTTPS. An entry is `HOST`, `HOST/PATH`, or a mapping
+    /// with options.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
     /// Mounts.
@@ -468,7 +469,7 @@ pub struct FileInfo {
     pub permissions: Option<u32>,
 }
 
-/// A `configuration` object.
+/// A reference to another object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ObjectNameRef {

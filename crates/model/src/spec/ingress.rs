@@ -37,6 +37,14 @@ impl Port {
     pub fn is_ingress(&self) -> bool {
         self.mode == Some(PortMode::Ingress)
     }
+
+    /// Returns the container's port or range without the protocol, if that is TCP.
+    pub(crate) fn tcp_numbers(&self) -> Option<&str> {
+        match self.container.split_once('/') {
+            Some((numbers, protocol)) => protocol.eq_ignore_ascii_case("tcp").then_some(numbers),
+            None => Some(&self.container),
+        }
+    }
 }
 
 /// Where a port is published.
@@ -144,10 +152,7 @@ impl Route {
         if !self.port.is_empty() {
             return self.port.parse().ok().filter(|port| *port != 0);
         }
-        let tcp = ports.iter().filter_map(|port| match port.container.split_once('/') {
-            Some((number, protocol)) => protocol.eq_ignore_ascii_case("tcp").then_some(number),
-            None => Some(port.container.as_str()),
-        });
+        let tcp = ports.iter().filter_map(Port::tcp_numbers);
         let candidates: std::collections::BTreeSet<&str> = tcp.collect();
         match (candidates.first(), candidates.len()) {
             (None, _) => Some(80),

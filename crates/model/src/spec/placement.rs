@@ -78,7 +78,7 @@ pub struct UpdatePolicy {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<GoDuration>,
     /// Whether the new container starts before the old one stops. When absent: `start-first` if the
-    /// replica publishes no host port and writes to no volume, otherwise `stop-first`.
+    /// replica binds no host port and writes to no volume, otherwise `stop-first`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<UpdateOrder>,
     /// How long an updated replica must stay ready before the next one is updated. When absent, the

@@ -1,17 +1,12 @@
 //! Validation of `containers` and their init containers.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Problems, image, mounts, names, placement, probes, process};
+use super::{Problems, image, mounts, names, placement, ports, probes, process, routes};
 use crate::{
     definition::Meta,
     mode,
     parser::field_path,
-    ports::ports,
-    run::Protocol,
     spec::{ContainersSpec, Dependency, Reschedule, RestartPolicy},
 };
 
@@ -28,7 +23,8 @@ pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mu
     dependencies(meta, spec, root, problems);
     probes::all(spec, root, problems);
     networks(spec, root, problems);
-    published_ports(spec, root, problems);
+    ports::all(spec, root, problems);
+    routes::all(spec, root, problems);
     mounts::all(spec, root, problems);
     references(spec, root, problems);
     process::limits(spec, root, problems);
@@ -59,12 +55,17 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
             problems.warning(path, "has no effect on an init container", "");
         }
     }
+    for field in init.ingress_fields() {
+        let message = "an init container receives no connections";
+        problems.error(format!("initContainer.{field}"), message, "move it to `spec`");
+    }
     let relevant = ContainersSpec {
         replicas: None,
         dependencies: Vec::new(),
         readiness: Vec::new(),
         liveness: Vec::new(),
         ports: Vec::new(),
+        routes: Vec::new(),
         endpoint: None,
         spread: None,
         placement: None,
@@ -189,52 +190,6 @@ fn is_host_name(text: &str) -> bool {
             && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
     };
     text.len() <= 200 && text.split('.').all(is_label)
-}
-
-fn published_ports(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
-    if let Err(found) = ports(spec) {
-        for problem in found {
-            problems.error(format!("{root}.{}", problem.path), problem.message, &problem.hint);
-        }
-    }
-    // Parse each entry separately, so that an error in one does not hide collisions among the
-    // others.
-    let mut bound: BTreeMap<(Protocol, u16), Vec<(String, usize)>> = BTreeMap::new();
-    let mut fixed = None;
-    for (index, port) in spec.ports.iter().enumerate() {
-        let single = ContainersSpec { ports: vec![port.clone()], ..ContainersSpec::default() };
-        let mut collided = false;
-        for binding in ports(&single).unwrap_or_default() {
-            let Some(host) = binding.host.filter(|host| *host != 0) else { continue };
-            fixed = fixed.or(Some((index, host)));
-            let is_wildcard = |ip: &str| matches!(ip, "" | "0.0.0.0" | "::");
-            let others = bound.entry((binding.protocol, host)).or_default();
-            let ip = &binding.host_ip;
-            let other = others.iter().find(|(other, i)| {
-                *i != index && (other == ip || is_wildcard(other) || is_wildcard(ip))
-            });
-            if let (Some((_, other)), false) = (other, collided) {
-                collided = true;
-                let message = format!("host port {host} is already used by `ports[{other}]`");
-                problems.error(format!("{root}.ports[{index}].host"), message, "");
-            }
-            others.push((ip.clone(), index));
-        }
-    }
-    if let (Some((index, host)), true) = (fixed, spec.replica_count() > 1) {
-        problems.warning(
-            format!("{root}.ports[{index}].host"),
-            format!(
-                "only one of {} replicas per node can have host port {host}",
-                spec.replica_count()
-            ),
-            "omit `host`, or run each replica on a different node",
-        );
-    }
-    if spec.network_mode == "host" && fixed.is_some() {
-        let message = "has no effect with `network_mode: host`";
-        problems.warning(format!("{root}.ports"), message, "");
-    }
 }
 
 fn references(spec: &ContainersSpec, root: &str, problems: &mut Problems) {

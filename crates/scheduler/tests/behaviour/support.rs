@@ -56,7 +56,11 @@ pub(crate) fn sized(mut spec: ContainersSpec, cpu_millis: u64, memory: u64) -> C
 
 /// Adds a published port to a definition.
 pub(crate) fn published(mut spec: ContainersSpec, container: &str, host: &str) -> ContainersSpec {
-    spec.ports.push(Port { container: container.to_owned(), host: host.to_owned() });
+    spec.ports.push(Port {
+        container: container.to_owned(),
+        host: host.to_owned(),
+        ..Port::default()
+    });
     spec
 }
 

@@ -123,7 +123,7 @@ fn spec(random: &mut Random) -> ContainersSpec {
     });
     if random.chance(150) {
         let host = (8080 + random.below(2)).to_string();
-        spec.ports.push(Port { container: "80".to_owned(), host });
+        spec.ports.push(Port { container: "80".to_owned(), host, ..Port::default() });
     }
     if random.chance(150) {
         spec.volumes.push(Volume {

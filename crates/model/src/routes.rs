@@ -1,0 +1,159 @@
+//! Rules about HTTP routes that apply both within one definition and across a cluster.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use crate::{
+    ports::published_ports,
+    run::Protocol,
+    spec::{ContainersSpec, Route},
+};
+
+/// The TCP ports on which every node serves routes.
+pub const HTTP_PORTS: [u16; 2] = [80, 443];
+
+impl Route {
+    /// Returns host and path, as in `shop.example.com/api`. It identifies the route in the cluster.
+    pub fn key(&self) -> String {
+        format!("{}{}", self.host, self.path)
+    }
+
+    /// Returns whether requests go to the object's replicas, rather than to `redirect` or `target`.
+    pub fn uses_replicas(&self) -> bool {
+        self.redirect.is_empty() && self.target.is_empty()
+    }
+
+    /// Returns whether two routes agree on the certificate. Routes of one host must agree, because
+    /// the TLS handshake comes before the path is known.
+    pub fn has_same_certificate(&self, other: &Self) -> bool {
+        self.certificate == other.certificate && self.effective_tls() == other.effective_tls()
+    }
+
+    fn matches(&self, host: &str, path: &str) -> bool {
+        let is_host = match self.host.strip_prefix("*.") {
+            Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest == domain),
+            None => self.host == host,
+        };
+        let rest = path.strip_prefix(&self.path);
+        is_host && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
+/// The parts of a route's `redirect`.
+pub(crate) struct Redirect<'a> {
+    /// `http` or `https` if valid; `None` for a bare host name.
+    pub(crate) scheme: Option<&'a str>,
+    /// The host, with its port if there is one.
+    pub(crate) authority: &'a str,
+    /// Path, query and fragment.
+    pub(crate) rest: &'a str,
+}
+
+impl<'a> Redirect<'a> {
+    pub(crate) fn split(text: &'a str) -> Self {
+        let (scheme, text) = text.split_once("://").map_or((None, text), |(a, b)| (Some(a), b));
+        let (authority, rest) = text.split_at(text.find(['/', '?', '#']).unwrap_or(text.len()));
+        Self { scheme, authority, rest }
+    }
+}
+
+/// Returns whether a client that follows the redirect of `start` through `routes` comes back to it.
+pub fn is_redirect_loop(start: &Route, routes: &[&Route]) -> bool {
+    // Browsers give up after about as many redirects.
+    const MAX_HOPS: usize = 20;
+    let (mut route, mut path) = (start, start.path.as_str());
+    for _ in 0..MAX_HOPS {
+        if route.redirect.is_empty() {
+            return false;
+        }
+        let to = Redirect::split(&route.redirect);
+        let host = to.authority.to_ascii_lowercase();
+        let host = host.strip_suffix(":443").or(host.strip_suffix(":80")).unwrap_or(&host);
+        if !to.rest.is_empty() {
+            path = to.rest.split(['?', '#']).next().unwrap_or_default();
+        }
+        let matching = routes.iter().filter(|it| it.matches(host, path));
+        match matching.max_by_key(|it| (!it.host.starts_with('*'), it.path.len())) {
+            Some(next) if *next == start => return true,
+            Some(next) => route = next,
+            None => return false,
+        }
+    }
+    false
+}
+
+/// Returns whether a route's `target` may have this address. Loopback and link-local addresses
+/// would expose the node's own services and a cloud's metadata service to visitors.
+pub fn is_allowed_target(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(it) => {
+            let is_this_network = it.octets()[0] == 0;
+            let is_group = it.is_multicast() || it.is_broadcast();
+            !(it.is_loopback() || it.is_link_local() || is_this_network || is_group)
+        }
+        IpAddr::V6(it) => {
+            let is_local = it.is_loopback() || it.is_unicast_link_local();
+            !(is_local || it.is_unspecified() || it.is_multicast())
+        }
+    }
+}
+
+/// Returns the container port of each route that leads to the replicas, by [`Route::key`].
+pub fn route_ports(spec: &ContainersSpec) -> BTreeMap<String, u16> {
+    let routes = spec.routes.iter().filter(|route| route.uses_replicas());
+    routes.filter_map(|route| Some((route.key(), route.container_port(&spec.ports)?))).collect()
+}
+
+impl ContainersSpec {
+    /// Returns the first of [`HTTP_PORTS`] that the replicas occupy on a node, in any mode or with
+    /// the host's network.
+    pub fn occupied_http_port(&self) -> Option<u16> {
+        let is_http = |port: &u16| HTTP_PORTS.contains(port);
+        if self.network_mode == "host" {
+            let listed = crate::ports(self).unwrap_or_default().into_iter();
+            let tcp = listed.filter(|it| it.protocol == Protocol::Tcp);
+            return tcp.map(|it| it.container).find(is_http);
+        }
+        let tcp = published_ports(&self.ports).filter(|it| it.protocol == Protocol::Tcp);
+        tcp.filter_map(|it| it.host).find(is_http)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(key: &str, redirect: &str) -> Route {
+        let (host, path) = key.split_at(key.find('/').unwrap_or(key.len()));
+        Route {
+            host: host.into(),
+            path: path.into(),
+            redirect: redirect.into(),
+            ..Route::default()
+        }
+    }
+
+    #[test]
+    fn a_redirect_loops_only_if_it_returns_to_its_own_route() {
+        let loops = |routes: &[(&str, &str)]| {
+            let routes: Vec<Route> = routes.iter().map(|(key, to)| route(key, to)).collect();
+            is_redirect_loop(&routes[0], &routes.iter().collect::<Vec<_>>())
+        };
+        assert!(loops(&[("a.org", "A.org")]));
+        assert!(loops(&[("a.org", "https://a.org:443/app")]));
+        assert!(loops(&[("a.org", "b.org"), ("b.org", "https://a.org")]));
+        assert!(loops(&[("*.a.org", "www.a.org")]));
+        assert!(!loops(&[("*.a.org", "www.a.org"), ("www.a.org", "")]));
+        assert!(!loops(&[("a.org", "https://a.org/app?x"), ("a.org/app", "")]));
+        assert!(!loops(&[("a.org/old", "https://a.org/older")]));
+        assert!(!loops(&[("a.org", "https://a.org:8443")]));
+        assert!(!loops(&[("a.org", "b.org"), ("b.org", "b.org")]), "that loop is another route's");
+    }
+
+    #[test]
+    fn only_routes_to_replicas_have_a_port() {
+        let api = Route { port: "9000".into(), ..route("a.org/api", "") };
+        let routes = vec![route("a.org", ""), api, route("www.a.org", "a.org")];
+        let ports = route_ports(&ContainersSpec { routes, ..ContainersSpec::default() });
+        assert_eq!(ports, [("a.org".to_owned(), 80), ("a.org/api".to_owned(), 9000)].into());
+    }
+}
