@@ -116,11 +116,11 @@ pub fn handover_order(spec: &ContainersSpec) -> UpdateOrder {
 
 /// Returns the order in which a container is replaced on the same node.
 ///
-/// This is [`handover_order`] with two exceptions. A published host port forces `stop-first`,
+/// This is [`handover_order`] with two exceptions. A port with `mode: host` forces `stop-first`,
 /// because two containers cannot bind it. The host network, or an image-declared volume that both
 /// containers would write to, makes `stop-first` the default.
 pub fn replacement_mode(spec: &ContainersSpec, known: &ReplicaVolumes) -> UpdateOrder {
-    let published = spec.ports.iter().any(|port| !port.host.is_empty());
+    let published = spec.ports.iter().any(|port| !port.host.is_empty() && !port.is_ingress());
     let shares = spec.network_mode == "host"
         || known.volumes.iter().any(|volume| volume.kind == VolumeOrigin::Image);
     let by_default = shares && explicit_order(spec).is_none();
@@ -235,6 +235,8 @@ mod tests {
             ..Port::default()
         });
         check(&spec, StartFirst, StopFirst);
+        spec.ports[0].mode = Some(smr_model::spec::PortMode::Ingress);
+        check(&spec, StartFirst, StartFirst);
         spec = ContainersSpec::default();
         spec.volumes.push(Volume { read_only: true, ..Volume::default() });
         check(&spec, StartFirst, StartFirst);

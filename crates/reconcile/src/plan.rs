@@ -191,6 +191,7 @@ pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
     planner.observe();
     planner.decide();
     planner.note_previous_serving();
+    planner.report_ports();
     planner.finish()
 }
 
@@ -237,7 +238,6 @@ impl Planner<'_> {
                     status.generation = desired.generation;
                 }
                 status.image.clone_from(&target.rendered.main.image);
-                status.ports.clone_from(&target.rendered.ports);
             }
             // Existing containers keep the generation they were created for.
             Err(_) if has_containers && status.generation != 0 => {}

@@ -100,8 +100,10 @@ pub struct Rendered {
     pub complete_on_success: bool,
     /// Grace period for stopping.
     pub stop_timeout: Duration,
-    /// Port mappings, for display.
+    /// Port mappings, for the status.
     pub ports: Vec<PortMapping>,
+    /// The container port of each route, for the status.
+    pub route_ports: BTreeMap<String, u16>,
     /// `network` and `volume` objects that must exist on the engine first.
     pub needs: BTreeSet<ObjectKey>,
     /// Volume settings of both containers.
@@ -210,6 +212,7 @@ fn rendered(
         complete_on_success: spec.complete_on_success,
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),
         ports: smr_model::port_mappings(spec),
+        route_ports: smr_model::route_ports(spec),
         needs,
         volumes: VolumeSettings::from_specs(spec, init),
     })

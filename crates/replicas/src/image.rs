@@ -119,6 +119,7 @@ mod tests {
             complete_on_success: false,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),
+            route_ports: std::collections::BTreeMap::new(),
             needs: std::collections::BTreeSet::new(),
             volumes: Vec::new(),
         }

@@ -214,6 +214,21 @@ impl Planner<'_> {
         true
     }
 
+    /// Copies the desired ports into the status. Other nodes send connections to the ports in the
+    /// status, so the old ones stay while an outdated container still serves.
+    pub(super) fn report_ports(&mut self) {
+        let replica = &mut *self.replica;
+        let Some(Ok(target)) = replica.wanted.as_ref().map(|it| &it.target) else { return };
+        let serving = replica.serving();
+        let mut containers = [&replica.main, &replica.previous].into_iter().flatten();
+        if containers.any(|it| Some(it.id.as_str()) == serving && it.spec_hash != target.main_hash)
+        {
+            return;
+        }
+        replica.status.ports.clone_from(&target.rendered.ports);
+        replica.status.route_ports.clone_from(&target.rendered.route_ports);
+    }
+
     /// Notes in the status reason whether the previous container is still serving.
     pub(super) fn note_previous_serving(&mut self) {
         let replica = &mut *self.replica;

@@ -38,6 +38,7 @@ fn rendered(image: &str) -> Rendered {
         complete_on_success: false,
         stop_timeout: Duration::from_secs(10),
         ports: Vec::new(),
+        route_ports: std::collections::BTreeMap::new(),
         needs: std::collections::BTreeSet::new(),
         volumes: Vec::new(),
     }

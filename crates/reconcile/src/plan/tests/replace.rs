@@ -91,6 +91,35 @@ fn the_new_container_is_ready_before_the_previous_one_is_removed() {
 }
 
 #[test]
+fn the_status_has_the_ports_of_the_container_that_serves() {
+    let listening = |image: &str, port: u16| {
+        let mapping = smr_model::PortMapping { container: port.to_string(), ..Default::default() };
+        let route_ports = [("a.test".to_owned(), port)].into();
+        let rendered = Rendered { ports: vec![mapping], route_ports, ..rendered(image) };
+        Some(DesiredReplica { order: UpdateOrder::StartFirst, ..wanted(rendered) })
+    };
+    let reported = |story: &Story| {
+        let status = &story.replica.status;
+        assert_eq!(status.ports[0].container, status.route_ports["a.test"].to_string());
+        status.route_ports["a.test"]
+    };
+    let mut story = Story::new(rendered("a"));
+    story.run();
+    story.replica.wanted = listening("a", 80);
+    assert!(!story.step(), "the container is adopted");
+    assert_eq!(reported(&story), 80);
+    let old = story.replica.main.as_ref().unwrap().id.clone();
+    story.replica.wanted = listening("b", 90);
+    while let Some(action) = story.plan().action {
+        let expected = if story.replica.serving() == Some(&old) { 80 } else { 90 };
+        assert_eq!(reported(&story), expected, "before {:?}", action.kind());
+        let outcome = story.good_outcome(&action);
+        story.record_outcome(&action, outcome);
+    }
+    assert_eq!(reported(&story), 90);
+}
+
+#[test]
 fn a_container_that_is_not_ready_is_not_kept() {
     let mut with_probe = rendered("a");
     with_probe.readiness.push(probe());
