@@ -5,7 +5,7 @@ use std::{net::IpAddr, time::Duration};
 use smr_model::{
     Protocol,
     constraint::{Affinity, Attribute, Constraint},
-    ports,
+    ingress_ports, ports,
     spec::{ContainersSpec, Placement, Reschedule, SpreadKind, Strategy, VolumeType},
 };
 
@@ -20,10 +20,13 @@ pub struct HostPort {
     pub port: u16,
     /// The bind address; `None` for all addresses.
     pub address: Option<IpAddr>,
+    /// Whether the node forwards the port to the replica instead of the container binding it.
+    /// Replicas of one object share such a port, but other objects cannot use it on that node.
+    pub is_ingress: bool,
 }
 
 impl HostPort {
-    /// Returns whether the two ports conflict on the same node.
+    /// Returns whether replicas of different objects with these ports conflict on the same node.
     pub fn overlaps(&self, other: &Self) -> bool {
         let is_wildcard = self.address.is_none() || other.address.is_none();
         self.protocol == other.protocol
@@ -39,7 +42,7 @@ pub struct Request {
     pub cpu_millis: u64,
     /// Reserved memory in bytes.
     pub memory: u64,
-    /// Host ports it binds.
+    /// Host ports it binds or is published on.
     pub ports: Vec<HostPort>,
 }
 
@@ -55,9 +58,20 @@ impl Request {
                 let port = if is_host_network { Some(binding.container) } else { binding.host }?;
                 let address: Option<IpAddr> = binding.host_ip.parse().ok();
                 let address = address.filter(|it| !is_host_network && !it.is_unspecified());
-                (port != 0).then_some(HostPort { protocol: binding.protocol, port, address })
+                (port != 0).then_some(HostPort {
+                    protocol: binding.protocol,
+                    port,
+                    address,
+                    is_ingress: false,
+                })
             })
             .collect();
+        host_ports.extend(ingress_ports(&spec.ports).into_iter().map(|it| HostPort {
+            protocol: it.protocol,
+            port: it.host,
+            address: None,
+            is_ingress: true,
+        }));
         host_ports.sort_unstable();
         host_ports.dedup();
         Self {

@@ -123,6 +123,8 @@ pub(super) struct Score {
 
 /// The state for filtering and ranking all nodes for one object.
 pub(super) struct NodeEvaluator {
+    /// Position of the object.
+    workload: u32,
     statics: Arc<Vec<ConstraintResult>>,
     /// The object's replica count, by node.
     pub(super) own_replicas: Vec<u32>,
@@ -162,6 +164,7 @@ impl NodeEvaluator {
         let statics = cache.statics(nodes, rules);
         let branches = cache.branches(nodes, rules);
         let mut view = Self {
+            workload: at,
             statics,
             own_replicas: vec![0; count],
             terms: Vec::new(),
@@ -362,7 +365,7 @@ impl NodeEvaluator {
             refuse(Refusal::MaxPerNode)?;
         }
         if !request.ports.is_empty()
-            && let Some(port) = nodes.port_taken(node, &request.ports)
+            && let Some(port) = nodes.port_taken(node, self.workload, &request.ports)
         {
             refuse(Refusal::Port(port.protocol, port.port))?;
         }

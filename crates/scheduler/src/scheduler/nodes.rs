@@ -1,9 +1,6 @@
 //! The scheduler's nodes and their load.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{Availability, Health, Protocol};
 
@@ -50,7 +47,8 @@ pub(super) struct NodeEntry {
     /// `None` if the node is not a member.
     pub(super) info: Option<Node>,
     pub(super) replicas: BTreeSet<ReplicaRef>,
-    ports: BTreeMap<(Protocol, u16), Vec<Option<IpAddr>>>,
+    /// The ports of its replicas, each with the position of the replica's workload.
+    ports: BTreeMap<(Protocol, u16), Vec<(u32, HostPort)>>,
 }
 
 impl Nodes {
@@ -112,7 +110,7 @@ impl Nodes {
             self.order.change(at, &before, load);
         }
         for port in &request.ports {
-            state.ports.entry((port.protocol, port.port)).or_default().push(port.address);
+            state.ports.entry((port.protocol, port.port)).or_default().push((replica.0, *port));
         }
     }
 
@@ -131,7 +129,7 @@ impl Nodes {
         for port in &request.ports {
             let key = (port.protocol, port.port);
             if let Some(taken) = state.ports.get_mut(&key) {
-                if let Some(found) = taken.iter().position(|it| *it == port.address) {
+                if let Some(found) = taken.iter().position(|it| *it == (replica.0, *port)) {
                     taken.swap_remove(found);
                 }
                 if taken.is_empty() {
@@ -170,13 +168,21 @@ impl Nodes {
         nodes.keys().next().map(|at| self.id(*at))
     }
 
-    /// Returns the first of these ports that is taken.
-    pub(super) fn port_taken(&self, at: u32, ports: &[HostPort]) -> Option<HostPort> {
+    /// Returns the first of these ports that is taken for a replica of `workload`.
+    pub(super) fn port_taken(
+        &self,
+        at: u32,
+        workload: u32,
+        ports: &[HostPort],
+    ) -> Option<HostPort> {
         let state = &self.entries[at as usize];
         ports.iter().copied().find(|port| {
             let taken = state.ports.get(&(port.protocol, port.port));
             taken.is_some_and(|taken| {
-                taken.iter().any(|&address| HostPort { address, ..*port }.overlaps(port))
+                taken.iter().any(|(holder, other)| {
+                    let is_shared = *holder == workload && (other.is_ingress || port.is_ingress);
+                    !is_shared && other.overlaps(port)
+                })
             })
         })
     }

@@ -197,6 +197,30 @@ fn ports_collide_by_address_and_protocol() {
 }
 
 #[test]
+fn an_ingress_port_is_shared_by_the_replicas_of_one_object_only() {
+    let host = |replicas| published(placed(replicas, |_| {}), "80", "8080");
+    let ingress = |replicas| {
+        let mut spec = host(replicas);
+        spec.ports[0].mode = Some(smr_model::spec::PortMode::Ingress);
+        spec
+    };
+    let place = |nodes: u64, objects| shown(&cluster((1..=nodes).map(node).collect(), objects));
+    assert_eq!(place(1, vec![object("a", &ingress(3))]), "a-1 1, a-2 1, a-3 1");
+    for (first, second) in [(ingress(1), ingress(2)), (host(1), ingress(2))] {
+        let objects = vec![object("a", &first).with_replicas(vec![on(1, 1)]), object("b", &second)];
+        assert_eq!(place(2, objects), "a-1 1, b-1 2, b-2 2");
+    }
+    let objects =
+        vec![object("a", &ingress(1)).with_replicas(vec![on(1, 1)]), object("b", &host(1))];
+    assert!(place(1, objects).contains("has port 8080 in use"));
+    // While the mode changes, new replicas may join one that still binds the port.
+    let old_request = Some(Box::new(smr_scheduler::Request::from_spec(&host(1))));
+    let changing =
+        object("a", &ingress(2)).with_replicas(vec![Replica { old_request, ..on(1, 1) }]);
+    assert_eq!(place(1, vec![changing]), "a-1 1, a-2 1");
+}
+
+#[test]
 fn replicas_that_fit_stay_and_policies_are_kept() {
     let moved = Node { labels: BTreeMap::new(), ..node(1) };
     let nodes = vec![moved, labelled(2, "disk", "ssd")];
