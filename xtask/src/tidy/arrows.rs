@@ -27,6 +27,7 @@ const CRATES: &[Crate] = &[
     on(1, "smr-membership", &[]),
     on(1, "smr-mesh", &[]),
     on(1, "smr-endpoints", &["smr-state", "smr-mesh"]),
+    on(1, "smr-ingress", &["smr-state", "smr-mesh", "smr-endpoints"]),
     on(1, "smr-placement", &["smr-state", "smr-scheduler", "smr-reconcile", "smr-membership"]),
     on(1, "smr-replicas", &["smr-state", "smr-reconcile"]),
     on(2, "smr-store", &[]),

@@ -1,0 +1,165 @@
+//! A cache of the objects with ingress ports or routes, and of their replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use smr_mesh::{HostPort, Transport};
+use smr_model::{
+    Health, IngressPort, Kind, NodeHealth, Protocol, ReplicaKey, ingress_ports, keyspace,
+    spec::{Port, Route},
+};
+use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
+
+use crate::replica::{Addresses, ContainerPorts};
+
+/// The group and name of a `containers` object.
+pub type ObjectName = (String, String);
+
+/// An object with ingress ports or routes.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct ExposedObject {
+    /// The revision that created it. Of two objects with the same port, the older one gets the
+    /// nodes that run neither.
+    pub(crate) created: Revision,
+    pub(crate) ports: BTreeMap<HostPort, IngressPort>,
+    pub(crate) routes: Vec<Route>,
+}
+
+/// The stored status of a replica with ingress ports or routes.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct ExposedReplica {
+    /// Empty unless the replica is ready.
+    pub(crate) serving: Addresses,
+    pub(crate) ports: ContainerPorts,
+}
+
+/// The part of the keyspace that decides where clients from outside are sent.
+#[derive(Debug, Default)]
+pub struct Exposures {
+    pub(crate) objects: BTreeMap<ObjectName, ExposedObject>,
+    /// By replica and node. A replica that is moving has two entries.
+    pub(crate) replicas: BTreeMap<(ReplicaKey, u64), ExposedReplica>,
+    pub(crate) down: BTreeSet<u64>,
+    revision: Revision,
+    is_changed: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredObject {
+    definition: StoredDefinition,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredDefinition {
+    spec: StoredSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredSpec {
+    ports: Vec<Port>,
+    routes: Vec<Route>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct StoredStatus {
+    serving: Addresses,
+    ports: Vec<Port>,
+    route_ports: BTreeMap<String, u16>,
+}
+
+impl Cache for Exposures {
+    const PREFIXES: &'static [&'static str] =
+        &[keyspace::HEALTH, keyspace::OBJECTS, keyspace::STATUSES];
+
+    fn replace(&mut self, revision: Revision, kvs: &[KeyValue]) {
+        *self = Self { revision, is_changed: true, ..Self::default() };
+        for kv in kvs {
+            self.set(&kv.key, Some(kv));
+        }
+    }
+
+    fn apply(&mut self, revision: Revision, events: &[Event]) {
+        if revision <= self.revision {
+            return;
+        }
+        self.revision = revision;
+        for event in events {
+            self.set(&event.kv.key, (event.kind == EventKind::Put).then_some(&event.kv));
+        }
+    }
+}
+
+impl Exposures {
+    /// Returns the keyspace revision that the cache reflects.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Returns whether anything changed since the last call that can affect the plan or the
+    /// credentials of a route.
+    pub fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.is_changed)
+    }
+
+    /// Applies a put, or a delete if `kv` is `None`.
+    fn set(&mut self, key: &str, kv: Option<&KeyValue>) {
+        if let Some(id) = keyspace::parse_status(key) {
+            self.is_changed |= replace(&mut self.replicas, id, kv.and_then(parse_replica));
+        } else if let Some(object) = keyspace::parse_object(key) {
+            self.is_changed |= match object.kind {
+                Kind::Containers => {
+                    let name = (object.group, object.name);
+                    replace(&mut self.objects, name, kv.and_then(parse_object))
+                }
+                kind => kind == Kind::Httpauth,
+            };
+        } else if let Some(node) = keyspace::parse_id(keyspace::HEALTH, key) {
+            let health = kv.and_then(|kv| serde_json::from_slice::<NodeHealth>(&kv.value).ok());
+            self.is_changed |= if health.is_some_and(|health| health.state == Health::Down) {
+                self.down.insert(node)
+            } else {
+                self.down.remove(&node)
+            };
+        }
+    }
+}
+
+/// Sets or removes an entry, and returns whether that changed the map.
+fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> bool {
+    let is_changed = map.get(&key) != value.as_ref();
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+    is_changed
+}
+
+fn parse_object(kv: &KeyValue) -> Option<ExposedObject> {
+    let spec = serde_json::from_slice::<StoredObject>(&kv.value).ok()?.definition.spec;
+    let ports: BTreeMap<_, _> = by_host_port(&spec.ports).collect();
+    let is_exposed = !ports.is_empty() || !spec.routes.is_empty();
+    is_exposed.then_some(ExposedObject { created: kv.create_revision, ports, routes: spec.routes })
+}
+
+fn parse_replica(kv: &KeyValue) -> Option<ExposedReplica> {
+    let status = serde_json::from_slice::<StoredStatus>(&kv.value).ok()?;
+    let published = by_host_port(&status.ports).map(|(host, port)| (host, port.container));
+    let ports = ContainerPorts { published: published.collect(), routes: status.route_ports };
+    (ports != ContainerPorts::default())
+        .then_some(ExposedReplica { serving: status.serving, ports })
+}
+
+fn by_host_port(ports: &[Port]) -> impl Iterator<Item = (HostPort, IngressPort)> {
+    ingress_ports(ports).into_iter().filter_map(|port| {
+        let transport = match port.protocol {
+            Protocol::Tcp => Transport::Tcp,
+            Protocol::Udp => Transport::Udp,
+            Protocol::Sctp => return None,
+        };
+        Some((HostPort { transport, number: port.host }, port))
+    })
+}

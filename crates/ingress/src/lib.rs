@@ -1,0 +1,23 @@
+//! Decides where a node sends the clients of published ports and HTTP routes.
+//!
+//! Start reading at [`Planner::plan`]. Its inputs are [`Exposures`], a cache of the objects with
+//! ingress ports or routes and of their replicas, and the [`LocalState`] of this node. The
+//! resulting [`Plan`] has the targets of each port and the backends of each route.
+//!
+//! `smr-network` applies the plan: `smr-host-net` turns ports into kernel rules, and `smr-proxy`
+//! serves routes and the clients that the kernel cannot forward.
+//!
+//! Invariants: clients are sent only to ready replicas. A replica that stops being ready stays
+//! reachable for other nodes until they have had time to notice. Nodes with the same state send a
+//! client with affinity to the same replica.
+
+mod exposures;
+mod hash;
+mod plan;
+mod planner;
+mod replica;
+mod slots;
+
+pub use exposures::{Exposures, ObjectName};
+pub use plan::{Backend, Plan, PortPlan, RoutePlan};
+pub use planner::{DRAIN_TIME, LocalState, Planner};

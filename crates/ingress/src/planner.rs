@@ -1,0 +1,288 @@
+//! Computes a node's [`Plan`] from the cluster's state and its own.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    time::Duration,
+};
+
+use smr_endpoints::LocalEndpoints;
+use smr_mesh::{HostPort, NodeNumber, PortForwarding, PortTarget, PortTargets, Transport};
+use smr_model::{IngressPort, ReplicaKey};
+
+use crate::{
+    exposures::{Exposures, ObjectName},
+    plan::{Backend, Plan, PortPlan, RoutePlan},
+    replica::{Addresses, ReadyReplica},
+    slots,
+};
+
+/// How long other nodes can still reach a replica after it stopped being ready. A container's stop
+/// waits at most this long for them to notice.
+pub const DRAIN_TIME: Duration = Duration::from_secs(3);
+
+/// What a node knows that is not in the keyspace.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalState<'a> {
+    /// The node's own replicas.
+    pub endpoints: &'a LocalEndpoints,
+    /// The engine's bridge networks, in the order in which it picks a container's default route.
+    /// Replies leave by that route, so requests must arrive on the same network.
+    pub networks: &'a [String],
+    /// Whether the overlay connects this node to the others.
+    pub has_overlay: bool,
+    /// The nodes that the overlay cannot reach at the moment.
+    pub unreachable: &'a BTreeSet<u64>,
+    /// The time since any fixed point.
+    pub now: Duration,
+}
+
+/// Plans the ports and routes of one node, and remembers its replicas that are being drained.
+#[derive(Debug)]
+pub struct Planner {
+    node: u64,
+    /// The local replicas of the last plan.
+    ready: BTreeSet<ReadyReplica>,
+    /// The local replicas that are no longer ready, each with the end of its drain.
+    draining: BTreeMap<ReadyReplica, Duration>,
+}
+
+impl Planner {
+    /// Creates the planner of a node.
+    pub fn new(node: u64) -> Self {
+        Self { node, ready: BTreeSet::new(), draining: BTreeMap::new() }
+    }
+
+    /// Returns the plan for the current state.
+    pub fn plan(&mut self, exposures: &Exposures, local: &LocalState<'_>) -> Plan {
+        let mut problems = BTreeSet::new();
+        let ready = self.ready_replicas(exposures, local, &mut problems);
+        self.update_draining(&ready, local);
+        let owners = PortOwners::new(exposures);
+        let mut plan = Plan::default();
+        for (name, object) in &exposures.objects {
+            let first = ready.partition_point(|replica| object_of(&replica.key) < as_refs(name));
+            let replicas = ready[first..]
+                .iter()
+                .take_while(|replica| object_of(&replica.key) == as_refs(name));
+            for (host, port) in &object.ports {
+                if owners.owner(*host, self.node) == Some(name) {
+                    let serving = replicas.clone().filter(|replica| {
+                        // That node leads the port to another object.
+                        owners.owner(*host, replica.node) == Some(name)
+                    });
+                    plan.ports.insert(*host, self.plan_port(name, *host, port, serving, local));
+                }
+            }
+            for route in &object.routes {
+                let id = format!("{}{}", route.host, route.path);
+                let serving = replicas
+                    .clone()
+                    .filter_map(|replica| Some((replica, *replica.ports.routes.get(&id)?)));
+                let backends = backends(&prefer_reachable(serving.collect(), local));
+                plan.routes.push(RoutePlan {
+                    object: name.clone(),
+                    route: route.clone(),
+                    backends,
+                });
+            }
+            plan.objects.insert(name.clone());
+        }
+        plan.local_replicas = self.transit_addresses(&mut problems);
+        plan.problems = problems.into_iter().collect();
+        plan.expires_at = self.draining.values().min().copied();
+        plan
+    }
+
+    /// Returns the ready replicas that this node can send clients to, sorted by key.
+    fn ready_replicas(
+        &self,
+        exposures: &Exposures,
+        local: &LocalState<'_>,
+        problems: &mut BTreeSet<String>,
+    ) -> Vec<ReadyReplica> {
+        let mut ready = Vec::new();
+        for ((key, node), stored) in &exposures.replicas {
+            let (group, name) = object_of(key);
+            let (serving, local_address) = if *node == self.node {
+                // The agent's view is ahead of the keyspace, and stays current without a quorum.
+                let Some(serving) = local.endpoints.replicas.get(key) else { continue };
+                let Some(address) = default_route_address(serving, local.networks) else {
+                    problems.insert(format!(
+                        "`containers/{group}/{name}` gets no clients on this node: it is not on a bridge network with an \
+                         IPv4 address"
+                    ));
+                    continue;
+                };
+                (serving, Some(address))
+            } else if stored.serving.is_empty() || exposures.down.contains(node) {
+                continue;
+            } else if local.has_overlay {
+                (&stored.serving, None)
+            } else {
+                problems.insert(format!(
+                    "this node cannot send clients to the replicas of `containers/{group}/{name}` on other nodes: the \
+                     overlay is not running"
+                ));
+                continue;
+            };
+            let (key, serving, ports) = (key.clone(), serving.clone(), stored.ports.clone());
+            ready.push(ReadyReplica { key, node: *node, serving, ports, local_address });
+        }
+        ready
+    }
+
+    /// Other nodes learn late that a local replica is no longer ready, and send clients until then.
+    /// It therefore stays reachable for [`DRAIN_TIME`], but only while its container has the
+    /// address: the engine may give that to any other container next.
+    fn update_draining(&mut self, ready: &[ReadyReplica], local: &LocalState<'_>) {
+        let own = ready.iter().filter(|replica| replica.node == self.node);
+        let before = std::mem::replace(&mut self.ready, own.cloned().collect());
+        self.draining.extend(before.into_iter().map(|replica| (replica, local.now + DRAIN_TIME)));
+        self.draining.retain(|replica, until| {
+            let containers = local.endpoints.containers.get(&replica.key);
+            let has_address = containers.is_some_and(|all| all.contains(&replica.serving));
+            has_address && *until > local.now && !self.ready.contains(replica)
+        });
+    }
+
+    fn plan_port<'a>(
+        &self,
+        name: &ObjectName,
+        host: HostPort,
+        port: &IngressPort,
+        replicas: impl Iterator<Item = &'a ReadyReplica>,
+        local: &LocalState<'_>,
+    ) -> PortPlan {
+        let container_port = |replica: &ReadyReplica| replica.ports.published.get(&host).copied();
+        let serving = replicas.filter_map(|replica| Some((replica, container_port(replica)?)));
+        let serving = prefer_reachable(serving.collect(), local);
+        let local_target = |replica: &ReadyReplica| {
+            let address = SocketAddr::from((replica.local_address?, container_port(replica)?));
+            Some((replica.name_hash(), address))
+        };
+        let entry = serving.iter().map(|(replica, _)| match local_target(replica) {
+            Some((hash, address)) => (hash, PortTarget::Local(address)),
+            None => (replica.name_hash(), PortTarget::Node(NodeNumber::from_id(replica.node))),
+        });
+        let mut forwarded: Vec<_> =
+            serving.iter().filter_map(|(replica, _)| local_target(replica)).collect();
+        if forwarded.is_empty() {
+            let own =
+                self.draining.keys().filter(|replica| object_of(&replica.key) == as_refs(name));
+            forwarded.extend(own.filter_map(local_target));
+        }
+        let v4 = PortTargets {
+            entry: slots::fill(&entry.collect::<Vec<_>>(), port.has_affinity),
+            forwarded: slots::fill(&forwarded, port.has_affinity),
+        };
+        let forwarding = PortForwarding {
+            name: format!("{}/{}", name.0, name.1),
+            v4,
+            has_affinity: port.has_affinity,
+            allow: port.allow.clone(),
+            ..PortForwarding::default()
+        };
+        PortPlan { forwarding, backends: backends(&serving), proxy_protocol: port.proxy_protocol }
+    }
+
+    /// Returns the transit addresses of the ready and draining local replicas.
+    fn transit_addresses(
+        &self,
+        problems: &mut BTreeSet<String>,
+    ) -> BTreeMap<(Transport, SocketAddrV4), SocketAddrV4> {
+        let (mut addresses, mut collisions) = (BTreeMap::new(), BTreeSet::new());
+        for replica in self.ready.iter().chain(self.draining.keys()) {
+            for (transport, port) in replica.container_ports() {
+                let transit = (transport, replica.transit_address(port));
+                let container = replica.socket_address(port);
+                if addresses.insert(transit, container).is_some_and(|other| other != container) {
+                    // The hash has 29 bits. Serving either replica would misroute the other's clients.
+                    collisions.insert(transit);
+                    problems.insert(format!(
+                        "replica `{}` has the same transit address as another one, so the proxies of other nodes reach \
+                         neither; restart it",
+                        replica.key
+                    ));
+                }
+            }
+        }
+        addresses.retain(|transit, _| !collisions.contains(transit));
+        addresses
+    }
+}
+
+/// Decides which object gets a port on each node, when several publish it.
+struct PortOwners<'a> {
+    exposures: &'a Exposures,
+    /// The objects that publish each port, oldest first.
+    publishers: BTreeMap<HostPort, Vec<&'a ObjectName>>,
+}
+
+impl<'a> PortOwners<'a> {
+    fn new(exposures: &'a Exposures) -> Self {
+        let mut objects: Vec<_> = exposures.objects.iter().collect();
+        objects.sort_by_key(|(_, object)| object.created);
+        let mut publishers: BTreeMap<HostPort, Vec<&ObjectName>> = BTreeMap::new();
+        for (name, object) in objects {
+            for host in object.ports.keys() {
+                publishers.entry(*host).or_default().push(name);
+            }
+        }
+        Self { exposures, publishers }
+    }
+
+    /// Returns the object with a replica on the node, ready or not, or else the oldest one.
+    fn owner(&self, host: HostPort, node: u64) -> Option<&'a ObjectName> {
+        let publishers = self.publishers.get(&host)?;
+        let runs_on_node = |(group, name): &&ObjectName| {
+            let key = |index| ReplicaKey::new(group, name, index);
+            let mut replicas =
+                self.exposures.replicas.range((key(0), 0)..=(key(u32::MAX), u64::MAX));
+            replicas.any(|((_, at), replica)| {
+                *at == node && replica.ports.published.contains_key(&host)
+            })
+        };
+        match publishers.as_slice() {
+            [only] => Some(only),
+            _ => publishers.iter().copied().find(runs_on_node).or(publishers.first().copied()),
+        }
+    }
+}
+
+/// Drops the replicas on unreachable nodes, unless there are no others: a node that is restarting
+/// is back before its clients give up.
+fn prefer_reachable<'a>(
+    mut replicas: Vec<(&'a ReadyReplica, u16)>,
+    local: &LocalState<'_>,
+) -> Vec<(&'a ReadyReplica, u16)> {
+    let is_reachable =
+        |(replica, _): &(&ReadyReplica, u16)| !local.unreachable.contains(&replica.node);
+    if replicas.iter().any(is_reachable) {
+        replicas.retain(is_reachable);
+    }
+    replicas
+}
+
+fn backends(replicas: &[(&ReadyReplica, u16)]) -> Vec<Backend> {
+    let backend = |(replica, port): &(&ReadyReplica, u16)| Backend {
+        replica: replica.key.clone(),
+        address: replica.socket_address(*port).into(),
+    };
+    replicas.iter().map(backend).collect()
+}
+
+fn default_route_address(addresses: &Addresses, networks: &[String]) -> Option<Ipv4Addr> {
+    networks.iter().find_map(|network| addresses.get(network)?.parse().ok())
+}
+
+fn object_of(key: &ReplicaKey) -> (&str, &str) {
+    (&key.group, &key.name)
+}
+
+fn as_refs((group, name): &ObjectName) -> (&str, &str) {
+    (group, name)
+}
+
+#[cfg(test)]
+mod tests;

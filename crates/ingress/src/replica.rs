@@ -1,0 +1,69 @@
+//! A ready replica, and the addresses at which this node and other nodes reach it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddrV4},
+};
+
+use smr_mesh::{HostPort, NodeNumber, Transit, Transport};
+use smr_model::ReplicaKey;
+
+use crate::hash::stable_hash;
+
+/// A container's addresses, by network name.
+pub(crate) type Addresses = BTreeMap<String, String>;
+
+/// The container ports of one replica. During a rollout they can differ from the definition's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ContainerPorts {
+    pub(crate) published: BTreeMap<HostPort, u16>,
+    /// By the route's host name followed by its path.
+    pub(crate) routes: BTreeMap<String, u16>,
+}
+
+/// A replica that accepts clients.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReadyReplica {
+    pub(crate) key: ReplicaKey,
+    pub(crate) node: u64,
+    pub(crate) serving: Addresses,
+    pub(crate) ports: ContainerPorts,
+    /// The address to connect to, if the replica runs on this node.
+    pub(crate) local_address: Option<Ipv4Addr>,
+}
+
+impl ReadyReplica {
+    /// Returns a hash of the replica's name, which survives recreation and moves.
+    pub(crate) fn name_hash(&self) -> u64 {
+        let ReplicaKey { group, name, index } = &self.key;
+        stable_hash([group.as_bytes(), name.as_bytes(), &index.to_be_bytes()])
+    }
+
+    /// Returns the address at which this node's own sockets reach a container port.
+    pub(crate) fn socket_address(&self, port: u16) -> SocketAddrV4 {
+        match self.local_address {
+            Some(address) => SocketAddrV4::new(address, port),
+            None => self.transit_address(port),
+        }
+    }
+
+    /// Returns the address at which other nodes reach a container port.
+    ///
+    /// Every node derives it from the replica's status, so nothing has to be allocated or stored.
+    /// The container's addresses are part of the hash: when a new container takes over the replica,
+    /// proxies see a new backend and stop reusing their connections to the old one.
+    pub(crate) fn transit_address(&self, port: u16) -> SocketAddrV4 {
+        let (name, port) = (self.name_hash().to_be_bytes(), port.to_be_bytes());
+        let addresses = self.serving.values().map(String::as_bytes);
+        let hash = stable_hash([&name[..], &port].into_iter().chain(addresses));
+        let target = NodeNumber::from_id(self.node);
+        let address = Transit::Replica { target, handle: (hash >> 48) as u16 }.address();
+        SocketAddrV4::new(address, (hash % u64::from(u16::MAX)) as u16 + 1)
+    }
+
+    /// Returns the container ports that clients use.
+    pub(crate) fn container_ports(&self) -> BTreeSet<(Transport, u16)> {
+        let published = self.ports.published.iter().map(|(host, port)| (host.transport, *port));
+        published.chain(self.ports.routes.values().map(|port| (Transport::Tcp, *port))).collect()
+    }
+}
