@@ -191,6 +191,29 @@ impl Lab {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
+    /// Returns the PID of a running container.
+    pub fn container_pid(&self, name: &str) -> Result<u32> {
+        let pid = self.docker().inspect(name)?["State"]["Pid"].as_u64().filter(|pid| *pid > 0);
+        Ok(pid.with_context(|| format!("`{name}` is not running"))? as u32)
+    }
+
+    /// Enables ufw with only the cluster's ports open. It uses a copy of the configuration, so that
+    /// the machine's own is untouched.
+    pub fn enable_ufw(&self) -> Result<()> {
+        let script = "set -e; cp -a /etc/ufw \"$0/ufw\"; mount --bind \"$0/ufw\" /etc/ufw
+            sed 's/^IPV6=.*/IPV6=no/' /etc/default/ufw >\"$0/ufw.default\"; mount --bind \"$0/ufw.default\" /etc/default/ufw
+            ufw logging off; ufw allow 1443,9212/tcp; ufw allow 51820/udp; ufw --force enable; iptables -S INPUT";
+        let output = self
+            .command("unshare")
+            .args(["--mount", "sh", "-c", script])
+            .arg(self.dir())
+            .output()?;
+        if !String::from_utf8_lossy(&output.stdout).contains("-P INPUT DROP") {
+            bail!("cannot enable ufw: {output:?}");
+        }
+        Ok(())
+    }
+
     /// Starts the engine and waits until it answers.
     pub fn start_dockerd(&self) -> Result<()> {
         let dir = self.dir.display();

@@ -11,10 +11,8 @@ mod projects;
 mod protocols;
 
 use std::{
-    fs::File,
     io::{Read as _, Write as _},
     net::{Ipv4Addr, SocketAddr, TcpStream},
-    os::fd::AsFd as _,
     sync::{
         Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -23,8 +21,7 @@ use std::{
     time::Duration,
 };
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use smr_integration::{Cluster, Rig, pace, wait};
+use smr_integration::{Cluster, Rig, enter_network, pace, wait};
 
 const LIMIT: Duration = Duration::from_mins(2);
 /// The client timeout. A service without a ready replica holds clients for ten seconds.
@@ -71,17 +68,6 @@ spec:
   readiness: [{command: [wget, -qO-, 'http://127.0.0.1/cgi-bin/fast']}]
 ";
 
-/// Returns the PID of a container.
-fn process(rig: &Rig, host: u32, container: &str) -> String {
-    rig[host].docker().inspect(container).unwrap()["State"]["Pid"].to_string()
-}
-
-/// Moves this thread into the network namespace of a process.
-fn enter_network(process: &str) {
-    let space = File::open(format!("/proc/{process}/ns/net")).unwrap();
-    move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-}
-
 /// Returns the service's address from a host's nftables rules.
 fn address(rig: &Rig, host: u32) -> Ipv4Addr {
     wait(&format!("rules on host {host}"), LIMIT, || {
@@ -108,7 +94,7 @@ struct Load {
 
 impl Load {
     /// Sends requests in a loop, each on a new connection, from the network namespace of a process.
-    fn ask(&self, process: &str, who: &str, address: SocketAddr, page: &str) {
+    fn ask(&self, process: u32, who: &str, address: SocketAddr, page: &str) {
         enter_network(process);
         while !self.ended.load(Ordering::Relaxed) {
             // Pace the clients, or the test would only measure CPU starvation of the nodes.
@@ -168,17 +154,17 @@ fn no_request_is_lost_while_a_service_changes() {
     thread::scope(|scope| {
         for host in 1..=3 {
             assert_eq!(self::address(&rig, host), address, "host {host} leads to the same address");
-            let process = process(&rig, host, &format!("shop-proxy-{host}"));
+            let process = rig[host].container_pid(&format!("shop-proxy-{host}")).unwrap();
             let load = &load;
             for (port, page) in [(80, "fast"), (80, "slow"), (81, "fast")] {
-                let (process, name) = (process.clone(), format!("nginx {host}:{port}"));
+                let name = format!("nginx {host}:{port}");
                 let proxy = (Ipv4Addr::LOCALHOST, port).into();
-                scope.spawn(move || load.ask(&process, &name, proxy, page));
+                scope.spawn(move || load.ask(process, &name, proxy, page));
             }
         }
-        let host = rig[1].namespace().to_string();
+        let host = rig[1].namespace();
         let load = &load;
-        scope.spawn(move || load.ask(&host, "host 1", (address, 8000).into(), "fast"));
+        scope.spawn(move || load.ask(host, "host 1", (address, 8000).into(), "fast"));
         // Stop the threads even if the test fails.
         let _end = End(load);
         load.wait_answered(20);
@@ -222,9 +208,9 @@ fn a_lost_node_costs_only_the_requests_that_were_sent_to_it() {
     let lost = cluster.leader(1).unwrap();
     let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
     let service = (address(&rig, survivors[0]), 8000).into();
-    let (load, host) = (Load::default(), rig[survivors[0]].namespace().to_string());
+    let (load, host) = (Load::default(), rig[survivors[0]].namespace());
     thread::scope(|scope| {
-        scope.spawn(|| load.ask(&host, "host", service, "fast"));
+        scope.spawn(|| load.ask(host, "host", service, "fast"));
         let _end = End(&load);
         load.wait_answered(20);
         rig.cut(lost).unwrap();

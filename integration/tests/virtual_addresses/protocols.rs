@@ -10,9 +10,9 @@ use std::{
 };
 
 use serde_json::json;
-use smr_integration::{Cluster, Rig, wait};
+use smr_integration::{Cluster, Rig, in_network, wait};
 
-use super::{LIMIT, address, enter_network, firewall::Opened, process};
+use super::{LIMIT, address, firewall::Opened};
 
 const PORT: u16 = 7000;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,28 +27,8 @@ fn idle(name: &str, nodes: &[u32], endpoint: &str) -> String {
     )
 }
 
-/// Enables ufw in a host's network namespace, using a copy of the configuration so that the
-/// machine's own is untouched.
-fn enable_ufw(rig: &Rig, host: u32) {
-    let script = "set -e; cp -a /etc/ufw \"$0/ufw\"; mount --bind \"$0/ufw\" /etc/ufw
-        sed 's/^IPV6=.*/IPV6=no/' /etc/default/ufw >\"$0/ufw.default\"; mount --bind \"$0/ufw.default\" /etc/default/ufw
-        ufw logging off; ufw allow 1443,9212/tcp; ufw allow 51820/udp; ufw --force enable; iptables -S INPUT";
-    let mut command = rig[host].command("unshare");
-    let output =
-        command.args(["--mount", "sh", "-c", script]).arg(rig[host].dir()).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("-P INPUT DROP"), "{output:?}");
-}
-
-fn in_network<T: Send>(process: &str, work: impl FnOnce() -> T + Send) -> T {
-    let work = || {
-        enter_network(process);
-        work()
-    };
-    thread::scope(|scope| scope.spawn(work).join().unwrap())
-}
-
 /// Answers every client with the number of the replica and the client's address.
-fn serve(process: &str, replica: u32) {
+fn serve(process: u32, replica: u32) {
     let any = (Ipv4Addr::UNSPECIFIED, PORT);
     let (tcp, udp) =
         in_network(process, || (TcpListener::bind(any).unwrap(), UdpSocket::bind(any).unwrap()));
@@ -81,7 +61,7 @@ fn ask(protocol: &str, address: Ipv4Addr) -> io::Result<String> {
 }
 
 /// Reaches all three replicas with each protocol, and returns the source addresses that they saw.
-fn reach(who: &str, process: &str, address: Ipv4Addr) -> BTreeSet<String> {
+fn reach(who: &str, process: u32, address: Ipv4Addr) -> BTreeSet<String> {
     in_network(process, || {
         let mut seen = BTreeSet::new();
         for protocol in ["TCP", "UDP"] {
@@ -109,7 +89,7 @@ fn reach(who: &str, process: &str, address: Ipv4Addr) -> BTreeSet<String> {
 fn every_protocol_reaches_a_service_from_everywhere_behind_firewalls() {
     let Some(rig) = Rig::require(3) else { return };
     let ports = json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
-    enable_ufw(&rig, 1);
+    rig[1].enable_ufw().unwrap();
     Opened::by(&ports).with_iptables(&rig, 2);
     Opened::by(&ports).with_nftables(&rig, 3);
     let cluster = Cluster::form(&rig, "").unwrap();
@@ -118,16 +98,16 @@ fn every_protocol_reaches_a_service_from_everywhere_behind_firewalls() {
         .unwrap();
     let address = address(&rig, 1);
     for host in 1..=3 {
-        serve(&process(&rig, host, &format!("shop-web-{host}")), host);
+        serve(rig[host].container_pid(&format!("shop-web-{host}")).unwrap(), host);
     }
     for host in 1..=3 {
         let (client, replica) = (format!("shop-client-{host}"), format!("shop-web-{host}"));
-        let seen = reach(&client, &process(&rig, host, &client), address);
+        let seen = reach(&client, rig[host].container_pid(&client).unwrap(), address);
         let container = rig[host].docker().inspect(&client).unwrap();
         let own =
             container["NetworkSettings"]["Networks"]["cluster"]["IPAddress"].as_str().unwrap();
         assert_eq!(seen, [own.to_owned()].into(), "replicas see the address of {client}");
-        reach(&replica, &process(&rig, host, &replica), address);
-        reach(&format!("host {host}"), &rig[host].namespace().to_string(), address);
+        reach(&replica, rig[host].container_pid(&replica).unwrap(), address);
+        reach(&format!("host {host}"), rig[host].namespace(), address);
     }
 }
