@@ -41,6 +41,7 @@ const CRATES: &[Crate] = &[
     on(2, "smr-git", &[]),
     on(2, "smr-sops", &[]),
     on(2, "smr-dns", &["smr-listener"]),
+    on(2, "smr-proxy", &["smr-listener"]),
     on(3, "smr-control", &[]),
     on(3, "smr-cluster-admin", &["smr-control"]),
     on(3, "smr-client", &[]),

@@ -1,0 +1,175 @@
+//! Request and response bodies. Both pass each frame on as it arrives.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{exchange::Exchange, upstream::Lease};
+
+/// The progress of a request body, which decides who is to blame for a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Upload {
+    /// Since this instant, it is the backend's turn to read or respond.
+    AwaitingBackend(Instant),
+    /// Since this instant, it is the client's turn to send.
+    AwaitingClient(Instant),
+    /// The body exceeded the route's limit.
+    TooLarge,
+    /// The client aborted the body, or encoded it incorrectly.
+    Broken,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UploadError {
+    #[error("the request body exceeds the limit of the route")]
+    TooLarge,
+    #[error("cannot read the request body")]
+    Read(#[source] hyper::Error),
+}
+
+/// A request body on its way to a backend; empty by default.
+#[derive(Default)]
+pub(crate) struct RequestBody(Option<Streaming>);
+
+struct Streaming {
+    body: Incoming,
+    allowance: u64,
+    upload: Arc<Mutex<Upload>>,
+}
+
+impl RequestBody {
+    pub(crate) fn new(body: Incoming, limit: Option<u64>, now: Instant) -> Self {
+        Self((!body.is_end_stream()).then(|| Streaming {
+            body,
+            allowance: limit.unwrap_or(u64::MAX),
+            upload: Arc::new(Mutex::new(Upload::AwaitingBackend(now))),
+        }))
+    }
+
+    /// Returns the progress, unless the body is empty.
+    pub(crate) fn upload(&self) -> Option<Arc<Mutex<Upload>>> {
+        self.0.as_ref().map(|streaming| Arc::clone(&streaming.upload))
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = UploadError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
+        let Some(this) = &mut self.0 else { return Poll::Ready(None) };
+        let polled = Pin::new(&mut this.body).poll_frame(context);
+        let mut upload = this.upload.lock();
+        let Poll::Ready(frame) = polled else {
+            if let Upload::AwaitingBackend(_) = *upload {
+                *upload = Upload::AwaitingClient(Instant::now());
+            }
+            return Poll::Pending;
+        };
+        let frame = match frame.transpose() {
+            Ok(frame) => frame,
+            Err(error) => {
+                *upload = Upload::Broken;
+                return Poll::Ready(Some(Err(UploadError::Read(error))));
+            }
+        };
+        let length = frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
+        let Some(allowance) = this.allowance.checked_sub(length as u64) else {
+            *upload = Upload::TooLarge;
+            return Poll::Ready(Some(Err(UploadError::TooLarge)));
+        };
+        this.allowance = allowance;
+        *upload = Upload::AwaitingBackend(Instant::now());
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(|streaming| streaming.body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().map_or(SizeHint::with_exact(0), |streaming| streaming.body.size_hint())
+    }
+}
+
+/// The source of a response body.
+pub(crate) enum Content {
+    /// The proxy itself; empty once it is sent.
+    Local(Bytes),
+    /// A backend.
+    Forwarded(Incoming, Lease),
+}
+
+impl Content {
+    pub(crate) const EMPTY: Self = Self::Local(Bytes::new());
+}
+
+/// A response body on its way to a client. Dropping it ends the exchange.
+pub(crate) struct ResponseBody {
+    content: Content,
+    has_ended: bool,
+    exchange: Exchange,
+}
+
+impl ResponseBody {
+    pub(crate) fn new(content: Content, exchange: Exchange) -> Self {
+        Self { content, has_ended: false, exchange }
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let frame = match &mut self.content {
+            Content::Local(bytes) if bytes.is_empty() => None,
+            Content::Local(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
+            Content::Forwarded(body, _) => ready!(Pin::new(body).poll_frame(context)),
+        };
+        match frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)) {
+            Some(Ok(Some(data))) => self.exchange.count_bytes(data.len()),
+            Some(Ok(None)) | None => self.has_ended = true,
+            Some(Err(_)) => {}
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.content {
+            Content::Local(bytes) => bytes.is_empty(),
+            Content::Forwarded(body, _) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.content {
+            Content::Local(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Content::Forwarded(body, _) => body.size_hint(),
+        }
+    }
+}
+
+impl Drop for ResponseBody {
+    fn drop(&mut self) {
+        if (self.has_ended || self.is_end_stream())
+            && let Content::Forwarded(_, lease) =
+                std::mem::replace(&mut self.content, Content::EMPTY)
+        {
+            lease.release(Instant::now());
+        }
+    }
+}

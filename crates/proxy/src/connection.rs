@@ -1,0 +1,207 @@
+//! Serves one client connection: handshake, HTTP, timeouts, graceful shutdown and upgrades.
+
+use std::{
+    net::IpAddr,
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use http::HeaderValue;
+use hyper::{
+    server::conn::{http1, http2},
+    service::service_fn,
+};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    time::{Instant, sleep_until, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    activity::{Activity, Observed},
+    admission::Permit,
+    handler,
+    proxy::Shared,
+    tls,
+    tunnel::Tunnel,
+};
+
+/// Closing an HTTP/1 connection loses a request that is already on its way. At shutdown, a recently
+/// used connection therefore stays open this long, and its next response says `Connection: close`.
+const DRAIN_DELAY: Duration = Duration::from_secs(1);
+
+/// Concurrent requests on one HTTP/2 connection.
+const MAX_STREAMS: u32 = 128;
+
+/// An accepted connection, before its first byte.
+pub(crate) struct Accepted {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) address: IpAddr,
+    pub(crate) is_trusted: bool,
+    pub(crate) permit: Permit,
+    pub(crate) shutdown: CancellationToken,
+}
+
+/// What the requests of a connection have in common.
+pub(crate) struct Client {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) address: IpAddr,
+    /// `address` as a header value.
+    pub(crate) forwarded_for: HeaderValue,
+    pub(crate) is_trusted: bool,
+    /// The name that selected the certificate; absent without TLS.
+    pub(crate) server_name: Option<String>,
+    pub(crate) permit: Permit,
+    pub(crate) activity: Arc<Activity>,
+    is_draining: AtomicBool,
+    tunnel: Mutex<Option<Tunnel>>,
+}
+
+impl Client {
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Relaxed)
+    }
+
+    /// Sets the tunnel that runs once the current response is sent.
+    pub(crate) fn set_tunnel(&self, tunnel: Tunnel) {
+        *self.tunnel.lock() = Some(tunnel);
+    }
+}
+
+impl Accepted {
+    /// Serves the connection until it ends.
+    pub(crate) async fn serve(self, stream: TcpStream, uses_tls: bool) {
+        // The HTTP phase is boxed, so that a long-lived tunnel does not keep its memory.
+        let client = if uses_tls {
+            Box::pin(self.serve_tls(stream)).await
+        } else {
+            Box::pin(self.serve_plain(stream)).await
+        };
+        let tunnel = client.as_ref().and_then(|client| client.tunnel.lock().take());
+        if let Some(tunnel) = tunnel {
+            tunnel.run().await;
+        }
+    }
+
+    async fn serve_plain(self, stream: TcpStream) -> Option<Arc<Client>> {
+        // gRPC clients without TLS begin with the preface of HTTP/2.
+        let mut start = [0; 3];
+        let limit = self.shared.options.limits.header_timeout;
+        timeout(limit, stream.peek(&mut start)).await.ok()?.ok()?;
+        self.serve_http(stream, None, &start == b"PRI").await
+    }
+
+    async fn serve_tls(self, stream: TcpStream) -> Option<Arc<Client>> {
+        let limit = self.shared.options.limits.header_timeout;
+        let handshake = Box::pin(timeout(limit, tls::accept(&self.shared, stream))).await.ok()?;
+        let (stream, name) = handshake
+            .inspect_err(|error| tracing::debug!(client = %self.address, %error, "TLS failed"))
+            .ok()??;
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        self.serve_http(Box::new(stream), Some(name), is_http2).await
+    }
+
+    async fn serve_http<S>(
+        self,
+        stream: S,
+        server_name: Option<String>,
+        is_http2: bool,
+    ) -> Option<Arc<Client>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let Self { shared, address, is_trusted, permit, shutdown } = self;
+        let max_header_bytes = shared.options.limits.max_header_bytes;
+        let client = Arc::new(Client {
+            shared,
+            address,
+            forwarded_for: address.to_string().try_into().ok()?,
+            is_trusted,
+            server_name,
+            permit,
+            activity: Arc::new(Activity::new(Instant::now())),
+            is_draining: AtomicBool::new(false),
+            tunnel: Mutex::new(None),
+        });
+        let service = service_fn({
+            let client = Arc::clone(&client);
+            move |request| handler::handle(Arc::clone(&client), request)
+        });
+        if is_http2 {
+            client.activity.set_idle(Instant::now());
+            // Extended CONNECT is not offered, so browsers use HTTP/1.1 for WebSockets.
+            let connection = http2::Builder::new(TokioExecutor::new())
+                .max_concurrent_streams(MAX_STREAMS)
+                .max_header_list_size(u32::try_from(max_header_bytes).unwrap_or(u32::MAX))
+                .serve_connection(TokioIo::new(stream), service);
+            let mut connection = Box::pin(connection);
+            let close = http2::Connection::graceful_shutdown;
+            drive(connection.as_mut(), close, &client, &shutdown, Duration::ZERO).await;
+        } else {
+            let stream = Observed { stream, activity: Arc::clone(&client.activity) };
+            let connection = http1::Builder::new()
+                .header_read_timeout(None)
+                .max_header_size(max_header_bytes)
+                .serve_connection(TokioIo::new(stream), service)
+                .with_upgrades();
+            let close = http1::UpgradeableConnection::graceful_shutdown;
+            drive(pin!(connection), close, &client, &shutdown, DRAIN_DELAY).await;
+        }
+        Some(client)
+    }
+}
+
+/// Runs an HTTP connection, and closes it gracefully when it times out or at shutdown.
+async fn drive<C: Future<Output = hyper::Result<()>>>(
+    mut connection: Pin<&mut C>,
+    close: fn(Pin<&mut C>),
+    client: &Client,
+    shutdown: &CancellationToken,
+    drain_delay: Duration,
+) {
+    let limits = &client.shared.options.limits;
+    // Requests do not move the timer. It fires at least once in the shortest timeout instead.
+    let interval = limits.header_timeout.min(limits.idle_timeout);
+    let mut timer = pin!(sleep_until(Instant::now() + interval));
+    let mut shutdown = pin!(shutdown.cancelled());
+    let mut is_closing = false;
+    loop {
+        tokio::select! {
+            biased;
+            () = &mut shutdown, if !client.is_draining() => {
+                client.is_draining.store(true, Relaxed);
+                if !is_closing {
+                    let since = client.activity.quiet_since().unwrap_or_else(Instant::now);
+                    timer.as_mut().reset(since + drain_delay);
+                }
+            }
+            result = &mut connection => {
+                if let Err(error) = result {
+                    tracing::debug!(client = %client.address, %error, "a connection failed");
+                }
+                return;
+            }
+            () = &mut timer => {
+                let now = Instant::now();
+                let deadline = client.activity.deadline(limits);
+                let has_timed_out = deadline.is_some_and(|deadline| deadline <= now);
+                if is_closing && has_timed_out {
+                    return;
+                }
+                if !is_closing && (has_timed_out || client.is_draining()) {
+                    is_closing = true;
+                    close(connection.as_mut());
+                }
+                let next = now + interval;
+                timer.as_mut().reset(deadline.filter(|_| !is_closing).map_or(next, |it| it.min(next)));
+            }
+        }
+    }
+}

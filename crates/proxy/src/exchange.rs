@@ -1,0 +1,89 @@
+//! The accounting for one request, from its headers to the end of its response.
+
+use std::sync::Arc;
+
+use http::{StatusCode, request::Parts};
+use tokio::time::Instant;
+
+use crate::{AccessLog, connection::Client, table::Entry, telemetry::LogRecord};
+
+/// The status that is recorded when the client leaves before the response, as in nginx.
+const CLIENT_CLOSED: u16 = 499;
+
+/// A request in flight. It counts against the limits and keeps its connection from being idle.
+pub(crate) struct Exchange {
+    client: Arc<Client>,
+    started: Instant,
+    overload: Option<StatusCode>,
+    route: Option<Arc<Entry>>,
+    status: Option<u16>,
+    log: Option<Box<LogRecord>>,
+}
+
+impl Exchange {
+    pub(crate) fn begin(client: Arc<Client>, head: &Parts) -> Self {
+        client.activity.begin_request();
+        let overload = client.shared.admission.begin_request(&client.permit);
+        let is_logged = client.shared.options.access_log != AccessLog::Off;
+        let log = is_logged.then(|| Box::new(LogRecord::new(client.address, head)));
+        Self { client, started: Instant::now(), overload, route: None, status: None, log }
+    }
+
+    pub(crate) fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// Returns the status to reject the request with, if it exceeds a limit.
+    pub(crate) fn overload(&self) -> Option<StatusCode> {
+        self.overload
+    }
+
+    pub(crate) fn set_host(&mut self, host: &str) {
+        if let Some(log) = &mut self.log {
+            log.host = host.to_owned();
+        }
+    }
+
+    pub(crate) fn set_route(&mut self, route: &Arc<Entry>) {
+        self.route = Some(Arc::clone(route));
+    }
+
+    pub(crate) fn set_backend(&mut self, name: &str) {
+        if let Some(log) = &mut self.log {
+            log.backend = Some(name.to_owned());
+        }
+    }
+
+    pub(crate) fn count_bytes(&mut self, count: usize) {
+        if let Some(log) = &mut self.log {
+            log.bytes += count as u64;
+        }
+    }
+
+    /// Updates the metrics when the response begins, because a stream may never end.
+    pub(crate) fn record_response(&mut self, status: StatusCode) {
+        self.record(status.as_u16());
+    }
+
+    fn record(&mut self, status: u16) {
+        self.status = Some(status);
+        let metrics = self.route.as_ref().map_or(&self.client.shared.unrouted, |it| &it.metrics);
+        metrics.record(status, self.started.elapsed());
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        if self.status.is_none() {
+            self.record(CLIENT_CLOSED);
+        }
+        let shared = &self.client.shared;
+        let now = Instant::now();
+        if let (Some(log), Some(status)) = (&self.log, self.status) {
+            let object = self.route.as_ref().map(|route| route.object.as_str());
+            log.write(shared.options.access_log, status, object, now - self.started);
+        }
+        shared.admission.end_request(&self.client.permit);
+        self.client.activity.end_request(now);
+    }
+}

@@ -1,0 +1,264 @@
+//! Decides what happens to a request: challenge, route, redirect, password, forwarding.
+
+use std::{convert::Infallible, sync::Arc};
+
+use http::{
+    HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
+    header::{
+        AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
+    },
+    request::Parts,
+    uri::{PathAndQuery, Scheme},
+};
+use hyper::{
+    body::{Body as _, Incoming},
+    upgrade::OnUpgrade,
+};
+
+use crate::{
+    body::{Content, RequestBody, ResponseBody},
+    connection::Client,
+    exchange::Exchange,
+    forward::{Delivery, Failure},
+    headers::{self, Origin},
+    host, page,
+    path::AmbiguousPath,
+    table::{Action, Entry},
+    tunnel::Tunnel,
+    upstream::{Lease, Protocol},
+};
+
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+
+/// Answers one request.
+pub(crate) async fn handle(
+    client: Arc<Client>,
+    request: Request<Incoming>,
+) -> Result<Response<ResponseBody>, Infallible> {
+    let (head, body) = request.into_parts();
+    let is_http1 = head.version < Version::HTTP_2;
+    let mut exchange = Exchange::begin(Arc::clone(&client), &head);
+    let mut response = match decide(&client, &head, &mut exchange).await {
+        Decision::Respond(response) => response,
+        Decision::Forward(route, authority) => {
+            let forwarded = forward(&client, &route, &authority, head, body, &mut exchange).await;
+            forwarded.unwrap_or_else(|failure| page::failure(&failure, &route.object))
+        }
+    };
+    if is_http1 && client.is_draining() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    exchange.record_response(response.status());
+    Ok(response.map(|content| ResponseBody::new(content, exchange)))
+}
+
+enum Decision {
+    /// The proxy responds itself.
+    Respond(Response<Content>),
+    /// The request for this authority goes to a backend of the route.
+    Forward(Arc<Entry>, HeaderValue),
+}
+
+fn reject(status: StatusCode, message: &str) -> Decision {
+    Decision::Respond(page::error(status, message))
+}
+
+async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decision {
+    let shared = &client.shared;
+    if let Some(status) = exchange.overload() {
+        return reject(status, "Too many requests are in progress. Try again later.");
+    }
+    if head.method == Method::CONNECT || headers::has_unknown_coding(&head.headers) {
+        return reject(StatusCode::NOT_IMPLEMENTED, "The method or encoding is not supported.");
+    }
+    let authority = authority(head);
+    let host = authority.as_ref().and_then(|it| host::parse_authority(it.to_str().ok()?));
+    let (Some(authority), Some(host)) = (&authority, host) else {
+        return reject(StatusCode::BAD_REQUEST, "The request must name exactly one valid host.");
+    };
+    exchange.set_host(&host);
+    if client.server_name.is_none()
+        && head.method == Method::GET
+        && let Some(token) = head.uri.path().strip_prefix(CHALLENGE_PATH)
+        && let Some(answer) = Box::pin(shared.challenges.key_authorization(token)).await
+    {
+        return Decision::Respond(page::local(StatusCode::OK, "text/plain", answer));
+    }
+    let route = match shared.table.load().find(&host, head.uri.path()) {
+        Ok(Some(route)) if route.uses_tls || client.server_name.is_none() => route,
+        Ok(_) => return reject(StatusCode::NOT_FOUND, "No route matches this host and path."),
+        Err(AmbiguousPath) => return reject(StatusCode::BAD_REQUEST, "The path is ambiguous."),
+    };
+    exchange.set_route(&route);
+    match answer_locally(client, head, &host, &route) {
+        Some(response) => Decision::Respond(response),
+        None => Decision::Forward(route, authority.clone()),
+    }
+}
+
+/// Returns the requested `HOST[:PORT]`. The request target overrides `Host` (RFC 9112, 3.2.2).
+fn authority(head: &Parts) -> Option<HeaderValue> {
+    if let Some(authority) = head.uri.authority() {
+        return HeaderValue::from_str(authority.as_str()).ok();
+    }
+    let mut hosts = head.headers.get_all(HOST).iter();
+    hosts.next().filter(|_| hosts.next().is_none()).cloned()
+}
+
+fn is_https(client: &Client, head: &Parts) -> bool {
+    client.server_name.is_some() || (client.is_trusted && headers::was_https(&head.headers))
+}
+
+/// Returns the response to a request that its route does not forward.
+fn answer_locally(
+    client: &Client,
+    head: &Parts,
+    host: &str,
+    route: &Entry,
+) -> Option<Response<Content>> {
+    let certificates = &client.shared.certificates;
+    if client.server_name.as_ref().is_some_and(|name| !certificates.are_same(name, host)) {
+        let message = "This connection was made for another host.";
+        return Some(page::error(StatusCode::MISDIRECTED_REQUEST, message));
+    }
+    let https_port = client.shared.options.https_port;
+    let path_and_query = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
+    let is_https = is_https(client, head);
+    if route.uses_tls && !is_https {
+        if let Some(reason) = certificates.why_missing(host) {
+            let message = format!("{host} has no certificate yet: {reason}");
+            let status = StatusCode::SERVICE_UNAVAILABLE;
+            return Some(page::object_error(status, &message, &route.object));
+        }
+        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+        let location = page::location(&host, Some(https_port), path_and_query);
+        return Some(page::redirect(location, &route.object));
+    }
+    if route.credentials.is_some_and(|credentials| !credentials.are_in(&head.headers)) {
+        let message = "This site requires a user name and password.";
+        return Some(page::error(StatusCode::UNAUTHORIZED, message));
+    }
+    match &route.action {
+        Action::Forward(_) => None,
+        Action::Refuse(reason) => {
+            Some(page::failure(&Failure::Refused(reason.clone()), &route.object))
+        }
+        Action::Redirect(target) => {
+            let stripped = route.strip_path.then(|| route.prefix.strip(path_and_query));
+            let rest = stripped.as_deref().unwrap_or(path_and_query);
+            let location = page::location(target, is_https.then_some(https_port), rest);
+            Some(page::redirect(location, &route.object))
+        }
+    }
+}
+
+async fn forward(
+    client: &Client,
+    route: &Arc<Entry>,
+    authority: &HeaderValue,
+    mut head: Parts,
+    body: Incoming,
+    exchange: &mut Exchange,
+) -> Result<Response<Content>, Failure> {
+    if route.max_body.is_some_and(|limit| body.size_hint().lower() > limit) {
+        return Err(Failure::BodyTooLarge);
+    }
+    let body = RequestBody::new(body, route.max_body, exchange.started());
+    let is_https = is_https(client, &head);
+    let cookies = if route.is_sticky { headers::sticky_cookies(&head.headers) } else { Vec::new() };
+    let upgrade = head.extensions.remove::<OnUpgrade>();
+    let upgrade = upgrade.and_then(|it| Some((it, headers::requested_upgrade(&head.headers)?)));
+    let uses_http2 = upgrade.is_none() && (route.uses_h2c || headers::is_grpc(&head.headers));
+    let protocol = if uses_http2 { Protocol::Http2 } else { Protocol::Http1 };
+
+    let origin = Origin {
+        address: &client.forwarded_for,
+        authority,
+        is_https,
+        is_trusted: client.is_trusted,
+    };
+    if rewrite(&mut head, &body, route, &origin, protocol).is_err() {
+        return Ok(page::error(StatusCode::BAD_REQUEST, "The request target is invalid."));
+    }
+    let upgrade = upgrade.map(|(upgrade, protocols)| {
+        headers::set_upgrade(&mut head.headers, protocols);
+        upgrade
+    });
+
+    let mut delivery = Delivery::new(&client.shared, Arc::clone(route), protocol, &cookies);
+    let (response, lease) = delivery.send(Request::from_parts(head, body)).await?;
+    exchange.set_backend(lease.upstream().name());
+    let cookie = &lease.upstream().cookie;
+    let set_cookie = (route.is_sticky && !cookies.contains(cookie))
+        .then(|| headers::set_sticky_cookie(cookie, route.prefix.as_str(), is_https));
+
+    let mut response = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let upgrade = upgrade.ok_or(Failure::BadResponse)?;
+        Box::pin(switch_protocols(client, upgrade, response, lease)).await?
+    } else {
+        let mut response = response.map(|body| Content::Forwarded(body, lease));
+        headers::rewrite_response(response.headers_mut());
+        response
+    };
+    // The backend's version says nothing about the client's connection; hyper adapts this one.
+    *response.version_mut() = Version::HTTP_11;
+    if let Some(set_cookie) = set_cookie.flatten() {
+        response.headers_mut().append(SET_COOKIE, set_cookie);
+    }
+    Ok(response)
+}
+
+/// Turns the head of a client's request into that for the backend.
+fn rewrite(
+    head: &mut Parts,
+    body: &RequestBody,
+    route: &Entry,
+    origin: &Origin<'_>,
+    protocol: Protocol,
+) -> Result<(), http::Error> {
+    let headers = &mut head.headers;
+    headers::rewrite_request(headers, origin);
+    if route.credentials.is_some() {
+        headers.remove(AUTHORIZATION);
+    }
+    let mut target = std::mem::take(&mut head.uri).into_parts().path_and_query;
+    if route.strip_path {
+        let stripped = route.prefix.strip(target.as_ref().map_or("/", PathAndQuery::as_str));
+        target = Some(stripped.as_ref().try_into()?);
+        headers.insert(headers::X_FORWARDED_PREFIX, route.prefix.as_str().try_into()?);
+    }
+    let target = target.unwrap_or_else(|| PathAndQuery::from_static("/"));
+    match protocol {
+        Protocol::Http1 => {
+            if body.size_hint().exact().is_none() {
+                // Without this, hyper drops the body of a GET request.
+                headers.remove(CONTENT_LENGTH);
+                headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+            }
+            head.version = Version::HTTP_11;
+            head.uri = Uri::from(target);
+        }
+        Protocol::Http2 => {
+            headers.remove(HOST);
+            head.version = Version::HTTP_2;
+            let uri = Uri::builder().scheme(Scheme::HTTP).authority(origin.authority.as_bytes());
+            head.uri = uri.path_and_query(target).build()?;
+        }
+    }
+    Ok(())
+}
+
+/// Prepares the tunnel that the client's connection becomes after this response.
+async fn switch_protocols(
+    client: &Client,
+    client_upgrade: OnUpgrade,
+    mut response: Response<Incoming>,
+    lease: Lease,
+) -> Result<Response<Content>, Failure> {
+    let protocol = response.headers().get(UPGRADE).cloned().ok_or(Failure::BadResponse)?;
+    let backend = hyper::upgrade::on(&mut response).await.map_err(|_| Failure::BadResponse)?;
+    client.set_tunnel(Tunnel::new(client_upgrade, backend, lease.into_load()));
+    headers::rewrite_response(response.headers_mut());
+    headers::set_upgrade(response.headers_mut(), protocol);
+    Ok(response.map(|_| Content::EMPTY))
+}

@@ -1,0 +1,178 @@
+//! Rewrites the headers of forwarded requests and responses.
+
+use http::{
+    HeaderMap, HeaderName, HeaderValue,
+    header::{
+        CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, Entry, HOST, TE, TRANSFER_ENCODING,
+        UPGRADE,
+    },
+};
+
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+
+/// The name of the sticky cookie.
+const STICKY_COOKIE: &str = "smr_replica";
+
+/// A browser sends one sticky cookie for each route whose path matches.
+const MAX_STICKY_COOKIES: usize = 8;
+
+/// Where a request came from.
+pub(crate) struct Origin<'a> {
+    /// The IP address of the connection's other end.
+    pub(crate) address: &'a HeaderValue,
+    /// The requested host, with the port if the client sent one.
+    pub(crate) authority: &'a HeaderValue,
+    pub(crate) is_https: bool,
+    pub(crate) is_trusted: bool,
+}
+
+/// Turns the headers of a client's request into those for the backend, with `Host`.
+pub(crate) fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) {
+    let accepts_trailers = has_token(headers, &TE, "trailers");
+    remove_hop_by_hop(headers, |name| {
+        // hyper answers `Expect` itself. CGI programs would take `Proxy` for `HTTP_PROXY`.
+        matches!(name, "expect" | "proxy") || (!origin.is_trusted && describes_client(name))
+    });
+    if accepts_trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+    // HTTP/2 clients split the cookie header, but HTTP/1 allows only one.
+    if headers.get_all(COOKIE).iter().nth(1).is_some() {
+        join(headers, COOKIE, b"; ");
+    }
+    headers.insert(HOST, origin.authority.clone());
+    if headers.append(X_FORWARDED_FOR, origin.address.clone()) {
+        join(headers, X_FORWARDED_FOR, b", ");
+    }
+    let scheme = if origin.is_https {
+        const { HeaderValue::from_static("https") }
+    } else {
+        const { HeaderValue::from_static("http") }
+    };
+    headers.entry(X_FORWARDED_PROTO).or_insert(scheme);
+    headers.entry(X_FORWARDED_HOST).or_insert_with(|| origin.authority.clone());
+}
+
+/// Removes the headers that apply only to the connection with the backend.
+pub(crate) fn rewrite_response(headers: &mut HeaderMap) {
+    remove_hop_by_hop(headers, |_| false);
+}
+
+fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    // One pass over the names is cheaper than a lookup for each candidate.
+    let mut names = Vec::new();
+    let mut has_connection = false;
+    for name in headers.keys() {
+        match name.as_str() {
+            "connection" => has_connection = true,
+            // The encoding overrides the length, which must not outlive it (RFC 9112, 6.3).
+            "transfer-encoding" => names.extend([TRANSFER_ENCODING, CONTENT_LENGTH]),
+            "keep-alive"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "proxy-connection"
+            | "te"
+            | "upgrade"
+            | "http2-settings" => names.push(name.clone()),
+            other if is_unwanted(other) => names.push(name.clone()),
+            _ => {}
+        }
+    }
+    if has_connection {
+        let listed =
+            tokens(headers, &CONNECTION).filter(|it| !it.eq_ignore_ascii_case(b"keep-alive"));
+        names.extend(listed.filter_map(|token| HeaderName::from_bytes(token).ok()));
+        headers.remove(CONNECTION);
+    }
+    for name in names {
+        headers.remove(name);
+    }
+}
+
+/// Returns whether backends take this header as a proxy's statement about the client. CGI and its
+/// successors do not distinguish `_` from `-`.
+fn describes_client(name: &str) -> bool {
+    if name.starts_with('x') && name.contains('_') {
+        return describes_client(&name.replace('_', "-"));
+    }
+    matches!(name, "forwarded" | "x-real-ip") || name.starts_with("x-forwarded-")
+}
+
+/// Replaces the values of a header with a single one.
+fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
+    if let Entry::Occupied(mut entry) = headers.entry(name) {
+        let values: Vec<_> = entry.iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::from_bytes(&values.join(separator)) {
+            entry.insert(joined);
+        }
+    }
+}
+
+/// Returns the items of a comma-separated header.
+fn tokens<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let values = headers.get_all(name).into_iter();
+    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+}
+
+fn has_token(headers: &HeaderMap, name: &HeaderName, wanted: &str) -> bool {
+    tokens(headers, name).any(|token| token.eq_ignore_ascii_case(wanted.as_bytes()))
+}
+
+/// Returns the `Upgrade` header of a request, if it may be forwarded.
+///
+/// After an upgrade to another version of HTTP, the client could send requests that the proxy does
+/// not see, past the passwords of other paths. Such an offer is ignored.
+pub(crate) fn requested_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
+    let protocols = headers.get(UPGRADE)?;
+    let carries_http = tokens(headers, &UPGRADE).any(|token| {
+        let token = token.to_ascii_lowercase();
+        token.starts_with(b"h2") || token.starts_with(b"http") || token.starts_with(b"tls")
+    });
+    (has_token(headers, &CONNECTION, "upgrade") && !carries_http).then(|| protocols.clone())
+}
+
+pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(UPGRADE, protocol);
+}
+
+/// Returns whether the body has a transfer coding that hyper does not decode.
+pub(crate) fn has_unknown_coding(headers: &HeaderMap) -> bool {
+    tokens(headers, &TRANSFER_ENCODING).any(|token| !token.eq_ignore_ascii_case(b"chunked"))
+}
+
+/// Returns whether a request is gRPC. gRPC-Web is not: it works over HTTP/1.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let rest =
+        headers.get(CONTENT_TYPE).and_then(|it| it.as_bytes().strip_prefix(b"application/grpc"));
+    rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
+}
+
+/// Returns whether a proxy in front says that it received the request over HTTPS.
+pub(crate) fn was_https(headers: &HeaderMap) -> bool {
+    tokens(headers, &X_FORWARDED_PROTO).next().is_some_and(|it| it.eq_ignore_ascii_case(b"https"))
+}
+
+/// Returns the values of a request's sticky cookies.
+pub(crate) fn sticky_cookies(headers: &HeaderMap) -> Vec<String> {
+    let values = headers.get_all(COOKIE).into_iter();
+    values
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'))
+        .filter_map(|it| it.trim_ascii().strip_prefix(STICKY_COOKIE.as_bytes())?.strip_prefix(b"="))
+        .map(|value| String::from_utf8_lossy(value).into_owned())
+        .take(MAX_STICKY_COOKIES)
+        .collect()
+}
+
+/// Returns the `Set-Cookie` value that keeps a browser on a backend.
+pub(crate) fn set_sticky_cookie(value: &str, path: &str, is_https: bool) -> Option<HeaderValue> {
+    let path = if path.is_empty() { "/" } else { path };
+    let secure = if is_https { "; Secure" } else { "" };
+    format!("{STICKY_COOKIE}={value}; Path={path}; HttpOnly; SameSite=Lax{secure}").try_into().ok()
+}

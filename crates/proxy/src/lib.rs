@@ -1,0 +1,67 @@
+//! The HTTP proxy for routes, and the TCP and UDP relay for published ports.
+//!
+//! Start reading at [`Proxy`]. `server` accepts connections, `connection` runs HTTP on them,
+//! `handler` decides about each request, and `forward` sends it through a pooled connection of
+//! `upstream`. [`Relay`] is independent of these: it forwards the clients of a published port whose
+//! packets the kernel cannot translate.
+//!
+//! The crate knows no keyspace and orders no certificates. Its caller supplies complete tables of
+//! routes, certificates and challenges whenever they change.
+//!
+//! Invariants:
+//! - Bodies are streamed, never buffered.
+//! - A request that may have reached a backend is repeated only if its method is safe and it has no
+//!   body.
+//! - No spelling of a path gets past the route that owns the path.
+//! - A TLS handshake uses the certificate for the requested name, or fails.
+//! - Clients cannot cause unbounded memory use, sockets or metric labels.
+//!
+//! ```no_run
+//! use smr_proxy::{Backend, Options, Proxy, Route, Target};
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! # let shutdown = tokio_util::sync::CancellationToken::new();
+//! let replica = Backend { address: "172.17.0.2:80".parse()?, id: "shop-web-1".into() };
+//! let route = Route::new("shop.test", "containers/shop/web", Target::Replicas(vec![replica]));
+//!
+//! let proxy = Proxy::new(Options::default());
+//! proxy.set_routes(vec![Route { tls: false, ..route }]);
+//! let http = tokio::net::TcpListener::bind("0.0.0.0:80").await?;
+//! proxy.serve(vec![http], Vec::new(), shutdown).await;
+//! # Ok(())
+//! # }
+//! ```
+
+mod activity;
+mod admission;
+mod atomic_instant;
+mod auth;
+mod balance;
+mod body;
+mod challenge;
+mod connection;
+mod exchange;
+mod forward;
+mod handler;
+mod headers;
+mod host;
+mod options;
+mod page;
+mod path;
+mod proxy;
+mod relay;
+mod route;
+mod server;
+mod table;
+mod telemetry;
+mod tls;
+mod tunnel;
+mod upstream;
+
+pub use challenge::Challenges;
+pub use options::{AccessLog, Limits, Options};
+pub use proxy::Proxy;
+pub use relay::{ProxyProtocol, Relay, RelayConfig, Transport};
+pub use route::{Backend, BasicAuth, Route, Target};
+pub use rustls::sign::CertifiedKey;
+pub use telemetry::{ACCESS_LOG_TARGET, DURATION_BUCKETS, DURATION_METRIC};
+pub use tls::{Certificate, CertificateError, certified_key, challenge_key};

@@ -1,0 +1,133 @@
+//! The responses that the proxy writes itself: error pages and redirects.
+
+use std::io::ErrorKind;
+
+use http::{
+    HeaderValue, Response, StatusCode,
+    header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
+};
+
+use crate::{body::Content, forward::Failure};
+
+/// Returns an error page with one sentence.
+pub(crate) fn error(status: StatusCode, message: &str) -> Response<Content> {
+    render(status, message, None)
+}
+
+/// Returns an error page that names the command which shows more about `object`.
+pub(crate) fn object_error(status: StatusCode, message: &str, object: &str) -> Response<Content> {
+    render(status, message, Some(object))
+}
+
+fn render(status: StatusCode, message: &str, object: Option<&str>) -> Response<Content> {
+    let hint = object.map_or_else(String::new, |object| {
+        let object = escape(object);
+        format!("<p>If you run this site, see <code>smrctl inspect {object}</code>.</p>\n")
+    });
+    let html = format!(
+        "<!doctype html>\n<html lang=\"en\">\n\
+         <meta name=\"viewport\" content=\"width=device-width\">\n\
+         <meta name=\"color-scheme\" content=\"light dark\">\n\
+         <title>{status}</title>\n\
+         <body style=\"font-family: sans-serif; max-width: 40em; margin: 4em auto\">\n\
+         <h1>{status}</h1>\n<p>{}</p>\n{hint}</body>\n</html>\n",
+        escape(message)
+    );
+    let mut response = local(status, "text/html; charset=utf-8", html);
+    let headers = response.headers_mut();
+    match status {
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("5"));
+        }
+        StatusCode::UNAUTHORIZED => {
+            let challenge = "Basic realm=\"Restricted\", charset=\"UTF-8\"";
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        }
+        _ => {}
+    }
+    response
+}
+
+/// Returns a response that must not be cached.
+pub(crate) fn local(
+    status: StatusCode,
+    media_type: &'static str,
+    body: String,
+) -> Response<Content> {
+    let mut response = Response::new(Content::Local(body.into()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Returns the page for a request that no backend of `object` answered.
+pub(crate) fn failure(failure: &Failure, object: &str) -> Response<Content> {
+    let unavailable = |message| object_error(StatusCode::SERVICE_UNAVAILABLE, message, object);
+    match failure {
+        Failure::NoBackend => unavailable("No replica is ready."),
+        Failure::Unreachable(Some(ErrorKind::ConnectionRefused)) => unavailable(
+            "The application refuses connections. It may listen on another port, or only on \
+             localhost.",
+        ),
+        Failure::Unreachable(Some(ErrorKind::TimedOut)) => {
+            unavailable("Connections to the application time out.")
+        }
+        Failure::Unreachable(_) => unavailable("The application cannot be reached."),
+        Failure::Refused(reason) => unavailable(&format!("The site is unavailable: {reason}")),
+        Failure::RouteChanged => unavailable("The route changed during the request. Try again."),
+        Failure::BadResponse => object_error(
+            StatusCode::BAD_GATEWAY,
+            "The application closed the connection or sent an invalid response.",
+            object,
+        ),
+        Failure::BackendTimeout => object_error(
+            StatusCode::GATEWAY_TIMEOUT,
+            "The application did not respond within the timeout of the route.",
+            object,
+        ),
+        Failure::ClientTimeout => {
+            error(StatusCode::REQUEST_TIMEOUT, "The request body did not arrive in time.")
+        }
+        Failure::BodyTooLarge => {
+            error(StatusCode::PAYLOAD_TOO_LARGE, "The request body exceeds the limit of the route.")
+        }
+        Failure::BodyBroken => {
+            error(StatusCode::BAD_REQUEST, "The request body is incomplete or malformed.")
+        }
+    }
+}
+
+/// Returns a permanent redirect that keeps the method and body.
+pub(crate) fn redirect(location: String, object: &str) -> Response<Content> {
+    let Ok(location) = HeaderValue::try_from(location) else {
+        let message = "The redirect of the route is not a valid URL.";
+        return object_error(StatusCode::INTERNAL_SERVER_ERROR, message, object);
+    };
+    let mut response = Response::new(Content::EMPTY);
+    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
+    response.headers_mut().insert(LOCATION, location);
+    response
+}
+
+/// Returns the URL that a redirect to the host name or URL `target` leads to. A host name gets
+/// HTTPS if there is an `https_port`.
+pub(crate) fn location(target: &str, https_port: Option<u16>, path_and_query: &str) -> String {
+    // Anything but a path would become part of the host name.
+    let path_and_query = if path_and_query.starts_with('/') { path_and_query } else { "/" };
+    let (scheme, rest) = target
+        .split_once("://")
+        .unwrap_or((if https_port.is_some() { "https" } else { "http" }, target));
+    if rest.contains(['/', '?', '#']) {
+        return format!("{scheme}://{rest}");
+    }
+    let has_port = rest.contains(':') && !rest.ends_with(']');
+    match https_port.filter(|port| *port != 443 && rest == target && !has_port) {
+        Some(port) => format!("{scheme}://{rest}:{port}{path_and_query}"),
+        None => format!("{scheme}://{rest}{path_and_query}"),
+    }
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}

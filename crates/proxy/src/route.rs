@@ -1,0 +1,88 @@
+//! Routes, as the caller describes them.
+
+use std::{fmt, net::SocketAddr, time::Duration};
+
+/// Says where the requests for a host name and path prefix go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// A host name, an IP address, or `*.` and a domain. The wildcard stands for one label.
+    pub host: String,
+    /// A prefix of whole path segments, such as `/api`; all paths when empty.
+    pub path: String,
+    /// Removes `path` before forwarding, and sends it as `X-Forwarded-Prefix`.
+    pub strip_path: bool,
+    /// How long to wait for the response to begin, counted from the last byte of the request; 60
+    /// seconds when absent.
+    pub timeout: Option<Duration>,
+    /// The maximum size of a request body in bytes; unlimited when absent.
+    pub max_body: Option<u64>,
+    /// Uses HTTP/2 for all requests to the target except upgrades. gRPC always uses it.
+    pub uses_h2c: bool,
+    /// Keeps a browser on the same replica, with a cookie.
+    pub is_sticky: bool,
+    /// `true` serves HTTPS and redirects plain HTTP to it. `false` serves only plain HTTP.
+    pub tls: bool,
+    /// The credentials that visitors must send. They are not forwarded.
+    pub auth: Option<BasicAuth>,
+    /// The object that owns the route, such as `containers/shop/web`.
+    pub object: String,
+    /// Where requests go.
+    pub target: Target,
+}
+
+impl Route {
+    /// Returns an HTTPS route for all paths of `host`, without options.
+    pub fn new(host: impl Into<String>, object: impl Into<String>, target: Target) -> Self {
+        Self {
+            host: host.into(),
+            path: String::new(),
+            strip_path: false,
+            timeout: None,
+            max_body: None,
+            uses_h2c: false,
+            is_sticky: false,
+            tls: true,
+            auth: None,
+            object: object.into(),
+            target,
+        }
+    }
+}
+
+/// Where the requests of a route go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// To one of the ready replicas. While there is none, requests wait.
+    Replicas(Vec<Backend>),
+    /// Nowhere: clients are redirected to this host name or URL. The path and query of the request
+    /// are appended, unless the URL has a path of its own.
+    Redirect(String),
+    /// To this `HOST:PORT`, without TLS. The name is resolved for each connection.
+    External(String),
+    /// Nowhere: clients get status 503 with this reason.
+    Unavailable(String),
+}
+
+/// A ready replica.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Backend {
+    /// Where this node reaches the replica.
+    pub address: SocketAddr,
+    /// The replica's name, for sticky cookies and the access log. It is the same on every node.
+    pub id: String,
+}
+
+/// Credentials for HTTP basic authentication.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BasicAuth {
+    /// The user name.
+    pub user: String,
+    /// The password.
+    pub password: String,
+}
+
+impl fmt::Debug for BasicAuth {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("BasicAuth").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,168 @@
+//! Certificates by host name, and the TLS handshake with visitors.
+
+use std::{collections::HashMap, io, sync::Arc};
+
+use arc_swap::ArcSwap;
+use rustls::{
+    ServerConfig,
+    crypto::ring::{Ticketer, default_provider, sign::any_supported_type},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCert},
+    sign::CertifiedKey,
+    version::{TLS12, TLS13},
+};
+use tokio::{io::AsyncWriteExt as _, net::TcpStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
+
+use crate::{
+    host::{self, HostMap},
+    proxy::Shared,
+};
+
+/// The application protocol of the TLS-ALPN-01 challenge (RFC 8737).
+const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
+
+/// The certificate of a host.
+#[derive(Debug, Clone)]
+pub enum Certificate {
+    /// The host is served with this chain and key.
+    Ready(Arc<CertifiedKey>),
+    /// There is none yet, for this reason. Handshakes fail, and plain HTTP shows the reason.
+    Pending(String),
+}
+
+/// Why a certificate cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// The chain is empty or malformed.
+    #[error("the certificate chain is not a list of certificates in PEM format")]
+    Chain,
+    /// The key is missing or malformed. There is no source, because it could quote the key.
+    #[error("the private key is not an unencrypted key in PEM format")]
+    Key,
+    /// The key's algorithm or size is not supported.
+    #[error("the private key is not an RSA (2048 to 4096 bits), P-256, P-384 or Ed25519 key")]
+    UnsupportedKey(#[source] rustls::Error),
+    /// The first certificate is invalid, or belongs to another key.
+    #[error("the first certificate of the chain is invalid or does not match the private key")]
+    Mismatch(#[source] rustls::Error),
+}
+
+/// Reads a certificate chain and its private key from PEM, and checks that they match.
+pub fn certified_key(chain: &str, key: &str) -> Result<Arc<CertifiedKey>, CertificateError> {
+    let certified = challenge_key(chain, key)?;
+    certified.keys_match().map_err(CertificateError::Mismatch)?;
+    Ok(certified)
+}
+
+/// Reads the certificate of a TLS-ALPN-01 challenge and its private key from PEM.
+///
+/// [`certified_key`] rejects such a certificate, because it has an unknown critical extension.
+pub fn challenge_key(chain: &str, key: &str) -> Result<Arc<CertifiedKey>, CertificateError> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
+    let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or(CertificateError::Chain)?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| CertificateError::Key)?;
+    let key = any_supported_type(&key).map_err(CertificateError::UnsupportedKey)?;
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}
+
+/// Presents one certificate, or fails the handshake with an alert.
+#[derive(Debug)]
+struct Selected(Option<Arc<CertifiedKey>>);
+
+impl ResolvesServerCert for Selected {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.0.clone()
+    }
+}
+
+pub(crate) struct CertificateStore {
+    /// The settings of all handshakes, without a certificate.
+    template: ServerConfig,
+    hosts: ArcSwap<HostMap<Certificate>>,
+}
+
+impl CertificateStore {
+    pub(crate) fn new() -> Self {
+        let mut template = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_protocol_versions(&[&TLS13, &TLS12])
+            .expect("ring has cipher suites for both versions")
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(Selected(None)));
+        template.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
+        // Tickets resume sessions without memory for each client.
+        template.session_storage = Arc::new(NoServerSessionStorage {});
+        template.send_tls13_tickets = 1;
+        match Ticketer::new() {
+            Ok(ticketer) => template.ticketer = ticketer,
+            Err(error) => tracing::warn!(%error, "TLS sessions cannot be resumed"),
+        }
+        Self { template, hosts: ArcSwap::default() }
+    }
+
+    pub(crate) fn set(&self, certificates: HashMap<String, Certificate>) {
+        let mut hosts = HostMap::default();
+        for (pattern, certificate) in certificates {
+            hosts.insert(host::canonical(&pattern), certificate);
+        }
+        self.hosts.store(Arc::new(hosts));
+    }
+
+    /// Returns the certificate for `host`. A host with a pending certificate does not fall back to
+    /// a wildcard, which may belong to another object.
+    fn find(&self, host: &str) -> Option<Arc<CertifiedKey>> {
+        match self.hosts.load().matches(host).next()? {
+            Certificate::Ready(key) => Some(Arc::clone(key)),
+            Certificate::Pending(_) => None,
+        }
+    }
+
+    /// Returns why `host` has no certificate, or `None` if it has one.
+    pub(crate) fn why_missing(&self, host: &str) -> Option<String> {
+        match self.hosts.load().matches(host).next() {
+            Some(Certificate::Ready(_)) => None,
+            Some(Certificate::Pending(reason)) => Some(reason.clone()),
+            None => Some("it has not been issued".to_owned()),
+        }
+    }
+
+    /// Returns whether a connection that was made for `server_name` may serve `host`.
+    pub(crate) fn are_same(&self, server_name: &str, host: &str) -> bool {
+        server_name == host
+            || self.find(server_name).zip(self.find(host)).is_some_and(|(a, b)| a.cert == b.cert)
+    }
+
+    fn config(&self, key: Option<Arc<CertifiedKey>>) -> ServerConfig {
+        let mut config = self.template.clone();
+        config.cert_resolver = Arc::new(Selected(key));
+        config
+    }
+}
+
+/// Performs the handshake, and returns the stream and the name that selected its certificate.
+/// Returns `None` after answering a TLS-ALPN-01 challenge.
+pub(crate) async fn accept(
+    shared: &Shared,
+    stream: TcpStream,
+) -> io::Result<Option<(TlsStream<TcpStream>, String)>> {
+    let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let (name, is_challenge) = {
+        let hello = handshake.client_hello();
+        let is_challenge = hello.alpn().is_some_and(|protocols| protocols.eq([ACME_PROTOCOL]));
+        (hello.server_name().map(host::canonical), is_challenge)
+    };
+    let name = match name {
+        Some(name) => name,
+        // Clients send no name when they connect to an IP address.
+        None => handshake.io.local_addr()?.ip().to_canonical().to_string(),
+    };
+    if is_challenge {
+        let mut config = shared.certificates.config(shared.challenges.certificate(&name).await);
+        config.alpn_protocols = vec![ACME_PROTOCOL.into()];
+        config.send_tls13_tickets = 0;
+        handshake.into_stream(Arc::new(config)).await?.shutdown().await?;
+        return Ok(None);
+    }
+    let config = shared.certificates.config(shared.certificates.find(&name));
+    Ok(Some((handshake.into_stream(Arc::new(config)).await?, name)))
+}
