@@ -61,7 +61,10 @@ impl<'l> GitServer<'l> {
             eprintln!("skipped: {reason}");
             return None;
         }
-        Some(Self::start(dir, launch).unwrap_or_else(|error| panic!("no Git server: {error:#}")))
+        Some(
+            Self::start(dir, launch)
+                .unwrap_or_else(|error| panic!("cannot start a Git server: {error:#}")),
+        )
     }
 
     fn start(dir: &Path, launch: &'l Launcher<'l>) -> Result<Self> {

@@ -5,7 +5,7 @@
 //! [`images`] and [`docker`] for `up` and the benchmarks. It needs no registry and no internet
 //! access beyond the machine's package mirror.
 
-#![expect(clippy::print_stderr, reason = "a harness talks to the person who runs the tests")]
+#![expect(clippy::print_stderr, reason = "the harness prints to the terminal")]
 
 pub mod browser;
 mod cache;

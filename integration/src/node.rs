@@ -201,7 +201,7 @@ impl<'lab> Node<'lab> {
     /// # Panics
     /// If the node is not running.
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("the node runs").id()
+        self.child.as_ref().expect("`pid` is called only while the node is running").id()
     }
 
     /// Returns whether the node's process is running.

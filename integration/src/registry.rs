@@ -49,7 +49,10 @@ impl<'lab> Registry<'lab> {
             eprintln!("skipped: {reason}");
             return None;
         }
-        Some(Self::start(lab, user).unwrap_or_else(|error| panic!("no registry: {error:#}")))
+        Some(
+            Self::start(lab, user)
+                .unwrap_or_else(|error| panic!("cannot start a registry: {error:#}")),
+        )
     }
 
     fn start(lab: &'lab Lab, user: Option<(&str, &str)>) -> Result<Self> {

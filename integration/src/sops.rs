@@ -25,12 +25,12 @@ pub fn sops_encrypt(text: &str, values: &[(&str, &str)]) -> String {
     digest.update(Sha256::digest("sops"));
     let mut text = text.to_owned();
     for (value, place) in values {
-        assert!(text.contains(value), "`{place}` is not in the text");
+        assert!(text.contains(value), "the text must contain the value for `{place}`");
         digest.update(value);
         text = text.replace(value, &seal(value, place));
     }
-    let begin = MADE.find("    age:").expect("recipients");
-    let end = MADE.find("    lastmodified").expect("a time");
+    let begin = MADE.find("    age:").expect("the fixture has an `age` field");
+    let end = MADE.find("    lastmodified").expect("the fixture has a `lastmodified` field");
     let digest = seal(&format!("{:X}", digest.finalize()), WRITTEN_AT);
     format!(
         "{text}sops:\n{}    lastmodified: \"{WRITTEN_AT}\"\n    mac: {digest}\n    mac_only_encrypted: true\n    \
@@ -45,6 +45,7 @@ fn seal(value: &str, place: &str) -> String {
     let cipher = AesGcm::<Aes256, U32>::new(&DATA_KEY.into());
     let tag = cipher.encrypt_in_place_detached(&nonce.into(), place.as_bytes(), &mut bytes);
     let [data, nonce, tag] =
-        [&bytes[..], &nonce, &tag.expect("short")].map(|bytes| STANDARD.encode(bytes));
+        [&bytes[..], &nonce, &tag.expect("the value is within the size limit of AES-GCM")]
+            .map(|bytes| STANDARD.encode(bytes));
     format!("ENC[AES256_GCM,data:{data},iv:{nonce},tag:{tag},type:str]")
 }

@@ -55,7 +55,7 @@ fn smrmgr_installs_starts_and_leaves_nothing() {
     let (install, uninstall) = page::with_removal("With smrmgr", "sudo smrmgr uninstall");
     answers(&machine, &install, "smrctl");
     let said = machine.ok(&uninstall);
-    assert!(said.contains("nothing of node"), "{said}");
+    assert!(said.contains("was completely removed"), "{said}");
     assert_eq!(machine.state(), before);
 }
 

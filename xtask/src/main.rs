@@ -1,6 +1,10 @@
 //! Developer commands. `cargo xtask help` lists them.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command talks on the terminal")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command-line tool prints to the terminal"
+)]
 
 mod apt;
 mod bench;

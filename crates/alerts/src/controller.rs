@@ -288,7 +288,7 @@ impl Driver {
 
     /// Persists the pending changes. Returns whether that succeeded.
     async fn store(&mut self) -> bool {
-        let value = |value: Result<Vec<u8>, _>| value.expect("an alert is plain data");
+        let value = |value: Result<Vec<u8>, _>| value.expect("an alert always serializes to JSON");
         let unstored = self.alerts.unsaved_changes().into_iter();
         let mut ops: Vec<Op> = unstored
             .map(|(object, alert)| match alert {

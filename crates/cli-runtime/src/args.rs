@@ -1,5 +1,5 @@
 //! Command-line argument definitions. Data only, no behaviour.
-#![allow(missing_docs, reason = "what is documented here is shown as help")]
+#![allow(missing_docs, reason = "doc comments here become help text")]
 
 mod agent;
 mod alerts;

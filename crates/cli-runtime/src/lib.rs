@@ -3,7 +3,10 @@
 //!
 //! Start reading at `args.rs`. The commands are implemented in `ctl` (for a cluster) and `cli` (for
 //! the local node).
-#![allow(clippy::match_bool, reason = "two outcomes side by side read better than `if` and `else`")]
+#![allow(
+    clippy::match_bool,
+    reason = "a `match` with two short arms is easier to read than `if` and `else`"
+)]
 
 pub mod args;
 pub mod complete;

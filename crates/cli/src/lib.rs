@@ -3,7 +3,10 @@
 //! Start reading at [`main`], which dispatches the command. This crate implements the commands for
 //! the local node: start, stop, install, upgrade and backup. The `smrctl` commands are in `ctl`.
 //! The node itself is injected through [`Hooks`].
-#![allow(clippy::match_bool, reason = "two outcomes side by side read better than `if` and `else`")]
+#![allow(
+    clippy::match_bool,
+    reason = "a `match` with two short arms is easier to read than `if` and `else`"
+)]
 
 mod agent;
 mod backup;

@@ -38,7 +38,7 @@ impl Client {
         packs: &PackApply,
     ) -> Result<ApplyResponse, Error> {
         let request = self.request(Method::POST, routes::APPLY_PACKS).query(query);
-        let body = serde_json::to_string(packs).expect("packs are plain data");
+        let body = serde_json::to_string(packs).expect("a pack request always serializes to JSON");
         self.json(with_body(request.header(header::CONTENT_TYPE, JSON), body)).await
     }
 
@@ -186,8 +186,8 @@ impl Client {
     ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
         let mut request = self.request(Method::GET, routes::BACKUP);
         if let Some(lock) = lock {
-            let mut value =
-                HeaderValue::from_str(&lock.expose_encoded()).expect("a lock is one word of ASCII");
+            let mut value = HeaderValue::from_str(&lock.expose_encoded())
+                .expect("an encoded lock contains only printable ASCII");
             value.set_sensitive(true);
             request = request.header(routes::BACKUP_LOCK, value);
         }

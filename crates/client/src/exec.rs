@@ -204,7 +204,8 @@ impl ExecInput {
     /// Sends the terminal size.
     pub async fn resize(&mut self, width: u16, height: u16) -> Result<(), Error> {
         let control = ExecControl::Resize(Resize { width, height });
-        let text = serde_json::to_string(&control).expect("numbers are JSON");
+        let text =
+            serde_json::to_string(&control).expect("a resize message always serializes to JSON");
         self.send(Message::Text(text.into())).await
     }
 

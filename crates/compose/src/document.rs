@@ -277,7 +277,7 @@ pub(crate) fn scalar(text: &str, in_braces: bool) -> String {
     if is_plain(text, in_braces) {
         return text.to_owned();
     }
-    let quoted = serde_json::to_string(text).expect("a text is valid JSON");
+    let quoted = serde_json::to_string(text).expect("a string always serializes to JSON");
     // JSON leaves some characters unescaped that YAML does not accept.
     quoted
         .chars()

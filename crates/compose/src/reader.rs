@@ -287,7 +287,7 @@ macro_rules! fields {
     ($(#[$meta:meta])* $type:ident { $($field:ident $(as $name:literal)?: $of:ty,)* }) => {
         $(#[$meta])*
         #[derive(Clone, Default)]
-        #[allow(unreachable_pub, reason = "some types are of one module only")]
+        #[allow(unreachable_pub, reason = "some generated types are private to their module")]
         pub struct $type {
             $(
                 #[doc = concat!("`", $crate::reader::fields!(@name $field $($name)?), "`.")]
@@ -297,7 +297,7 @@ macro_rules! fields {
             pub marks: $crate::reader::MergeTags,
         }
 
-        #[allow(unreachable_pub, reason = "some types are of one module only")]
+        #[allow(unreachable_pub, reason = "some generated types are private to their module")]
         impl $type {
             /// The names of the fields.
             pub const FIELDS: &[&str] = &[$($crate::reader::fields!(@name $field $($name)?),)*];

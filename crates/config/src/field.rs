@@ -22,7 +22,7 @@ pub(crate) struct Field {
 impl Field {
     /// Splits the key into its table and its last part.
     pub(crate) fn split(&self) -> (&'static str, &'static str) {
-        self.key.rsplit_once('.').expect("every key is in a table")
+        self.key.rsplit_once('.').expect("every key has the form `table.name`")
     }
 }
 

@@ -129,7 +129,7 @@ impl Overlay {
             subnet_len: small("overlay.subnet_len") as u8,
             is_subnet_len_set: settings.is_explicit("overlay.subnet_len"),
             backend: Backend::parse(settings.text("overlay.backend"))
-                .expect("every word that the field takes is one of a backend"),
+                .expect("the field accepts only valid backend names"),
             port: small("overlay.port") as u16,
             is_port_set: settings.is_explicit("overlay.port"),
             interface: settings.text("overlay.interface").to_owned(),

@@ -42,5 +42,5 @@ fn example(field: &Field) -> Value {
     toml::from_str::<Map<String, Value>>(&line)
         .ok()
         .and_then(|mut table| table.remove(name))
-        .expect("every example is TOML; a test reads them all")
+        .expect("a test checks that every example is valid TOML")
 }

@@ -45,8 +45,7 @@ pub(crate) struct Setting {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Settings(BTreeMap<&'static str, Setting>);
 
-const EXPECT_DEFAULT: &str =
-    "the table of fields gives the key a default of this kind, which a test reads";
+const EXPECT_DEFAULT: &str = "a test checks that the key has a default of this type";
 
 impl Settings {
     pub(crate) fn defaults(host: &Host) -> Self {
@@ -161,9 +160,10 @@ fn default_of(field: &Field, host: &Host) -> Option<Value> {
             Some(Value::Text(home.join(".smrctl/contexts").display().to_string()))
         }
         Default::Literal(text) => {
-            let value = DeValue::parse(text).expect("defaults are TOML, which a test reads");
+            let value =
+                DeValue::parse(text).expect("a test checks that every default is valid TOML");
             let checked = check::value(field.kind, value.get_ref(), text, field.example);
-            Some(checked.expect("defaults pass their checks, which a test reads"))
+            Some(checked.expect("a test checks that every default passes validation"))
         }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn format_duration(duration: Duration) -> String {
     let (unit, factor) = DURATION_UNITS[1..]
         .iter()
         .find(|(_, factor)| millis.is_multiple_of(*factor))
-        .expect("milliseconds divide everything");
+        .expect("the smallest unit is 1 ms, which divides every duration");
     format!("{}{unit}", millis / factor)
 }
 

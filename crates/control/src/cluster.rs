@@ -161,5 +161,5 @@ pub fn parse<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, Error> {
 
 /// Encodes a record for storage.
 pub fn encode(record: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(record).expect("records are plain data with string keys")
+    serde_json::to_vec(record).expect("a record always serializes to JSON")
 }

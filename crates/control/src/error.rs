@@ -84,8 +84,8 @@ pub enum Error {
         /// The node.
         node: String,
     },
-    /// A `gitops` object cannot be released while an older node may lead, which would remove the application.
-    #[error("cannot keep the application of `{key}` while `{node}` runs an older version")]
+    /// A `gitops` object cannot be released, because an older leader would remove its objects.
+    #[error("cannot keep the synced objects of `{key}` while `{node}` runs an older version")]
     OlderLeader {
         /// The object.
         key: Box<ObjectKey>,
@@ -322,8 +322,8 @@ impl Error {
                 Some("upgrade all nodes first (`smrctl upgrade`), or scale it to 0".into())
             }
             Self::OlderLeader { .. } => Some(
-                "that node could remove the application; upgrade all nodes first (`smrctl upgrade`); nothing was \
-                 changed"
+                "that node could remove the synced objects; upgrade all nodes first (`smrctl \
+                 upgrade`); nothing was changed"
                     .into(),
             ),
             Self::InUse { .. } => Some(

@@ -77,7 +77,7 @@ impl Control {
             })
             .await?;
         let slot = next.fetch_add(1, Ordering::Relaxed);
-        let value = serde_json::to_vec(events).expect("events are plain data with string keys");
+        let value = serde_json::to_vec(events).expect("events always serialize to JSON");
         Ok(Op::put(keyspace::event(ring.node, slot), value))
     }
 

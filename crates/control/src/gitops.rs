@@ -123,7 +123,7 @@ impl Control {
         self.linearizable().await?;
         let key = ObjectKey::new(Kind::Gitops, group, name);
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
-        let value = serde_json::to_vec(&request).expect("a request is plain data");
+        let value = serde_json::to_vec(&request).expect("a request always serializes to JSON");
         let path = keyspace::gitops_request(group, name, action.as_str());
         let txn =
             Txn::new().when(Compare::exists(keyspace::object(&key))).then(Op::put(path, value));
@@ -152,7 +152,7 @@ impl Control {
         let mut step = self.plan_delete(&key, path, seen, actor)?;
         // The leader may be syncing right now; it sees this marker when it finishes.
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
-        let value = serde_json::to_vec(&request).expect("a request is plain data");
+        let value = serde_json::to_vec(&request).expect("a request always serializes to JSON");
         step.ops.push(Op::put(keyspace::gitops_request(group, name, RELEASE_REQUEST), value));
         let committed = self.commit(vec![step], None).await?;
         match committed.conflict {

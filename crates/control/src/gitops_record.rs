@@ -55,12 +55,12 @@ pub(crate) fn encode(
     let mut record = StoredStatus { status: status.clone(), sealed: None };
     let masked = mask(&mut record.status);
     if !masked.is_empty() {
-        let text = serde_json::to_vec(&masked).expect("changes are plain data");
+        let text = serde_json::to_vec(&masked).expect("masked changes always serialize to JSON");
         let encrypted = data_key.encrypt(path, &text);
         record.sealed =
             Some(encrypted.map_err(|source| Error::Encryption { key: path.to_owned(), source })?);
     }
-    Ok(serde_json::to_vec(&record).expect("a status is plain data"))
+    Ok(serde_json::to_vec(&record).expect("a status always serializes to JSON"))
 }
 
 /// Decodes a stored status, masked according to `disclosure`.

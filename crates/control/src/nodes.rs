@@ -44,7 +44,7 @@ impl Control {
     /// Stores a node's status. Writes nothing if it is unchanged.
     pub async fn put_node(&self, node: &NodeStatus) -> Result<Revision, Error> {
         let key = keyspace::node(node.id);
-        let value = serde_json::to_vec(node).expect("a node status is plain data");
+        let value = serde_json::to_vec(node).expect("a node status always serializes to JSON");
         if self.inner.store.get(&key)?.is_some_and(|kv| kv.value == value) {
             return Ok(self.revision());
         }

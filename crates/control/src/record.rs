@@ -164,7 +164,7 @@ impl StoredRecord {
     }
 
     fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a record is plain data with string keys")
+        serde_json::to_vec(self).expect("a record always serializes to JSON")
     }
 
     /// Encrypts the definition's confidential values, bound to the object's key.
@@ -286,7 +286,7 @@ fn mask_for_viewers(definition: &mut Value, kind: Kind) {
 
 /// Serializes a definition to its canonical JSON form.
 pub(crate) fn to_value(definition: &Definition) -> Value {
-    serde_json::to_value(definition).expect("a definition is plain data with string keys")
+    serde_json::to_value(definition).expect("a definition always serializes to JSON")
 }
 
 fn take(value: &mut Value, pointer: &str) -> Option<Value> {

@@ -69,7 +69,7 @@ impl Control {
             ops.push(Op::delete(keyspace::status(replica, self.node_id())));
         }
         for status in &put {
-            let value = serde_json::to_vec(status).expect("a status is plain data");
+            let value = serde_json::to_vec(status).expect("a status always serializes to JSON");
             ops.push(Op::put(keyspace::status(&status.key, status.node_id), value));
         }
         for events in events.chunks(OPS_PER_TXN) {

@@ -84,7 +84,8 @@ impl Control {
             let mut revision = self.revision();
             if apply_action(&mut rollout, &key, action, &actor.name)? {
                 rollout.since = now();
-                let value = serde_json::to_vec(&rollout).expect("a rollout is plain data");
+                let value =
+                    serde_json::to_vec(&rollout).expect("a rollout always serializes to JSON");
                 let verb = match action {
                     RolloutAction::Pause => "paused",
                     RolloutAction::Resume => "resumed",

@@ -58,7 +58,8 @@ fn query(args: &ExecArgs) -> Result<ExecQuery, Error> {
         streams(args, io::stdin().is_terminal(), io::stdout().is_terminal())?;
     let size = tty.then(crossterm::terminal::size).and_then(Result::ok);
     Ok(ExecQuery {
-        command: serde_json::to_string(&command).expect("texts are JSON"),
+        command: serde_json::to_string(&command)
+            .expect("a list of strings always serializes to JSON"),
         tty,
         stdin: input,
         user: args.user.clone(),
@@ -93,7 +94,7 @@ async fn forward_io(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outco
                 ExecOutput::Exit(code) => return Ok(exit_code(code)),
             }
         }
-        unreachable!("the stream ends with an exit code or an error")
+        unreachable!("the stream always ends with an exit code or an error")
     };
     let result = tokio::select! {
         result = receiving => result,

@@ -2,7 +2,10 @@
 //!
 //! Start reading at [`client`], which dispatches every command. Commands receive settings and
 //! parsed arguments, both defined in `cli-runtime`, and never read the command line.
-#![allow(clippy::match_bool, reason = "two outcomes side by side read better than `if` and `else`")]
+#![allow(
+    clippy::match_bool,
+    reason = "a `match` with two short arms is easier to read than `if` and `else`"
+)]
 
 mod alerts;
 mod apply;

@@ -160,7 +160,7 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
     settings.printer.line(format_args!("node {} ({}) removed", status.name, status.id))?;
     for certificate in &removed.revoked {
         settings.printer.line(format_args!(
-            "revoked: {} of {}, made for the administrators of that machine",
+            "revoked: {} of {}, issued to that machine's administrators",
             certificate.serial, certificate.name
         ))?;
     }

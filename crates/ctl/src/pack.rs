@@ -205,7 +205,8 @@ pub(crate) async fn bundle(settings: &Settings, name: &str) -> Result<serde_json
     };
     let (client, reference) = client(settings, name, &args).await?;
     let bundle = with_progress_note(settings, "pulling the pack", client.bundle(&reference)).await;
-    Ok(serde_json::to_value(bundle.map_err(registry_error)?).expect("a pack is plain data"))
+    Ok(serde_json::to_value(bundle.map_err(registry_error)?)
+        .expect("a pack always serializes to JSON"))
 }
 
 /// Downloads an `oci://...` pack into an empty directory, with owner-only permissions.

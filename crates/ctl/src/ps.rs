@@ -127,7 +127,8 @@ fn print(settings: &Settings, found: &ReplicaList, output: Output) -> Result<(),
 /// on a down node as running.
 fn documents(list: &[ReplicaStatus]) -> Vec<Value> {
     let document = |status: &ReplicaStatus| {
-        let mut document = serde_json::to_value(status).expect("a status is plain data");
+        let mut document =
+            serde_json::to_value(status).expect("a status always serializes to JSON");
         if status.node_down {
             document["lastState"] = status.state.as_str().into();
             document["state"] = status.shown_state().into();

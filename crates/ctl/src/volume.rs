@@ -67,11 +67,11 @@ async fn forget(settings: &Settings, args: VolumeForgetArgs) -> Outcome {
         Output::Table | Output::Wide => {
             for volume in &done.items {
                 printer.line(format_args!(
-                    "containers/{}/{}: not bound to `{}` on {} any more",
+                    "containers/{}/{}: no longer bound to `{}` on {}",
                     volume.group,
                     volume.replica,
                     volume.source,
-                    if volume.node.is_empty() { "a node that is gone" } else { &volume.node }
+                    if volume.node.is_empty() { "a removed node" } else { &volume.node }
                 ))?;
             }
         }

@@ -403,6 +403,6 @@ impl Screen {
             .and_then(|out| out.queue(MoveToColumn(0)))
             .and_then(|out| out.queue(Clear(ClearType::FromCursorDown)))
             .and_then(|out| out.flush());
-        debug_assert!(queued.is_ok(), "writing to memory");
+        debug_assert!(queued.is_ok(), "writing to memory cannot fail");
     }
 }

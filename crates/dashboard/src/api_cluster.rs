@@ -69,7 +69,8 @@ impl Cluster for ApiCluster {
         replica: &str,
         command: Vec<String>,
     ) -> Result<Stream<RunOutput>, ApiError> {
-        let command = serde_json::to_string(&command).expect("texts are JSON");
+        let command =
+            serde_json::to_string(&command).expect("a list of strings always serializes to JSON");
         let query = ExecQuery { command, ..ExecQuery::default() };
         let (input, output) =
             self.0.exec(group, replica, &query).await.map_err(to_api_error)?.split();

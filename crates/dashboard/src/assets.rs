@@ -171,7 +171,7 @@ fn compress(plain: &[u8]) -> Compressed {
     let gzip = encoder.write_all(plain).and_then(|()| encoder.finish());
     let digest = ring::digest::digest(&ring::digest::SHA256, plain);
     Compressed {
-        gzip: gzip.expect("memory takes everything"),
+        gzip: gzip.expect("compressing into memory cannot fail"),
         tag: hex::encode(&digest.as_ref()[..12]),
     }
 }

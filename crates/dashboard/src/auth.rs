@@ -99,7 +99,9 @@ fn unauthenticated(why: &str) -> ApiError {
 /// Returns 256 random bits in hex.
 fn random_token() -> String {
     let mut bytes = [0; 32];
-    SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .expect("the system's random number generator is always available");
     hex::encode(bytes)
 }
 

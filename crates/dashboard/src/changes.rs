@@ -183,7 +183,7 @@ impl State {
             (.., Some(mut node)) => {
                 // The lag changes with every write, and the pages do not show it.
                 node.lag = None;
-                let value = serde_json::to_string(&node).expect("wire types are JSON");
+                let value = serde_json::to_string(&node).expect("a node always serializes to JSON");
                 self.table.put(List::Nodes, &key, &value);
             }
             _ => self.remove(list(what), &key),

@@ -133,7 +133,7 @@ pub(crate) fn security_headers(site: &Site, host: &str) -> [(HeaderName, HeaderV
          connect-src 'self' {stream}{host}; base-uri 'none'; form-action 'none'; \
          frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
     );
-    let content = HeaderValue::from_str(&content).expect("a host that was checked is ASCII");
+    let content = HeaderValue::from_str(&content).expect("a validated host contains only ASCII");
     let fixed = HeaderValue::from_static;
     [
         (header::CONTENT_SECURITY_POLICY, content),

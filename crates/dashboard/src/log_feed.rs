@@ -128,7 +128,7 @@ fn pattern(search: &str) -> Regex {
     let build = |text: &str| RegexBuilder::new(text).case_insensitive(true).build();
     build(search)
         .or_else(|_| build(&regex::escape(search)))
-        .expect("an escaped text is an expression")
+        .expect("an escaped string is a valid regular expression")
 }
 
 /// The reader of one replica's log.

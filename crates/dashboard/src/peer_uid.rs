@@ -39,7 +39,7 @@ fn proc_address(address: SocketAddr) -> String {
     };
     let mut text = String::new();
     for word in octets.chunks_exact(4) {
-        let word = u32::from_ne_bytes(word.try_into().expect("chunks of four"));
+        let word = u32::from_ne_bytes(word.try_into().expect("each chunk has exactly 4 bytes"));
         let _ = write!(text, "{word:08X}");
     }
     let _ = write!(text, ":{:04X}", address.port());

@@ -197,7 +197,7 @@ impl State {
 }
 
 fn json(value: &impl serde::Serialize) -> String {
-    serde_json::to_string(value).expect("wire types are JSON")
+    serde_json::to_string(value).expect("a node always serializes to JSON")
 }
 
 /// An open page and the last version sent to it.

@@ -73,7 +73,8 @@ impl NodeRecord {
     /// # Errors
     /// Fails if it cannot be written.
     pub fn save(&self, data: &Path) -> anyhow::Result<()> {
-        let text = serde_json::to_vec_pretty(self).expect("a record is plain data");
+        let text =
+            serde_json::to_vec_pretty(self).expect("a node record always serializes to JSON");
         write_private(&Self::path(data), &text)?;
         Ok(())
     }

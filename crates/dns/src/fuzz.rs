@@ -117,8 +117,8 @@ fn feed(handler: &QueryHandler, packet: &[u8], transport: Transport) {
         }
     }
     if fast != FastOutcome::Ignored {
-        assert_eq!(out[..2], packet[..2], "the id comes back");
-        assert_ne!(out[2] & 0x80, 0, "it is an answer");
+        assert_eq!(out[..2], packet[..2], "a response always has the ID of its query");
+        assert_ne!(out[2] & 0x80, 0, "a response always has the QR bit set");
         let limit = if transport == Transport::Udp { 1232 } else { 65535 };
         assert!(out.len() <= limit);
         // Opcodes and types that hickory does not know are still echoed.

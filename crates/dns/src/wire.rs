@@ -76,7 +76,7 @@ pub(crate) struct Query {
 
 /// The classification of a received message.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "lives on the stack, once per datagram")]
+#[expect(clippy::large_enum_variant, reason = "one short-lived stack value per datagram")]
 pub(crate) enum Scan {
     /// An ordinary query that the fast path can handle.
     Query(Query),

@@ -331,7 +331,7 @@ fn unchanged(key: &str, revision: Revision) -> Compare {
 }
 
 fn encode(record: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(record).expect("records are plain data with string keys")
+    serde_json::to_vec(record).expect("a record always serializes to JSON")
 }
 
 fn lease_subnets_txn(subnets: &[SubnetKey]) -> Txn {

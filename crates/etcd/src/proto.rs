@@ -4,7 +4,7 @@
     unreachable_pub,
     clippy::all,
     clippy::pedantic,
-    reason = "made by a generator, documented in the definitions"
+    reason = "generated code, documented in the `.proto` files"
 )]
 
 /// Keys and events.

@@ -89,7 +89,7 @@ fn read(shared: &Shared, request: &RangeRequest) -> Op {
 pub(crate) fn put(shared: &Shared, request: &PutRequest) -> Result<Op, Status> {
     shared.may_write(&request.key, &[])?;
     let key = String::from_utf8(request.key.to_vec())
-        .map_err(|_| Status::invalid_argument("etcdserver: keys have to be UTF-8 here"))?;
+        .map_err(|_| Status::invalid_argument("etcdserver: keys must be valid UTF-8"))?;
     Ok(Op::Put(Put {
         key,
         value: request.value.to_vec(),
@@ -117,7 +117,7 @@ fn translate_compare(shared: &Shared, compare: &etcdserverpb::Compare) -> Result
         return Err(status::compare_of_view("comparing the value of a `custom` object"));
     }
     let range = keys.exact().ok_or_else(|| {
-        status::compare_of_view("comparing keys beyond the `custom` objects of one prefix")
+        status::compare_of_view("comparing keys outside the `custom` objects of a single prefix")
     })?;
     let op = match result {
         CompareResult::Equal => CmpOp::Equal,

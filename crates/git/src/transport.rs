@@ -80,7 +80,7 @@ pub(crate) fn prepare() -> Result<(), Error> {
 
 #[expect(
     unsafe_code,
-    reason = "settings of a C library; `LIBRARY` makes sure that this runs once, before any use"
+    reason = "sets libgit2 options; `LIBRARY` ensures that this runs once, before any use"
 )]
 fn set_up() -> Result<(), git2::Error> {
     let factory = |remote: &git2::Remote<'_>| {
@@ -108,7 +108,7 @@ fn set_up() -> Result<(), git2::Error> {
 
 /// Sets the maximum inflated object size: a packfile of a few kilobytes can claim terabytes. The
 /// setting is global in libgit2, but all sessions of a node use the same limit.
-#[expect(unsafe_code, reason = "one number of a C library, which `prepare` has set up")]
+#[expect(unsafe_code, reason = "sets a libgit2 option after `prepare` has initialized it")]
 fn limit_objects(bytes: u64) {
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     unsafe { git_libgit2_opts(GIT_OPT_SET_PACK_MAX_OBJECT_SIZE as _, bytes) };

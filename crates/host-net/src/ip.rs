@@ -383,7 +383,7 @@ impl RouteNetlink {
         let len = if target.is_ipv4() { 32 } else { 128 };
         let message = RouteMessageBuilder::<IpAddr>::new()
             .destination_prefix(target, len)
-            .expect("the length fits")
+            .expect("the prefix length matches the address family")
             .build();
         let mut responses = std::pin::pin!(self.handle.route().get(message).execute());
         // ENETUNREACH and similar errors mean that there is no route.
@@ -505,15 +505,19 @@ fn route_message(
 ) -> RouteMessage {
     let builder = RouteMessageBuilder::<IpAddr>::new()
         .destination_prefix(network.network(), network.prefix_len())
-        .expect("a network's length fits its family")
+        .expect("a network's prefix length is valid for its family")
         .output_interface(interface)
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL));
     let builder = match gateway {
-        Some(gateway) => builder.gateway(gateway).expect("the family is set").onlink(),
+        Some(gateway) => {
+            builder.gateway(gateway).expect("the gateway has the route's address family").onlink()
+        }
         None => builder.scope(RouteScope::Link),
     };
     match source {
-        Some(source) => builder.pref_source(source).expect("of the same family").build(),
+        Some(source) => {
+            builder.pref_source(source).expect("the source has the route's address family").build()
+        }
         None => builder.build(),
     }
 }
@@ -521,7 +525,7 @@ fn route_message(
 fn fallback(network: IpNet) -> RouteMessage {
     RouteMessageBuilder::<IpAddr>::new()
         .destination_prefix(network.network(), network.prefix_len())
-        .expect("a network's length fits its family")
+        .expect("a network's prefix length is valid for its family")
         .kind(RouteType::BlackHole)
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .priority(FALLBACK_METRIC)

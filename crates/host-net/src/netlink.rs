@@ -34,7 +34,7 @@ impl Attributes {
     }
 
     pub(crate) fn bytes(mut self, kind: u16, payload: &[u8]) -> Self {
-        let len = u16::try_from(payload.len() + 4).expect("attributes are short");
+        let len = u16::try_from(payload.len() + 4).expect("an attribute is shorter than 64 KiB");
         self.0.extend(len.to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
         self.0.extend(payload);
@@ -105,7 +105,8 @@ pub(crate) struct Message {
 
 impl Message {
     fn write(&self, sequence: u32, out: &mut Vec<u8>) {
-        let len = u32::try_from(HEADER_LEN + self.body.len()).expect("messages are short");
+        let len =
+            u32::try_from(HEADER_LEN + self.body.len()).expect("a message is shorter than 4 GiB");
         out.extend(len.to_ne_bytes());
         out.extend(self.kind.to_ne_bytes());
         out.extend(self.flags.to_ne_bytes());
@@ -163,9 +164,9 @@ impl Netlink {
                 Err(error) => return Err((0, error)),
             }
             for (header, body) in split_messages(&buffer) {
-                let code = body
-                    .get(..4)
-                    .map_or(0, |bytes| i32::from_ne_bytes(bytes.try_into().expect("4 bytes")));
+                let code = body.get(..4).map_or(0, |bytes| {
+                    i32::from_ne_bytes(bytes.try_into().expect("the slice has exactly 4 bytes"))
+                });
                 if header.kind == NLMSG_ERROR && code != 0 && first_error.is_none() {
                     let index = header.sequence.wrapping_sub(first) as usize;
                     first_error = Some((index, io::Error::from_raw_os_error(-code)));
@@ -200,8 +201,9 @@ impl Netlink {
             {
                 interrupted |= header.flags & DUMP_INTERRUPTED != 0;
                 let code = || {
-                    body.get(..4)
-                        .map_or(0, |bytes| i32::from_ne_bytes(bytes.try_into().expect("4 bytes")))
+                    body.get(..4).map_or(0, |bytes| {
+                        i32::from_ne_bytes(bytes.try_into().expect("the slice has exactly 4 bytes"))
+                    })
                 };
                 match header.kind {
                     NLMSG_DONE => return Ok((!interrupted).then_some(responses)),

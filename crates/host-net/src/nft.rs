@@ -234,7 +234,10 @@ pub(crate) const MAX_COMMENT_LEN: usize = 120;
 /// Encodes a comment as `nft` stores it in user data: type 0, length, NUL-terminated text.
 fn encode_comment(comment: &str) -> Vec<u8> {
     let text = &comment.as_bytes()[..comment.len().min(MAX_COMMENT_LEN)];
-    let mut bytes = vec![0, u8::try_from(text.len() + 1).expect("it was cut")];
+    let mut bytes = vec![
+        0,
+        u8::try_from(text.len() + 1).expect("the comment was truncated to `MAX_COMMENT_LEN`"),
+    ];
     bytes.extend(text);
     bytes.push(0);
     bytes

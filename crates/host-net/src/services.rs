@@ -254,7 +254,7 @@ impl ServiceRules {
             self.needs_verify = false;
             let Some((layout, services)) = &self.installed else { continue };
             let is_intact = self.table.is_intact(&mut self.socket, layout, services);
-            if !is_intact.map_err(|source| nft_error("list service rules", source))? {
+            if !is_intact.map_err(|source| nft_error("list virtual IP rules", source))? {
                 self.installed = None;
                 return Ok(());
             }

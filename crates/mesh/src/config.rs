@@ -134,8 +134,7 @@ impl NetworkConfig {
 
     /// Serializes the value to store at [`CONFIG_KEY`].
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self)
-            .expect("a configuration has no maps with keys that are not text")
+        serde_json::to_string(self).expect("a network configuration always serializes to JSON")
     }
 
     /// Validates the configuration. The error names the invalid field.
@@ -256,7 +255,7 @@ impl NetworkConfig {
     }
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 fn is_zero(value: &u8) -> bool {
     *value == 0
 }

@@ -158,7 +158,7 @@ impl Lease {
 
     /// Serializes the lease for storage.
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("a lease has no maps with keys that are not text")
+        serde_json::to_string(self).expect("a lease always serializes to JSON")
     }
 
     /// Returns the node ID, or `None` for a foreign flannel peer.

@@ -75,8 +75,7 @@ impl LinkReport {
 
     /// Serializes the report for storage.
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self)
-            .expect("the keys of the map are numbers, which JSON writes as text")
+        serde_json::to_string(self).expect("a report always serializes to JSON")
     }
 }
 

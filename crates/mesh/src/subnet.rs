@@ -159,7 +159,8 @@ pub fn choose_subnet(
         }
     }
     let (count, size) = (config.subnet_count(), config.subnet_size());
-    let start = u32::try_from(node.wrapping_sub(1) % u64::from(count)).expect("less than count");
+    let start = u32::try_from(node.wrapping_sub(1) % u64::from(count))
+        .expect("the remainder is less than `count`, a u32");
     let (mut offset, mut step) = (start, 0_u64);
     while step < u64::from(count) {
         let first = config.first_subnet_start() + offset * size;

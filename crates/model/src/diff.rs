@@ -90,7 +90,7 @@ pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
 }
 
 fn canonical(definition: &Definition) -> Value {
-    serde_json::to_value(definition).expect("a definition is plain data with string keys")
+    serde_json::to_value(definition).expect("a definition always serializes to JSON")
 }
 
 fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<Change>) {

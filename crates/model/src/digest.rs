@@ -5,7 +5,7 @@ use serde::Serialize;
 /// Serializes to JSON with sorted object keys and no whitespace. Equal values give the same output
 /// on every build, regardless of field or map order.
 pub fn canonical_json<T: Serialize>(value: &T) -> String {
-    let value = serde_json::to_value(value).expect("plain data with string keys is valid JSON");
+    let value = serde_json::to_value(value).expect("model types always serialize to JSON");
     sorted(value).to_string()
 }
 

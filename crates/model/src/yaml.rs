@@ -16,7 +16,7 @@ pub fn value_to_yaml<T: serde::Serialize>(value: &T) -> String {
         serde_json::from_str(&canonical_json(value)).expect("canonical JSON is valid JSON");
     octal_modes(&mut sorted);
     let mut text =
-        serde_saphyr::to_string(&sorted).expect("plain data with string keys is valid YAML");
+        serde_saphyr::to_string(&sorted).expect("a JSON value always serializes to YAML");
     if !text.ends_with('\n') {
         text.push('\n');
     }

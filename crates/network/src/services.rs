@@ -128,10 +128,10 @@ impl Services {
                 () = tokio::time::sleep(RETRY_DELAY), if installed.is_none() => {}
                 disturbed = rules.wait_for_drift() => {
                     if let Err(error) = disturbed {
-                        tracing::warn!(error = %error_chain(&error), "cannot watch the service rules");
+                        tracing::warn!(error = %error_chain(&error), "cannot watch the virtual IP rules");
                         tokio::time::sleep(RETRY_DELAY).await;
                     } else {
-                        tracing::warn!("another program changed the service rules; restoring them");
+                        tracing::warn!("another program changed the virtual IP rules; restoring them");
                     }
                     installed = None;
                 }

@@ -479,7 +479,7 @@ impl Inner {
 /// Builds a URI with a placeholder host, which HTTP/2 requires; the connection determines the real
 /// one.
 fn uri(path: &str) -> Uri {
-    format!("https://node{path}").parse().expect("our paths are valid")
+    format!("https://node{path}").parse().expect("peer API paths are valid URI paths")
 }
 
 fn refusal<B>(response: &Response<B>) -> Option<Refusal> {
@@ -487,7 +487,7 @@ fn refusal<B>(response: &Response<B>) -> Option<Refusal> {
 }
 
 fn encode(message: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(message).expect("our messages have string keys only")
+    serde_json::to_vec(message).expect("a peer message always serializes to JSON")
 }
 
 fn decode<T: serde::de::DeserializeOwned>(

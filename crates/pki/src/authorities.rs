@@ -110,7 +110,7 @@ impl AuthoritySet {
         let mut all = vec![self.active.certificate().clone()];
         all.extend(self.next.iter().map(|next| next.certificate().clone()));
         all.extend(self.retiring.iter().cloned());
-        TrustBundle::from_der(all, ORIGIN).expect("the constructors checked the certificates")
+        TrustBundle::from_der(all, ORIGIN).expect("the certificates were validated on construction")
     }
 
     /// Rotation step 1: starts trusting `next`. Take step 2 once it is trusted by every member, and

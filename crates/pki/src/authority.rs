@@ -149,7 +149,7 @@ impl Authority {
     /// Returns a trust bundle that contains only this CA.
     pub fn trust(&self) -> TrustBundle {
         TrustBundle::from_der(vec![self.certificate.clone()], "the CA")
-            .expect("the constructors checked the certificate")
+            .expect("the certificate was validated on construction")
     }
 
     pub(crate) fn certificate(&self) -> &CertificateDer<'static> {

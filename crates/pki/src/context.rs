@@ -97,7 +97,7 @@ impl Context {
                 user: None,
             },
         };
-        Zeroizing::new(serde_json::to_vec(&file).expect("strings and empty maps are JSON"))
+        Zeroizing::new(serde_json::to_vec(&file).expect("a context always serializes to JSON"))
     }
 
     fn from_json(json: &[u8], origin: &str) -> Result<Self, ContextError> {

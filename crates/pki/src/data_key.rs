@@ -210,7 +210,7 @@ fn derive(bytes: &[u8; KEY_LEN], purpose: &[u8]) -> Zeroizing<[u8; KEY_LEN]> {
         .extract(bytes)
         .expand(&[purpose], hkdf::HKDF_SHA256)
         .and_then(|okm| okm.fill(&mut *key))
-        .expect("HKDF-SHA256 gives 32 bytes");
+        .expect("32 bytes is within the output limit of HKDF-SHA256");
     key
 }
 

@@ -83,10 +83,11 @@ struct Payload<'a> {
 impl Payload<'_> {
     fn encode(&self) -> SecretString {
         let plain = postcard::to_extend(self, Vec::with_capacity(BUFFER_BYTES));
-        let plain = Zeroizing::new(plain.expect("bytes and text encode"));
+        let plain = Zeroizing::new(plain.expect("a token payload always serializes"));
         let deflated = deflate(&plain);
         let mut bytes = Zeroizing::new(Vec::with_capacity(HEADER_LEN + deflated.len()));
-        let length = u16::try_from(deflated.len()).expect("contents are limited");
+        let length =
+            u16::try_from(deflated.len()).expect("a token's size limits keep it below 64 KiB");
         bytes.extend_from_slice(&length.to_be_bytes());
         bytes.extend_from_slice(&checksum(&deflated));
         bytes.extend_from_slice(&deflated);
@@ -285,8 +286,8 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
 fn deflate(plain: &[u8]) -> Zeroizing<Vec<u8>> {
     let mut sink = Zeroizing::new(Vec::with_capacity(plain.len() + 64));
     let mut encoder = DeflateEncoder::new(&mut *sink, Compression::best());
-    encoder.write_all(plain).expect("writing to memory succeeds");
-    encoder.finish().expect("writing to memory succeeds");
+    encoder.write_all(plain).expect("writing to memory cannot fail");
+    encoder.finish().expect("writing to memory cannot fail");
     sink
 }
 

@@ -75,8 +75,8 @@ impl PrivateKey {
 
     /// Runs `use_pair` with an rcgen copy of the key, then zeroizes the copy.
     pub(crate) fn with_pair<T>(&self, use_pair: impl FnOnce(&KeyPair) -> T) -> T {
-        let mut pair =
-            KeyPair::try_from(self.der.as_slice()).expect("the constructors had rcgen accept it");
+        let mut pair = KeyPair::try_from(self.der.as_slice())
+            .expect("rcgen validated the key on construction");
         let result = use_pair(&pair);
         pair.zeroize();
         result

@@ -34,7 +34,7 @@ impl PassKey {
             .extract(secret)
             .expand(&[HKDF_CONTEXT], hkdf::HKDF_SHA256)
             .and_then(|okm| okm.fill(&mut *key))
-            .expect("HKDF-SHA256 gives 32 bytes");
+            .expect("32 bytes is within the output limit of HKDF-SHA256");
         Self(hmac::Key::new(hmac::HMAC_SHA256, &*key))
     }
 }
@@ -70,7 +70,7 @@ pub struct Pass {
 impl Pass {
     /// Signs the pass and returns the token for the browser.
     pub fn sign(&self, key: &PassKey) -> String {
-        let payload = serde_json::to_vec(self).expect("a pass is plain data");
+        let payload = serde_json::to_vec(self).expect("a pass always serializes to JSON");
         let signature = hmac::sign(&key.0, &payload);
         format!("{}.{}", URL_SAFE_NO_PAD.encode(&payload), URL_SAFE_NO_PAD.encode(signature))
     }
@@ -100,7 +100,9 @@ impl Pass {
 /// Returns an unguessable code: 128 random bits in hex.
 pub fn random_code() -> String {
     let mut bytes = [0; 16];
-    SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .expect("the system's random number generator is always available");
     hex::encode(bytes)
 }
 

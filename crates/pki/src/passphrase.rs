@@ -139,7 +139,8 @@ impl KeyLock {
     /// Serializes the lock as one word. Send it only over a mutually authenticated connection: its
     /// holder can decrypt anything it encrypts.
     pub fn expose_encoded(&self) -> Zeroizing<String> {
-        let params = serde_json::to_vec(&self.params).expect("a recipe is plain data");
+        let params = serde_json::to_vec(&self.params)
+            .expect("key derivation parameters always serialize to JSON");
         let key = Zeroizing::new(STANDARD.encode(*self.key));
         Zeroizing::new(format!("{}.{}", STANDARD.encode(params), *key))
     }

@@ -56,7 +56,7 @@ impl TrustBundle {
     }
 
     pub(crate) fn split_first(&self) -> (&CertificateDer<'static>, &[CertificateDer<'static>]) {
-        self.certificates.split_first().expect("a bundle has at least one")
+        self.certificates.split_first().expect("a bundle has at least one certificate")
     }
 
     pub(crate) fn contains(&self, certificate: &CertificateDer<'_>) -> bool {

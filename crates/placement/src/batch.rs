@@ -75,7 +75,8 @@ impl AssignmentBatch {
 
     /// Writes an assignment. `revision` is the revision of the one it replaces, 0 when there was none.
     pub fn put(&mut self, replica: &ReplicaKey, assignment: &Assignment, revision: Revision) {
-        let value = serde_json::to_vec(assignment).expect("an assignment is plain data");
+        let value =
+            serde_json::to_vec(assignment).expect("an assignment always serializes to JSON");
         let key = keyspace::assignment(replica);
         self.writes_for(&replica.group, &replica.name).put(key, value, revision);
     }
@@ -98,14 +99,14 @@ impl AssignmentBatch {
         if volumes.is_empty() {
             return writes.delete(key, Some(revision));
         }
-        let value = serde_json::to_vec(volumes).expect("a record of volumes is plain data");
+        let value = serde_json::to_vec(volumes).expect("a volume record always serializes to JSON");
         writes.put(key, value, revision);
     }
 
     /// Writes the rollout of an object. `revision` is the revision of the one it replaces, 0 when there
     /// was none.
     pub fn put_rollout(&mut self, group: &str, name: &str, rollout: &Rollout, revision: Revision) {
-        let value = serde_json::to_vec(rollout).expect("a rollout is plain data");
+        let value = serde_json::to_vec(rollout).expect("a rollout always serializes to JSON");
         self.writes_for(group, name).put(keyspace::rollout(group, name), value, revision);
     }
 

@@ -93,7 +93,7 @@ impl<'a> Scope<'a> {
                 }
             }
             if resolved.is_empty() {
-                return Err(failure.expect("an open variable either renders or fails"));
+                return Err(failure.expect("no variable was resolved, so at least one failed"));
             }
             for (name, value) in resolved {
                 pending.remove(&name);

@@ -113,7 +113,10 @@ impl Client {
 
     /// Returns the repository of a reference, which must point to this registry.
     fn repository<'a>(&self, reference: &'a Reference) -> &'a str {
-        debug_assert_eq!(reference.registry, self.registry, "a client has one registry");
+        debug_assert_eq!(
+            reference.registry, self.registry,
+            "a client is used only for its own registry"
+        );
         &reference.repository
     }
 
@@ -301,7 +304,7 @@ fn basic(credential: &Credential) -> HeaderValue {
     let Credential { username, password } = credential;
     let user_password = Zeroizing::new(format!("{username}:{}", password.expose_secret()));
     let encoded = Zeroizing::new(BASE64_STANDARD.encode(user_password.as_bytes()));
-    secret_header(&format!("Basic {}", *encoded)).expect("base64 has no letter that headers refuse")
+    secret_header(&format!("Basic {}", *encoded)).expect("base64 is always a valid header value")
 }
 
 /// Builds a header value that is marked as sensitive, so it is not logged.

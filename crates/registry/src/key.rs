@@ -127,13 +127,16 @@ impl PrivateKey {
     /// Returns the public key.
     pub fn public(&self) -> PublicKey {
         let point = self.0.public_key().as_ref();
-        PublicKey(point.try_into().expect("points of the curve P-256 have 65 bytes"))
+        PublicKey(point.try_into().expect("an uncompressed P-256 point has 65 bytes"))
     }
 
     /// Signs a message. The signature is `r` and `s`, 32 bytes each.
     pub(crate) fn sign(&self, message: &[u8]) -> Vec<u8> {
         let signature = self.0.sign(&SystemRandom::new(), message);
-        signature.expect("the system has random numbers").as_ref().to_vec()
+        signature
+            .expect("the system's random number generator is always available")
+            .as_ref()
+            .to_vec()
     }
 }
 

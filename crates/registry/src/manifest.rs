@@ -81,5 +81,5 @@ pub(crate) struct Index {
 
 /// Serializes plain data as JSON.
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("plain data with text keys is valid JSON")
+    serde_json::to_vec(value).expect("registry types always serialize to JSON")
 }

@@ -352,7 +352,7 @@ impl<R: Records> Controller<R> {
         tracing::trace!(target: "smr_agent::visit", replica = %key, "planning");
         let (_, is_new) = self.state.entry(key, now);
         self.state.refresh_desired(records, key);
-        let entry = self.state.entries.get_mut(key).expect("inserted above");
+        let entry = self.state.entries.get_mut(key).expect("the entry was inserted above");
         let before = RemoteStatus::from_status(&entry.replica.status);
         entry.replica.engine_down.clone_from(&self.engine_down);
         entry.adopt_unpinned();

@@ -267,6 +267,6 @@ impl<R: Records> NodeState<R> {
             status.restart_token = self.restarts.get(key).cloned().unwrap_or_default();
             self.entries.insert(key.clone(), ReplicaEntry::new(status));
         }
-        (self.entries.get_mut(key).expect("inserted just now if it was not there"), is_new)
+        (self.entries.get_mut(key).expect("a missing entry was inserted above"), is_new)
     }
 }

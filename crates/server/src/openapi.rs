@@ -51,7 +51,7 @@ pub(crate) fn text(table: &[Route]) -> String {
             },
         },
     });
-    let mut text = serde_json::to_string_pretty(&document).expect("a JSON value can be written");
+    let mut text = serde_json::to_string_pretty(&document).expect("a JSON value always serializes");
     text.push('\n');
     text
 }

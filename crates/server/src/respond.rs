@@ -63,7 +63,7 @@ impl IntoResponse for Failure {
 
 /// Builds a JSON response.
 pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Response {
-    let body = serde_json::to_vec(value).expect("wire types are plain data with string keys");
+    let body = serde_json::to_vec(value).expect("wire types always serialize to JSON");
     typed(status, "application/json", Body::from(body))
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn lines(
     end: StreamEnd,
 ) -> Response {
     let lines = until(items, end, StreamItem::Error).map(|item| {
-        let mut line = serde_json::to_vec(&item).expect("wire types are plain data");
+        let mut line = serde_json::to_vec(&item).expect("wire types always serialize to JSON");
         line.push(b'\n');
         Ok::<_, Infallible>(Bytes::from(line))
     });
@@ -116,8 +116,9 @@ pub(crate) fn frames(
     chunks: impl Stream<Item = Result<LogChunk, ApiError>> + Send + 'static,
     end: StreamEnd,
 ) -> Response {
-    let last =
-        |error: ApiError| frame(3, &serde_json::to_vec(&error).expect("wire types are plain data"));
+    let last = |error: ApiError| {
+        frame(3, &serde_json::to_vec(&error).expect("wire types always serialize to JSON"))
+    };
     let frames = chunks.map(move |chunk| match chunk {
         Ok(chunk) => frame(if chunk.stderr { 2 } else { 1 }, &chunk.data),
         Err(error) => last(error),

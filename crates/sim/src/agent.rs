@@ -67,7 +67,7 @@ fn read_all(view: &MemoryView) -> (u64, Vec<KeyValue>) {
     let (mut revision, mut kvs) = (0, Vec::new());
     for prefix in PREFIXES {
         let found = smr_state::range(view, &RangeQuery::prefix(prefix));
-        let found = found.expect("a map in memory is readable");
+        let found = found.expect("reading an in-memory map cannot fail");
         revision = found.revision;
         kvs.extend(found.kvs);
     }
@@ -191,7 +191,7 @@ impl Agent {
     fn list(&mut self, engine: &Engine, cx: &Context<'_>) {
         if !engine.up {
             self.list_at = cx.now + RETRY_INTERVAL;
-            self.controller.engine_down("the engine does not answer");
+            self.controller.engine_down("the engine is not responding");
             return self.reporter.set_engine_ready(false);
         }
         self.list_at = cx.now + RESYNC_INTERVAL;
@@ -310,7 +310,7 @@ impl Agent {
 }
 
 pub(crate) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    serde_json::to_vec(value).expect("records are plain data")
+    serde_json::to_vec(value).expect("a record always serializes to JSON")
 }
 
 /// Derives a replica from a container name, for the injected bug that ignores labels.

@@ -41,7 +41,7 @@ impl World {
                 let other = other.node;
                 self.checker.fail(
                     Check::StopFirst,
-                    format!("n{id} makes {key} while it runs on n{other}, which is to stop first"),
+                    format!("n{id} creates {key} before n{other} has stopped it"),
                 );
                 return;
             }
@@ -54,7 +54,7 @@ impl World {
             if !node.engine.foreign_intact() {
                 self.checker.fail(
                     Check::ForeignUntouched,
-                    format!("a container of somebody else is gone from n{}", node.id),
+                    format!("an unmanaged container was removed from n{}", node.id),
                 );
             }
             for container in node.engine.containers.values() {
@@ -62,7 +62,7 @@ impl World {
                 if is_mislabeled {
                     self.checker.fail(
                         Check::OwnLabels,
-                        format!("a container on n{} has another's label", node.id),
+                        format!("a container on n{} has another owner's label", node.id),
                     );
                 }
             }
@@ -107,7 +107,7 @@ impl World {
             }
         }
         let length = self.checker.committed_count();
-        self.log(|| format!("all is settled, with {length} entries"));
+        self.log(|| format!("converged with {length} committed entries"));
         self.compare_copies();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.abandon_user_requests(id);
@@ -132,16 +132,16 @@ impl World {
         for id in &members {
             let Some(node) = self.nodes.get(id) else { continue };
             if !node.up {
-                return fail(format!("member n{id} does not run"));
+                return fail(format!("member n{id} is not running"));
             }
             if node.state.applied != self.checker.committed_count() {
-                return fail(format!("n{id} has not applied everything"));
+                return fail(format!("n{id} has not applied all entries"));
             }
             if mirror.is_down(*id) {
                 return fail(format!("n{id} counts as down"));
             }
             if !node.agent.reporter.is_idle() {
-                return fail(format!("n{id} has something to report"));
+                return fail(format!("n{id} has unreported statuses"));
             }
         }
         let may_vote =
@@ -151,10 +151,10 @@ impl World {
         let count = [0, 1, 1, 3, 3, 5][eligible.len().min(5)];
         if config.is_joint() || !config.voters.is_subset(&eligible) || config.voters.len() != count
         {
-            return fail(format!("of {eligible:?} {count} are to vote, and there is {config:?}"));
+            return fail(format!("expected {count} voters from {eligible:?}, found {config:?}"));
         }
         if config.all().collect::<BTreeSet<u64>>() != members {
-            return fail(format!("the members are {members:?}, and there is {config:?}"));
+            return fail(format!("expected members {members:?}, found {config:?}"));
         }
         let objects = mirror.objects.values();
         objects
@@ -191,7 +191,7 @@ impl World {
             match mirror.assignments.get(&key) {
                 None => return fail(format!("{key} has no assignment")),
                 Some((it, _)) if it.uid != object.uid => {
-                    return fail(format!("{key} is assigned for an object of the past"));
+                    return fail(format!("the assignment of {key} belongs to a deleted object"));
                 }
                 Some((it, _)) if it.node.is_none() && it.reason.is_none() => {
                     return fail(format!("{key} has no node and no reason"));
@@ -204,7 +204,7 @@ impl World {
         for (key, (it, _)) in mirror.assignments.range(range) {
             let Some(id) = it.node else { continue };
             if !members.contains(&id) {
-                return fail(format!("{key} is assigned to n{id}, which is no member"));
+                return fail(format!("{key} is assigned to n{id}, which is not a member"));
             }
             let Some(wanted) = mirror.object_at(&key.object(), &it.uid, it.generation) else {
                 return fail(format!("the definition of {key} is not known: {it:?}"));
@@ -216,11 +216,13 @@ impl World {
             }
             let running: Vec<&str> = node.engine.running(key).map(|it| it.image.as_str()).collect();
             if running != [wanted.image_reference().as_str()] {
-                return fail(format!("{key} is to run once on n{id} and there is {running:?}"));
+                return fail(format!(
+                    "expected one container of {key} on n{id}, found {running:?}"
+                ));
             }
             let status = mirror.statuses.get(key).and_then(|by_node| by_node.get(&id));
             if !status.is_some_and(|(it2, _)| it2.ready && it2.generation == it.generation) {
-                return fail(format!("the status of {key} on n{id} is not true: {status:?}"));
+                return fail(format!("the status of {key} on n{id} is incorrect: {status:?}"));
             }
         }
         None
@@ -235,7 +237,7 @@ impl World {
                 .and_then(Object::spec)
                 .is_some_and(|spec| spec.is_global() || key.index <= spec.replica_count());
             if !is_desired || object.is_none_or(|object| object.uid != it.uid) {
-                return fail(format!("{key} is assigned and nobody wants it"));
+                return fail(format!("{key} is assigned but no longer desired"));
             }
         }
         for (key, by_node) in &mirror.statuses {
@@ -244,7 +246,7 @@ impl World {
                 if assigned != Some(*id) && !may_stay(key, mirror) {
                     let it = mirror.assignments.get(key).map(|(it, _)| it);
                     return fail(format!(
-                        "n{id} has a status of {key}, which is not its own: {it:?}"
+                        "n{id} has a status for {key}, which is not assigned to it: {it:?}"
                     ));
                 }
             }
@@ -256,7 +258,9 @@ impl World {
                 let assigned = mirror.assignments.get(key).and_then(|(it, _)| it.node);
                 if assigned != Some(node.id) && !may_stay(key, mirror) {
                     let id = node.id;
-                    return fail(format!("n{id} has a container of {key}, which is not its own"));
+                    return fail(format!(
+                        "n{id} has a container of {key}, which is not assigned to it"
+                    ));
                 }
             }
         }

@@ -63,7 +63,7 @@ impl World {
             });
             if let Some(client) = still_routing.filter(|_| container.observed.is_running()) {
                 let (client, id, key) = (client.id, &container.observed.id, &stop.key);
-                let message = format!("n{client} leads to {id} of {key}, which gets its signal");
+                let message = format!("n{client} routes to {id} of {key}, which is being stopped");
                 self.checker.fail(Check::RoutesOnlyToReady, message);
             }
         }
@@ -81,7 +81,7 @@ impl World {
                 if let Some(container) = container.filter(|it| it.awaits_check) {
                     let (client, id, key) = (client.id, &container.observed.id, endpoint.replica);
                     let message =
-                        format!("n{client} leads to {id} of {key}, which was never ready");
+                        format!("n{client} routes to {id} of {key}, which was never ready");
                     self.checker.fail(Check::RoutesOnlyToReady, message);
                 }
             }
@@ -104,7 +104,7 @@ impl World {
             let routed: BTreeSet<IpAddr> = node.agent.endpoints().map(|it| it.address).collect();
             (!ready.is_subset(&routed) || !routed.is_subset(&running)).then(|| Failure {
                 check: Check::RoutesOnlyToReady,
-                message: format!("n{} leads to {routed:?}, and {ready:?} are ready", node.id),
+                message: format!("n{} routes to {routed:?}, but {ready:?} are ready", node.id),
             })
         })
     }

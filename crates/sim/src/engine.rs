@@ -71,7 +71,7 @@ impl EngineOp {
         match action {
             Action::Pull { image, .. } => Self::Pull(image),
             Action::Create { spec, hash, generation, role } => {
-                debug_assert_eq!(role, Role::Main, "definitions here have no init containers");
+                debug_assert_eq!(role, Role::Main, "simulated definitions have no init containers");
                 let has_check = spec.labels.contains_key(READINESS_LABEL);
                 let (name, image, mounts) = (spec.name, spec.image, spec.mounts);
                 Self::Create { name, image, hash, generation, mounts, has_check }

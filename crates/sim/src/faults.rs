@@ -42,7 +42,9 @@ impl World {
                 self.network.duplication = 50;
                 self.network.delay = [20, 100, 400][self.random.below(3) as usize];
                 let (loss, delay) = (self.network.loss, self.network.delay);
-                self.log(|| format!("the network loses {loss}/1000 and takes up to {delay} ms"));
+                self.log(|| {
+                    format!("the network drops {loss}/1000 messages and adds up to {delay} ms")
+                });
                 self.schedule(duration, Event::Repair(Repair::Network));
             }
             60..68 => {
@@ -84,7 +86,7 @@ impl World {
         }
         let group: Vec<u64> =
             ids.iter().zip(&sides).filter(|(_, it)| **it).map(|(id, _)| *id).collect();
-        let verb = if one_way { "cannot send to" } else { "is cut from" };
+        let verb = if one_way { "cannot send to" } else { "is partitioned from" };
         self.log(|| format!("{group:?} {verb} the others"));
         self.schedule(duration, Event::Repair(Repair::Network));
     }
@@ -114,7 +116,7 @@ impl World {
                 }
             }
         });
-        let label = ["slow", "failing", "away"][kind as usize];
+        let label = ["slow", "failing", "unreachable"][kind as usize];
         self.log(|| format!("the engine of n{id} is {label}"));
         self.schedule(duration, Event::Repair(Repair::Engine(id)));
     }
@@ -155,11 +157,11 @@ impl World {
             Repair::Network => {
                 self.network.heal();
                 (self.network.loss, self.network.duplication, self.network.delay) = (0, 0, 5);
-                self.log(|| "the network is whole".to_owned());
+                self.log(|| "the network is restored".to_owned());
             }
             Repair::Link(first, other) => {
                 self.network.restore(first, other);
-                self.log(|| format!("the link between n{first} and n{other} is whole"));
+                self.log(|| format!("the link between n{first} and n{other} is restored"));
             }
             Repair::Disk(id) => {
                 self.with_node(id, |node, _| {

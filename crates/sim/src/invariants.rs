@@ -60,7 +60,10 @@ impl InvariantChecker {
     ) {
         let known = *self.leaders.entry(term).or_insert(node);
         if known != node {
-            self.fail(Check::OneLeader, format!("n{known} and n{node} both lead in term {term}"));
+            self.fail(
+                Check::OneLeader,
+                format!("n{known} and n{node} are both leaders in term {term}"),
+            );
         }
         let mut last = base;
         for (index, entry_term) in log {
@@ -69,7 +72,7 @@ impl InvariantChecker {
                 && *committed != entry_term
             {
                 let why = format!(
-                    "n{node} leads in term {term} with another entry {index} than was committed"
+                    "entry {index} on n{node}, leader of term {term}, differs from the committed one"
                 );
                 return self.fail(Check::LeaderCompleteness, why);
             }
@@ -78,7 +81,9 @@ impl InvariantChecker {
             let all = self.committed_count();
             self.fail(
                 Check::LeaderCompleteness,
-                format!("n{node} leads in term {term} with {last} entries, {all} are committed"),
+                format!(
+                    "n{node}, leader of term {term}, has only {last} of {all} committed entries"
+                ),
             );
         }
     }
@@ -111,14 +116,14 @@ impl InvariantChecker {
             Some((term, _)) => {
                 let (index, node_term, term) = (entry.index, entry.term, *term);
                 self.fail(Check::CommittedStays, format!(
-                    "entry {index} is of term {term} and, for n{node}, of term {node_term}: both committed"
+                    "entry {index} was committed in both term {term} and, on n{node}, term {node_term}"
                 ));
             }
             None => {
                 let index = entry.index;
                 self.fail(
                     Check::CommittedStays,
-                    format!("n{node} commits entry {index} before those in front of it"),
+                    format!("n{node} commits entry {index} before earlier entries"),
                 );
             }
         }
@@ -136,7 +141,7 @@ impl InvariantChecker {
         if !right {
             let (index, term) = (entry.index, entry.term);
             self.fail(Check::LeaderAssigns, format!(
-                "entry {index} of term {term} assigns replicas and is not of that term's leader: {origin:?}"
+                "entry {index} of term {term} assigns replicas but is not from that term's leader: {origin:?}"
             ));
         }
     }
@@ -154,7 +159,7 @@ impl InvariantChecker {
             let first = *self.data.entry(volume).or_insert(node);
             if first != node {
                 let message =
-                    format!("{replica} starts on n{node}, its data ({source}) are on n{first}");
+                    format!("{replica} starts on n{node}, but its data ({source}) is on n{first}");
                 self.fail(Check::DataStays, message);
             }
         }
@@ -183,7 +188,7 @@ impl InvariantChecker {
             && !self.removed.contains(&host)
         {
             let message = format!(
-                "{replica} counts {count} in {volume} on n{node}; on n{host} there is {before}"
+                "{replica} has count {count} in {volume} on n{node}, but {before} on n{host}"
             );
             self.fail(Check::CountersContinue, message);
         }
@@ -198,7 +203,7 @@ impl InvariantChecker {
             let index = state.applied;
             self.fail(
                 Check::CopiesAgree,
-                format!("the state of n{node} after entry {index} is not that of others"),
+                format!("the state of n{node} after entry {index} differs from other nodes"),
             );
         }
     }
@@ -210,7 +215,9 @@ impl InvariantChecker {
         if !kept {
             self.fail(
                 Check::AcknowledgedStays,
-                format!("write {request:?} is acknowledged as entry {index}, which it is not"),
+                format!(
+                    "write {request:?} was acknowledged as entry {index}, but that entry differs"
+                ),
             );
         }
     }
@@ -225,7 +232,7 @@ impl InvariantChecker {
                 || own.assignments.get(&key).map(|(it, _)| it.uid.clone()) != uid;
             if is_new && !own.node(target).is_some_and(|it| it.is_active()) {
                 self.fail(Check::SchedulableNodesOnly, format!(
-                    "n{node} assigns {key} to n{target}, which is down, paused, drained or no member"
+                    "n{node} assigns {key} to n{target}, which is down, paused, drained or not a member"
                 ));
             }
         }

@@ -58,7 +58,7 @@ impl History {
                 format!("  {}-{returned} {:?}", it.called, it.kind)
             })
             .collect();
-        Some(format!("operations on {key} have no order:\n{}", lines.join("\n")))
+        Some(format!("operations on {key} are not linearizable:\n{}", lines.join("\n")))
     }
 }
 

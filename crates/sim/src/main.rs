@@ -1,6 +1,10 @@
 //! Simulates many seeds; `cargo xtask sim` runs it.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command talks on the terminal")]
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a command-line tool prints to the terminal"
+)]
 
 use std::{process::ExitCode, time::Instant};
 
@@ -9,8 +13,8 @@ use smr_sim::{Bug, Options, run};
 const HELP: &str = "\
 smr-sim [--seeds N] [--steps M] [--seed S] [--nodes K] [--trace] [--calm] [--bug NAME]
 
-Simulates seeds 0 to N-1 (or from S on) for M steps each; stops at the first failure and tells its story.
---trace tells the whole story of one seed. --bug makes a deliberate mistake.";
+Simulates seeds 0 to N-1 (or from S on) for M steps each; stops at the first failure and prints its trace.
+--trace prints the full trace of one seed. --bug injects a known bug.";
 
 struct Arguments {
     first: u64,
@@ -60,7 +64,7 @@ fn main() -> ExitCode {
         }
         if let Some(failure) = report.failure {
             println!(
-                "\nseed {seed} fails at step {}: {failure}\nagain: cargo xtask sim --seed {seed} --steps {} --trace",
+                "\nseed {seed} fails at step {}: {failure}\nto reproduce: cargo xtask sim --seed {seed} --steps {} --trace",
                 report.steps, options.steps
             );
             return ExitCode::FAILURE;
@@ -68,8 +72,9 @@ fn main() -> ExitCode {
         if done % 50 == 0 || done == seeds {
             let seconds = started.elapsed().as_secs_f64();
             println!(
-                "{done} of {seeds} seeds hold: {events} events, {:.0} h simulated in {seconds:.0} s, \
-                 {acknowledged} acknowledged writes, {operations} reads and writes with an order",
+                "{done} of {seeds} seeds passed: {events} events, {:.0} h simulated in \
+                 {seconds:.0} s, {acknowledged} acknowledged writes, {operations} linearizable \
+                 reads and writes",
                 millis as f64 / 3_600_000.0
             );
         }

@@ -108,7 +108,7 @@ impl Node {
         self.probing.clear();
         self.recover(cx);
         let (id, applied) = (self.id, self.state.applied);
-        cx.log(id, || format!("starts with its copy as of entry {applied}"));
+        cx.log(id, || format!("starts with its state as of entry {applied}"));
     }
 
     fn recover(&mut self, cx: &mut Context<'_>) {
@@ -157,7 +157,7 @@ impl Node {
             }
             Message::Removed => {
                 if self.mirror.members.len() > 1 || !self.raft.is_leader() {
-                    cx.log(self.id, || "is told that it was removed, and stops".to_owned());
+                    cx.log(self.id, || "learns that it was removed, and stops".to_owned());
                     self.up = false;
                     self.retired = true;
                     self.leader = None;
@@ -212,7 +212,7 @@ impl Node {
                 "id": 0, "name": "", "addresses": [], "version": "", "engine": "",
                 "engineReady": true, "startedAt": "2026-01-01T00:00:00Z",
             }))
-            .expect("a node's status with little in it")
+            .expect("the literal has all required fields of a node status")
         }
     }
 
@@ -314,7 +314,7 @@ impl Node {
             self.mirror = Mirror::load(&self.state.view);
             cx.checker.check_applied(self.id, &self.state);
             self.agent.reload(&self.state.view, &self.mirror);
-            cx.log(self.id, || format!("takes over a copy as of entry {}", snapshot.index));
+            cx.log(self.id, || format!("installs a snapshot at entry {}", snapshot.index));
         }
         while self.state.applied < self.raft.commit {
             let Some(entry) = self.raft.entry(self.state.applied + 1).cloned() else { return };

@@ -294,7 +294,7 @@ impl Raft {
             };
             if cx.now > self.leader_since + LEADER_LEASE && !self.config.majority(is_responsive) {
                 let id = self.id;
-                cx.log(id, || "heard from no majority, leads no more".to_owned());
+                cx.log(id, || "lost contact with a quorum, steps down".to_owned());
                 self.become_follower(self.term, None, cx);
                 return;
             }

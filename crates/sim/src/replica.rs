@@ -62,8 +62,8 @@ impl State {
     }
 
     fn run(&mut self, command: &Command) -> (CommandResult, Vec<Commit>) {
-        let mut machine = Machine::new(&self.view).expect("a map in memory is readable");
-        let result = machine.apply(command).expect("a map in memory is readable");
+        let mut machine = Machine::new(&self.view).expect("reading an in-memory map cannot fail");
+        let result = machine.apply(command).expect("reading an in-memory map cannot fail");
         let applied = machine.finish();
         let mut digest = self.digest;
         for (key, value) in applied.changes {

@@ -22,7 +22,7 @@ pub fn stale_read(options: Options) -> Report {
     world.start_user_request(new, "/kv/a", UserOperation::Put(2));
     run(&mut world, 500);
     if !world.nodes[&old].raft.is_leader() {
-        return setup_failed(world, "the old leader knows");
+        return setup_failed(world, "the old leader has already stepped down");
     }
     world.start_user_request(old, "/kv/a", UserOperation::Get);
     run(&mut world, 100);
@@ -73,7 +73,7 @@ pub fn lost_link(options: Options) -> Report {
     };
     let Some(new) = run_until(&mut world, 10_000, heals) else {
         let message =
-            format!("10 s after the link from n{old} to n{isolated} nobody leads for both");
+            format!("no leader reaches both n{old} and n{isolated} 10 s after their link was cut");
         world.checker.fail(Check::LeaderReachesAll, message);
         return report(world);
     };
@@ -109,7 +109,8 @@ fn check_stable_leader(mut world: World, id: u64) -> Report {
         newest.filter(|newest| *newest != term)
     };
     if run_until(&mut world, 60_000, changed).is_some() {
-        let message = format!("n{id} leads, nobody reaches more, and there is an election");
+        let message =
+            format!("an election started although no node reaches more nodes than leader n{id}");
         world.checker.fail(Check::StableLeadership, message);
     }
     report(world)
@@ -150,6 +151,6 @@ fn run_until(
 
 /// Fails a scenario whose setup did not work out.
 fn setup_failed(mut world: World, reason: &str) -> Report {
-    world.checker.fail(Check::ClusterConverges, format!("the story ends early: {reason}"));
+    world.checker.fail(Check::ClusterConverges, format!("scenario setup failed: {reason}"));
     report(world)
 }

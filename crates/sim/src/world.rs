@@ -238,7 +238,7 @@ impl World {
             let clock = node.clock(cx.now);
             for id in job.what.containers() {
                 if node.engine.containers.get(id).is_some_and(|it| it.labels.is_none()) {
-                    let why = format!("n{} touches container {id} of somebody else", node.id);
+                    let why = format!("n{} modifies unmanaged container {id}", node.id);
                     cx.fail(Check::ForeignUntouched, why);
                 }
             }

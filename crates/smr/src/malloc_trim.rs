@@ -7,7 +7,7 @@ const EVERY: std::time::Duration = std::time::Duration::from_secs(30);
 /// Starts a thread that periodically releases free memory. Otherwise glibc keeps most of it, for
 /// example a hundred megabytes for objects that were deleted long ago.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "only the C library itself can be told, and no library offers it")]
+#[expect(unsafe_code, reason = "`malloc_trim` has no safe wrapper")]
 pub(crate) fn start() {
     use std::ffi::c_int;
 

@@ -124,7 +124,11 @@ fn parse_ini(text: &str) -> Result<Flat<'_>, Error> {
             stop - value.len()..stop,
             Content::Text(unquote(value).into()),
         );
-        sections.last_mut().expect("it begins with one").3.push(value);
+        sections
+            .last_mut()
+            .expect("the list starts with one section and never shrinks")
+            .3
+            .push(value);
     }
     let (line, end) = end.ok_or(Error::NotEncrypted)?;
     let body = sections.into_iter().map(|(name, start, line, entries)| {

@@ -24,8 +24,7 @@ pub enum CodecError {
 
 /// Encodes commands: one version byte, then their compact form.
 pub fn encode_commands(commands: &[Command]) -> Vec<u8> {
-    postcard::to_extend(commands, vec![COMMAND_VERSION])
-        .expect("encoding into memory fails for no command")
+    postcard::to_extend(commands, vec![COMMAND_VERSION]).expect("commands always serialize")
 }
 
 /// Decodes the output of [`encode_commands`].

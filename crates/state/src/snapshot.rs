@@ -146,7 +146,7 @@ impl<R: Read> SnapshotReader<R> {
     }
 
     /// Returns the next storage entry, or `None` once the trailer has been verified.
-    #[expect(clippy::type_complexity, reason = "a key and a value, nothing to name")]
+    #[expect(clippy::type_complexity, reason = "a key-value pair needs no type alias")]
     pub fn next_entry(&mut self) -> Result<Option<(&[u8], &[u8])>, SnapshotError> {
         if self.at == self.block.len() && !self.next_block()? {
             return Ok(None);

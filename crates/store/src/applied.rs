@@ -385,7 +385,7 @@ impl Applied {
         let flushed = db.flush().map_err(io::Error::other);
         drop(db);
         if let Err(error) = flushed.and_then(|_| self.trust.mark_clean()) {
-            tracing::warn!(error = %error, "cannot sync the applied state, the next start may replay more");
+            tracing::warn!(error = %error, "cannot sync the applied state; the next start may replay more log entries");
         }
     }
 
@@ -618,7 +618,7 @@ fn read_head(db: &sled::Db) -> Result<(Head, u64), Fault> {
 }
 
 fn encode(stored: &StoredMarker) -> Vec<u8> {
-    postcard::to_stdvec(stored).expect("encoding into memory fails for no marker")
+    postcard::to_stdvec(stored).expect("a marker always serializes")
 }
 
 fn fault(error: smr_state::Error<Fault>) -> Fault {

@@ -260,8 +260,7 @@ impl RaftNetwork<TypeConfig> for Connection {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![RPC_VERSION])
-        .expect("encoding into memory fails for no message")
+    postcard::to_extend(value, vec![RPC_VERSION]).expect("a Raft message always serializes")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {

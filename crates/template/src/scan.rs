@@ -275,7 +275,7 @@ impl Scanner<'_> {
 
     fn open(&mut self, offset: usize, keyword: &'static str) -> Result<(), Error> {
         if keyword == "define" && !self.blocks.is_empty() {
-            return Err(self.error(offset, "`define` inside of another block"));
+            return Err(self.error(offset, "`define` inside another block"));
         }
         self.blocks.push(Block { keyword, offset, has_else: false, links: 0 });
         self.check_depth(offset)

@@ -65,7 +65,8 @@ impl TrialMarker {
     }
 
     fn write(&self, path: &Path) -> anyhow::Result<()> {
-        let text = serde_json::to_vec_pretty(self).expect("a mark is plain data");
+        let text =
+            serde_json::to_vec_pretty(self).expect("a pending upgrade always serializes to JSON");
         Ok(write_private(path, &text)?)
     }
 

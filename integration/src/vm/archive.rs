@@ -73,8 +73,8 @@ impl Archive {
             return;
         }
         self.entries += 1;
-        let size = u32::try_from(content.len()).expect("files are below 4 GiB");
-        let name = u32::try_from(path.len() + 1).expect("names are short");
+        let size = u32::try_from(content.len()).expect("test files are smaller than 4 GiB");
+        let name = u32::try_from(path.len() + 1).expect("a path is shorter than 4 GiB");
         let fields = [self.entries, mode, 0, 0, 1, 0, size, 0, 0, 0, 0, name, 0];
         self.bytes.extend(b"070701");
         for field in fields {

@@ -17,7 +17,10 @@ pub struct Printer {
     terminal: bool,
 }
 
-#[allow(clippy::unused_self, reason = "the only way to print is to have been given a printer")]
+#[allow(
+    clippy::unused_self,
+    reason = "taking `self` ensures that all output goes through a printer"
+)]
 impl Printer {
     /// Creates a printer for the standard streams.
     pub fn new(choice: clap::ColorChoice) -> Self {

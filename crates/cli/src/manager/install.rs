@@ -111,7 +111,7 @@ pub(super) fn uninstall(settings: &Settings, args: &UninstallArgs, hooks: Hooks)
     // This only succeeds if the directory contains no other files.
     let _ = fs::remove_dir(CONFIG_DIR);
     let printer = settings.printer;
-    printer.line(format_args!("nothing of node {} is left on this machine", local.name))?;
+    printer.line(format_args!("node {} was completely removed from this machine", local.name))?;
     if has_unit {
         printer.note("its systemd service was removed");
     }

@@ -28,7 +28,7 @@ pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
         .map_err(|source| Error::Write { path: path.clone(), source })?;
     systemctl(&["daemon-reload"])?;
     systemctl(&["enable", "--quiet", UNIT_NAME])?;
-    settings.printer.line(format_args!("{} starts with the machine", path.display()))?;
+    settings.printer.line(format_args!("{} is enabled to start at boot", path.display()))?;
     settings.printer.note("`smrmgr service-start` starts it now");
     Ok(DONE)
 }

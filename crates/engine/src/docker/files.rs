@@ -14,8 +14,8 @@ pub(super) fn archive(files: &[ContainerFile]) -> io::Result<Vec<u8>> {
     append(tar::Builder::new(Vec::new()), files)
 }
 
-/// A root-only directory inside a file volume, because other users of the host may know the
-/// volume's name.
+/// A root-only directory inside a file volume. The volume's name determines its path on the host,
+/// so a user who knows the name could otherwise read the files, which may contain secrets.
 pub(super) const PRIVATE_DIR: &str = "private";
 
 /// Builds an archive with the files and the possibly empty `directories` under [`PRIVATE_DIR`].

@@ -39,7 +39,7 @@ impl MemoryEngine {
             return Err(Error::NotOurs { what: describe(&spec.name) });
         }
         if spec.files.iter().any(|f| !f.path.starts_with('/') || f.path.contains("/../")) {
-            return Err(Error::Refused { operation, source: source("bad path of a file") });
+            return Err(Error::Refused { operation, source: source("invalid file path") });
         }
         let mut world = self.world();
         if !world.images.contains(&spec.image) {

@@ -62,7 +62,8 @@ impl Expressions {
     /// Translates the destination to the addresses of the slots, round-robin.
     pub(in super::super) fn dnat_round_robin(self, slots: &RoundRobinMap) -> Self {
         const IN_TURN: u32 = 0;
-        let count = u32::try_from(slots.addresses.len()).expect("as many as there are replicas");
+        let count =
+            u32::try_from(slots.addresses.len()).expect("the number of replicas fits in a u32");
         let number = Attributes::new().number(1, REGISTER).number(2, count).number(3, IN_TURN);
         let lookup = Attributes::new()
             .text(1, RoundRobinMap::NAME)

@@ -77,7 +77,7 @@ impl Expressions {
 
     pub(super) fn mask(self, mask: &[u8]) -> Self {
         let value = |bytes: &[u8]| Attributes::new().bytes(1, bytes);
-        let len = u32::try_from(mask.len()).expect("masks are short");
+        let len = u32::try_from(mask.len()).expect("a mask has at most 16 bytes");
         let parts = Attributes::new().number(1, REGISTER).number(2, REGISTER).number(3, len);
         self.push("bitwise", parts.nested(4, value(mask)).nested(5, value(&vec![0; mask.len()])))
     }
@@ -190,8 +190,11 @@ impl Expressions {
         let len = usize::from(network.prefix_len());
         let is_byte_aligned = len > 0 && len.is_multiple_of(8);
         let bytes = if is_byte_aligned { &bytes[..len / 8] } else { &bytes[..] };
-        let loaded =
-            self.payload(NETWORK_HEADER, offset, u32::try_from(bytes.len()).expect("at most 16"));
+        let loaded = self.payload(
+            NETWORK_HEADER,
+            offset,
+            u32::try_from(bytes.len()).expect("an address has at most 16 bytes"),
+        );
         if is_byte_aligned {
             return loaded.compare(operation, bytes);
         }

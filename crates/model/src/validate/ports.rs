@@ -29,7 +29,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         }
     }
     if count > MAX_INGRESS_PORTS {
-        let message = format!("{count} ports with `mode: ingress` are too many");
+        let message = format!("too many ports with `mode: ingress`: {count}");
         let hint = "allowed: 256 per object; use `mode: host` for large ranges";
         problems.error(format!("{root}.ports"), message, hint);
     }
@@ -95,7 +95,7 @@ fn ingress(port: &Port, spec: &ContainersSpec, at: &str, problems: &mut Problems
         problems.error(format!("{at}.mode"), message, "remove one of the two");
     }
     if port.allow.len() > MAX_ALLOWED_NETWORKS {
-        let message = format!("{} entries are too many", port.allow.len());
+        let message = format!("too many entries: {}", port.allow.len());
         problems.error(format!("{at}.allow"), message, "allowed: 64 per port");
     }
     for (index, text) in port.allow.iter().enumerate().take(MAX_ALLOWED_NETWORKS) {

@@ -18,7 +18,7 @@ const MAX_URL_LEN: usize = 1024;
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let field = format!("{root}.routes");
     if spec.routes.len() > MAX_ROUTES {
-        let message = format!("{} routes are too many", spec.routes.len());
+        let message = format!("too many routes: {}", spec.routes.len());
         return problems.error(field, message, "allowed: 100 per object");
     }
     if let Some(port) = spec.occupied_http_port().filter(|_| !spec.routes.is_empty()) {
@@ -37,7 +37,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         security(route, &at, problems);
         duplicates(route, &spec.routes[..index], &at, problems);
         if is_redirect_loop(route, &routes) {
-            let message = format!("`{}` leads back to this route", route.redirect);
+            let message = format!("`{}` redirects back to this route", route.redirect);
             let hint = "redirect to a host or path that has no redirect itself";
             problems.error(format!("{at}.redirect"), message, hint);
         }
@@ -55,7 +55,7 @@ fn has_templates(route: &Route, at: &str, problems: &mut Problems) -> bool {
     ];
     let found = fields.into_iter().find(|(_, text)| is_template(text));
     if let Some((field, _)) = found {
-        let hint = "write the value itself, or use a variable of a pack";
+        let hint = "use a literal value or a pack variable";
         problems.error(format!("{at}.{field}"), "templates are not rendered in routes", hint);
     }
     found.is_some()

@@ -187,7 +187,7 @@ impl Gro {
         if self.free.is_empty() {
             self.flush(write);
         }
-        self.next = self.free.pop().expect("flushing frees slots");
+        self.next = self.free.pop().expect("flushing always frees a slot");
     }
 
     /// Writes the packets that can no longer grow.
@@ -238,7 +238,7 @@ impl Gro {
             Some(flow) if slot.packets > 1 => finish_coalesced(flow, &mut packet[..slot.length]),
             _ => VirtioNetHdr { gso_type: GSO_NONE, ..VirtioNetHdr::default() },
         };
-        virtio.encode(header).expect("the header has its room");
+        virtio.encode(header).expect("the buffer reserves space for the header");
         write(&slot.buffer[..VIRTIO_NET_HDR_LEN + slot.length]);
         slot.flow = None;
         slot.open = false;

@@ -69,7 +69,10 @@ impl Inbound {
     /// Processes one batch from one address: datagrams of `stride` bytes, of which the last may be
     /// shorter. Inner packets are collected in [`Self::gro`]; `write` receives those that must be
     /// flushed immediately.
-    #[expect(clippy::too_many_arguments, reason = "the surroundings of the hot path, by reference")]
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "the hot path borrows each part of its state separately"
+    )]
     pub(super) fn handle_datagrams(
         &mut self,
         plane: &DataPlane,
@@ -265,7 +268,8 @@ impl<'a> DataBatch<'a> {
         write: &mut impl FnMut(&[u8]),
     ) {
         let primary_key = state.config.primary_key;
-        let counter = u64::from_le_bytes(datagram[8..16].try_into().expect("eight bytes"));
+        let counter =
+            u64::from_le_bytes(datagram[8..16].try_into().expect("the slice has exactly 8 bytes"));
         let Some(session) = state.session(self.index).filter(|_| counter < REJECT_AFTER_MESSAGES)
         else {
             self.plane.drops.count(DropReason::UnknownSession);

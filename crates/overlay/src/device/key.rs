@@ -56,7 +56,9 @@ impl PrivateKey {
     /// If the system's random number generator fails; a node cannot run without it.
     pub fn generate() -> Self {
         let mut bytes = Zeroizing::new([0; 32]);
-        SystemRandom::new().fill(bytes.as_mut_slice()).expect("the system gives random bytes");
+        SystemRandom::new()
+            .fill(bytes.as_mut_slice())
+            .expect("the system's random number generator is always available");
         // Clamp like `wg genkey`: any 32 bytes would work, but a clamped key has the same form
         // everywhere.
         bytes[0] &= 0xf8;

@@ -176,7 +176,7 @@ fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
         for _ in 0..READS_PER_POLL {
             let mut chunks = buffers.chunks_exact_mut(MAX_DATAGRAM_BYTES);
             let mut slices: [IoSliceMut<'_>; DATAGRAMS_PER_READ] = std::array::from_fn(|_| {
-                IoSliceMut::new(chunks.next().expect("there are as many as reads"))
+                IoSliceMut::new(chunks.next().expect("the buffer has one chunk per datagram"))
             });
             let count = match udp.receive(&mut slices, &mut meta) {
                 Ok(count) => count,

@@ -157,7 +157,7 @@ fn describe(plane: &DataPlane, port: u16) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::with_capacity(1024 + table.peers.len() * 2048));
     let identities = plane.identities();
     let line = |text: &mut String, name: &str, value: &dyn std::fmt::Display| {
-        writeln!(text, "{name}={value}").expect("strings take everything");
+        writeln!(text, "{name}={value}").expect("writing to a `String` cannot fail");
     };
     line(&mut text, "private_key", &Hex(identities.current.key.bytes()));
     line(&mut text, "listen_port", &port);

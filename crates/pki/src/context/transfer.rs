@@ -75,7 +75,8 @@ impl ExportedContext {
         let mut text = Zeroizing::new(decode_text(&self.text)?);
         let key = decode_key(self.key.expose_secret())?;
         let (nonce, ciphertext) = text.split_at_mut(NONCE_LEN);
-        let nonce = Nonce::try_assume_unique_for_key(nonce).expect("split at the nonce's length");
+        let nonce = Nonce::try_assume_unique_for_key(nonce)
+            .expect("the slice has exactly `NONCE_LEN` bytes");
         let deflated = cipher(&key)
             .open_in_place(nonce, Aad::empty(), ciphertext)
             .map_err(|_| ContextError::DecryptionFailed)?;
@@ -116,7 +117,8 @@ impl Context {
         let mut encoder = DeflateEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&self.to_json()).map_err(|_| ContextError::Contents)?;
         let mut body = Zeroizing::new(encoder.finish().map_err(|_| ContextError::Contents)?);
-        let unique = Nonce::try_assume_unique_for_key(nonce).expect("the rest of the random bytes");
+        let unique = Nonce::try_assume_unique_for_key(nonce)
+            .expect("the slice has exactly `NONCE_LEN` bytes");
         let tag = cipher(key)
             .seal_in_place_separate_tag(unique, Aad::empty(), &mut body)
             .map_err(|_| ContextError::Contents)?;

@@ -171,7 +171,7 @@ async fn run_blocking<T: Send + 'static>(
         Ok(done) => done,
         Err(err) => match err.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            Err(_) => unreachable!("work that has begun is not taken back"),
+            Err(_) => unreachable!("a blocking task is cancelled only when the runtime shuts down"),
         },
     }
 }

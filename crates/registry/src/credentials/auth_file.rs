@@ -72,7 +72,8 @@ fn entries(path: &Path) -> Result<Entries, Error> {
 /// Writes the file atomically.
 fn write(path: &Path, entries: &Entries) -> Result<(), Error> {
     let failed = |source| Error::Write { path: path.to_owned(), source };
-    let text = serde_saphyr::to_string(entries).expect("texts below texts are valid YAML");
+    let text =
+        serde_saphyr::to_string(entries).expect("a map of strings always serializes to YAML");
     let text = Zeroizing::new(text);
     if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;

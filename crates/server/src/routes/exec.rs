@@ -155,7 +155,7 @@ async fn receive(mut source: SplitStream<WebSocket>, input: mpsc::Sender<ExecInp
 }
 
 async fn close(mut sink: SplitSink<WebSocket, Message>, last: &ExecControl) {
-    let text = serde_json::to_string(last).expect("wire types are plain data");
+    let text = serde_json::to_string(last).expect("wire types always serialize to JSON");
     let frame = CloseFrame { code: 1000, reason: Utf8Bytes::from_static("") };
     // Ignore errors: the client may have disconnected.
     let _ = sink.send(Message::Text(text.into())).await;

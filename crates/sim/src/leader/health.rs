@@ -92,7 +92,11 @@ impl Leader {
             return None;
         }
         let health = NodeHealth { state, since: clock, cause, message };
-        let txn = self.placement.nodes().health_txn(node, &health).expect("records are plain data");
+        let txn = self
+            .placement
+            .nodes()
+            .health_txn(node, &health)
+            .expect("a record always serializes to JSON");
         Some((WriteKind::Verdict(node, state, cause), Command::Txn(txn)))
     }
 
@@ -133,7 +137,9 @@ impl Leader {
             match step {
                 Step::Send(request) => self.send_check(request, cx),
                 Step::TransferLeadership { to } => self.begin_transfer(to, cx),
-                Step::Down { .. } | Step::Ready { .. } => unreachable!("verdicts come with a look"),
+                Step::Down { .. } | Step::Ready { .. } => {
+                    unreachable!("recording a response never marks a node down or ready")
+                }
             }
         }
     }
@@ -161,7 +167,7 @@ impl Leader {
             self.detector.transfer_finished(Duration::from_millis(cx.now), false);
             return;
         }
-        cx.log(self.me, || format!("n{to} reaches more nodes and is to lead"));
+        cx.log(self.me, || format!("transfers leadership to n{to}, which reaches more nodes"));
         self.transfer = Some(Transfer { to, until: cx.now + TRANSFER_TIMEOUT, is_notified: false });
     }
 
@@ -196,7 +202,7 @@ impl Leader {
             {
                 return Some(raft.config.completed());
             }
-            cx.log(self.me, || format!("takes over a change of voters, all of {all_voters:?}"));
+            cx.log(self.me, || format!("resumes a membership change with voters {all_voters:?}"));
             return Some(raft.config.towards(all_voters));
         }
         let last = raft.last().0;
@@ -227,7 +233,7 @@ impl Leader {
                 return None;
             }
         }
-        cx.log(self.me, || format!("voters are to be {:?}", config.voters));
+        cx.log(self.me, || format!("changes the voters to {:?}", config.voters));
         Some(config)
     }
 
@@ -248,7 +254,7 @@ impl Leader {
                 })
         };
         let removals = garbage(self.placement.nodes(), clock, read, has_ended);
-        let removals = removals.expect("a map in memory is readable");
+        let removals = removals.expect("reading an in-memory map cannot fail");
         Removal::transactions(removals).into_iter().map(Command::Txn).collect()
     }
 }

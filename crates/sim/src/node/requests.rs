@@ -85,7 +85,7 @@ impl Node {
         } else if let Some(leader) = self.raft.leader {
             cx.send(self.id, leader, Message::Request { request, ask });
         } else {
-            self.on_response(request, LeaderResponse::Refused("nobody leads"), cx);
+            self.on_response(request, LeaderResponse::Refused("there is no leader"), cx);
         }
         request
     }
@@ -102,7 +102,7 @@ impl Node {
             return self.respond(
                 from,
                 request,
-                LeaderResponse::Refused("this node does not lead"),
+                LeaderResponse::Refused("this node is not the leader"),
                 cx,
             );
         }
@@ -113,7 +113,7 @@ impl Node {
                     return self.respond(
                         from,
                         request,
-                        LeaderResponse::Refused("the term is over"),
+                        LeaderResponse::Refused("the term has ended"),
                         cx,
                     );
                 }
@@ -130,7 +130,12 @@ impl Node {
                 self.respond(from, request, LeaderResponse::ReadAt(self.raft.commit), cx);
             }
             LeaderRequest::ReadIndex if self.raft.commit < self.raft.first_index => {
-                self.respond(from, request, LeaderResponse::Refused("the leader is new"), cx);
+                self.respond(
+                    from,
+                    request,
+                    LeaderResponse::Refused("the leader has not committed an entry yet"),
+                    cx,
+                );
             }
             LeaderRequest::ReadIndex => {
                 let commit = self.raft.commit;
@@ -161,7 +166,12 @@ impl Node {
             }
         } else {
             for (_, _, from, request) in std::mem::take(&mut self.requests.reads) {
-                self.respond(from, request, LeaderResponse::Refused("this node leads no more"), cx);
+                self.respond(
+                    from,
+                    request,
+                    LeaderResponse::Refused("this node is no longer the leader"),
+                    cx,
+                );
             }
             for (_, (_, from, request)) in std::mem::take(&mut self.requests.proposed) {
                 self.respond(from, request, LeaderResponse::Unknown, cx);
@@ -273,7 +283,7 @@ impl Node {
         let check = match known.claim(&claims) {
             Ok(false) => return self.agent.on_claim_result(&claim, Ok(known), clock),
             Ok(true) => check_claims(&claim.key, self.id, &claims, read)
-                .expect("a map in memory is readable"),
+                .expect("reading an in-memory map cannot fail"),
             Err(volume) => ClaimCheck::Elsewhere(volume),
         };
         match check {

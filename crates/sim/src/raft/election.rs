@@ -65,7 +65,7 @@ impl Raft {
         self.leader_since = cx.now;
         self.peers.clear();
         let (id, term) = (self.id, self.term);
-        cx.log(id, || format!("leads in term {term}"));
+        cx.log(id, || format!("becomes leader in term {term}"));
         cx.checker.check_elected(
             id,
             term,

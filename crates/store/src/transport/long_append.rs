@@ -88,7 +88,7 @@ impl LongAppends {
             }
             Some(Ok(response)) => response,
             Some(Err(error)) => Err(RPCError::Unreachable(Unreachable::new(&error))),
-            None => unreachable!("there is one task, and its end was not seen before"),
+            None => unreachable!("the set holds one task, which has not been joined yet"),
         }
     }
 }

@@ -175,7 +175,7 @@ pub(crate) fn read_header(file: &[u8]) -> Result<Header, HeaderFault> {
 
 /// Encodes the payload of an entry, without its log ID.
 pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
-    postcard::to_stdvec(&entry.payload).expect("encoding into memory fails for no entry")
+    postcard::to_stdvec(&entry.payload).expect("a log entry always serializes")
 }
 
 pub(crate) fn decode_entry(log_id: LogId, body: &[u8]) -> Option<Entry> {
