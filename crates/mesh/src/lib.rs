@@ -47,7 +47,10 @@ pub use isolated::{
 pub use key::{PresharedKey, PublicKey};
 pub use lease::{BackendData, Lease};
 pub use mtu::{MINIMUM_MTU, mtu};
-pub use plan::{Peer, Plan, PlanInput, Problem, VxlanPeer, gateways, plan, trace, vxlan_peers};
+pub use plan::{
+    NextHops, Peer, Plan, PlanInput, Problem, VxlanPeer, gateways, plan, trace, transit_peers,
+    vxlan_peers,
+};
 pub use ports::{
     HostPort, PortForwarding, PortRouting, PortTarget, PortTargets, TransitPath, TransitPeer,
     Transport,
@@ -58,7 +61,7 @@ pub use services::{
     service_block,
 };
 pub use subnet::{Exhausted, SubnetKey, choose_subnet, subnets_of};
-pub use transit::{NodeNumber, TRANSIT_RANGE, TRANSIT_RANGE_V6, Transit};
+pub use transit::{NodeNumber, TRANSIT_RANGE, TRANSIT_RANGE_V6, Transit, is_transit_range};
 
 /// The key of the network configuration.
 pub const CONFIG_KEY: &str = "/coreos.com/network/config";

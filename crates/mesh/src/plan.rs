@@ -1,5 +1,7 @@
 //! The desired WireGuard configuration of one node: peers, endpoints and allowed IPs.
 
+mod transit;
+
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -8,6 +10,7 @@ use std::{
 
 use ipnet::IpNet;
 
+pub use self::transit::{NextHops, transit_peers};
 use crate::{
     Lease, Leases, NetworkConfig, PresharedKey, PublicKey, Reports, SubnetKey,
     config::family,

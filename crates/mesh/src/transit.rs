@@ -8,9 +8,9 @@
 //! 1111 | target node (13 bits) | kind (2 bits) | entry node or replica handle (13 bits)
 //! ```
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 /// The range of all IPv4 transit addresses.
 pub const TRANSIT_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(240, 0, 0, 0), 4);
@@ -58,9 +58,30 @@ impl NodeNumber {
         Ipv6Addr::new(0xfd53, 0x6d72, self.0, entry.0, 0, 0, 0, 1)
     }
 
+    /// Returns a mask and a value that select the [`Transit::Port`] addresses whose entry is this
+    /// node, whatever their target.
+    pub fn entry_pattern(self, is_v4: bool) -> (IpAddr, IpAddr) {
+        let any_target = Self(0);
+        if is_v4 {
+            let mask = Ipv4Addr::from_bits(!(FIELD_MASK << TARGET_SHIFT));
+            (mask.into(), any_target.address(KIND_PORT, self.0).into())
+        } else {
+            let mask = Ipv6Addr::from_bits(!(0xffff << 80));
+            (mask.into(), any_target.port_address_v6(self).into())
+        }
+    }
+
     fn address(self, kind: u32, low: u16) -> Ipv4Addr {
         let fields = u32::from(self.0) << TARGET_SHIFT | kind << KIND_SHIFT;
         Ipv4Addr::from_bits(TRANSIT_RANGE.addr().to_bits() | fields | u32::from(low) & FIELD_MASK)
+    }
+}
+
+/// Returns whether a network is the transit range of some node.
+pub fn is_transit_range(network: &IpNet) -> bool {
+    match network {
+        IpNet::V4(network) => network.prefix_len() == 17 && TRANSIT_RANGE.contains(network),
+        IpNet::V6(network) => network.prefix_len() == 48 && TRANSIT_RANGE_V6.contains(network),
     }
 }
 
@@ -108,6 +129,19 @@ impl Transit {
         }
     }
 
+    /// Returns an address in the range of the entry node, if `address` is a [`Transit::Port`]
+    /// address. Replies to the client take the route to it.
+    pub fn entry_of(address: IpAddr) -> Option<IpAddr> {
+        let transit = match address {
+            IpAddr::V4(address) => Self::parse(address),
+            IpAddr::V6(address) => Self::parse_v6(address),
+        };
+        match transit? {
+            Self::Port { entry, .. } => Some(entry.range().addr().into()),
+            Self::Replica { .. } => None,
+        }
+    }
+
     /// Decodes an IPv6 address. Returns `None` if it is not a transit address.
     pub fn parse_v6(address: Ipv6Addr) -> Option<Self> {
         let [_, _, target, entry, ..] = address.segments();
@@ -136,6 +170,20 @@ mod tests {
                 prop_assert!(target.range().contains(&transit.address()));
                 prop_assert_eq!(entry.range().contains(&transit.address()), entry == target);
             }
+            prop_assert!(is_transit_range(&target.range().into()));
+            prop_assert!(is_transit_range(&target.range_v6().into()));
+            let bits = |address: IpAddr| match address {
+                IpAddr::V4(address) => u128::from(address.to_bits()),
+                IpAddr::V6(address) => address.to_bits(),
+            };
+            for address in [IpAddr::V4(port.address()), target.port_address_v6(entry).into()] {
+                prop_assert_eq!(Transit::entry_of(address), Some(entry.range().addr().into()));
+                for node in [entry, target] {
+                    let (mask, value) = node.entry_pattern(address.is_ipv4());
+                    prop_assert_eq!(bits(address) & bits(mask) == bits(value), node == entry);
+                }
+            }
+            prop_assert_eq!(Transit::entry_of(replica.address().into()), None);
             prop_assert!(target.port_range().contains(&port.address()));
             prop_assert!(!target.port_range().contains(&replica.address()));
             prop_assert_eq!(Transit::parse_v6(target.port_address_v6(entry)), Some(port));

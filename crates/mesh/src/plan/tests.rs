@@ -259,3 +259,44 @@ fn gateways_are_peer_addresses_and_other_backends_are_reported() {
     net.config.backend.kind = "wireguard".to_owned();
     assert_eq!(net.plan(1).problems.len(), 5, "none of them has a key");
 }
+
+#[test]
+fn transit_addresses_take_the_path_of_their_node() {
+    let mut net = Net::new(3);
+    net.foreign(4);
+    let with_transit = |net: &Net| {
+        let plan = net.plan(1);
+        NextHops::new(&net.view(1), &plan).add_transit(&plan)
+    };
+    let direct = with_transit(&net);
+    assert_eq!(allowed(&direct, 2), ["10.10.2.0/24", "240.1.0.0/17", "fd53:6d72:2::/48"]);
+    assert_eq!(allowed(&direct, 4), ["10.10.4.0/24"]);
+    net.cut(1, &[2]);
+    let relayed = with_transit(&net);
+    assert!(allowed(&relayed, 2).is_empty());
+    assert_eq!(allowed(&relayed, 3)[2..4], ["240.1.0.0/17", "240.1.128.0/17"]);
+}
+
+#[test]
+fn a_silent_node_is_unreachable_only_without_a_relay() {
+    let mut net = Net::new(3);
+    let unreachable =
+        |net: &Net| NextHops::new(&net.view(1), &net.plan(1)).unreachable(&[2].into());
+    net.cut(1, &[2]);
+    assert_eq!(unreachable(&net), [].into());
+    net.cut(3, &[2]);
+    assert_eq!(unreachable(&net), [2].into());
+}
+
+#[test]
+fn transit_peers_have_the_next_hop_of_their_backend() {
+    let mut net = Net::new(2);
+    for (backend, gateway) in
+        [("wireguard", None), ("vxlan", Some([10, 10, 2, 0])), ("host-gw", Some([10, 77, 0, 2]))]
+    {
+        net.config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, backend);
+        let peer =
+            crate::TransitPeer { address: [10, 77, 0, 2].into(), gateway: gateway.map(Into::into) };
+        assert_eq!(transit_peers(&net.view(1)), [(crate::NodeNumber::from_id(2), peer)].into());
+    }
+}

@@ -279,10 +279,10 @@ impl<'a> DataBatch<'a> {
         let size = datagram.len() - DATA_HEADER_LEN;
         let decrypt = |buffer: &mut [u8]| match session.tunn.decapsulate(None, datagram, buffer) {
             TunnResult::WriteToTunnelV4(packet, source) => {
-                self.accept(datagram, packet.len(), source.into(), primary_key.as_ref())
+                self.accept(datagram, packet, source.into(), primary_key.as_ref())
             }
             TunnResult::WriteToTunnelV6(packet, source) => {
-                self.accept(datagram, packet.len(), source.into(), primary_key.as_ref())
+                self.accept(datagram, packet, source.into(), primary_key.as_ref())
             }
             TunnResult::Done => {
                 self.record_datagram(datagram);
@@ -310,28 +310,36 @@ impl<'a> DataBatch<'a> {
     fn accept(
         &mut self,
         datagram: &[u8],
-        length: usize,
+        packet: &[u8],
         source: IpAddr,
         primary_key: Option<&PublicKey>,
     ) -> Option<usize> {
         self.record_datagram(datagram);
         let min_len = if source.is_ipv4() { 20 } else { 40 };
-        if length < min_len || !self.is_allowed_source(source, primary_key) {
+        if packet.len() < min_len || !self.is_allowed_source(source, packet, primary_key) {
             self.record_drop(DropReason::WrongSource);
             return None;
         }
-        Some(length)
+        Some(packet.len())
     }
 
     /// Returns whether the peer may use this source address.
-    fn is_allowed_source(&mut self, source: IpAddr, primary_key: Option<&PublicKey>) -> bool {
+    fn is_allowed_source(
+        &mut self,
+        source: IpAddr,
+        packet: &[u8],
+        primary_key: Option<&PublicKey>,
+    ) -> bool {
         if self.source == Some(source) {
             return true;
         }
-        let is_allowed = self
-            .table
-            .route(source)
-            .is_some_and(|owner| Arc::ptr_eq(owner, self.peer) || primary_key == Some(&owner.key));
+        let is_sender =
+            |peer: &Arc<Peer>| Arc::ptr_eq(peer, self.peer) || primary_key == Some(&peer.key);
+        let Some(owner) = self.table.route(source) else {
+            // Not cached: the result depends on the destination too.
+            return self.table.forwarder(source, packet).is_some_and(is_sender);
+        };
+        let is_allowed = is_sender(owner);
         if is_allowed {
             self.source = Some(source);
         }

@@ -61,7 +61,7 @@ impl Outbound {
             drop_all(segments, DropReason::Unreadable);
             return;
         };
-        let Some(peer) = table.route(to) else {
+        let Some(peer) = table.route_packet(to, segments.packet()) else {
             drop_all(segments, DropReason::NoPeer);
             return;
         };

@@ -12,6 +12,7 @@ use std::{
 
 use boringtun::noise::TunnResult;
 use parking_lot::Mutex;
+use smr_mesh::is_transit_range;
 
 use super::{
     PeerConfig, PeerStatus, PublicKey,
@@ -100,11 +101,12 @@ impl Peer {
         let state = self.state.lock();
         let session = state.send_session().unwrap_or(&state.current);
         let (_, _, _, lost, round_trip) = session.tunn.stats();
+        let networks = state.config.allowed_ips.iter();
         PeerStatus {
             key: self.key,
             primary_key: state.config.primary_key,
             endpoint: state.endpoint,
-            allowed_ips: state.config.allowed_ips.clone(),
+            allowed_ips: networks.filter(|it| !is_transit_range(it)).copied().collect(),
             keepalive: state.config.keepalive,
             latest_handshake: state.handshake,
             silent_for: state.life.silent_for(now),

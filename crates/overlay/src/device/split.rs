@@ -75,6 +75,11 @@ impl<'a> Segments<'a> {
         self.destination
     }
 
+    /// Returns the unsegmented packet. Its headers are valid only until the first segment is taken.
+    pub(super) fn packet(&self) -> &[u8] {
+        self.packet
+    }
+
     /// Returns the next packet.
     pub(super) fn next_segment(&mut self) -> Option<&[u8]> {
         let end = self.packet.len();

@@ -8,6 +8,7 @@ use std::{
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use prefix_trie::PrefixMap;
+use smr_mesh::{TRANSIT_RANGE, TRANSIT_RANGE_V6, Transit};
 
 use super::{PublicKey, peer::Peer};
 
@@ -52,6 +53,25 @@ impl Table {
         }
     }
 
+    /// Returns the peer to send a packet to.
+    ///
+    /// A reply to the client of a published port has a destination outside the overlay. It goes to
+    /// the node that the client connected to, which is encoded in its source address.
+    pub(super) fn route_packet(&self, to: IpAddr, packet: &[u8]) -> Option<&Arc<Peer>> {
+        self.route(to).or_else(|| self.route(Transit::entry_of(source(packet)?)?))
+    }
+
+    /// Returns the peer that may send this packet although it does not own the source address: the
+    /// next hop to the node that forwards an external client to a published port.
+    pub(super) fn forwarder(&self, from: IpAddr, packet: &[u8]) -> Option<&Arc<Peer>> {
+        let is_transit = match from {
+            IpAddr::V4(from) => TRANSIT_RANGE.contains(&from),
+            IpAddr::V6(from) => TRANSIT_RANGE_V6.contains(&from),
+        };
+        let entry = Transit::entry_of(destination(packet)?).filter(|_| !is_transit)?;
+        self.route(entry)
+    }
+
     /// Returns the peer with this session index.
     pub(super) fn by_index(&self, index: u32) -> Option<&Arc<Peer>> {
         self.by_index.get(&index)
@@ -65,13 +85,21 @@ impl Table {
 
 /// Returns the destination address, if `packet` is an IP packet.
 pub(super) fn destination(packet: &[u8]) -> Option<IpAddr> {
+    address_at(packet, 16, 24)
+}
+
+fn source(packet: &[u8]) -> Option<IpAddr> {
+    address_at(packet, 12, 8)
+}
+
+fn address_at(packet: &[u8], v4_offset: usize, v6_offset: usize) -> Option<IpAddr> {
     match packet.first()? >> 4 {
         4 => {
-            let bytes: [u8; 4] = packet.get(16..20)?.try_into().ok()?;
+            let bytes: [u8; 4] = packet.get(v4_offset..v4_offset + 4)?.try_into().ok()?;
             Some(Ipv4Addr::from(bytes).into())
         }
         6 => {
-            let bytes: [u8; 16] = packet.get(24..40)?.try_into().ok()?;
+            let bytes: [u8; 16] = packet.get(v6_offset..v6_offset + 16)?.try_into().ok()?;
             Some(Ipv6Addr::from(bytes).into())
         }
         _ => None,

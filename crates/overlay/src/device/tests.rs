@@ -4,6 +4,7 @@ mod hostile;
 mod joining;
 mod sessions;
 mod spread;
+mod transit;
 
 use std::{
     net::SocketAddr,

@@ -132,7 +132,7 @@ fn read_interface(context: &DeviceContext, workers: &CryptoWorkers) -> io::Resul
                 }
             };
             let packet = || buffer[..length].get(VIRTIO_NET_HDR_LEN..).unwrap_or_default();
-            let peer = || Some(table.route(destination(packet())?)?.number);
+            let peer = || Some(table.route_packet(destination(packet())?, packet())?.number);
             if let Some(peer) = workers.has_workers().then(peer).flatten()
                 && workers.should_dispatch(peer, length)
             {
