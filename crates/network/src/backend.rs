@@ -9,7 +9,10 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use async_trait::async_trait;
 use smr_config::Backend as BackendName;
 use smr_host_net::{EnsureOutcome, HostNet, HostPlan, Warning};
-use smr_mesh::{Lease, NetworkConfig, Plan, PlanInput, SubnetKey, rotation::AnnouncedKeys};
+use smr_mesh::{
+    Lease, NetworkConfig, Plan, PlanInput, SubnetKey, TransitPath, rotation::AnnouncedKeys,
+    transit_peers,
+};
 use smr_overlay::device::PrivateKey;
 use smr_wire::NetworkPeer;
 
@@ -42,6 +45,12 @@ pub(crate) trait Backend: Send + Sync {
 
     /// Returns whether routes to other nodes may be managed by the administrator.
     fn allows_admin_routes(&self) -> bool {
+        false
+    }
+
+    /// Returns whether packets with a source outside the overlay can travel between nodes, and their
+    /// replies can find the way back.
+    fn keeps_client_address(&self) -> bool {
         false
     }
 
@@ -90,6 +99,27 @@ pub(crate) fn for_kind(kind: BackendName) -> &'static dyn Backend {
         BackendName::Vxlan => &vxlan::VxlanBackend,
         BackendName::HostGw => &host_gw::HostGwBackend,
     }
+}
+
+/// Returns the path to other nodes for published ports, or `None` if this node has no IPv4 address
+/// to send from. `host` is the plan after [`Backend::adapt_plan`].
+pub(crate) fn transit_path(
+    backend: &dyn Backend,
+    subnet: &NodeSubnet,
+    view: &PlanInput<'_>,
+    host: &HostPlan,
+) -> Option<TransitPath> {
+    let source = match subnet.public {
+        _ if !host.device.is_empty() => subnet.subnet.v4.network(),
+        IpAddr::V4(public) => public,
+        IpAddr::V6(_) => return None,
+    };
+    Some(TransitPath {
+        device: host.device.clone(),
+        source,
+        keeps_client_address: backend.keeps_client_address(),
+        peers: transit_peers(view),
+    })
 }
 
 /// Returns the values of `overlay.backend` that are compatible with a network, for error messages.

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
 use smr_control::{Control, NetworkState, Reflector, keyspace};
 use smr_host_net::{Bridge, ClosedPort, HostNet, HostPlan, Warning};
-use smr_mesh::{LinkReport, Plan, PlanInput, PublicKey, plan, rotation::secondary_keys};
+use smr_mesh::{LinkReport, NextHops, Plan, PlanInput, PublicKey, plan, rotation::secondary_keys};
 use smr_model::Health;
 use smr_overlay::device::{Event, PeerConfig, PeerStatus};
 use smr_store::KeyRange;
@@ -212,6 +212,7 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
         roamed: BTreeMap::new(),
         down: BTreeSet::new(),
         plan: Plan::default(),
+        hops: NextHops::default(),
         is_report_stored: false,
     }
 }
@@ -267,6 +268,7 @@ struct Mesh {
     roamed: BTreeMap<u64, std::net::SocketAddr>,
     down: BTreeSet<u64>,
     plan: Plan,
+    hops: NextHops,
     /// Whether `report` has been stored.
     is_report_stored: bool,
 }
@@ -281,6 +283,7 @@ impl Mesh {
         let mut changes = Reflector::new(store, ranges.map(KeyRange::prefix));
         let mut storing: Option<BoxFuture<'static, Option<LinkReport>>> = None;
         loop {
+            self.context.shared.set_unreachable_nodes(self.hops.unreachable(&self.silent));
             let is_idle = storing.is_none();
             let stored = async {
                 match &mut storing {
@@ -356,7 +359,8 @@ impl Mesh {
         };
         let mut plan = plan(&view);
         let secondary = secondary_keys(&state.leases, me);
-        self.apply(&plan, &secondary, &down);
+        let hops = NextHops::new(&view, &plan);
+        self.apply(&plan, &hops, &secondary, &down);
         self.applied.send_replace(state.revision);
         let routes = config.networks();
         let mut bridges = vec![Bridge {
@@ -382,6 +386,9 @@ impl Mesh {
         let backend = backend::for_kind(self.context.config.overlay.backend);
         let routed = backend.adapt_plan(self.node_subnet.public, &view, &mut plan, &mut host_plan);
         self.context.shared.set_routed_peers(routed);
+        let lacks_device = self.tunnel.is_none() && backend.is_encrypted();
+        let transit = backend::transit_path(backend, &self.node_subnet, &view, &host_plan);
+        self.context.shared.set_transit_path(transit.filter(|_| !lacks_device));
         self.plans.send_if_modified(|current| {
             let changed = current.as_ref() != Some(&host_plan);
             *current = Some(host_plan);
@@ -389,6 +396,7 @@ impl Mesh {
         });
         self.context.shared.set_plan(plan.clone());
         self.plan = plan;
+        self.hops = hops;
         self.down = down;
         if self.secondary_keys != secondary {
             self.secondary_keys = secondary;
@@ -398,12 +406,21 @@ impl Mesh {
         }
     }
 
-    fn apply(&self, plan: &Plan, secondary: &BTreeMap<PublicKey, PublicKey>, down: &BTreeSet<u64>) {
+    fn apply(
+        &self,
+        plan: &Plan,
+        hops: &NextHops,
+        secondary: &BTreeMap<PublicKey, PublicKey>,
+        down: &BTreeSet<u64>,
+    ) {
         let Some(tunnel) = self.tunnel.as_deref() else { return };
         match tunnel {
             TunnelDevice::Userspace(device) => {
-                if *plan != self.plan || *secondary != self.secondary_keys {
-                    device.apply(&PeerConfig::with_secondary_keys(plan, secondary));
+                if *plan != self.plan || *hops != self.hops || *secondary != self.secondary_keys {
+                    device.apply(&PeerConfig::with_secondary_keys(
+                        &hops.add_transit(plan),
+                        secondary,
+                    ));
                 }
                 // Handshake immediately with nodes that have come back up.
                 let recovered = plan.peers.iter().filter(|(_, peer)| {
@@ -415,7 +432,7 @@ impl Mesh {
             }
             TunnelDevice::Kernel(kernel) => {
                 let mut kernel = kernel.lock().unwrap_or_else(PoisonError::into_inner);
-                match kernel.apply(plan) {
+                match kernel.apply(&hops.add_transit(plan)) {
                     Ok(()) => self.context.shared.set_problems("device", Vec::new()),
                     Err(error) => {
                         self.context.shared.set_problems("device", vec![error_chain(&error)])

@@ -14,7 +14,7 @@ use smr_agent::{CLUSTER, NodeNetwork};
 use smr_config::Config;
 use smr_control::{Control, NetworkState};
 use smr_host_net::{HostNet, KernelWireGuard};
-use smr_mesh::Plan;
+use smr_mesh::{Plan, TransitPath, is_transit_range};
 use smr_overlay::device::{Device, PeerStatus};
 use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkStatus};
 use tokio::sync::watch;
@@ -37,6 +37,8 @@ pub struct NetworkShared {
     pub(crate) facts: watch::Sender<NodeNetwork>,
     dns_addresses: watch::Sender<DnsAddresses>,
     routed_addresses: watch::Sender<Arc<BTreeSet<Ipv4Addr>>>,
+    transit_path: watch::Sender<Option<TransitPath>>,
+    unreachable_nodes: watch::Sender<BTreeSet<u64>>,
     state: Mutex<State>,
 }
 
@@ -74,6 +76,8 @@ impl NetworkShared {
             facts: watch::Sender::new(initial),
             dns_addresses: watch::Sender::default(),
             routed_addresses: watch::Sender::default(),
+            transit_path: watch::Sender::default(),
+            unreachable_nodes: watch::Sender::default(),
             state: Mutex::default(),
         }
     }
@@ -178,6 +182,31 @@ impl NetworkShared {
         self.routed_addresses.subscribe()
     }
 
+    pub(crate) fn set_transit_path(&self, path: Option<TransitPath>) {
+        self.transit_path.send_if_modified(|known| std::mem::replace(known, path) != *known);
+    }
+
+    /// Returns the path to other nodes for published ports. It is `None` until the overlay has
+    /// applied its first plan, and while the device cannot be created.
+    pub fn transit_path(&self) -> Option<TransitPath> {
+        self.transit_path.borrow().clone()
+    }
+
+    /// Subscribes to [`transit_path`](Self::transit_path), which changes as nodes join and leave.
+    pub fn watch_transit_path(&self) -> watch::Receiver<Option<TransitPath>> {
+        self.transit_path.subscribe()
+    }
+
+    pub(crate) fn set_unreachable_nodes(&self, nodes: BTreeSet<u64>) {
+        self.unreachable_nodes.send_if_modified(|known| std::mem::replace(known, nodes) != *known);
+    }
+
+    /// Subscribes to the nodes that the WireGuard device finds silent and that no relay reaches.
+    /// This includes a node whose process merely restarts, and whose connections will resume.
+    pub fn unreachable_nodes(&self) -> watch::Receiver<BTreeSet<u64>> {
+        self.unreachable_nodes.subscribe()
+    }
+
     pub(crate) fn set_dns_server(&self, server: Option<Arc<smr_dns::Server>>) {
         self.state().dns_server = server;
     }
@@ -208,7 +237,12 @@ impl NetworkShared {
                     node: planned(peer.key).and_then(|it| it.node),
                     public_key: peer.key.to_string(),
                     endpoint: peer.endpoint.map(|it| it.to_string()).unwrap_or_default(),
-                    allowed_ips: peer.allowed_ips.iter().map(ToString::to_string).collect(),
+                    allowed_ips: peer
+                        .allowed_ips
+                        .iter()
+                        .filter(|it| !is_transit_range(it))
+                        .map(ToString::to_string)
+                        .collect(),
                     latest_handshake: peer.latest_handshake.and_then(timestamp),
                     alive: peer.alive,
                     rx_bytes: peer.rx_bytes,

@@ -26,6 +26,10 @@ impl Backend for Wireguard {
         true
     }
 
+    fn keeps_client_address(&self) -> bool {
+        !self.in_kernel
+    }
+
     fn set_port(&self, network: &mut NetworkConfig, port: u16) {
         if port != DEFAULT_PORT {
             network.backend.listen_port = Some(port);
