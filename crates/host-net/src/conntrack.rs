@@ -5,7 +5,8 @@
 use std::{
     collections::BTreeSet,
     fs, io,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, SocketAddr},
+    time::Duration,
 };
 
 use crate::{
@@ -23,8 +24,10 @@ const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_TIMEOUT: u16 = 7;
+const CTA_MARK: u16 = 8;
 const CTA_ID: u16 = 12;
 const CTA_ZONE: u16 = 18;
+const CTA_MARK_MASK: u16 = 21;
 const CTA_FILTER: u16 = 25;
 
 const IPS_SEEN_REPLY: u32 = 2;
@@ -37,17 +40,40 @@ const CLOSED_TCP_STATES: [u8; 2] = [7, 8];
 /// The maximum number of replicas queried one by one; above it, the whole table is dumped.
 const MAX_FILTERED_DUMPS: usize = 8;
 
-/// The header of every message: address family IPv4.
-const HEADER: [u8; 4] = [2, 0, 0, 0];
+/// How long a removed replica has to answer a pending handshake. Clients retransmit after a second
+/// and then reach another replica.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The fields of a conntrack entry that services need.
+const ANY_FAMILY: u8 = 0;
+const V4: u8 = 2;
+const V6: u8 = 10;
+
+const HEADER_LEN: usize = 4;
+
+fn header(family: u8) -> [u8; HEADER_LEN] {
+    [family, 0, 0, 0]
+}
+
+/// The connections to list.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Filter {
+    All,
+    /// Those whose mark has this bit.
+    Mark(u32),
+    /// Those that this address serves.
+    Replica(IpAddr),
+}
+
+/// The fields of a conntrack entry that services and published ports need.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Connection {
-    protocol: u8,
+pub(crate) struct Connection {
+    pub(crate) protocol: u8,
+    pub(crate) client: SocketAddr,
     /// The address that the client connected to.
-    address: Ipv4Addr,
+    pub(crate) address: SocketAddr,
     /// The source address of replies.
-    replica: Ipv4Addr,
+    pub(crate) replica: SocketAddr,
+    pub(crate) mark: u32,
     is_answered: bool,
     /// State of a TCP connection.
     state: u8,
@@ -61,15 +87,30 @@ impl Connection {
     fn is_closed(&self) -> bool {
         self.protocol == TCP && CLOSED_TCP_STATES.contains(&self.state)
     }
+
+    /// Returns whether this is a TCP connection that was established and has not ended.
+    pub(crate) fn is_open_stream(&self) -> bool {
+        self.protocol == TCP && self.is_answered && !self.is_closed()
+    }
+}
+
+/// Returns the source and the destination of a tuple. Protocols without ports have port 0.
+fn parse_tuple(tuple: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    let (addresses, ports) = (attribute(tuple, 1)?, attribute(tuple, 2)?);
+    let end = |v4_kind, v6_kind, port_kind| {
+        let address = match attribute(addresses, v4_kind) {
+            Some(bytes) => IpAddr::from(<[u8; 4]>::try_from(bytes).ok()?),
+            None => IpAddr::from(<[u8; 16]>::try_from(attribute(addresses, v6_kind)?).ok()?),
+        };
+        let port = attribute(ports, port_kind).and_then(|bytes| bytes.try_into().ok());
+        Some(SocketAddr::new(address, port.map_or(0, u16::from_be_bytes)))
+    };
+    Some((end(1, 3, 2)?, end(2, 4, 3)?))
 }
 
 fn parse_connection(body: &[u8]) -> Option<Connection> {
-    let body = body.get(HEADER.len()..)?;
+    let body = body.get(HEADER_LEN..)?;
     let tuple = attribute(body, CTA_TUPLE_ORIG)?;
-    let address = |tuple, kind| {
-        let bytes: [u8; 4] = attribute(attribute(tuple, 1)?, kind)?.try_into().ok()?;
-        Some(Ipv4Addr::from(bytes))
-    };
     let state = attribute(body, CTA_PROTOINFO).and_then(|it| attribute(attribute(it, 1)?, 1));
     // A client that reuses its port gets the same original tuple, and often the same ID. Only the
     // reply tuple tells the old connection from a new one to another replica.
@@ -78,10 +119,13 @@ fn parse_connection(body: &[u8]) -> Option<Connection> {
     for kind in [CTA_ID, CTA_ZONE] {
         name = attribute(body, kind).into_iter().fold(name, |name, value| name.bytes(kind, value));
     }
+    let (client, address) = parse_tuple(tuple)?;
     Some(Connection {
         protocol: *attribute(attribute(tuple, 2)?, 1)?.first()?,
-        address: address(tuple, 2)?,
-        replica: address(reply, 1)?,
+        client,
+        address,
+        replica: parse_tuple(reply)?.0,
+        mark: attribute(body, CTA_MARK).and_then(number).unwrap_or_default(),
         is_answered: attribute(body, CTA_STATUS).and_then(number).unwrap_or_default()
             & IPS_SEEN_REPLY
             != 0,
@@ -145,26 +189,52 @@ impl Connections {
         Netlink::netfilter().map(Self)
     }
 
-    /// Lists the connections served by `replica`, or all connections.
-    fn list(&mut self, replica: Option<Ipv4Addr>) -> io::Result<Vec<Connection>> {
-        let mut body = HEADER.to_vec();
-        if let Some(replica) = replica {
-            const SOURCE: u32 = 1;
-            // Linux before 5.8 ignores the filter and returns all entries.
-            let source = Attributes::new().bytes(1, &replica.octets());
-            let filter = Attributes::new().bytes(1, &[0; 4]).bytes(2, &SOURCE.to_ne_bytes());
-            let wanted =
-                Attributes::new().nested(CTA_TUPLE_REPLY, Attributes::new().nested(1, source));
-            body.extend(wanted.nested(CTA_FILTER, filter).as_slice());
-        }
+    /// Lists the connections that match the filter.
+    pub(crate) fn list(&mut self, filter: Filter) -> io::Result<Vec<Connection>> {
+        let (family, wanted) = match filter {
+            Filter::All => (ANY_FAMILY, Attributes::new()),
+            Filter::Mark(bit) => {
+                (ANY_FAMILY, Attributes::new().number(CTA_MARK, bit).number(CTA_MARK_MASK, bit))
+            }
+            Filter::Replica(IpAddr::V4(replica)) => {
+                const SOURCE: u32 = 1;
+                // Linux before 5.8 ignores the filter and returns all entries.
+                let source = Attributes::new().bytes(1, &replica.octets());
+                let filter = Attributes::new().bytes(1, &[0; 4]).bytes(2, &SOURCE.to_ne_bytes());
+                let tuple = Attributes::new().nested(1, source);
+                (V4, Attributes::new().nested(CTA_TUPLE_REPLY, tuple).nested(CTA_FILTER, filter))
+            }
+            // Some kernels invert the comparison of IPv6 addresses, so they are compared only below.
+            Filter::Replica(IpAddr::V6(_)) => (V6, Attributes::new()),
+        };
+        let body = [&header(family), wanted.as_slice()].concat();
         let responses = self.0.dump(&Message { kind: GET, flags: REQUEST | DUMP, body })?;
         let all = responses.iter().filter_map(|body| parse_connection(body));
-        Ok(all.filter(|it| replica.is_none_or(|replica| it.replica == replica)).collect())
+        let is_wanted = |it: &Connection| match filter {
+            Filter::All => true,
+            Filter::Mark(bit) => it.mark & bit != 0,
+            Filter::Replica(replica) => it.replica.ip() == replica,
+        };
+        Ok(all.filter(is_wanted).collect())
+    }
+
+    /// Deletes these entries, unless they have expired.
+    pub(crate) fn delete(&mut self, connections: &[Connection]) -> io::Result<()> {
+        for connection in connections {
+            let family = if connection.address.is_ipv4() { V4 } else { V6 };
+            let body = [&header(family), connection.identity.as_slice()].concat();
+            match self.0.send(&[Message { kind: DELETE, flags: REQUEST | ACK, body }]) {
+                // ENOENT: the entry has already expired.
+                Err((_, error)) if error.raw_os_error() != Some(2) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Deletes entries for removed replicas: non-TCP flows, and the `overdue` TCP handshakes that
     /// are still unanswered. Returns the other unanswered handshakes. `replicas` limits the search;
-    /// `None` searches all connections.
+    /// without them, `candidates` does.
     ///
     /// Also deletes the closed connections of local replicas. Docker flushes the entries of an
     /// address when a container stops or starts with it: it lists them, then deletes each by its
@@ -172,32 +242,26 @@ impl Connections {
     /// deletes the new connection instead, and the client hangs. So they must be gone by then.
     pub(crate) fn delete_stale(
         &mut self,
-        replicas: Option<&BTreeSet<Ipv4Addr>>,
-        is_removed: impl Fn(&Ipv4Addr, &Ipv4Addr) -> bool,
-        is_local: impl Fn(&Ipv4Addr) -> bool,
+        replicas: Option<&BTreeSet<IpAddr>>,
+        candidates: Filter,
+        is_removed: impl Fn(&Connection) -> bool,
+        is_local: impl Fn(IpAddr) -> bool,
         overdue: &Handshakes,
     ) -> io::Result<Handshakes> {
         let mut found = Vec::new();
         match replicas.filter(|replicas| replicas.len() <= MAX_FILTERED_DUMPS) {
             Some(replicas) => {
                 for replica in replicas {
-                    found.extend(self.list(Some(*replica))?);
+                    found.extend(self.list(Filter::Replica(*replica))?);
                 }
             }
-            None => found = self.list(None)?,
+            None => found = self.list(candidates)?,
         }
-        found.retain(|it| is_removed(&it.address, &it.replica));
+        found.retain(is_removed);
         let (closed, open): (Vec<_>, Vec<_>) = found.into_iter().partition(Connection::is_closed);
         let (stale, pending) = stale_and_pending(open, overdue);
-        let closed = closed.into_iter().filter(|it| is_local(&it.replica));
-        for connection in stale.into_iter().chain(closed) {
-            let body = [&HEADER[..], connection.identity.as_slice()].concat();
-            match self.0.send(&[Message { kind: DELETE, flags: REQUEST | ACK, body }]) {
-                // ENOENT: the entry has already expired.
-                Err((_, error)) if error.raw_os_error() != Some(2) => return Err(error),
-                _ => {}
-            }
-        }
+        let closed = closed.into_iter().filter(|it| is_local(it.replica.ip()));
+        self.delete(&stale.into_iter().chain(closed).collect::<Vec<_>>())?;
         Ok(pending)
     }
 }
@@ -233,9 +297,8 @@ pub fn has_busy_connections(containers: &[IpAddr]) -> Result<bool, HostError> {
     let timeouts = Timeouts::read();
     let check = || -> io::Result<bool> {
         let mut connections = Connections::open()?;
-        for container in containers {
-            let IpAddr::V4(container) = container else { continue };
-            let found = connections.list(Some(*container))?;
+        for container in containers.iter().filter(|container| container.is_ipv4()) {
+            let found = connections.list(Filter::Replica(*container))?;
             if found.iter().any(|connection| timeouts.is_busy(connection)) {
                 return Ok(true);
             }
@@ -254,12 +317,14 @@ mod tests {
         let tcp = [vec![120], vec![60], vec![432_000, 300], vec![120], vec![60]];
         let timeouts = Timeouts { tcp, udp: vec![30, 120] };
         let busy = |protocol, state, timeout| {
-            let address = Ipv4Addr::UNSPECIFIED;
+            let address = SocketAddr::from(([0; 4], 0));
             let (is_answered, name) = (true, Attributes::new());
             let connection = Connection {
                 protocol,
+                client: address,
                 address,
                 replica: address,
+                mark: 0,
                 is_answered,
                 state,
                 timeout,
@@ -276,10 +341,13 @@ mod tests {
 
     #[test]
     fn a_handshake_is_forgotten_only_when_it_stays_unanswered() {
+        let address = SocketAddr::from(([0; 4], 0));
         let connection = |id: u8, protocol, is_answered| Connection {
             protocol,
-            address: Ipv4Addr::UNSPECIFIED,
-            replica: Ipv4Addr::UNSPECIFIED,
+            client: address,
+            address,
+            replica: address,
+            mark: 0,
             is_answered,
             state: 0,
             timeout: 0,
@@ -298,7 +366,7 @@ mod tests {
         fn malformed_responses_are_skipped(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
             let _ = parse_connection(&bytes);
             let tuple = Attributes::new().bytes(1, &bytes).bytes(2, &bytes);
-            let _ = parse_connection(&[&HEADER[..], Attributes::new().nested(1, tuple).as_slice()].concat());
+            let _ = parse_connection(&[&header(V4), Attributes::new().nested(1, tuple).as_slice()].concat());
         }
     }
 }

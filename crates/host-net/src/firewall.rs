@@ -19,7 +19,10 @@
 //!
 //! The table is replaced atomically, so it is never missing.
 
-use std::{fmt, io, net::IpAddr};
+use std::{
+    fmt, io,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use ipnet::IpNet;
 
@@ -30,6 +33,7 @@ use crate::{
     ip::RouteNetlink,
     netlink::Netlink,
     nft::{self, Chain, Change, Expressions, Family, Hook, RuleInfo, Set, Side},
+    ports::CONNECTION_MARK,
     raw,
 };
 
@@ -57,6 +61,12 @@ pub enum Warning {
     ForeignDrop(String),
     /// Firewalld may block traffic from this interface.
     Firewalld(String),
+    /// Firewalld rejects the connections to published ports.
+    StrictForwardPorts,
+    /// The host has this address or route in the transit range.
+    TransitRangeInUse(IpNet),
+    /// The node with this address is not on-link, so transit packets cannot be routed to it.
+    NoTransitRoute(Ipv4Addr),
 }
 
 impl fmt::Display for Warning {
@@ -81,6 +91,21 @@ impl fmt::Display for Warning {
                 f,
                 "firewalld blocks traffic from other hosts to containers unless `{name}` is trusted: run \
                  `firewall-cmd --permanent --zone=trusted --add-interface={name}`, then `firewall-cmd --reload`"
+            ),
+            Self::StrictForwardPorts => write!(
+                f,
+                "firewalld rejects connections to published ports: set `StrictForwardPorts=no` in \
+                 `/etc/firewalld/firewalld.conf`, then run `firewall-cmd --reload`"
+            ),
+            Self::TransitRangeInUse(network) => write!(
+                f,
+                "this host uses `{network}`, but published ports need `240.0.0.0/4` to reach replicas on other nodes: \
+                 move that network to another range"
+            ),
+            Self::NoTransitRoute(gateway) => write!(
+                f,
+                "`{gateway}` is not on a local link, so published ports cannot reach the replicas on that node: use \
+                 the `wireguard` or `vxlan` backend"
             ),
             Self::ForeignDrop(chain) => write!(
                 f,
@@ -170,6 +195,11 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     }
     let redirect = Expressions::new().interface(Side::To, device).icmp_redirect();
     rules.push(Rule("guard", redirect.counter().drop(), "advice to go around a relay"));
+    for side in [Side::From, Side::To] {
+        let segments = Expressions::new().interface(side, device).tcp_syn().clamp_mss();
+        rules.push(Rule("forward", segments, "segments fit the device"));
+    }
+    rules.extend(published_ports_rule(plan));
     for (bridge, set) in sets(plan) {
         let inward = Expressions::new().interface(Side::From, device).interface(Side::To, bridge);
         let outward = Expressions::new().interface(Side::From, bridge).interface(Side::To, device);
@@ -183,10 +213,6 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     }
     for bridge in plan.bridges.iter().filter(|bridge| !bridge.allowed_subnets.is_empty()) {
         rules.extend(isolation_rules(device, bridge, bridges));
-    }
-    for side in [Side::From, Side::To] {
-        let segments = Expressions::new().interface(side, device).tcp_syn().clamp_mss();
-        rules.push(Rule("forward", segments, "segments fit the device"));
     }
     for cidr in &plan.cidrs {
         let inner = Expressions::new()
@@ -205,6 +231,13 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
         }
     }
     rules
+}
+
+/// Returns the rule that exempts ports published on every node from the isolation of networks.
+fn published_ports_rule(plan: &HostPlan) -> Option<Rule> {
+    let has_isolated = plan.bridges.iter().any(|bridge| !bridge.allowed_subnets.is_empty());
+    let rule = Expressions::new().connection_mark(CONNECTION_MARK, true).accept();
+    has_isolated.then_some(Rule("forward", rule, "connections to published ports"))
 }
 
 /// Returns the rules that separate an isolated network from all other bridges on this host and from
@@ -256,6 +289,7 @@ fn rules_without_device(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
         let inner = inner.keep_source(*cidr);
         rules.push(Rule("postrouting", inner, "packets between containers keep their source"));
     }
+    rules.extend(published_ports_rule(plan));
     for (name, set) in &sets(plan) {
         let comment = "packets between closed networks";
         let internal = plan.bridges.iter().any(|bridge| bridge.name == *name && bridge.internal);
@@ -397,7 +431,7 @@ impl InstalledFirewall {
     }
 }
 
-fn open() -> Result<Netlink, HostError> {
+pub(crate) fn open() -> Result<Netlink, HostError> {
     Netlink::netfilter().map_err(|source| match source.raw_os_error() {
         // EPROTONOSUPPORT: a kernel without nfnetlink
         Some(93) => HostError::NoNfTables { source },

@@ -15,6 +15,7 @@ use crate::{
     input::FIREWALLD_TABLE,
     netlink::Netlink,
     nft::{self, ChainInfo, Change, Expressions, Family, RuleInfo, Side},
+    ports::CONNECTION_MARK,
 };
 
 const FILTER_TABLE: &str = "filter";
@@ -31,6 +32,10 @@ pub(crate) enum RuleMatch<'a> {
     Interface(&'a str),
     /// An address range, on any interface.
     Network(IpNet),
+    /// Connections that the rules for published ports have translated, in both directions.
+    PublishedPorts,
+    /// Every packet.
+    Any,
 }
 
 impl fmt::Display for RuleMatch<'_> {
@@ -38,6 +43,8 @@ impl fmt::Display for RuleMatch<'_> {
         match self {
             Self::Interface(name) => f.write_str(name),
             Self::Network(network) => network.fmt(f),
+            Self::PublishedPorts => f.write_str("published ports"),
+            Self::Any => f.write_str("any"),
         }
     }
 }
@@ -48,16 +55,23 @@ impl RuleMatch<'_> {
         match self {
             Self::Interface(name) => rule.interface_as_iptables(side, name),
             Self::Network(network) => rule.within_as_iptables(side, network),
+            Self::PublishedPorts => rule.connection_mark_as_iptables(CONNECTION_MARK),
+            Self::Any => rule,
         }
     }
 
     /// Returns the match as `iptables` arguments.
-    pub(crate) fn iptables_args(self, side: Side) -> [String; 2] {
+    pub(crate) fn iptables_args(self, side: Side) -> Vec<String> {
         match (self, side) {
-            (Self::Interface(name), Side::From) => ["-i".to_owned(), name.to_owned()],
-            (Self::Interface(name), Side::To) => ["-o".to_owned(), name.to_owned()],
-            (Self::Network(network), Side::From) => ["-s".to_owned(), network.to_string()],
-            (Self::Network(network), Side::To) => ["-d".to_owned(), network.to_string()],
+            (Self::Interface(name), Side::From) => vec!["-i".to_owned(), name.to_owned()],
+            (Self::Interface(name), Side::To) => vec!["-o".to_owned(), name.to_owned()],
+            (Self::Network(network), Side::From) => vec!["-s".to_owned(), network.to_string()],
+            (Self::Network(network), Side::To) => vec!["-d".to_owned(), network.to_string()],
+            (Self::PublishedPorts, _) => {
+                let mark = format!("{CONNECTION_MARK:#x}/{CONNECTION_MARK:#x}");
+                ["-m", "connmark", "--mark", &mark].map(str::to_owned).to_vec()
+            }
+            (Self::Any, _) => Vec::new(),
         }
     }
 }
@@ -109,7 +123,7 @@ pub(crate) fn ensure(
     warn_foreign_drops(socket, tag, &plan.device, outcome)
 }
 
-fn ensure_family(
+pub(crate) fn ensure_family(
     socket: &mut Netlink,
     family: Family,
     tag: &str,

@@ -5,6 +5,7 @@ mod bridge_filter;
 mod gateways;
 mod rules;
 mod service_routes;
+mod transit_routes;
 mod vxlan;
 
 use std::{
@@ -20,7 +21,7 @@ use rtnetlink::{
     packet_route::{
         AddressFamily,
         address::{AddressAttribute, AddressFlags, AddressMessage},
-        link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage},
+        link::{InfoBridge, InfoData, InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage},
         route::{
             RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
             RouteType,
@@ -30,12 +31,19 @@ use rtnetlink::{
 use smr_mesh::{HostRoute, Origin};
 use tokio::task::JoinHandle;
 
-pub(crate) use self::bridge::BridgeSnapshots;
 use self::service_routes::is_service_route;
+pub(crate) use self::{
+    bridge::BridgeSnapshots,
+    bridge_filter::HairpinPorts,
+    transit_routes::{NextHop, Selector, TransitRoutes},
+};
 use crate::{EnsureOutcome, HostError, HostPlan, Uplink};
 
 /// The protocol number of our routes (`ip route show proto 153`): it marks them as ours.
 pub const ROUTE_PROTOCOL: u8 = 153;
+
+/// The interface index of `lo` on every kernel.
+pub(crate) const LOOPBACK_INDEX: u32 = 1;
 
 /// The metric of the blackhole routes, high enough that any other route to the same network wins.
 const FALLBACK_METRIC: u32 = 4_000_000_000;
@@ -49,6 +57,8 @@ pub(crate) struct Link {
     pub(crate) up: bool,
     pub(crate) alias: Option<String>,
     pub(crate) mac: Vec<u8>,
+    /// Whether this is a bridge that passes its own traffic through the firewall.
+    pub(crate) is_filtered: bool,
     kind: Option<InfoKind>,
     /// The index of the link that this one is a port of, such as a bridge.
     master: Option<u32>,
@@ -533,7 +543,9 @@ fn fallback(network: IpNet) -> RouteMessage {
 }
 
 fn is_fallback(message: &RouteMessage) -> bool {
-    is_ours(message) && message.header.kind == RouteType::BlackHole
+    is_ours(message)
+        && message.header.kind == RouteType::BlackHole
+        && message.header.table == RouteHeader::RT_TABLE_MAIN
 }
 
 fn destination(message: &RouteMessage) -> Option<IpNet> {
@@ -590,6 +602,7 @@ fn read_link(message: LinkMessage) -> Link {
         up: message.header.flags.contains(LinkFlags::Up),
         alias: None,
         mac: Vec::new(),
+        is_filtered: false,
         kind: None,
         master: None,
     };
@@ -601,6 +614,12 @@ fn read_link(message: LinkMessage) -> Link {
             LinkAttribute::Address(mac) => link.mac = mac,
             LinkAttribute::Controller(index) => link.master = Some(index),
             LinkAttribute::LinkInfo(infos) => {
+                link.is_filtered = infos.iter().any(|info| match info {
+                    LinkInfo::Data(InfoData::Bridge(options)) => {
+                        options.contains(&InfoBridge::NfCallIpTables(true))
+                    }
+                    _ => false,
+                });
                 link.kind = infos.into_iter().find_map(|info| match info {
                     LinkInfo::Kind(kind) => Some(kind),
                     _ => None,

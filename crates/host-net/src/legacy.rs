@@ -56,6 +56,24 @@ pub(crate) async fn ensure(
     Ok(())
 }
 
+/// Sets the accept rules with this tag in the `filter` table of one IP version, if it is in use.
+pub(crate) async fn ensure_filter(
+    tag: &str,
+    is_v4: bool,
+    pairs: &[Pair<'_>],
+    outcome: &mut EnsureOutcome,
+) -> Result<(), HostError> {
+    let (program, other, names, _) = PROGRAMS[usize::from(!is_v4)];
+    if !in_use(names, "filter") {
+        return Ok(());
+    }
+    match find_program(program, other).await {
+        Some(program) => ensure_pairs(program, tag, pairs, outcome).await,
+        None if pairs.is_empty() => Ok(()),
+        None => Err(HostError::NoLegacyProgram),
+    }
+}
+
 pub(crate) async fn remove(tag: &str) -> Result<(), HostError> {
     for (program, other, names, _) in PROGRAMS {
         let (filter, raw) = (in_use(names, "filter"), in_use(names, raw::TABLE));
@@ -259,22 +277,9 @@ fn steps(listing: &str, tag: &str, pairs: &[Pair<'_>]) -> Vec<Vec<String>> {
         pairs.iter().zip(&comments).filter(|(_, comment)| !kept.contains(*comment))
     {
         let (from, to) = (pair.0.iptables_args(Side::From), pair.1.iptables_args(Side::To));
-        let step = [
-            "-I",
-            target,
-            &position.to_string(),
-            &from[0],
-            &from[1],
-            &to[0],
-            &to[1],
-            "-m",
-            "comment",
-            "--comment",
-            comment,
-            "-j",
-            "ACCEPT",
-        ];
-        steps.push(step.map(str::to_owned).to_vec());
+        let insert = ["-I", target, &position.to_string()].map(str::to_owned).to_vec();
+        let accept = ["-m", "comment", "--comment", comment, "-j", "ACCEPT"].map(str::to_owned);
+        steps.push([insert, from, to, accept.to_vec()].concat());
     }
     steps
 }

@@ -2,7 +2,8 @@
 //!
 //! Start reading at [`HostNet`]: [`HostNet::ensure`] applies a [`HostPlan`], [`HostNet::maintain`]
 //! reapplies it whenever another program changes the host, and [`HostNet::remove`] removes
-//! everything we created.
+//! everything we created. [`ServiceRules`] forwards virtual addresses to replicas, and [`PortRules`]
+//! published ports.
 //!
 //! Links and routes are configured through rtnetlink and firewall rules through the nf_tables
 //! netlink protocol, so no external tools are needed. The exception is a host where Docker uses
@@ -25,6 +26,7 @@ mod ip;
 mod legacy;
 mod netlink;
 mod nft;
+mod ports;
 mod raw;
 mod reconcile;
 mod redirect;
@@ -49,6 +51,7 @@ pub use firewall::{DropCounter, Warning};
 pub use input::{InputRule, Protocol, keep_input_rules};
 pub use ip::ROUTE_PROTOCOL;
 pub(crate) use ip::read_address;
+pub use ports::PortRules;
 pub use redirect::{Redirect, Redirects};
 pub use services::{Service, ServiceBridge, ServiceRouting, ServiceRules};
 pub use uplink::Uplink;
@@ -231,6 +234,7 @@ impl HostNet {
         input::ensure(&self.tag, &[]).await?;
         redirect::remove_leftover(&self.tag)?;
         services::remove_all(&self.tag, &self.ip).await?;
+        ports::remove_all(&self.tag, &self.ip).await?;
         guard.remove(&self.tag).await
     }
 

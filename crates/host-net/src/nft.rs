@@ -13,8 +13,10 @@ use crate::netlink::{
 
 mod balance;
 mod expression;
+mod forwarding;
 mod map;
 mod ports;
+mod ruleset;
 mod set;
 
 pub(crate) use expression::{Expressions, Side};
@@ -22,6 +24,7 @@ pub(crate) use map::{
     Kind as MembersKind, NamedSet, RoundRobinMap, add_members, add_named_set, add_round_robin_map,
     members, remove_members,
 };
+pub(crate) use ruleset::{Elements, Rule, Ruleset, Value};
 pub(crate) use set::{Interfaces, Set, add_interfaces, add_set, elements};
 
 const SUBSYSTEM: u16 = 10 << 8;
@@ -59,6 +62,7 @@ pub(crate) enum Family {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hook {
     Prerouting = 0,
+    Input = 1,
     Forward = 2,
     Output = 3,
     Postrouting = 4,

@@ -24,7 +24,7 @@ use crate::{
 pub(crate) const TABLE: &str = "raw";
 pub(crate) const CHAIN: &str = "PREROUTING";
 /// The table of Docker with `firewall-backend = nftables`.
-const DOCKER_TABLE: &str = "docker-bridges";
+pub(crate) const DOCKER_TABLE: &str = "docker-bridges";
 const DOCKER_RAW_CHAIN: &str = "raw-PREROUTING";
 /// The name prefix of Docker's chain for packets to a bridge, followed by the bridge name.
 const DOCKER_BRIDGE_CHAIN_PREFIX: &str = "filter-forward-in__";

@@ -48,7 +48,7 @@ impl HostNet {
         mut plans: watch::Receiver<Option<HostPlan>>,
         mut report: impl FnMut(Result<EnsureOutcome, HostError>),
     ) -> Result<(), HostError> {
-        let mut route = listen(NETLINK_ROUTE, &ROUTE_GROUPS, "route")?;
+        let mut route = listen_to_routes()?;
         let mut filter = listen_to_firewall()?;
         let mut neighbours: Option<TokioSocket> = None;
         let mut last: Option<(Vec<String>, bool)> = None;
@@ -92,6 +92,11 @@ impl HostNet {
             debounce(&mut route, &mut filter).await;
         }
     }
+}
+
+/// Subscribes to changes of links, addresses, routes and routing rules.
+pub(crate) fn listen_to_routes() -> Result<TokioSocket, HostError> {
+    listen(NETLINK_ROUTE, &ROUTE_GROUPS, "route")
 }
 
 /// Subscribes to all nf_tables changes.
@@ -157,7 +162,7 @@ fn mentions_link(notifications: &[u8], link: u32) -> bool {
 }
 
 /// Discards notifications until the debounce delay has elapsed.
-async fn debounce(route: &mut TokioSocket, filter: &mut TokioSocket) {
+pub(crate) async fn debounce(route: &mut TokioSocket, filter: &mut TokioSocket) {
     let end = Instant::now() + DEBOUNCE;
     loop {
         tokio::select! {

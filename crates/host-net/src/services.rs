@@ -14,20 +14,20 @@ mod table;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use rtnetlink::sys::TokioSocket;
 use tokio::time::Instant;
 
 use self::table::{Table, TableLayout};
 use crate::{
     HostError,
-    conntrack::{Connections, Handshakes},
+    conntrack::{Connection, Connections, Filter, HANDSHAKE_TIMEOUT, Handshakes},
     firewall::nft_error,
-    ip::RouteNetlink,
+    ip::{HairpinPorts, RouteNetlink},
     netlink::Netlink,
     nft::{self, Family},
     reconcile::{DEBOUNCE, listen_to_firewall, next_notification},
@@ -37,10 +37,6 @@ use crate::{
 /// How long a service without a ready replica drops packets, so that clients retransmit and wait
 /// for one. After that, connections are refused.
 pub(crate) const NO_REPLICA_GRACE: Duration = Duration::from_secs(10);
-
-/// How long a removed replica has to answer a pending handshake. Clients retransmit after a second
-/// and then reach another replica.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The services that this host routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -84,8 +80,7 @@ pub struct ServiceRules {
     needs_verify: bool,
     /// The installed state; `None` initially and after an error.
     installed: Option<(TableLayout, BTreeMap<Ipv4Addr, Service>)>,
-    /// The interface indexes of the bridge ports with hairpin mode enabled.
-    hairpin_ports: BTreeSet<u32>,
+    hairpin_ports: HairpinPorts,
 }
 
 impl fmt::Debug for ServiceRules {
@@ -105,7 +100,7 @@ impl ServiceRules {
             notifications: listen_to_firewall()?,
             needs_verify: false,
             installed: None,
-            hairpin_ports: BTreeSet::new(),
+            hairpin_ports: HairpinPorts::default(),
         })
     }
 
@@ -163,29 +158,32 @@ impl ServiceRules {
         overdue: &Handshakes,
     ) -> Handshakes {
         let current = &plan.services;
-        let is_local = |replica: &Ipv4Addr| {
+        let is_local = |replica: IpAddr| {
             let mut subnets = plan.bridges.values().flat_map(|bridge| &bridge.subnets);
-            subnets.any(|subnet| subnet.contains(replica))
+            subnets.any(|subnet| IpNet::V4(*subnet).contains(&replica))
         };
         let serves = |address: &Ipv4Addr, replica: &Ipv4Addr| {
             current.get(address).is_some_and(|service| service.replicas.contains(replica))
         };
-        let removed: Option<BTreeSet<Ipv4Addr>> = before.map(|before| {
+        let removed: Option<BTreeSet<IpAddr>> = before.map(|before| {
             let changed = before.iter().filter(|(address, old)| current.get(address) != Some(old));
             let pairs = changed.flat_map(|(address, service)| {
                 service.replicas.iter().filter(move |replica| !serves(address, replica))
             });
-            pairs.copied().collect()
+            pairs.copied().map(IpAddr::V4).collect()
         });
         let is_service = |address: &Ipv4Addr| {
             current.contains_key(address)
                 || before.is_some_and(|before| before.contains_key(address))
         };
         let result = Connections::open().and_then(|mut connections| {
-            let is_removed = |address: &Ipv4Addr, replica: &Ipv4Addr| {
-                is_service(address) && !serves(address, replica)
+            let is_removed = |it: &Connection| match (it.address.ip(), it.replica.ip()) {
+                (IpAddr::V4(address), IpAddr::V4(replica)) => {
+                    is_service(&address) && !serves(&address, &replica)
+                }
+                _ => false,
             };
-            connections.delete_stale(removed.as_ref(), is_removed, is_local, overdue)
+            connections.delete_stale(removed.as_ref(), Filter::All, is_removed, is_local, overdue)
         });
         result.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot delete conntrack entries for removed replicas");
@@ -211,7 +209,7 @@ impl ServiceRules {
         };
         let can_filter = sysctl::filters_bridges().is_some();
         let links = self.ip.links().await?;
-        let mut masqueraded = BTreeSet::new();
+        let (mut masqueraded, mut filtered) = (BTreeSet::new(), Vec::new());
         for (name, bridge) in &plan.bridges {
             let Some(link) = links.iter().find(|link| link.name == *name) else { continue };
             let is_filtered = filters_all
@@ -220,20 +218,9 @@ impl ServiceRules {
                 masqueraded.insert(name.clone());
                 continue;
             }
-            // The bridge now forwards a translated packet directly to the replica's port, but never
-            // out of the port it arrived on. A container that reaches itself therefore needs
-            // hairpin mode.
-            for port in RouteNetlink::ports(&links, link) {
-                if self.hairpin_ports.insert(port)
-                    && let Err(error) = self.ip.enable_hairpin(port).await
-                {
-                    self.hairpin_ports.remove(&port);
-                    tracing::debug!(%error, port, "cannot enable hairpin mode; a container may be unable to reach \
-                        itself through its service");
-                }
-            }
+            filtered.push(link);
         }
-        self.hairpin_ports.retain(|port| links.iter().any(|link| link.index == *port));
+        self.hairpin_ports.enable(&self.ip, &links, filtered).await;
         Ok(masqueraded)
     }
 

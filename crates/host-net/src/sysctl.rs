@@ -55,3 +55,26 @@ pub(crate) fn disable_bridge_filtering() {
         let _ = fs::write(path, "0");
     }
 }
+
+/// Returns whether IPv6 packets can be forwarded through the overlay device, which need not exist
+/// yet.
+pub(crate) fn forwards_ipv6(device: &str) -> bool {
+    let read = |interface: &str, name: &str| {
+        fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{interface}/{name}")).ok()
+    };
+    let disabled = read(device, "disable_ipv6").or_else(|| read("default", "disable_ipv6"));
+    read("all", "forwarding").is_some_and(|value| value.trim() != "0")
+        && disabled.is_some_and(|value| value.trim() == "0")
+}
+
+/// Makes the reverse path filter of an interface respect packet marks, if the interface exists.
+pub(crate) fn validate_sources_by_mark(interface: &str, outcome: &mut EnsureOutcome) {
+    let path = format!("/proc/sys/net/ipv4/conf/{interface}/src_valid_mark");
+    if fs::read_to_string(&path).is_ok_and(|value| value.trim() == "0") {
+        match fs::write(&path, "1") {
+            Ok(()) => outcome.changes.push(format!("`src_valid_mark` enabled on `{interface}`")),
+            // Only strict reverse path filtering needs it.
+            Err(error) => tracing::debug!(%error, interface, "cannot enable `src_valid_mark`"),
+        }
+    }
+}

@@ -48,6 +48,11 @@ impl NodeNumber {
         Ipv4Net::new_assert(self.address(KIND_PORT, 0), 19)
     }
 
+    /// Returns the part of [`range`](Self::range) that holds [`Transit::Replica`] addresses.
+    pub fn replica_range(self) -> Ipv4Net {
+        Ipv4Net::new_assert(self.address(KIND_REPLICA, 0), 19)
+    }
+
     /// Returns the IPv6 transit addresses that lead to this node.
     pub fn range_v6(self) -> Ipv6Net {
         Ipv6Net::new_assert(Ipv6Addr::new(0xfd53, 0x6d72, self.0, 0, 0, 0, 0, 0), 48)
@@ -185,6 +190,7 @@ mod tests {
             }
             prop_assert_eq!(Transit::entry_of(replica.address().into()), None);
             prop_assert!(target.port_range().contains(&port.address()));
+            prop_assert!(target.replica_range().contains(&replica.address()));
             prop_assert!(!target.port_range().contains(&replica.address()));
             prop_assert_eq!(Transit::parse_v6(target.port_address_v6(entry)), Some(port));
         }

@@ -1,5 +1,7 @@
 //! Controls whether traffic between containers on one bridge passes through the host's firewall.
 
+use std::collections::BTreeSet;
+
 use rtnetlink::{LinkBridge, LinkBridgePort};
 
 use super::{Link, RouteNetlink, netlink_error};
@@ -25,19 +27,41 @@ impl RouteNetlink {
         })
     }
 
-    /// Returns the interface indexes of a bridge's ports.
-    pub(crate) fn ports(links: &[Link], bridge: &Link) -> Vec<u32> {
-        let ports = links.iter().filter(|link| link.master == Some(bridge.index));
-        ports.map(|link| link.index).collect()
-    }
-
     /// Enables hairpin mode, so that the bridge can send packets back out of the port they arrived
     /// on.
-    pub(crate) async fn enable_hairpin(&self, port: u32) -> Result<(), HostError> {
+    async fn enable_hairpin(&self, port: u32) -> Result<(), HostError> {
         let message = LinkBridgePort::new(port).hairpin(true).build();
         let changed = self.handle.link().set_port(message).execute().await;
         changed.map_err(|error| {
             netlink_error(format!("enable hairpin mode on bridge port {port}"), error)
         })
+    }
+}
+
+/// The interface indexes of the bridge ports on which hairpin mode was enabled.
+///
+/// A filtered bridge forwards a translated packet directly to the replica's port, but never out of
+/// the port it arrived on. A container that reaches itself therefore needs hairpin mode.
+#[derive(Debug, Default)]
+pub(crate) struct HairpinPorts(BTreeSet<u32>);
+
+impl HairpinPorts {
+    /// Enables hairpin mode on the new ports of these bridges. `links` are all links of the host.
+    pub(crate) async fn enable(&mut self, ip: &RouteNetlink, links: &[Link], bridges: Vec<&Link>) {
+        self.0.retain(|port| links.iter().any(|link| link.index == *port));
+        for link in links {
+            let is_port = bridges.iter().any(|bridge| link.master == Some(bridge.index));
+            if !is_port || self.0.contains(&link.index) {
+                continue;
+            }
+            match ip.enable_hairpin(link.index).await {
+                Ok(()) => drop(self.0.insert(link.index)),
+                Err(error) => tracing::debug!(
+                    %error,
+                    port = link.name,
+                    "cannot enable hairpin mode; a container may be unable to reach itself"
+                ),
+            }
+        }
     }
 }

@@ -29,7 +29,7 @@ impl RouteNetlink {
         for version in [IpVersion::V4, IpVersion::V6] {
             let is_v4 = matches!(version, IpVersion::V4);
             // A kernel without policy routing needs no rules and rejects them.
-            let Some(existing) = self.our_rules(version).await? else { continue };
+            let Some(existing) = self.our_rules(version, PRIORITY).await? else { continue };
             let wanted = cidrs.iter().filter(|range| range.addr().is_ipv4() == is_v4);
             self.change_rules(existing, wanted.copied().collect(), outcome).await?;
         }
@@ -63,26 +63,33 @@ impl RouteNetlink {
         Ok(())
     }
 
-    /// Deletes all our rules.
+    /// Deletes the rules for all ranges.
     pub(super) async fn remove_rules(&self) -> Result<(), HostError> {
         for version in [IpVersion::V4, IpVersion::V6] {
-            for message in self.our_rules(version).await?.unwrap_or_default() {
+            for message in self.our_rules(version, PRIORITY).await?.unwrap_or_default() {
                 self.delete_rule(message).await?;
             }
         }
         Ok(())
     }
 
-    async fn delete_rule(&self, message: RuleMessage) -> Result<(), HostError> {
+    pub(super) async fn delete_rule(&self, message: RuleMessage) -> Result<(), HostError> {
         let deleted = self.handle.rule().del(message).execute().await;
         deleted.map_err(|error| netlink_error("delete a routing rule", error))
     }
 
-    /// Lists our rules. Returns `None` if the kernel lacks policy routing or this IP version.
-    async fn our_rules(&self, version: IpVersion) -> Result<Option<Vec<RuleMessage>>, HostError> {
+    /// Lists our rules with this priority. Returns `None` if the kernel lacks policy routing or this IP version.
+    pub(super) async fn our_rules(
+        &self,
+        version: IpVersion,
+        priority: u32,
+    ) -> Result<Option<Vec<RuleMessage>>, HostError> {
+        let is_wanted = |it: &RuleMessage| {
+            is_ours(it) && it.attributes.contains(&RuleAttribute::Priority(priority))
+        };
         let found = self.handle.rule().get(version).execute().try_collect::<Vec<_>>().await;
         match found.map_err(|error| netlink_error("list routing rules", error)) {
-            Ok(found) => Ok(Some(found.into_iter().filter(is_ours).collect())),
+            Ok(found) => Ok(Some(found.into_iter().filter(is_wanted).collect())),
             // EOPNOTSUPP, EAFNOSUPPORT
             Err(HostError::Route { source, .. })
                 if matches!(source.raw_os_error(), Some(95 | 97)) =>
@@ -117,7 +124,7 @@ fn is_ours(message: &RuleMessage) -> bool {
     message.attributes.contains(&marker)
 }
 
-fn destination(message: &RuleMessage) -> Option<IpNet> {
+pub(super) fn destination(message: &RuleMessage) -> Option<IpNet> {
     let address = message.attributes.iter().find_map(|attribute| match attribute {
         RuleAttribute::Destination(address) => Some(*address),
         _ => None,

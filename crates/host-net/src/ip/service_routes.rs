@@ -10,11 +10,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use ipnet::{IpNet, Ipv4Net};
 use rtnetlink::packet_route::route::RouteMessage;
 
-use super::{RouteNetlink, is_ours, netlink_error, read_route, route_message};
+use super::{LOOPBACK_INDEX, RouteNetlink, is_ours, netlink_error, read_route, route_message};
 use crate::HostError;
-
-/// The interface index of `lo` on every kernel.
-const LOOPBACK_INDEX: u32 = 1;
 
 /// Returns whether this is one of our service routes.
 pub(super) fn is_service_route(message: &RouteMessage) -> bool {

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use super::super::netlink::Attributes;
 use super::expression::{
-    EQUAL, Expressions, META_L4PROTO, META_NFPROTO, NETWORK_HEADER, REGISTER, VERDICT_REGISTER,
+    EQUAL, Expressions, META_L4PROTO, NETWORK_HEADER, REGISTER, VERDICT_REGISTER,
 };
 use super::{NamedSet, RoundRobinMap};
 
@@ -18,7 +18,7 @@ const CT_DESTINATION: u32 = 20;
 impl Expressions {
     /// Matches IPv4 packets.
     fn v4(self) -> Self {
-        self.meta(META_NFPROTO).compare(EQUAL, &[2])
+        self.ip_version(true)
     }
 
     /// Goes to the chain that the map holds for the packet's destination. Other packets continue
@@ -49,7 +49,7 @@ impl Expressions {
     }
 
     /// Matches if the value in the register is in the set.
-    fn register_in(self, set: &NamedSet) -> Self {
+    pub(super) fn register_in(self, set: &NamedSet) -> Self {
         let lookup = Attributes::new().text(1, set.name.as_ref()).number(2, REGISTER);
         self.push("lookup", lookup.number(4, set.id))
     }
@@ -61,16 +61,14 @@ impl Expressions {
 
     /// Translates the destination to the addresses of the slots, round-robin.
     pub(in super::super) fn dnat_round_robin(self, slots: &RoundRobinMap) -> Self {
-        const IN_TURN: u32 = 0;
         let count =
             u32::try_from(slots.addresses.len()).expect("the number of replicas fits in a u32");
-        let number = Attributes::new().number(1, REGISTER).number(2, count).number(3, IN_TURN);
         let lookup = Attributes::new()
             .text(1, RoundRobinMap::NAME)
             .number(2, REGISTER)
             .number(3, REGISTER)
             .number(4, slots.id);
-        self.push("numgen", number.number(4, 0)).push("lookup", lookup).dnat()
+        self.next_index(count).push("lookup", lookup).dnat()
     }
 
     /// Translates the source to this address.

@@ -16,7 +16,7 @@ const META_OUT_NAME: u32 = 7;
 const META_IN_KIND: u32 = 26;
 const META_OUT_KIND: u32 = 27;
 
-const CT_STATE: u32 = 0;
+pub(super) const CT_STATE: u32 = 0;
 const CT_STATUS: u32 = 2;
 /// Established, related.
 const CT_ESTABLISHED_RELATED: u32 = 2 | 4;
@@ -24,10 +24,10 @@ const CT_ESTABLISHED_RELATED: u32 = 2 | 4;
 const CT_DNAT: u32 = 32;
 
 pub(super) const EQUAL: u32 = 0;
-const NOT_EQUAL: u32 = 1;
+pub(super) const NOT_EQUAL: u32 = 1;
 
 pub(super) const NETWORK_HEADER: u32 = 1;
-const TRANSPORT_HEADER: u32 = 2;
+pub(super) const TRANSPORT_HEADER: u32 = 2;
 
 const DROP: u32 = 0;
 const ACCEPT: u32 = 1;
@@ -42,7 +42,7 @@ pub(in super::super) enum Side {
 }
 
 /// The expressions of a rule, in order.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in super::super) struct Expressions(Attributes);
 
 impl Expressions {
@@ -135,7 +135,7 @@ impl Expressions {
 
     /// Matches the IP version of `network`.
     fn version(self, network: IpNet) -> Self {
-        self.meta(META_NFPROTO).compare(EQUAL, &[if network.addr().is_ipv4() { 2 } else { 10 }])
+        self.ip_version(network.addr().is_ipv4())
     }
 
     /// Matches the network's IP version and addresses within the network.
@@ -155,18 +155,12 @@ impl Expressions {
 
     /// Matches the set's IP version and addresses that are not in the set.
     pub(in super::super) fn not_in_set(self, side: Side, set: &Set) -> Self {
-        let (version, offset, len) = match (set.v4, side) {
-            (true, Side::From) => (2, 12, 4),
-            (true, Side::To) => (2, 16, 4),
-            (false, Side::From) => (10, 8, 16),
-            (false, Side::To) => (10, 24, 16),
-        };
-        let loaded =
-            self.meta(META_NFPROTO).compare(EQUAL, &[version]).payload(NETWORK_HEADER, offset, len);
+        let (offset, len) = address_field(side, set.v4);
+        let loaded = self.ip_version(set.v4).payload(NETWORK_HEADER, offset, len);
         loaded.not_found(&set.name, set.id)
     }
 
-    fn not_found(self, set: &str, id: u32) -> Self {
+    pub(super) fn not_found(self, set: &str, id: u32) -> Self {
         const INVERTED: u32 = 1;
         let lookup = Attributes::new().text(1, set).number(2, REGISTER).number(4, id);
         self.push("lookup", lookup.number(5, INVERTED))
@@ -246,7 +240,7 @@ impl Expressions {
         self.push("counter", Attributes::new())
     }
 
-    fn verdict(self, code: u32) -> Self {
+    pub(super) fn verdict(self, code: u32) -> Self {
         let verdict = Attributes::new().nested(2, Attributes::new().number(1, code));
         self.push("immediate", Attributes::new().number(1, VERDICT_REGISTER).nested(2, verdict))
     }
@@ -301,6 +295,16 @@ impl Expressions {
         let (offset, len, family) = if network.addr().is_ipv4() { (12, 4, 2) } else { (8, 16, 10) };
         let nat = Attributes::new().number(1, 0).number(2, family).number(3, REGISTER);
         self.payload(NETWORK_HEADER, offset, len).push("nat", nat)
+    }
+}
+
+/// Returns the offset and length of an address in the IP header.
+pub(super) fn address_field(side: Side, is_v4: bool) -> (u32, u32) {
+    match (is_v4, side) {
+        (true, Side::From) => (12, 4),
+        (true, Side::To) => (16, 4),
+        (false, Side::From) => (8, 16),
+        (false, Side::To) => (24, 16),
     }
 }
 

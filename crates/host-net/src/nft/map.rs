@@ -1,12 +1,20 @@
 //! Named sets and maps that are updated element by element, and anonymous maps that belong to a
 //! rule.
 
-use std::{borrow::Cow, collections::BTreeSet, io, net::Ipv4Addr, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::BTreeSet,
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
 
 use super::super::netlink::{
     Attributes, CREATE, DUMP, Message, Netlink, REQUEST, attribute, attributes,
 };
-use super::set::{GET_ELEMENTS, HOST_ORDER_USERDATA, KIND_V4, NEW_ELEMENTS, NEW_SET};
+use super::set::{
+    GET_ELEMENTS, HOST_ORDER_USERDATA, KIND_V4, KIND_V6, NEW_ELEMENTS, NEW_SET, octets,
+};
 use super::{Change, Family, SUBSYSTEM, change, header};
 
 const DELETE_ELEMENTS: u16 = SUBSYSTEM | 0x0e;
@@ -19,6 +27,10 @@ const SET_TIMEOUT: u32 = 16;
 const KIND_INTEGER: u32 = 4;
 /// `nft` encodes a concatenated type with six bits per component.
 const KIND_PAIR: u32 = KIND_V4 << 6 | KIND_V4;
+const KIND_PROTOCOL: u32 = 12;
+const KIND_SERVICE: u32 = 13;
+const KIND_PORT: u32 = KIND_PROTOCOL << 6 | KIND_SERVICE;
+const KIND_ENDPOINT: u32 = KIND_V4 << 6 | KIND_SERVICE;
 const KIND_VERDICT: u32 = 0xffff_ff00;
 const GOTO: i32 = -4;
 
@@ -36,6 +48,14 @@ pub(in super::super) enum Kind {
     Pairs,
     /// Addresses, each with a chain.
     Chains,
+    /// Protocol and port.
+    Ports,
+    /// Protocols and ports that expire after a timeout.
+    ExpiringPorts,
+    /// Protocols and ports, each with a chain.
+    PortChains,
+    /// Address, protocol and port, each with another address and port.
+    Endpoints,
 }
 
 /// A named set or map.
@@ -60,11 +80,18 @@ pub(in super::super) fn add_named_set(family: Family, table: &str, set: &NamedSe
         Kind::Expiring => (SET_TIMEOUT, KIND_V4, 4),
         Kind::Pairs => (0, KIND_PAIR, 8),
         Kind::Chains => (SET_MAP, KIND_V4, 4),
+        Kind::Ports => (0, KIND_PORT, 8),
+        Kind::ExpiringPorts => (SET_TIMEOUT, KIND_PORT, 8),
+        Kind::PortChains => (SET_MAP, KIND_PORT, 8),
+        Kind::Endpoints => (SET_MAP, KIND_V4 << 12 | KIND_PORT, 12),
     };
     let definition = Attributes::new().text(1, table).text(2, &set.name).number(3, flags);
     let definition = definition.number(4, kind).number(5, len);
-    let definition =
-        if set.kind == Kind::Chains { definition.number(6, KIND_VERDICT) } else { definition };
+    let definition = match set.kind {
+        Kind::Chains | Kind::PortChains => definition.number(6, KIND_VERDICT),
+        Kind::Endpoints => definition.number(6, KIND_ENDPOINT).number(7, 8),
+        _ => definition,
+    };
     change(NEW_SET, CREATE, family, &definition.number(10, set.id))
 }
 
@@ -171,23 +198,66 @@ pub(in super::super) fn add_round_robin_map(
     table: &str,
     map: &RoundRobinMap,
 ) -> Vec<Change> {
+    let values = map.addresses.iter().map(|address| address.octets().to_vec());
+    add_indexed_map(family, table, map.id, (KIND_V4, 4), values)
+}
+
+/// Creates an anonymous map from index to address and port. All slots have the same IP version. Its
+/// rule must be added in the same commit.
+pub(super) fn add_slot_map(
+    family: Family,
+    table: &str,
+    id: u32,
+    slots: &[SocketAddr],
+) -> Vec<Change> {
+    let is_v4 = slots.iter().all(SocketAddr::is_ipv4);
+    let value_type = if is_v4 { (KIND_ENDPOINT, 8) } else { (KIND_V6 << 6 | KIND_SERVICE, 20) };
+    add_indexed_map(family, table, id, value_type, slots.iter().copied().map(endpoint_bytes))
+}
+
+fn add_indexed_map(
+    family: Family,
+    table: &str,
+    id: u32,
+    (value_kind, value_len): (u32, u32),
+    values: impl Iterator<Item = Vec<u8>>,
+) -> Vec<Change> {
     let definition = Attributes::new()
         .text(1, table)
         .text(2, RoundRobinMap::NAME)
         .number(3, SET_ANONYMOUS | SET_CONSTANT | SET_MAP)
         .number(4, KIND_INTEGER)
         .number(5, 4)
-        .number(6, KIND_V4)
-        .number(7, 4)
-        .number(10, map.id)
+        .number(6, value_kind)
+        .number(7, value_len)
+        .number(10, id)
         .bytes(13, &HOST_ORDER_USERDATA);
-    let element = |(number, address): (u32, &Ipv4Addr)| {
-        key(&number.to_ne_bytes()).nested(2, Attributes::new().bytes(1, &address.octets()))
-    };
-    let elements: Vec<Attributes> = (0..).zip(&map.addresses).map(element).collect();
-    let set =
-        NamedSet { name: Cow::Borrowed(RoundRobinMap::NAME), id: map.id, kind: Kind::Addresses };
+    let element = |(index, value): (u32, Vec<u8>)| mapping(&index.to_ne_bytes(), &value);
+    let elements: Vec<Attributes> = (0..).zip(values).map(element).collect();
+    let set = NamedSet { name: Cow::Borrowed(RoundRobinMap::NAME), id, kind: Kind::Addresses };
     let mut changes = vec![change(NEW_SET, CREATE, family, &definition)];
     changes.extend(chunked_changes(NEW_ELEMENTS, CREATE, (family, table, &set), &elements));
     changes
+}
+
+/// Adds elements to a map of kind [`Kind::Endpoints`].
+pub(super) fn add_values(
+    family: Family,
+    table: &str,
+    map: &NamedSet,
+    values: Vec<(Vec<u8>, SocketAddr)>,
+) -> Vec<Change> {
+    let element = |(key, value): (Vec<u8>, SocketAddr)| mapping(&key, &endpoint_bytes(value));
+    let elements: Vec<Attributes> = values.into_iter().map(element).collect();
+    chunked_changes(NEW_ELEMENTS, CREATE, (family, table, map), &elements)
+}
+
+fn mapping(bytes: &[u8], value: &[u8]) -> Attributes {
+    key(bytes).nested(2, Attributes::new().bytes(1, value))
+}
+
+/// Encodes an address and a port. Each part of a concatenation is padded to four bytes.
+fn endpoint_bytes(endpoint: SocketAddr) -> Vec<u8> {
+    let [high, low] = endpoint.port().to_be_bytes();
+    [octets(endpoint.ip()), vec![high, low, 0, 0]].concat()
 }

@@ -22,7 +22,7 @@ const INTERVAL_END: u32 = 1;
 
 /// The type IDs that `nft` uses to decide how to print elements.
 pub(super) const KIND_V4: u32 = 7;
-const KIND_V6: u32 = 8;
+pub(super) const KIND_V6: u32 = 8;
 const KIND_INTERFACE: u32 = 41;
 
 /// User data for `nft` (type 0, length, host byte order). Without it, `nft` prints names as
@@ -73,7 +73,7 @@ pub(in super::super) struct Interfaces {
     pub(in super::super) members: BTreeSet<String>,
 }
 
-fn octets(address: IpAddr) -> Vec<u8> {
+pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
