@@ -107,7 +107,7 @@ impl Authority {
         Self::from_parts(certificate, key, origin, origin)
     }
 
-    fn from_parts(
+    pub(crate) fn from_parts(
         certificate: CertificateDer<'static>,
         key: PrivateKey,
         origin: &str,
@@ -286,7 +286,7 @@ fn read_request(
         .map_err(|err| PkiError::BadRequest { name: subject.name().to_owned(), source: err.into() })
 }
 
-fn set_validity(params: &mut CertificateParams, validity: Validity) {
+pub(crate) fn set_validity(params: &mut CertificateParams, validity: Validity) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let at = |t: Timestamp| epoch + Duration::from_secs(t.as_second().max(0).unsigned_abs());
     params.not_before = at(validity.not_before);
@@ -295,7 +295,7 @@ fn set_validity(params: &mut CertificateParams, validity: Validity) {
 
 /// Returns a random 128-bit serial number. The first bit is cleared because serials are positive,
 /// and the second is set so that all serials have the same length.
-fn random_serial() -> Result<Vec<u8>, PkiError> {
+pub(crate) fn random_serial() -> Result<Vec<u8>, PkiError> {
     let mut serial = vec![0; 16];
     SystemRandom::new().fill(&mut serial).map_err(|err| PkiError::Crypto {
         action: "get random bytes",
