@@ -46,6 +46,7 @@ pub(crate) const TESTS: &[Tool] = &[
     ("htpasswd", "apache2-utils"),
     ("git", "git"),
     ("openssl", "openssl"),
+    ("pebble", "pebble"),
     ("lighttpd", "lighttpd"),
     ("sshd", "openssh-server"),
     ("faketime", "faketime"),
