@@ -1,0 +1,156 @@
+//! What to try next for one name, and when: backoff, challenge fallback and staging. Pure.
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::{Attempt, ChallengeKind, renewal::add};
+
+/// The pause after each consecutive failure, in minutes. The last one repeats.
+const PAUSES: [i64; 5] = [1, 10, 60, 6 * 60, 24 * 60];
+
+/// How an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The production server issued a certificate.
+    Issued,
+    /// The staging server validated the name.
+    StagingPassed,
+    /// The server could not validate the name.
+    Invalid,
+    /// The attempt failed before an order was stored, so nothing was validated or issued.
+    NotOrdered,
+    /// The attempt failed, and its order will be resumed.
+    Interrupted,
+    /// The attempt failed, and its order was dropped in an unknown state.
+    Dropped,
+}
+
+/// The stored state of the attempts to get a certificate for one name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Progress {
+    /// The number of pauses since the last certificate.
+    failures: u32,
+    paused_until: Option<Timestamp>,
+    /// The time that the CA asked to wait for. Unlike the pause, users cannot skip it.
+    retry_after: Option<Timestamp>,
+    is_staging: bool,
+    prefers_alpn: bool,
+    /// Whether the other challenge type has been tried since the last pause.
+    has_fallen_back: bool,
+    attempts: Vec<Attempt>,
+}
+
+impl Progress {
+    /// Returns the earliest time for the next request, if the last one failed.
+    pub fn next_try(&self) -> Option<Timestamp> {
+        self.paused_until.max(self.retry_after)
+    }
+
+    /// Returns whether the next order goes to the staging server, where failures cost nothing.
+    pub fn is_staging(&self) -> bool {
+        self.is_staging
+    }
+
+    /// Returns the challenge types for the next order, the preferred one first.
+    pub fn challenges(&self, host: &str) -> &'static [ChallengeKind] {
+        match (is_wildcard(host), self.prefers_alpn) {
+            (true, _) => &[ChallengeKind::Dns],
+            (false, false) => &[ChallengeKind::Http, ChallengeKind::TlsAlpn],
+            (false, true) => &[ChallengeKind::TlsAlpn, ChallengeKind::Http],
+        }
+    }
+
+    /// Returns the attempts for [`crate::check_limits`].
+    pub fn attempts(&self) -> &[Attempt] {
+        &self.attempts
+    }
+
+    /// Records that an order is about to be created at a server with rate limits. Store the result
+    /// before creating it.
+    pub fn begin(&mut self, is_replacement: bool, now: Timestamp) {
+        self.abandon(now);
+        self.attempts.retain(|attempt| attempt.is_relevant(now));
+        self.attempts.push(Attempt {
+            ended: None,
+            may_have_failed: true,
+            may_have_issued: true,
+            is_replacement,
+        });
+    }
+
+    /// Records that the attempt in progress, if any, will not be continued.
+    pub fn abandon(&mut self, now: Timestamp) {
+        self.close(true, true, now);
+    }
+
+    /// Records the outcome of an attempt. `has_staging` tells whether the CA has a staging server.
+    pub fn finish(&mut self, host: &str, outcome: Outcome, has_staging: bool, now: Timestamp) {
+        self.paused_until = None;
+        match outcome {
+            Outcome::Issued => {
+                self.close(false, true, now);
+                self.clear_backoff();
+                self.retry_after = None;
+            }
+            Outcome::StagingPassed => self.is_staging = false,
+            Outcome::Invalid => {
+                self.close(true, false, now);
+                self.is_staging = has_staging;
+                self.prefers_alpn = !self.prefers_alpn;
+                // Often only one of the ports 80 and 443 is open, so try the other one at once.
+                if self.has_fallen_back || is_wildcard(host) {
+                    self.pause(now);
+                } else {
+                    self.has_fallen_back = true;
+                }
+            }
+            Outcome::Interrupted => self.pause(now),
+            Outcome::NotOrdered | Outcome::Dropped => {
+                let is_unknown = outcome == Outcome::Dropped;
+                self.close(is_unknown, is_unknown, now);
+                // An outage of the staging server must not block renewals.
+                self.is_staging = false;
+                self.pause(now);
+            }
+        }
+    }
+
+    /// Records the CA's `Retry-After`.
+    pub fn defer(&mut self, delay: Duration, now: Timestamp) {
+        self.retry_after = Some(now.checked_add(delay).unwrap_or(Timestamp::MAX));
+    }
+
+    /// Ends the pause, because a user asked for it or changed the settings.
+    pub fn clear_backoff(&mut self) {
+        (self.failures, self.paused_until, self.has_fallen_back) = (0, None, false);
+    }
+
+    /// Forgets what applied to the previous CA. Attempts are kept, in case it is selected again.
+    pub fn change_server(&mut self, now: Timestamp) {
+        self.abandon(now);
+        *self = Self { attempts: std::mem::take(&mut self.attempts), ..Self::default() };
+    }
+
+    fn pause(&mut self, now: Timestamp) {
+        let minutes = PAUSES[(self.failures as usize).min(PAUSES.len() - 1)];
+        self.paused_until = Some(add(now, SignedDuration::from_mins(minutes)));
+        self.failures = self.failures.saturating_add(1);
+        self.has_fallen_back = false;
+    }
+
+    fn close(&mut self, may_have_failed: bool, may_have_issued: bool, now: Timestamp) {
+        if let Some(open) = self.attempts.last_mut().filter(|attempt| attempt.ended.is_none()) {
+            *open = Attempt { ended: Some(now), may_have_failed, may_have_issued, ..*open };
+        }
+    }
+}
+
+fn is_wildcard(host: &str) -> bool {
+    host.starts_with("*.")
+}
+
+#[cfg(test)]
+mod tests;
