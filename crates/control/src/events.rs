@@ -63,7 +63,7 @@ impl Control {
     }
 
     /// Returns the operation that writes `events` to the next slot of the ring.
-    pub(crate) async fn event_op(&self, events: &[Event]) -> Result<Op, Error> {
+    pub async fn event_op(&self, events: &[Event]) -> Result<Op, Error> {
         let ring = &self.inner.event_ring;
         let next = ring
             .next

@@ -35,6 +35,9 @@
 //! | `/smr/image/<name>` | `PushedImage`: the image behind a tag that was pushed to the cluster | image push |
 //! | `/smr/node-settings/<id>`, `/smr/cluster/settings` | availability, labels; voters, rebalance, down_after | administrators |
 //! | `/smr/token/<id>`, `/smr/certificate/<serial>`, `/smr/revoked/<serial>` | join tokens (without their keys), issued and revoked certificates | administrators, join, nodes |
+//! | `/smr/site/<host>` | the certificate of a route's host, the order in progress with its challenge, and past attempts; keys are encrypted | leader |
+//! | `/smr/site-renewal/<host>` | empty; a pending request for a new certificate | users; the leader deletes it |
+//! | `/smr/acme/settings`, `/smr/acme/account/<digest>`, `/smr/cluster/web-authority` | ACME settings; the account at a directory; the CA for private host names; keys are encrypted | administrators; leader; leader |
 //! | `/smr/dashboard-link/<id>` | the user that a dashboard link signs in, and whether it was used; the id is a keyed digest of its code | the requesting user; the node that redeems it |
 //! | `/coreos.com/network/config`, `/coreos.com/network/subnets/<subnet>` | the overlay's range; subnet leases (`cluster` and networks with driver `overlay`) with the holder's key, in flannel's JSON | first node, `net set`; that node |
 //! | `/smr/mesh/<id>` | `smr_mesh::LinkReport`: peers that a node cannot reach, and peer endpoints that differ from their leases | that node |
@@ -126,6 +129,14 @@ pub const INVENTORIES: &str = "/smr/inventory/";
 pub const VOLUMES: &str = "/smr/volumes/";
 /// Prefix of image tags pushed to the cluster.
 pub const IMAGES: &str = "/smr/image/";
+/// Prefix of the certificate records of route hosts.
+pub const SITES: &str = "/smr/site/";
+/// Prefix of pending requests to renew a host's certificate.
+pub const SITE_RENEWALS: &str = "/smr/site-renewal/";
+/// Key of the cluster's ACME settings.
+pub const ACME_SETTINGS: &str = "/smr/acme/settings";
+/// Key of the CA for private host names, with its encrypted private key.
+pub const WEB_AUTHORITY: &str = "/smr/cluster/web-authority";
 /// Prefix of dashboard sign-in links.
 pub const DASHBOARD_LINKS: &str = "/smr/dashboard-link/";
 /// Number of slots in a node's event ring; the oldest slot is overwritten.
@@ -361,6 +372,21 @@ pub fn volumes(id: u64) -> String {
 pub fn volume_claim(volume: &str) -> String {
     let slot = volume.bytes().fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
     format!("/smr/volume-claim/{slot}")
+}
+
+/// Returns the key of a host's certificate record.
+pub fn site(host: &str) -> String {
+    format!("{SITES}{host}")
+}
+
+/// Returns the key of a request to renew a host's certificate.
+pub fn site_renewal(host: &str) -> String {
+    format!("{SITE_RENEWALS}{host}")
+}
+
+/// Returns the key of an ACME account; `digest` identifies its directory and binding.
+pub fn acme_account(digest: &str) -> String {
+    format!("/smr/acme/account/{digest}")
 }
 
 /// Returns the key of a join token.

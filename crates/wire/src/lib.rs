@@ -10,6 +10,7 @@ mod dashboard;
 mod error;
 mod exec;
 mod gitops;
+mod http_routes;
 mod images;
 mod network;
 mod node;
@@ -41,6 +42,10 @@ pub use gitops::{
     GitCommit, GitopsAction, GitopsCommit, GitopsCommitted, GitopsList, GitopsObject,
     GitopsObjectState, GitopsRequest, GitopsRequested, GitopsState, GitopsStatus, GitopsSync,
     GitopsView, PRUNE_LABEL,
+};
+pub use http_routes::{
+    AcmeSettings, AcmeSettingsPatch, CertificateProblem, CertificateProblemCode, CertificateSource,
+    RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
 pub use images::{
     ImageForget, ImageForgotten, ImagePush, ImagePushPlan, ImagePushQuery, ImagePushed,

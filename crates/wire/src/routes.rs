@@ -76,6 +76,14 @@ pub const USERS: &str = "/api/v1/users";
 /// `POST`: revoke a certificate by serial, or all certificates of a node or user by name
 /// ([`crate::RevokeRequest`] → [`crate::RevokeResponse`]).
 pub const CERTIFICATE_REVOKE: &str = "/api/v1/certificates/{serial}/revoke";
+/// `GET`: HTTP routes with their replicas and certificates ([`crate::RouteList`]).
+pub const ROUTES: &str = "/api/v1/routes";
+/// `POST`: get a new certificate for the host of a route now ([`crate::RouteRenewal`]).
+pub const ROUTE_RENEW: &str = "/api/v1/routes/{host}/renew";
+/// `GET`: the root certificate of the cluster's web CA ([`crate::WebRoot`]).
+pub const WEB_ROOT: &str = "/api/v1/cluster/web-root";
+/// `GET` and `PATCH` the ACME settings ([`crate::AcmeSettingsPatch`] → [`crate::AcmeSettings`]).
+pub const ACME_SETTINGS: &str = "/api/v1/cluster/acme";
 /// `GET`: CPU and memory usage of nodes and replicas ([`crate::UsageQuery`] →
 /// [`crate::UsageList`]).
 pub const USAGE: &str = "/api/v1/usage";

@@ -1,0 +1,89 @@
+//! Requests about routes and their certificates. No response contains a key.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use smr_control::{Control, Error, keyspace};
+use smr_wire::{
+    ApiError, Code, ReplicaQuery, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
+};
+
+use crate::{
+    record,
+    sites::{Sites, Source},
+    web_authority::StoredAuthority,
+};
+
+/// Returns the state of the certificate of every host that needs one, from the local copy.
+pub fn certificate_statuses(
+    control: &Control,
+    now: Timestamp,
+) -> Result<BTreeMap<String, RouteCertificate>, Error> {
+    Ok(statuses(&Sites::read(control)?, now))
+}
+
+fn statuses(sites: &Sites, now: Timestamp) -> BTreeMap<String, RouteCertificate> {
+    let wanted = sites.wanted().into_iter();
+    wanted
+        .map(|(host, (source, _))| (host.to_owned(), sites.status(host, &source, now).view))
+        .collect()
+}
+
+/// Lists all routes with their replicas and certificates.
+pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList, Error> {
+    control.barrier().await?;
+    let sites = Sites::read(control)?;
+    let (certificates, local) = (statuses(&sites, now), control.with_stale_reads(true));
+    let mut items = Vec::new();
+    for (object, routes) in &sites.routes {
+        let query =
+            ReplicaQuery { group: Some(object.group.clone()), name: Some(object.name.clone()) };
+        let replicas = local.replicas(&query).await?.items;
+        items.extend(routes.iter().map(|route| RouteView {
+            host: route.host.clone(),
+            path: route.path.clone(),
+            object: object.clone(),
+            redirect: route.redirect.clone(),
+            target: route.target.clone(),
+            ready: replicas.iter().filter(|replica| replica.ready).count() as u32,
+            replicas: replicas.len() as u32,
+            certificate: certificates.get(&route.host).cloned(),
+        }));
+    }
+    items.sort_by(|a, b| (&a.host, &a.path).cmp(&(&b.host, &b.path)));
+    Ok(RouteList { revision: sites.revision, stale: control.is_stale(), items })
+}
+
+/// Asks the leader to get a new certificate for `host` now, without waiting for the renewal time or
+/// the end of a backoff. The CA's rate limits still apply.
+pub async fn request_renewal(control: &Control, host: &str) -> Result<RouteRenewal, ApiError> {
+    control.linearizable().await?;
+    let host = host.to_ascii_lowercase();
+    let source = Sites::read(control)?.wanted().remove(host.as_str()).map(|(source, _)| source);
+    match source {
+        None => {
+            let error =
+                ApiError::new(Code::NotFound, format!("no route serves `{host}` over HTTPS"));
+            Err(error.hint("`smrctl get routes` lists the hosts"))
+        }
+        Some(Source::Certkey(key)) => {
+            let error =
+                ApiError::new(Code::Conflict, format!("`{host}` uses the certificate in `{key}`"));
+            Err(error.hint("apply that object with a new certificate"))
+        }
+        Some(Source::Acme | Source::Internal) => {
+            let stored = control.store().put(keyspace::site_renewal(&host), "").await;
+            Ok(RouteRenewal { host, revision: stored.map_err(Error::from)? })
+        }
+    }
+}
+
+/// Returns the root certificate of the cluster's web CA.
+pub async fn web_root(control: &Control) -> Result<WebRoot, ApiError> {
+    control.barrier().await?;
+    match record::read::<StoredAuthority>(control, keyspace::WEB_AUTHORITY)?.0 {
+        Some(it) => Ok(WebRoot { certificate: it.certificate, not_after: it.not_after }),
+        None => Err(ApiError::new(Code::NotFound, "the cluster has no web CA yet")
+            .hint("it is created with the first route that has `tls: internal` or a private name")),
+    }
+}

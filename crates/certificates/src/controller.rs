@@ -1,0 +1,209 @@
+//! The leader's controller: plans a step for every host and runs a bounded number of them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+
+use jiff::Timestamp;
+use smr_control::{Control, Reflector, keyspace};
+use smr_state::{KeyRange, Revision};
+use tokio::{
+    sync::Mutex,
+    task::{self, JoinError, JoinSet},
+};
+
+use crate::{
+    accounts::Accounts,
+    job::Job,
+    plan::{Inputs, Timers, plan},
+    settings::Settings,
+    site::Issuer,
+    sites::{Sites, Source},
+};
+
+/// The maximum number of jobs that wait for the CA or DNS, and separately of other jobs.
+const MAX_JOBS: usize = 8;
+/// The retry delay after a failed read or write of the keyspace.
+const STORE_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The maximum sleep before a deadline, in case the clock is set forward.
+const MAX_SLEEP: Duration = Duration::from_secs(60);
+
+/// What the controller needs from outside the keyspace.
+#[async_trait::async_trait]
+pub trait Surroundings: Send + Sync {
+    /// Returns whether `host` resolves to an address. The caller applies a timeout.
+    async fn has_address(&self, host: &str) -> bool;
+
+    /// Waits until all ready nodes serve the challenges of `revision`. The caller applies a timeout.
+    async fn wait_for_nodes(&self, revision: u64);
+}
+
+/// The inputs of a [`Controller`].
+pub struct Options {
+    /// The object API.
+    pub control: Control,
+    /// Name resolution and the other nodes.
+    pub surroundings: Arc<dyn Surroundings>,
+    /// The ACME directory to use while the cluster's settings name none.
+    pub default_directory: Option<String>,
+    /// The program that publishes the TXT records of DNS-01 challenges.
+    pub dns_hook: Option<PathBuf>,
+}
+
+/// The controller that obtains and renews certificates. Clones share their options.
+#[derive(Clone)]
+pub struct Controller(Arc<Options>);
+
+/// The state that the jobs of one leader term share.
+pub(crate) struct Term {
+    pub(crate) options: Arc<Options>,
+    pub(crate) number: u64,
+    pub(crate) accounts: Accounts,
+    /// Serializes decisions that span hosts: the rate limits, and creating the web CA.
+    pub(crate) admission: Mutex<()>,
+}
+
+impl Controller {
+    /// Creates a controller, which is idle until it runs.
+    pub fn new(options: Options) -> Self {
+        Self(Arc::new(options))
+    }
+
+    /// Runs as the leader of `term`, until the future is dropped.
+    pub async fn run(&self, term: u64) {
+        let control = &self.0.control;
+        let mut changes = Reflector::for_cache::<Sites>(control.store());
+        let mut settings =
+            Reflector::new(control.store(), [KeyRange::key(keyspace::ACME_SETTINGS)]);
+        let mut driver = Driver {
+            term: Arc::new(Term {
+                options: Arc::clone(&self.0),
+                number: term,
+                accounts: Accounts::default(),
+                admission: Mutex::default(),
+            }),
+            sites: Sites::new(control),
+            jobs: JoinSet::new(),
+            running: HashMap::new(),
+            timers: BTreeMap::new(),
+            written: 0,
+        };
+        changes.update(&mut driver.sites).await;
+        let mut wake = None;
+        loop {
+            // Planning from a cache that lacks a job's last write would repeat the job.
+            let is_current = driver.sites.revision >= driver.written;
+            if is_current && std::mem::take(&mut driver.sites.has_changed) {
+                wake = driver.start_due_jobs(Timestamp::now());
+            }
+            tokio::select! {
+                () = changes.update(&mut driver.sites) => continue,
+                () = settings.changed() => {}
+                Some(ended) = driver.jobs.join_next_with_id() => driver.finish(ended),
+                () = sleep_until(wake), if is_current => {}
+            }
+            driver.sites.has_changed = true;
+        }
+    }
+}
+
+/// The controller's state during one leader term.
+struct Driver {
+    term: Arc<Term>,
+    sites: Sites,
+    /// The jobs, each of which returns its timers and the revision of its last write.
+    jobs: JoinSet<(Timers, Revision)>,
+    /// The host of each job, and whether the job is remote.
+    running: HashMap<task::Id, (String, bool)>,
+    timers: BTreeMap<String, Timers>,
+    /// The newest revision that a finished job wrote.
+    written: Revision,
+}
+
+impl Driver {
+    /// Starts the jobs that are due, oldest first, and returns when the next one is.
+    fn start_due_jobs(&mut self, now: Timestamp) -> Option<Timestamp> {
+        let options = &self.term.options;
+        let settings = match Settings::read(&options.control, options.default_directory.as_deref())
+        {
+            Ok(settings) => Arc::new(settings),
+            Err(error) => {
+                tracing::error!(%error, "cannot read the ACME settings");
+                return Some(now + MAX_SLEEP);
+            }
+        };
+        let sites = &self.sites;
+        let mut wanted = sites.wanted();
+        wanted.retain(|_, (source, _)| !matches!(source, Source::Certkey(_)));
+        self.timers.retain(|host, _| wanted.contains_key(host.as_str()));
+        let known = sites.records.keys().chain(&sites.requests).map(String::as_str);
+        let mut hosts: BTreeSet<&str> = wanted.keys().copied().chain(known).collect();
+        for (host, _) in self.running.values() {
+            hosts.remove(host.as_str());
+        }
+        let mut planned = Vec::new();
+        for host in hosts {
+            // An unreadable record may be from a newer version, so it is left alone.
+            let Ok(loaded) = sites.records.get(host).map(Result::as_ref).transpose() else {
+                continue;
+            };
+            let inputs = Inputs {
+                issuer: wanted.get(host).map(|(source, _)| match source {
+                    Source::Acme => Issuer::Acme(settings.directory.clone()),
+                    _ => Issuer::Internal,
+                }),
+                settings_revision: settings.revision,
+                has_request: sites.requests.contains(host),
+                timers: self.timers.get(host).copied().unwrap_or_default(),
+            };
+            let (step, due) = plan(loaded.map(|it| &it.site), &inputs, now);
+            planned.push((due, host, step, loaded, inputs.timers));
+        }
+        planned.sort_by_key(|(due, ..)| *due);
+        for (due, host, step, loaded, timers) in planned {
+            if due > now {
+                return Some(due);
+            }
+            let is_remote = step.is_remote();
+            if self.running.values().filter(|(_, it)| *it == is_remote).count() >= MAX_JOBS {
+                continue;
+            }
+            let job = Job {
+                term: Arc::clone(&self.term),
+                settings: Arc::clone(&settings),
+                host: host.to_owned(),
+                object: wanted.get(host).map(|(_, object)| (*object).clone()),
+                site: loaded.map(|it| it.site.clone()).unwrap_or_default(),
+                revision: loaded.map_or(0, |it| it.revision),
+                timers,
+            };
+            let task = self.jobs.spawn(job.run(step, STORE_RETRY_DELAY));
+            self.running.insert(task.id(), (host.to_owned(), is_remote));
+        }
+        None
+    }
+
+    fn finish(&mut self, ended: Result<(task::Id, (Timers, Revision)), JoinError>) {
+        let (id, (timers, written)) = ended.unwrap_or_else(|error| {
+            tracing::error!(%error, "a certificate job panicked");
+            let retry = Some(Timestamp::now() + MAX_SLEEP);
+            let timers =
+                Timers { next_order: retry, next_window_check: retry, ..Timers::default() };
+            (error.id(), (timers, 0))
+        });
+        self.written = self.written.max(written);
+        if let Some((host, _)) = self.running.remove(&id) {
+            self.timers.insert(host, timers);
+        }
+    }
+}
+
+/// Sleeps until `time` or for a minute, whichever is shorter. Without a time, never returns.
+pub(crate) async fn sleep_until(time: Option<Timestamp>) {
+    let Some(time) = time else { return std::future::pending().await };
+    let delay = Duration::try_from(time.duration_since(Timestamp::now())).unwrap_or_default();
+    tokio::time::sleep(delay.min(MAX_SLEEP)).await;
+}

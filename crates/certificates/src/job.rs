@@ -1,0 +1,269 @@
+//! Runs one step for one host and stores its results. At most one job runs per host.
+
+mod order;
+
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+    time::Duration,
+};
+
+use jiff::Timestamp;
+use smr_acme::{ChallengeKind, Outcome, Renewal};
+use smr_control::{Control, Error, keyspace};
+use smr_model::{Event, ObjectKey};
+use smr_pki::{ExposeSecret as _, HostCertificate, PkiError, PrivateKey};
+use smr_state::{Op, Revision};
+use smr_wire::{CertificateProblem, CertificateProblemCode as Code};
+
+use crate::{
+    controller::Term,
+    dns_hook,
+    plan::{Step, Timers},
+    record::{self, Encrypted},
+    settings::Settings,
+    site::{Certificate, Site},
+    web_authority,
+};
+
+/// The interval between requests for renewal information.
+const WINDOW_CHECK_INTERVAL: Duration = Duration::from_hours(6);
+
+/// Why a step did not produce a certificate.
+pub(crate) enum Failure {
+    /// The keyspace failed. Nothing is recorded, and the step is planned again.
+    Store(Error),
+    Acme(smr_acme::Error),
+    /// A problem on this node, such as a failing DNS hook.
+    Local(String),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            // These do not go away on their own, so the user must see them.
+            Error::Damaged { .. } | Error::Encryption { .. } => Self::Local(error.to_string()),
+            _ => Self::Store(error),
+        }
+    }
+}
+
+impl From<smr_acme::Error> for Failure {
+    fn from(error: smr_acme::Error) -> Self {
+        Self::Acme(error)
+    }
+}
+
+impl From<PkiError> for Failure {
+    fn from(error: PkiError) -> Self {
+        Self::Local(error.to_string())
+    }
+}
+
+/// The state of one step for one host.
+pub(crate) struct Job {
+    pub(crate) term: Arc<Term>,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) host: String,
+    /// The object that events are reported for.
+    pub(crate) object: Option<ObjectKey>,
+    /// The record as it is stored, and its revision.
+    pub(crate) site: Site,
+    pub(crate) revision: Revision,
+    pub(crate) timers: Timers,
+}
+
+impl Job {
+    /// Runs the step, and returns the timers and the revision of the last write. If the keyspace
+    /// fails, waits for `retry_delay` first.
+    pub(crate) async fn run(mut self, step: Step, retry_delay: Duration) -> (Timers, Revision) {
+        let result = match step {
+            Step::Store(site) => {
+                self.timers = Timers::default();
+                self.save(*site, vec![self.delete_request()]).await
+            }
+            Step::Delete => self.delete().await,
+            Step::Sign => match self.sign().await {
+                Ok(()) => Ok(()),
+                Err(failure) => self.fail(failure).await,
+            },
+            Step::Order => self.order().await,
+            Step::CheckWindow => self.check_window().await,
+        };
+        if let Err(error) = result {
+            tracing::warn!(host = self.host, %error, "cannot store a certificate's state, retrying");
+            tokio::time::sleep(retry_delay).await;
+        }
+        (self.timers, self.revision)
+    }
+
+    fn control(&self) -> &Control {
+        &self.term.options.control
+    }
+
+    fn key(&self) -> String {
+        keyspace::site(&self.host)
+    }
+
+    fn delete_request(&self) -> Op {
+        Op::delete(keyspace::site_renewal(&self.host))
+    }
+
+    /// Replaces the record, in one transaction with `ops`. Removes the TXT record of a DNS-01
+    /// challenge that has ended.
+    async fn save(&mut self, site: Site, ops: Vec<Op>) -> Result<(), Error> {
+        let key = self.key();
+        let mut txn = record::if_unchanged(&key, self.revision).then(record::put(&key, &site));
+        txn.then.extend(ops);
+        self.revision = record::commit(self.control(), self.term.number, &key, txn).await?;
+        let previous = std::mem::replace(&mut self.site, site);
+        if let Some(challenge) = previous.challenge()
+            && challenge.kind == ChallengeKind::Dns
+            && self.site.challenge() != Some(challenge)
+            && let Some(hook) = &self.term.options.dns_hook
+            && let Err(reason) =
+                dns_hook::run(hook, "cleanup", &self.host, &challenge.response).await
+        {
+            tracing::warn!(host = self.host, reason, "a TXT record may be left over");
+        }
+        Ok(())
+    }
+
+    async fn delete(&mut self) -> Result<(), Error> {
+        let key = self.key();
+        let txn = record::if_unchanged(&key, self.revision).then(Op::delete(&key));
+        let txn = txn.then(self.delete_request());
+        let revision = record::commit(self.control(), self.term.number, &key, txn).await?;
+        // Without a record, nothing may have been deleted, and the controller's cache would never
+        // reach this revision.
+        if self.revision > 0 {
+            self.revision = revision;
+        }
+        Ok(())
+    }
+
+    async fn event(&self, kind: &str, message: String) -> Result<Vec<Op>, Error> {
+        let Some(object) = self.object.clone() else { return Ok(Vec::new()) };
+        let (kind, node) = (kind.to_owned(), self.control().node_name().to_owned());
+        let event = Event { revision: 0, kind, object, time: Timestamp::now(), node, message };
+        Ok(vec![self.control().event_op(&[event]).await?])
+    }
+
+    async fn sign(&mut self) -> Result<(), Failure> {
+        let key = PrivateKey::generate()?;
+        let chain = web_authority::issue(&self.term, &self.host, &key).await?;
+        self.store_certificate(chain, &key).await
+    }
+
+    async fn store_certificate(&mut self, chain: String, key: &PrivateKey) -> Result<(), Failure> {
+        let (key, now) = (key.to_pem(), Timestamp::now());
+        let issued = HostCertificate::inspect(&chain, key.expose_secret(), "the CA's response")?;
+        let (not_before, not_after) = (issued.validity.not_before, issued.validity.not_after);
+        if !issued.covers(&self.host) {
+            return Err(Failure::Local("the CA issued a certificate for another name".to_owned()));
+        }
+        if not_after <= now {
+            let message = format!("the new certificate expired at {not_after}; check the clock");
+            return Err(Failure::Local(message));
+        }
+        let jitter = RandomState::new().hash_one(&self.host) as u16;
+        let mut site = Site {
+            certificate: Some(Certificate {
+                issuer: self.site.issuer.clone(),
+                chain,
+                key: Encrypted::new(self.control(), &self.key(), key.expose_secret())?,
+                renewal: Renewal { not_before, not_after, obtained: now, window: None, jitter },
+                renewal_id: issued.renewal_id,
+            }),
+            order: None,
+            problem: None,
+            first_refusal: None,
+            is_renewal_requested: false,
+            ..self.site.clone()
+        };
+        site.progress.finish(&self.host, Outcome::Issued, false, now);
+        let message = format!("{}: valid until {not_after}", self.host);
+        let mut ops = self.event("certificate_issued", message).await?;
+        // This certificate also satisfies a request that arrived during the order.
+        ops.push(self.delete_request());
+        self.save(site, ops).await?;
+        self.timers = Timers::default();
+        tracing::info!(host = self.host, %not_after, "certificate issued");
+        Ok(())
+    }
+
+    /// Records a failed attempt and the time of the next one.
+    async fn fail(&mut self, failure: Failure) -> Result<(), Error> {
+        use smr_acme::Error as Acme;
+        let (mut site, now) = (self.site.clone(), Timestamp::now());
+        let (code, mut message, error) = match failure {
+            Failure::Store(error) => return Err(error),
+            Failure::Local(message) => (Code::Other, message, None),
+            Failure::Acme(error) => {
+                let code = match error {
+                    Acme::Refused { status: 429, .. } => Code::RateLimited,
+                    _ if error.is_transient() => Code::Unavailable,
+                    Acme::Refused { .. } | Acme::Invalid(_) | Acme::NoChallenge => Code::Refused,
+                    _ => Code::Other,
+                };
+                (code, error.to_string(), Some(error))
+            }
+        };
+        let outcome = match &error {
+            _ if site.order.is_none() => Outcome::NotOrdered,
+            Some(Acme::Invalid(_)) => Outcome::Invalid,
+            // An outage of the staging server must not block renewals, so its orders are dropped.
+            Some(error) if error.is_transient() && !site.progress.is_staging() => {
+                Outcome::Interrupted
+            }
+            _ => Outcome::Dropped,
+        };
+        if outcome != Outcome::Interrupted {
+            site.order = None;
+        }
+        site.progress.finish(&self.host, outcome, self.settings.staging().is_some(), now);
+        if let Some(delay) = error.as_ref().and_then(Acme::retry_after) {
+            site.progress.defer(delay, now);
+        }
+        let Some(next_try) = site.progress.next_try().filter(|next| *next > now) else {
+            site.first_refusal = Some(message);
+            return self.save(site, Vec::new()).await;
+        };
+        if let (Some(first), Some(Acme::Invalid(second))) = (site.first_refusal.take(), &error) {
+            let is_same = first == message;
+            message = if is_same { first } else { format!("{first}; second attempt: {second}") };
+        }
+        self.report(site, CertificateProblem { code, message, next_try: Some(next_try) }).await
+    }
+
+    /// Stores the record with a problem and an event, unless that is the stored state already.
+    async fn report(&mut self, mut site: Site, problem: CertificateProblem) -> Result<(), Error> {
+        let message = format!("{}: {}", self.host, problem.message);
+        site.problem = Some(problem);
+        if site == self.site {
+            return Ok(());
+        }
+        tracing::warn!(reason = message, "cannot get a certificate");
+        let ops = self.event("certificate_failed", message).await?;
+        self.save(site, ops).await
+    }
+
+    /// Updates the renewal window. If the CA gives none, the previous plan stays.
+    async fn check_window(&mut self) -> Result<(), Error> {
+        let mut site = self.site.clone();
+        let Some(certificate) = &mut site.certificate else { return Ok(()) };
+        let id = certificate.renewal_id.as_deref().unwrap_or_default();
+        let window =
+            async { self.settings.server(&self.settings.directory)?.renewal_window(id).await };
+        let mut delay = WINDOW_CHECK_INTERVAL;
+        match window.await {
+            Ok(window) => certificate.renewal.window = window,
+            Err(error) => {
+                tracing::warn!(host = self.host, %error, "cannot get renewal information");
+                delay = delay.max(error.retry_after().unwrap_or_default());
+            }
+        }
+        self.timers.next_window_check = Some(Timestamp::now() + delay);
+        if site == self.site { Ok(()) } else { self.save(site, Vec::new()).await }
+    }
+}

@@ -1,0 +1,218 @@
+//! A cache of routes, `certkey` objects and site records. Each record is decrypted once per change.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use smr_control::{Control, Error, keyspace};
+use smr_model::{
+    Kind, ObjectKey, Spec,
+    spec::{Route, RouteTls},
+};
+use smr_pki::HostCertificate;
+use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
+use smr_wire::Secret;
+
+use crate::{Pem, record, site::Site};
+
+/// Where a host's certificate should come from. If its routes disagree, the greatest value wins.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    Internal,
+    Acme,
+    Certkey(ObjectKey),
+}
+
+/// The hosts that need a certificate, each with its source and the object that asks for it.
+pub(crate) type Wanted<'a> = BTreeMap<&'a str, (Source, &'a ObjectKey)>;
+
+/// A decoded site record.
+pub(crate) struct LoadedSite {
+    pub(crate) revision: Revision,
+    pub(crate) site: Site,
+    /// The certificate with its decrypted key.
+    pub(crate) pem: Option<Pem>,
+    /// The response to a TLS-ALPN-01 challenge.
+    pub(crate) alpn: Option<Pem>,
+}
+
+/// A `certkey` object. Most hold SSH or age keys, so they are parsed only when a route uses them.
+struct Certkey {
+    record: KeyValue,
+    parsed: OnceLock<Result<(Pem, HostCertificate), String>>,
+}
+
+/// The part of the keyspace that determines certificates.
+pub(crate) struct Sites {
+    control: Control,
+    pub(crate) revision: Revision,
+    /// Whether anything relevant changed since this was last reset.
+    pub(crate) has_changed: bool,
+    pub(crate) routes: BTreeMap<ObjectKey, Vec<Route>>,
+    /// The records by host, or why they cannot be read.
+    pub(crate) records: BTreeMap<String, Result<LoadedSite, String>>,
+    /// The hosts with a pending renewal request.
+    pub(crate) requests: BTreeSet<String>,
+    certkeys: BTreeMap<ObjectKey, Certkey>,
+}
+
+impl Sites {
+    pub(crate) fn new(control: &Control) -> Self {
+        Self {
+            control: control.clone(),
+            revision: 0,
+            has_changed: true,
+            routes: BTreeMap::new(),
+            records: BTreeMap::new(),
+            requests: BTreeSet::new(),
+            certkeys: BTreeMap::new(),
+        }
+    }
+
+    /// Reads the current state from the local copy.
+    pub(crate) fn read(control: &Control) -> Result<Self, Error> {
+        let mut sites = Self::new(control);
+        smr_control::read(control.store(), &mut sites)?;
+        Ok(sites)
+    }
+
+    pub(crate) fn wanted(&self) -> Wanted<'_> {
+        let mut wanted = Wanted::new();
+        for (object, routes) in &self.routes {
+            for route in routes {
+                let source = match (&route.certificate, route.effective_tls()) {
+                    (Some(it), _) => {
+                        Source::Certkey(ObjectKey::new(Kind::Certkey, &it.group, &it.name))
+                    }
+                    (None, RouteTls::Acme) => Source::Acme,
+                    (None, RouteTls::Internal) => Source::Internal,
+                    (None, RouteTls::Off) => continue,
+                };
+                if wanted.get(route.host.as_str()).is_none_or(|(known, _)| *known < source) {
+                    wanted.insert(&route.host, (source, object));
+                }
+            }
+        }
+        wanted
+    }
+
+    /// Returns the certificate in a `certkey` object, or why it has no usable one.
+    pub(crate) fn certkey(&self, key: &ObjectKey) -> Result<&(Pem, HostCertificate), String> {
+        let certkey = self.certkeys.get(key).ok_or_else(|| format!("`{key}` does not exist"))?;
+        let parse = || {
+            let object = self.control.decode(&certkey.record).map_err(|it| it.to_string())?;
+            let Spec::Certkey(spec) = object.definition.spec else {
+                return Err(format!("`{key}` is not a `certkey` object"));
+            };
+            let pem = Pem {
+                chain: decode_pem(&spec.certificate),
+                key: Secret::new(decode_pem(&spec.private_key)),
+            };
+            let inspected =
+                HostCertificate::inspect(&pem.chain, pem.key.expose(), &format!("`{key}`"));
+            Ok((pem, inspected.map_err(|error| error.to_string())?))
+        };
+        certkey.parsed.get_or_init(parse).as_ref().map_err(Clone::clone)
+    }
+
+    fn put(&mut self, kv: &KeyValue) {
+        if let Some(host) = kv.key.strip_prefix(keyspace::SITES) {
+            let loaded = self.load_site(kv).map_err(|error| error.to_string());
+            self.records.insert(host.to_owned(), loaded);
+            self.has_changed = true;
+        } else if let Some(host) = kv.key.strip_prefix(keyspace::SITE_RENEWALS) {
+            self.has_changed |= self.requests.insert(host.to_owned());
+        } else if let Some(key) = keyspace::parse_object(&kv.key) {
+            match key.kind {
+                Kind::Containers => self.put_routes(key, kv),
+                Kind::Certkey => {
+                    self.certkeys
+                        .insert(key, Certkey { record: kv.clone(), parsed: OnceLock::new() });
+                    self.has_changed |= !self.routes.is_empty();
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn put_routes(&mut self, key: ObjectKey, kv: &KeyValue) {
+        let may_have_routes = memchr::memmem::find(&kv.value, b"\"routes\"").is_some();
+        let routes = match may_have_routes.then(|| self.control.decode(kv)) {
+            Some(Ok(object)) => match object.definition.spec {
+                Spec::Containers(spec, _) => spec.routes,
+                _ => Vec::new(),
+            },
+            Some(Err(error)) => {
+                tracing::error!(object = %key, %error, "cannot read routes, keeping the previous ones");
+                return;
+            }
+            None => Vec::new(),
+        };
+        if routes.is_empty() {
+            self.has_changed |= self.routes.remove(&key).is_some();
+        } else if self.routes.get(&key) != Some(&routes) {
+            self.routes.insert(key, routes);
+            self.has_changed = true;
+        }
+    }
+
+    fn load_site(&self, kv: &KeyValue) -> Result<LoadedSite, Error> {
+        let site: Site = record::decode(kv)?;
+        let pem = |chain: &String, key: &record::Encrypted| {
+            key.decrypt(&self.control, &kv.key).map(|key| Pem { chain: chain.clone(), key })
+        };
+        let alpn =
+            site.order.as_ref().and_then(|it| Some(pem(it.alpn_certificate.as_ref()?, &it.key)));
+        Ok(LoadedSite {
+            revision: kv.mod_revision,
+            pem: site.certificate.as_ref().map(|it| pem(&it.chain, &it.key)).transpose()?,
+            alpn: alpn.transpose()?,
+            site,
+        })
+    }
+
+    fn delete(&mut self, key: &str) {
+        self.has_changed |= if let Some(host) = key.strip_prefix(keyspace::SITES) {
+            self.records.remove(host).is_some()
+        } else if let Some(host) = key.strip_prefix(keyspace::SITE_RENEWALS) {
+            self.requests.remove(host)
+        } else {
+            keyspace::parse_object(key).is_some_and(|key| {
+                self.routes.remove(&key).is_some() || self.certkeys.remove(&key).is_some()
+            })
+        };
+    }
+}
+
+impl Cache for Sites {
+    const PREFIXES: &'static [&'static str] =
+        &[keyspace::OBJECTS, keyspace::SITE_RENEWALS, keyspace::SITES];
+
+    fn replace(&mut self, revision: Revision, kvs: &[KeyValue]) {
+        *self = Self { revision, ..Self::new(&self.control) };
+        for kv in kvs {
+            self.put(kv);
+        }
+    }
+
+    fn apply(&mut self, revision: Revision, events: &[Event]) {
+        if revision <= self.revision {
+            return;
+        }
+        self.revision = revision;
+        for event in events {
+            match event.kind {
+                EventKind::Put => self.put(&event.kv),
+                EventKind::Delete => self.delete(&event.kv.key),
+            }
+        }
+    }
+}
+
+/// Decodes a value of a `certkey` object, which is base64 by convention but may be plain PEM.
+fn decode_pem(text: &str) -> String {
+    let decoded = STANDARD.decode(text.split_whitespace().collect::<String>());
+    decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_else(|| text.to_owned())
+}
