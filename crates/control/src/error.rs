@@ -92,10 +92,10 @@ pub enum Error {
         /// The node.
         node: String,
     },
-    /// Networks or volumes cannot be deleted because remaining containers use them.
+    /// Objects cannot be deleted because remaining containers use them.
     #[error("{}", in_use_text(used))]
     InUse {
-        /// Each network or volume with the objects that use it.
+        /// Each object with those that use it.
         used: Vec<(ObjectKey, Vec<ObjectKey>)>,
     },
     /// Every attempt conflicted with a concurrent change.

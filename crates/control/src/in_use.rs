@@ -1,21 +1,22 @@
-//! Protects networks and volumes from deletion while containers use them.
+//! Protects networks, volumes and the credentials of routes from deletion while containers use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{
     Definition, Kind, ObjectKey, Spec,
-    spec::{ContainersSpec, VolumeType},
+    spec::{ContainersSpec, ObjectNameRef, VolumeType},
 };
 use smr_state::{CmpOp, Compare, KeyRange, RangeQuery, Target};
 
 use crate::{Control, Error, keyspace, record::StoredRecord};
 
 impl Control {
-    /// Rejects deleting networks or volumes that remaining containers use. Returns a compare that
-    /// fails if any object is written after this check, or `None` if no network or volume is being
-    /// deleted.
+    /// Rejects deleting objects that remaining containers need. Returns a compare that fails if any
+    /// object is written after this check, or `None` if no object of such a kind is being deleted.
     pub(crate) fn check_unused(&self, deleting: &[ObjectKey]) -> Result<Option<Compare>, Error> {
-        let is_needed = |key: &&ObjectKey| matches!(key.kind, Kind::Network | Kind::Volume);
+        let is_needed = |key: &&ObjectKey| {
+            matches!(key.kind, Kind::Network | Kind::Volume | Kind::Certkey | Kind::Httpauth)
+        };
         let mut users: BTreeMap<&ObjectKey, Vec<ObjectKey>> =
             deleting.iter().filter(is_needed).map(|key| (key, Vec::new())).collect();
         if users.is_empty() {
@@ -52,15 +53,21 @@ impl Control {
     }
 }
 
-/// Returns whether the definition's containers use the network or volume, resolving names as
+/// Returns whether the definition's containers use the object, resolving names as
 /// rendering does. `exists` reports whether an object exists.
 fn uses(definition: &Definition, wanted: &ObjectKey, exists: impl Fn(&ObjectKey) -> bool) -> bool {
     let Spec::Containers(spec, init) = &definition.spec else { return false };
     let group = &definition.meta.group;
     [Some(spec), init.as_ref()].into_iter().flatten().any(|spec| match wanted.kind {
         Kind::Volume => mounts(spec, group, wanted, &exists),
+        Kind::Certkey => spec.routes.iter().any(|it| refers_to(it.certificate.as_ref(), wanted)),
+        Kind::Httpauth => spec.routes.iter().any(|it| refers_to(it.auth.as_ref(), wanted)),
         _ => joins(spec, wanted),
     })
+}
+
+fn refers_to(reference: Option<&ObjectNameRef>, wanted: &ObjectKey) -> bool {
+    reference.is_some_and(|it| ObjectKey::new(wanted.kind, &it.group, &it.name) == *wanted)
 }
 
 fn mounts(

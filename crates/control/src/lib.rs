@@ -40,6 +40,7 @@ mod gitops_record;
 mod history;
 mod images;
 mod in_use;
+mod ingress;
 mod inventory;
 mod lookups;
 mod members;

@@ -1,7 +1,7 @@
 //! Rejects new fields while any member runs an older version that would ignore them.
 
 use serde::Deserialize;
-use smr_model::{Definition, NEW_FIELDS};
+use smr_model::{Definition, INGRESS, NEW_FIELDS, Spec};
 use smr_state::RangeQuery;
 
 use crate::{Control, Error, keyspace};
@@ -17,11 +17,27 @@ struct Knows {
 impl Control {
     /// Rejects definitions with fields that a member does not support.
     pub(crate) fn check_new_fields(&self, definitions: &[Definition]) -> Result<(), Error> {
-        let mut all = definitions.iter().map(|it| (it.key(), it.new_fields()));
+        self.check_version(definitions, NEW_FIELDS, Definition::new_fields)?;
+        self.check_version(definitions, INGRESS, |definition| match &definition.spec {
+            Spec::Containers(spec, _) => {
+                spec.ingress_fields().iter().map(|field| format!("spec.{field}")).collect()
+            }
+            _ => Vec::new(),
+        })
+    }
+
+    /// Rejects the fields that `fields_of` finds if a member is older than `version`.
+    fn check_version(
+        &self,
+        definitions: &[Definition],
+        version: u32,
+        fields_of: fn(&Definition) -> Vec<String>,
+    ) -> Result<(), Error> {
+        let mut all = definitions.iter().map(|it| (it.key(), fields_of(it)));
         let Some((key, fields)) = all.find(|(_, fields)| !fields.is_empty()) else {
             return Ok(());
         };
-        match self.older_node(NEW_FIELDS)? {
+        match self.older_node(version)? {
             Some(node) => Err(Error::OlderNode { key: Box::new(key), fields, node }),
             None => Ok(()),
         }

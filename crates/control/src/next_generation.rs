@@ -8,6 +8,7 @@ use crate::{
     Actor, Control, DecryptedObject, Error,
     control::now,
     images::ResolvePolicy,
+    ingress::Replacement,
     keyspace,
     propose::{HomePolicy, MAX_ATTEMPTS},
     pushed_images::pushed_digests_of,
@@ -152,11 +153,16 @@ impl Control {
             self.linearizable().await?;
             let kv = self.inner.store.get(&keyspace::object(key))?;
             let kv = kv.ok_or_else(|| Error::NoObject { key: key.clone() })?;
-            let next = next(&self.decode(&kv)?)?;
+            let stored = self.decode(&kv)?;
+            let next = next(&stored)?;
+            // Another object may have taken a route of the generation that is restored.
+            let change = Replacement { wanted: &next.definition, stored: Some(&stored.definition) };
+            let admission = self.admit_ingress(&[change]).await?;
             let next = DecryptedObject { updated: now(), updated_by: actor.name.clone(), ..next };
             let event = self.event(event, key.clone(), verb, actor);
-            let step = self.write_step(&next, Some(&kv), Some(event))?;
-            let committed = self.commit(vec![step], None).await?;
+            let mut steps = vec![self.write_step(&next, Some(&kv), Some(event))?];
+            admission.guard(&mut steps);
+            let committed = self.commit(steps, None).await?;
             if let Some(revision) = committed.revision {
                 return Ok((revision, next.generation));
             }

@@ -17,6 +17,7 @@ use crate::{
     control::now,
     diff,
     images::{self, Digests},
+    ingress::Replacement,
     keyspace,
     lookups::{LookupChange, LookupImpact, is_looked_up, version_ops},
     network::ConflictCheck,
@@ -78,6 +79,12 @@ pub(crate) struct Comparison {
     pub(crate) wanted: Definition,
 }
 
+impl Comparison {
+    fn replacement(&self) -> Replacement<'_> {
+        Replacement { wanted: &self.wanted, stored: self.stored.as_ref().map(|it| &it.definition) }
+    }
+}
+
 /// Planned results, by index in the request.
 type Planned = Vec<(usize, ApplyResult)>;
 
@@ -134,6 +141,8 @@ impl Control {
                     comparisons.push((index, it));
                 }
             }
+            let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
+            let admission = self.admit_ingress(&replacements).await?;
             let changed = changed_lookups(&comparisons);
             let affected = self.affected_by(&changed).await?;
             let nodes = OnceLock::new();
@@ -161,12 +170,16 @@ impl Control {
             }
             let (mut planned, steps) = self.plan_all(&comparisons, definitions.len(), &request)?;
             let mut steps = match merge_linked(steps) {
-                Some(steps) => steps,
+                Some(mut steps) => {
+                    admission.guard_and_order(&mut steps);
+                    steps
+                }
                 None => {
                     request.pin_new_versions();
-                    let (replanned, steps) =
+                    let (replanned, mut steps) =
                         self.plan_all(&comparisons, definitions.len(), &request)?;
                     planned = replanned;
+                    admission.guard(&mut steps);
                     order_pins_first(steps)
                 }
             };
@@ -199,7 +212,7 @@ impl Control {
                     let owner = owned.get(&it.key).map(|owner| revert_warning(&it.key, owner));
                     owner.into_iter().chain(home_warnings.remove(&it.key))
                 });
-                let mut warnings: Vec<Warning> = warnings.collect();
+                let mut warnings: Vec<Warning> = warnings.chain(admission.warnings).collect();
                 for (definition, result) in definitions.iter().zip(&results) {
                     let is_service = home.is_compose_service(&result.key);
                     warnings.extend(self.endpoint_warning(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use smr_model::{Event, ObjectKey};
 use smr_state::{CmpOp, Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
-use crate::{Control, Error};
+use crate::{Control, Error, keyspace};
 
 /// Maximum operations per transaction; larger requests use several.
 pub(crate) const OPS_PER_TXN: usize = 1000;
@@ -23,6 +23,8 @@ pub(crate) struct Step {
     pub(crate) events: Vec<Event>,
     /// Looked-up objects that the step changes or uses. Steps that share one are merged.
     pub(crate) links: BTreeSet<ObjectKey>,
+    /// If the step claims a route: the revision of [`keyspace::ROUTE_CLAIM`] that it was checked at.
+    pub(crate) route_claim: Option<Revision>,
 }
 
 /// The progress made by [`Control::commit`].
@@ -46,6 +48,7 @@ impl Step {
             ops,
             events: event.into_iter().collect(),
             links: BTreeSet::new(),
+            route_claim: None,
         }
     }
 
@@ -73,6 +76,7 @@ impl Step {
         self.bytes += other.bytes;
         self.events.extend(other.events);
         self.links.extend(other.links);
+        self.route_claim = self.route_claim.or(other.route_claim);
         self
     }
 
@@ -118,7 +122,10 @@ impl Control {
     ) -> Result<Committed, Error> {
         let mut committed = Committed { steps: 0, revision: None, conflict: None };
         let mut steps = steps.into_iter().peekable();
+        // The revision of the last claim that this call wrote itself.
+        let mut own_claim = None;
         while steps.peek().is_some() {
+            let mut route_claim = None;
             let (mut txn, mut events) = (Txn::new(), Vec::new());
             let (mut ops, mut bytes, mut count) = (0, 0, 0);
             while let Some(step) = steps.next_if(|step| {
@@ -128,12 +135,18 @@ impl Control {
                 ops += step.ops.len();
                 bytes += step.bytes;
                 count += 1;
+                route_claim = route_claim.or(step.route_claim);
                 txn.compares.extend(step.compares);
                 txn.then.extend(step.ops);
                 events.extend(step.events);
             }
             let first = events.first().map(|event: &Event| event.object.to_string());
             txn.compares.extend(condition.cloned());
+            if let Some(seen) = route_claim {
+                let seen = own_claim.unwrap_or(seen);
+                txn.compares.push(Compare::mod_revision(keyspace::ROUTE_CLAIM, CmpOp::Equal, seen));
+                txn.then.push(Op::put(keyspace::ROUTE_CLAIM, ""));
+            }
             if !events.is_empty() {
                 txn.then.push(self.event_op(&events).await?);
             }
@@ -142,6 +155,7 @@ impl Control {
                 committed.conflict = Some(first.unwrap_or_default());
                 break;
             }
+            own_claim = route_claim.map(|_| outcome.revision).or(own_claim);
             committed.steps += count;
             committed.revision = Some(outcome.revision);
         }

@@ -96,6 +96,7 @@ async fn ports_and_data_directories_of_nodes_are_reserved() {
             "host port `1443/tcp` is in use by the node itself (`api.listen`)",
         ),
         ("ports: [{container: \"80\", host: \"2379\"}]", "(`etcd.listen`)"),
+        ("ports: [{container: 80, host: 1443, mode: ingress}]", "(`api.listen`)"),
         ("network_mode: host, ports: [{container: \"1443\"}]", "port `1443/tcp`"),
         (
             "volumes: [{type: bind, hostPath: /var/lib/smr/pki, mountPoint: /x}]",

@@ -8,6 +8,7 @@ mod dashboard;
 mod explain;
 mod generations;
 mod ground;
+mod ingress;
 mod keys;
 mod members;
 mod networks;

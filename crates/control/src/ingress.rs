@@ -1,0 +1,119 @@
+//! Admission of routes and published ports, whose rules span objects.
+//!
+//! The stored definitions are the only record of who owns a route, so removing or changing an
+//! object releases its routes. Two concurrent requests could both find a route free, so every
+//! transaction that claims one compares and rewrites [`keyspace::ROUTE_CLAIM`]. The loser checks
+//! again.
+
+mod certificates;
+mod claims;
+mod shared_ports;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, Spec, spec::ContainersSpec};
+use smr_state::Revision;
+use smr_wire::Warning;
+
+use crate::{Control, Error, control::now, keyspace, steps::Step};
+
+/// A requested definition and the stored one that it replaces.
+#[derive(Clone, Copy)]
+pub(crate) struct Replacement<'a> {
+    pub(crate) wanted: &'a Definition,
+    pub(crate) stored: Option<&'a Definition>,
+}
+
+/// The result of admitting a request.
+#[derive(Default)]
+pub(crate) struct Admission {
+    /// Revision of [`keyspace::ROUTE_CLAIM`] before the objects were read.
+    seen: Revision,
+    /// The objects that claim routes, or the ports that routes need.
+    claimants: BTreeSet<ObjectKey>,
+    pub(crate) warnings: Vec<Warning>,
+}
+
+impl Admission {
+    /// Makes the steps that claim something conditional on the check, and moves them to the end. If
+    /// the request needs several transactions, a route is then released before it is claimed again.
+    pub(crate) fn guard_and_order(&self, steps: &mut [Step]) {
+        self.guard(steps);
+        steps.sort_by_key(|step| step.route_claim.is_some());
+    }
+
+    /// Makes the steps that claim something conditional on the check.
+    pub(crate) fn guard(&self, steps: &mut [Step]) {
+        for step in steps {
+            if step.events.iter().any(|event| self.claimants.contains(&event.object)) {
+                step.route_claim = Some(self.seen);
+            }
+        }
+    }
+}
+
+/// All definitions as they will be once the request is stored.
+type Definitions<'a> = BTreeMap<ObjectKey, &'a Definition>;
+
+/// Returns the specification of a `containers` object that nodes run. They ignore other prefixes.
+fn containers(definition: &Definition) -> Option<&ContainersSpec> {
+    match &definition.spec {
+        Spec::Containers(spec, _) if definition.prefix == DEFAULT_PREFIX => Some(spec),
+        _ => None,
+    }
+}
+
+impl<'a> Replacement<'a> {
+    fn stored_containers(self) -> Option<&'a ContainersSpec> {
+        self.stored.and_then(containers)
+    }
+
+    /// Returns whether the object has routes or occupies their ports, other than before.
+    fn claims(self) -> bool {
+        let Some(spec) = containers(self.wanted) else { return false };
+        let stored = self.stored_containers();
+        let has_new_routes =
+            !spec.routes.is_empty() && stored.is_none_or(|it| it.routes != spec.routes);
+        let has_new_port = spec.occupied_http_port().is_some()
+            && stored.is_none_or(|it| it.occupied_http_port().is_none());
+        has_new_routes || has_new_port
+    }
+
+    fn changes_published_ports(self) -> bool {
+        containers(self.wanted).is_some_and(|spec| {
+            spec.ports.iter().any(|port| !port.host.is_empty())
+                && self.stored_containers().is_none_or(|it| it.ports != spec.ports)
+        })
+    }
+
+    fn changes_certkey(self) -> bool {
+        self.wanted.kind() == Kind::Certkey
+            && self.stored.is_none_or(|it| it.spec != self.wanted.spec)
+    }
+}
+
+impl Control {
+    /// Checks the routes and ports of a request against all other objects.
+    pub(crate) async fn admit_ingress(
+        &self,
+        request: &[Replacement<'_>],
+    ) -> Result<Admission, Error> {
+        let is_relevant = |it: &Replacement<'_>| {
+            it.claims() || it.changes_published_ports() || it.changes_certkey()
+        };
+        if !request.iter().any(is_relevant) {
+            return Ok(Admission::default());
+        }
+        let seen = self.inner.store.get(keyspace::ROUTE_CLAIM)?.map_or(0, |kv| kv.mod_revision);
+        let objects = self.objects().await?.objects;
+        let stored = objects.iter().map(|it| &it.definition);
+        let all = stored.chain(request.iter().map(|it| it.wanted));
+        let all: Definitions<'_> = all.map(|it| (it.key(), it)).collect();
+        let claimants = request.iter().filter(|it| it.claims());
+        let claimants: BTreeSet<ObjectKey> = claimants.map(|it| it.wanted.key()).collect();
+        claims::check(&claimants, &all)?;
+        let mut warnings = certificates::check(request, &all, now())?;
+        warnings.extend(self.shared_port_warnings(request, &all)?);
+        Ok(Admission { seen, claimants, warnings })
+    }
+}

@@ -1,0 +1,74 @@
+//! The cluster-wide rules for routes: one owner per host and path, one certificate per host, and
+//! ports 80 and 443 for either routes or containers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smr_model::{ObjectKey, is_redirect_loop, spec::Route};
+
+use super::{Definitions, containers};
+use crate::Error;
+
+/// Rejects the first conflict between one of `claimants` and another object. Conflicts within an
+/// object are found by validation.
+pub(super) fn check(claimants: &BTreeSet<ObjectKey>, all: &Definitions<'_>) -> Result<(), Error> {
+    if claimants.is_empty() {
+        return Ok(());
+    }
+    let specs = || all.iter().filter_map(|(key, it)| Some((key, containers(it)?)));
+    let mut by_host: BTreeMap<&str, Vec<(&ObjectKey, &Route)>> = BTreeMap::new();
+    for (key, spec) in specs() {
+        for route in &spec.routes {
+            by_host.entry(&route.host).or_default().push((key, route));
+        }
+    }
+    let routes: Vec<&Route> = by_host.values().flatten().map(|(_, route)| *route).collect();
+    let publisher = specs().find_map(|(key, spec)| Some((key, spec.occupied_http_port()?)));
+    for (key, spec) in specs().filter(|(key, _)| claimants.contains(key)) {
+        if let (Some(port), Some((other, route))) =
+            (spec.occupied_http_port(), by_host.values().flatten().next())
+        {
+            let message = format!(
+                "port `{port}/tcp` of every node serves routes, such as `{}` of `{other}`",
+                route.key()
+            );
+            let hint =
+                "give this object a route instead, choose another host port, or remove all routes";
+            return Err(Error::invalid(key, "spec.ports", message, hint));
+        }
+        if let Some((other, port)) = publisher.filter(|_| !spec.routes.is_empty()) {
+            let message =
+                format!("routes need port `{port}/tcp` of every node, but `{other}` publishes it");
+            let hint = "remove that object first, or change its host port, which can be part of the same apply";
+            return Err(Error::invalid(key, "spec.routes", message, hint));
+        }
+        for (index, route) in spec.routes.iter().enumerate() {
+            let same_host = by_host.get(route.host.as_str()).into_iter().flatten();
+            let others = same_host.filter(|(other, _)| *other != key).copied();
+            if let Some((message, hint)) = conflict(route, others, &routes) {
+                return Err(Error::invalid(key, format!("spec.routes[{index}]"), message, hint));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the message and hint for a route that contradicts other objects' routes.
+fn conflict<'a>(
+    route: &Route,
+    mut same_host: impl Iterator<Item = (&'a ObjectKey, &'a Route)> + Clone,
+    routes: &[&Route],
+) -> Option<(String, &'static str)> {
+    if let Some((owner, _)) = same_host.clone().find(|(_, it)| it.path == route.path) {
+        let hint = "choose another host or path, or remove the route from that object first or in the same apply";
+        return Some((format!("route `{}` belongs to `{owner}`", route.key()), hint));
+    }
+    if let Some((other, _)) = same_host.find(|(_, it)| !it.has_same_certificate(route)) {
+        let hint = "use the same `tls` and `certificate` in all routes of a host, and change them in one apply";
+        return Some((format!("`{other}` has another certificate for `{}`", route.host), hint));
+    }
+    is_redirect_loop(route, routes).then(|| {
+        let message =
+            format!("the redirect to `{}` leads back to `{}`", route.redirect, route.key());
+        (message, "redirect to a host or path that has no redirect itself")
+    })
+}

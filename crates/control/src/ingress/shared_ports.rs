@@ -1,0 +1,80 @@
+//! Tells the user which object answers where when several publish the same port.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smr_model::{ObjectKey, Protocol, published_ports, spec::ContainersSpec};
+use smr_state::Revision;
+use smr_wire::Warning;
+
+use super::{Definitions, Replacement, containers};
+use crate::{Control, Error, keyspace};
+
+/// Returns an object's fixed host ports, each with whether it is an ingress port.
+fn host_ports(spec: &ContainersSpec) -> BTreeMap<(u16, Protocol), bool> {
+    let bindings = spec.ports.iter().flat_map(|port| {
+        let bindings = published_ports(std::slice::from_ref(port));
+        bindings.filter_map(|it| Some(((it.host?, it.protocol), port.is_ingress())))
+    });
+    bindings.collect()
+}
+
+impl Control {
+    /// Returns a warning for each requested object that newly shares a port with another one, if
+    /// any of them publishes it on every node.
+    pub(super) fn shared_port_warnings(
+        &self,
+        request: &[Replacement<'_>],
+        all: &Definitions<'_>,
+    ) -> Result<Vec<Warning>, Error> {
+        let mut publishers: BTreeMap<(u16, Protocol), Vec<(&ObjectKey, bool)>> = BTreeMap::new();
+        for (key, definition) in all {
+            for (port, is_ingress) in containers(definition).map(host_ports).unwrap_or_default() {
+                publishers.entry(port).or_default().push((key, is_ingress));
+            }
+        }
+        let mut warnings = Vec::new();
+        // Ranges would repeat the warning for each of their ports.
+        let mut reported = BTreeSet::new();
+        for change in request.iter().filter(|it| it.changes_published_ports()) {
+            let before = change.stored_containers().map(host_ports).unwrap_or_default();
+            for (port, is_ingress) in containers(change.wanted).map(host_ports).unwrap_or_default()
+            {
+                let Some(sharing) = publishers.get(&port).filter(|it| it.len() > 1) else {
+                    continue;
+                };
+                if before.get(&port) == Some(&is_ingress) || !reported.insert(sharing) {
+                    continue;
+                }
+                let ingress = sharing.iter().filter(|(_, is_ingress)| *is_ingress);
+                let Some(first) = self.first_created(ingress.map(|(key, _)| *key))? else {
+                    continue;
+                };
+                let names: Vec<String> =
+                    sharing.iter().map(|(key, _)| format!("`{key}`")).collect();
+                let message = format!(
+                    "port `{}/{}` is published by {}, so they never share a node; a node with one of their replicas \
+                     leads to that object, and all other nodes lead to `{first}`",
+                    port.0,
+                    port.1.as_str(),
+                    names.join(" and ")
+                );
+                warnings.push(Warning { message });
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns the object that was created first. Objects of one transaction are ordered by key.
+    fn first_created<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k ObjectKey>,
+    ) -> Result<Option<&'k ObjectKey>, Error> {
+        let mut created = BTreeSet::new();
+        for key in keys {
+            let path = keyspace::object(key);
+            let kv = self.inner.store.get(&path)?;
+            created.insert((kv.map_or(Revision::MAX, |kv| kv.create_revision), path, key));
+        }
+        Ok(created.first().map(|(_, _, key)| *key))
+    }
+}

@@ -1,0 +1,162 @@
+//! Admission of routes and ingress ports.
+
+use rcgen::{CertificateParams, KeyPair};
+use smr_model::{Kind, ObjectKey};
+
+use crate::support::{Fixture, control, kim, node_status};
+
+fn object(name: &str, spec: &str) -> String {
+    format!(
+        "kind: containers\nmeta: {{group: g, name: {name}}}\nspec: {{image: web, {spec}}}\n---\n"
+    )
+}
+
+fn key(name: &str) -> ObjectKey {
+    ObjectKey::new(Kind::Containers, "g", name)
+}
+
+/// Applies the text and returns the warnings.
+async fn apply(it: &Fixture, text: &str) -> Vec<String> {
+    let applied = it.apply(text, "1.yaml", false, &kim()).await.unwrap();
+    applied.warnings.into_iter().map(|it| it.message).collect()
+}
+
+async fn check_refused(it: &Fixture, text: &str, why: &str) {
+    let revision = it.revision();
+    for dry_run in [true, false] {
+        let error = it.apply(text, "1.yaml", dry_run, &kim()).await.unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
+    assert_eq!(it.revision(), revision);
+}
+
+#[tokio::test]
+async fn a_route_has_one_owner_until_it_is_released() {
+    let it = control().await;
+    let (shop, none) = ("routes: [shop.test]", "replicas: 1");
+    apply(&it, &object("a", shop)).await;
+    let taken = "route `shop.test` belongs to `containers/g/a`";
+    check_refused(&it, &object("b", "routes: [SHOP.test/]"), taken).await;
+    let both = object("b", "routes: [x.test]") + &object("c", "routes: [x.test]");
+    check_refused(&it, &both, "route `x.test` belongs to").await;
+    apply(&it, &object("api", "routes: [shop.test/api]")).await;
+
+    apply(&it, &(object("b", shop) + &object("a", none))).await;
+    let undo = it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await;
+    let error = undo.unwrap_err().to_string();
+    assert!(error.contains("belongs to `containers/g/b`"), "{error}");
+    it.delete(&key("b"), None, &kim()).await.unwrap();
+    apply(&it, &object("c", shop)).await;
+}
+
+#[tokio::test]
+async fn one_of_several_concurrent_claims_wins() {
+    let it = control().await;
+    let texts: Vec<String> = (0..8).map(|n| object(&format!("o{n}"), "routes: [a.test]")).collect();
+    let actor = kim();
+    let applies = texts.iter().map(|text| it.apply(text, "1.yaml", false, &actor));
+    let results = futures_util::future::join_all(applies).await;
+    assert_eq!(results.iter().filter(|it| it.is_ok()).count(), 1);
+}
+
+#[tokio::test]
+async fn a_request_with_more_routes_than_fit_a_transaction_is_applied() {
+    let it = control().await;
+    let many = (0..700).map(|n| object(&format!("o{n}"), &format!("routes: [h{n}.test]")));
+    apply(&it, &many.collect::<String>()).await;
+    assert_eq!(it.objects().await.unwrap().objects.len(), 700);
+}
+
+#[tokio::test]
+async fn the_routes_of_different_objects_must_agree() {
+    let it = control().await;
+    apply(&it, &object("a", "routes: [a.test, {host: old.test, redirect: new.test}]")).await;
+    let plain = object("b", "routes: [{host: a.test, path: /b, tls: off}]");
+    check_refused(&it, &plain, "`containers/g/a` has another certificate for `a.test`").await;
+    let back = object("c", "routes: [{host: new.test, redirect: old.test}]");
+    check_refused(&it, &back, "leads back to `new.test`").await;
+    apply(&it, &(plain + &object("a", "routes: [{host: a.test, tls: off}]"))).await;
+}
+
+#[tokio::test]
+async fn ports_80_and_443_belong_to_either_routes_or_containers() {
+    let it = control().await;
+    let site = object("site", "routes: [a.test]");
+    let proxies = [
+        "ports: ['80:80']",
+        "ports: [{container: 8443, host: 443, mode: ingress}]",
+        "network_mode: host, ports: [{container: 80}]",
+    ];
+    for proxy in proxies {
+        apply(&it, &object("proxy", proxy)).await;
+        check_refused(&it, &site, "but `containers/g/proxy` publishes it").await;
+    }
+    apply(&it, &(site + &object("proxy", "ports: ['8080:80', '443:443/udp']"))).await;
+    for proxy in proxies {
+        check_refused(&it, &object("proxy", proxy), "such as `a.test` of `containers/g/site`")
+            .await;
+    }
+    apply(&it, &(object("proxy", proxies[0]) + &object("site", "replicas: 1"))).await;
+}
+
+#[tokio::test]
+async fn apply_says_who_answers_on_a_shared_port() {
+    let it = control().await;
+    let ingress = "ports: [{container: 80-81, host: 8080-8081, mode: ingress}]";
+    assert!(apply(&it, &object("host", "ports: ['8080:80']")).await.is_empty());
+    assert!(apply(&it, &object("other", "ports: ['8080:80']")).await.is_empty());
+    it.delete(&key("other"), None, &kim()).await.unwrap();
+    for (name, count) in [("z", 1), ("a", 2)] {
+        let warnings = apply(&it, &object(name, ingress)).await;
+        assert_eq!(warnings.len(), count, "{warnings:?}");
+        assert!(warnings[0].starts_with("port `8080/tcp` is published by"), "{warnings:?}");
+        assert!(warnings[0].ends_with("other nodes lead to `containers/g/z`"), "{warnings:?}");
+    }
+    assert!(apply(&it, &object("a", &format!("tag: '2', {ingress}"))).await.is_empty());
+}
+
+#[tokio::test]
+async fn routes_and_ingress_ports_wait_for_older_nodes() {
+    let it = control().await;
+    let older = smr_model::NodeStatus { definitions: smr_model::INGRESS - 1, ..node_status(2) };
+    it.put_node(&older).await.unwrap();
+    let ingress = object("a", "ports: [{container: 80, host: 81, mode: ingress}]");
+    check_refused(&it, &ingress, "uses `spec.ports[0].mode`, which node `node-2`").await;
+    check_refused(&it, &object("a", "routes: [a.test]"), "uses `spec.routes`").await;
+    apply(&it, &object("a", "ports: [{container: 80, host: 81, mode: host}]")).await;
+    it.put_node(&node_status(2)).await.unwrap();
+    apply(&it, &ingress).await;
+}
+
+/// Returns a `certkey` object with a certificate for `name` that expires in `year`.
+fn certkey(name: &str, year: i32, has_own_key: bool) -> String {
+    let mut parameters = CertificateParams::new([name.to_owned()]).unwrap();
+    parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+    let signer = KeyPair::generate().unwrap();
+    let certificate = parameters.self_signed(&signer).unwrap().pem();
+    let key = if has_own_key { signer } else { KeyPair::generate().unwrap() };
+    let spec = serde_json::json!({"certificate": certificate, "privateKey": key.serialize_pem()});
+    format!("kind: certkey\nmeta: {{group: g, name: own}}\nspec: {spec}\n---\n")
+}
+
+#[tokio::test]
+async fn an_own_certificate_must_fit_its_route_and_stays_while_it_is_used() {
+    let it = control().await;
+    let site = |host: &str| {
+        object("a", &format!("routes: [{{host: {host}, certificate: {{group: g, name: own}}}}]"))
+    };
+    let warnings = apply(&it, &site("www.a.org")).await;
+    assert!(warnings[0].ends_with("needs `certkey/g/own`, which does not exist"), "{warnings:?}");
+    check_refused(&it, &certkey("a.org", 3000, true), "is only for `a.org`").await;
+    check_refused(&it, &certkey("*.a.org", 2001, true), "expired at 2001-01-01").await;
+    check_refused(&it, &certkey("*.a.org", 3000, false), "`privateKey`").await;
+    apply(&it, &certkey("*.a.org", 3000, true)).await;
+    check_refused(&it, &site("x.y.a.org"), "`certkey/g/own` cannot serve `x.y.a.org`").await;
+    apply(&it, &(site("b.org") + &certkey("b.org", 3000, true))).await;
+
+    let own = ObjectKey::new(Kind::Certkey, "g", "own");
+    let error = it.delete(&own, None, &kim()).await.unwrap_err();
+    assert_eq!(error.to_string(), "`certkey/g/own` is used by `containers/g/a`");
+    apply(&it, &object("a", "routes: [b.org]")).await;
+    it.delete(&own, None, &kim()).await.unwrap();
+}
