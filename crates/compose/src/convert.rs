@@ -9,7 +9,10 @@ mod network_mode;
 mod networks;
 mod objects;
 mod placement;
+mod ports;
 mod process;
+mod proxies;
+mod routes;
 mod unsupported;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +39,9 @@ pub struct ConvertOptions {
     pub local: bool,
     /// Whether to preserve the comments of the Compose files.
     pub comments: bool,
+    /// Whether the definitions replace the Compose files. They then contain what an apply of the
+    /// files would only suggest.
+    pub is_standalone: bool,
 }
 
 /// A generated definition.
@@ -80,6 +86,12 @@ pub fn convert(
         directories,
         contents: Contents::default(),
         directory_volumes: BTreeMap::new(),
+        http_publisher: project
+            .services
+            .entries
+            .iter()
+            .find(|(_, it)| routes::publishes_http(it))
+            .map(|(name, _)| name.as_str()),
     };
     converter.convert_all()
 }
@@ -121,6 +133,8 @@ struct Converter<'a> {
     contents: Contents,
     /// Names of the volumes created for directories, by path.
     directory_volumes: BTreeMap<String, String>,
+    /// A service that publishes port 80 or 443, which rules out routes.
+    http_publisher: Option<&'a str>,
 }
 
 /// An object before it is rendered as YAML.
@@ -187,7 +201,9 @@ impl Converter<'_> {
         process::process(service, &mut spec);
         self.network_mode(name, service, &mut spec);
         self.attachments(name, service, &mut spec);
-        self.ports(name, service, &mut spec);
+        let uncloud = self.uncloud_ports(name, service);
+        self.ports(name, service, &uncloud.ports, &mut spec);
+        self.routes(name, service, &uncloud.routes, &mut spec);
         self.mounts(name, service, &mut spec);
         self.dependencies(name, service, &mut spec);
         self.health(name, service, &mut spec);

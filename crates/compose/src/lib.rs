@@ -29,6 +29,7 @@ mod outline;
 mod port;
 mod reader;
 mod report;
+mod route;
 mod scalar;
 mod service;
 mod variables;
@@ -44,8 +45,9 @@ pub use location::{Located, SourceFile, SourceLocation};
 pub use model::{External, FileObject, Ipam, Network, Pool, Pools, Project, Volume};
 pub use mount::{Bind, ImageOptions, Mount, MountSource, TmpfsOptions, VolumeOptions};
 pub use outline::Outline;
-pub use port::Port;
+pub use port::{Port, PublishMode};
 pub use report::Report;
+pub use route::RouteEntry;
 pub use scalar::{Count, FilePath, Flag, Int, Mode, Number, Period, Size};
 pub use service::{
     Attachment, Build, Dependency, Device, EnvFile, Extends, Grant, Grants, Healthcheck, Hosts,

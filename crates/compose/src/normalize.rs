@@ -224,7 +224,10 @@ fn apply_defaults(service: &mut Located<Service>) {
     for port in service.ports.iter_mut().flat_map(|it| &mut it.value.0) {
         let location = port.location.clone();
         let at = |value: &str| Located { location: location.clone(), value: value.to_owned() };
-        port.value.mode.get_or_insert_with(|| at("ingress"));
+        port.value.mode.get_or_insert_with(|| Located {
+            location: location.clone(),
+            value: Default::default(),
+        });
         port.value.protocol.get_or_insert_with(|| at("tcp"));
     }
     for secret in service.secrets.iter_mut().flat_map(|it| &mut it.value.0) {

@@ -1,10 +1,11 @@
 //! Ports, in short syntax (`8080:80`, `127.0.0.1:9000-9001:9000-9001/udp`) and long syntax.
 
+use serde::{Serialize, Serializer};
 use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::Item,
-    location::Located,
+    location::{Located, SourceLocation},
     reader::{Read, Reader, fields, plain_fields},
     scalar::Int,
 };
@@ -13,7 +14,7 @@ fields! {
     /// A port of a service.
     Port {
         name: String,
-        mode: String,
+        mode: PublishMode,
         host_ip: String,
         target: Int,
         published: String,
@@ -23,10 +24,59 @@ fields! {
 }
 plain_fields!(Port);
 
+/// The `mode` of a port; `None` if the file has none. The normal form shows that as `ingress`, but
+/// only a written mode changes an existing object.
+#[derive(Debug, Clone, Default)]
+pub struct PublishMode(Option<String>);
+
+impl Read for PublishMode {
+    fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        String::read(node, reader).map(|mode| Self(Some(mode)))
+    }
+
+    fn is_default(&self) -> bool {
+        self.0.as_ref().is_some_and(String::is_empty)
+    }
+
+    fn weight(&self) -> usize {
+        self.0.as_ref().map_or(0, String::len)
+    }
+}
+
+impl Serialize for PublishMode {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.0.as_deref().unwrap_or("ingress"))
+    }
+}
+
 const SYNTAX_HINT: &str =
     "write for example `\"8080:80\"`, `\"127.0.0.1:8080:80\"` or `\"53:53/udp\"`";
 
 impl Port {
+    /// Parses the short syntax, with ranges expanded.
+    pub(crate) fn parse(text: &str, location: &SourceLocation) -> Result<Vec<Self>, String> {
+        let at = |text: String| Located { location: location.clone(), value: text };
+        let non_empty = |text: String| (!text.is_empty()).then(|| at(text));
+        let port = |short: ShortPort| Self {
+            target: Some(Located { location: location.clone(), value: Int(short.target.into()) }),
+            published: non_empty(short.published),
+            host_ip: non_empty(short.address),
+            protocol: Some(at(short.protocol)),
+            ..Self::default()
+        };
+        Ok(parse_short(text)?.into_iter().map(port).collect())
+    }
+
+    /// Returns the port with this mode written.
+    pub(crate) fn with_mode(self, mode: &Located<&str>) -> Self {
+        Self { mode: Some(mode.with(PublishMode(Some(mode.value.to_owned())))), ..self }
+    }
+
+    /// Returns the mode as written, or the empty string.
+    pub(crate) fn written_mode(&self) -> &str {
+        self.mode.as_ref().and_then(|mode| mode.0.as_deref()).unwrap_or_default()
+    }
+
     /// Returns the value of a field, or the empty string.
     fn text(field: Option<&Located<String>>) -> &str {
         field.map_or("", |field| field.as_str())
@@ -70,28 +120,10 @@ impl Item for Port {
             return port.into_iter().collect();
         }
         let Some(text) = reader.text(node) else { return Vec::new() };
-        match parse_short(text) {
-            Ok(ports) => {
-                let location = reader.location(node.position);
-                let at = |text: String| Located { location: location.clone(), value: text };
-                let non_empty = |text: String| (!text.is_empty()).then(|| at(text));
-                let port = |short: ShortPort| Self {
-                    target: Some(Located {
-                        location: location.clone(),
-                        value: Int(short.target.into()),
-                    }),
-                    published: non_empty(short.published),
-                    host_ip: non_empty(short.address),
-                    protocol: Some(at(short.protocol)),
-                    ..Self::default()
-                };
-                ports.into_iter().map(port).collect()
-            }
-            Err(why) => {
-                reader.error(node, &why, SYNTAX_HINT);
-                Vec::new()
-            }
-        }
+        Self::parse(text, &reader.location(node.position)).unwrap_or_else(|why| {
+            reader.error(node, &why, SYNTAX_HINT);
+            Vec::new()
+        })
     }
 
     fn key(&self) -> String {

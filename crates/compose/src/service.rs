@@ -13,6 +13,7 @@ use crate::{
     mount::Mount,
     port::Port,
     reader::{MergeTags, Read, Reader, fields, plain_fields},
+    route::RouteEntry,
     scalar::{Count, FilePath, Flag, Int, Mode, Number, Period, Size},
 };
 
@@ -112,6 +113,8 @@ fields! {
         volumes: List<Mount>,
         volumes_from: List<String>,
         working_dir: String,
+        x_ports as "x-ports": RawValue,
+        x_routes as "x-routes": List<RouteEntry>,
     }
 }
 

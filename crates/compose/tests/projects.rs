@@ -63,7 +63,10 @@ fn every_project_becomes_valid_definitions() {
     names.sort();
     assert!(names.len() >= 40, "{} projects", names.len());
     for name in names {
-        let (text, said) = definitions(&name, ConvertOptions { local: false, comments: true });
+        let (text, said) = definitions(
+            &name,
+            ConvertOptions { local: false, comments: true, is_standalone: false },
+        );
         assert!(!said.contains("error: "), "{name}: {said}");
         let parsed = parse(&text, &SourceName::new(&name));
         let errors: Vec<String> = parsed.errors().map(ToString::to_string).collect();
@@ -78,7 +81,8 @@ fn every_project_becomes_valid_definitions() {
 
 #[test]
 fn directories_are_bind_mounted_when_the_node_is_local() {
-    let (text, said) = definitions("chat", ConvertOptions { local: true, comments: false });
+    let (text, said) =
+        definitions("chat", ConvertOptions { local: true, comments: false, is_standalone: false });
     assert!(text.contains("{type: bind, hostPath: data, mountPoint: /data}"), "{text}");
     assert!(!text.contains("placement:"), "{text}");
     assert!(said.contains("because its directories are there"), "{said}");
@@ -86,12 +90,14 @@ fn directories_are_bind_mounted_when_the_node_is_local() {
 
 #[test]
 fn the_project_node_mounts_the_original_files_and_others_get_copies() {
-    let (text, _) = definitions("site", ConvertOptions { local: true, comments: false });
+    let (text, _) =
+        definitions("site", ConvertOptions { local: true, comments: false, is_standalone: false });
     let directory = "{type: files, name: html, hostPath: html, mountPoint: /usr/share/nginx/html}";
     assert!(text.contains(directory), "{text}");
     assert!(text.contains("hostPath: site.conf"), "{text}");
     assert!(text.contains("placement: {strategy: spread}"), "it is tied to a node: {text}");
-    let (elsewhere, _) = definitions("site", ConvertOptions { local: false, comments: false });
+    let (elsewhere, _) =
+        definitions("site", ConvertOptions { local: false, comments: false, is_standalone: false });
     assert!(!elsewhere.contains("hostPath"), "{elsewhere}");
 }
 
@@ -133,7 +139,12 @@ fn project(text: &str, local: bool) -> (String, String) {
     let files = WithPrivate(MemoryFiles(files.into()));
     let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
     let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
-    let made = convert(&project, ConvertOptions { local, comments: false }, &files, &mut report);
+    let made = convert(
+        &project,
+        ConvertOptions { local, comments: false, is_standalone: false },
+        &files,
+        &mut report,
+    );
     let lines = made.iter().flat_map(|it| &it.lines).map(|line| format!("{}\n", line.text));
     (lines.collect(), report.issues.iter().map(ToString::to_string).collect())
 }

@@ -19,6 +19,7 @@ use crate::source::{self, ReadOptions};
 pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     let mut options = ReadOptions::new(settings, &args.source.variables)?;
     options.compose.comments = true;
+    options.compose.is_standalone = true;
     let mut loaded = LoadedSources::default();
     for group in source::group_by_project(&args.source.sources) {
         let more = source::project(&group, &options).await?;

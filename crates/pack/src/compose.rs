@@ -31,6 +31,8 @@ pub struct ComposeOptions {
     pub is_untrusted: bool,
     /// Whether comments are kept.
     pub comments: bool,
+    /// Whether the definitions replace the files; see [`ConvertOptions::is_standalone`].
+    pub is_standalone: bool,
     /// Limits on the size of a project. The same files give the same result on every node.
     pub budget: Budget,
 }
@@ -153,6 +155,7 @@ fn project(
     let target = ConvertOptions {
         local: compose.local && !compose.is_untrusted,
         comments: compose.comments,
+        is_standalone: compose.is_standalone,
     };
     let definitions = if report.has_errors() {
         Vec::new()

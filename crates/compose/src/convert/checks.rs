@@ -29,10 +29,12 @@ pub(super) fn may_be_on_one_node(service: &Located<Service>) -> bool {
     explicit_replicas(service).is_some_and(|it| it.0 > 1) && !is_placed && !publishes
 }
 
-/// Returns whether nothing marks a service as a server: it has no port and no health check.
+/// Returns whether nothing marks a service as a server: it has no port, route or health check.
 fn may_be_one_off(service: &Service) -> bool {
     service.ports.as_ref().is_none_or(|it| it.0.is_empty())
         && service.expose.as_ref().is_none_or(|it| it.0.is_empty())
+        && service.x_routes.as_ref().is_none_or(|it| it.0.is_empty())
+        && service.x_ports.is_none()
         && service.healthcheck.is_none()
 }
 

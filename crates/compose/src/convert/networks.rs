@@ -7,7 +7,6 @@ use crate::{
     document::{Map, Yaml},
     location::{Located, SourceLocation},
     model::Project,
-    port::Port,
     service::Service,
 };
 
@@ -133,88 +132,6 @@ impl Converter<'_> {
         }
         aliases
     }
-
-    pub(super) fn ports(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
-        let mut items: Vec<(Yaml, Option<SourceLocation>)> = Vec::new();
-        let ports = service.ports.iter().flat_map(|it| &it.0).collect::<Vec<_>>();
-        let mut rest = ports.as_slice();
-        while let [first, others @ ..] = rest {
-            let more = others
-                .iter()
-                .zip(1..)
-                .take_while(|(port, offset)| is_at_offset(first, port, *offset));
-            let more = more.count();
-            rest = &others[more..];
-            let more = more as i64;
-            let range = |start: i64| match more {
-                0 => start.to_string(),
-                more => format!("{start}-{}", start + more),
-            };
-            let mut container = range(first.container());
-            if first.transport() != "tcp" {
-                container = format!("{container}/{}", first.transport());
-            }
-            let mut map = Map::default().with("container", container);
-            let (host, is_host_range) = match first.host().split_once('-') {
-                Some((host, _)) => (host, true),
-                None => (first.host(), false),
-            };
-            if let Ok(host) = host.parse::<i64>() {
-                let host = range(host);
-                let address = first.address();
-                map = map.with(
-                    "host",
-                    match (address.is_empty(), address.contains(':')) {
-                        (true, _) => host,
-                        (_, true) => format!("[{address}]:{host}"),
-                        _ => format!("{address}:{host}"),
-                    },
-                );
-            }
-            if is_host_range {
-                let message = format!("only the first port of `{}` is used", first.host());
-                self.warning(
-                    name,
-                    "ports",
-                    &first.location,
-                    &message,
-                    "specify a single host port",
-                );
-            } else if host.is_empty() {
-                let port = first.container();
-                let message = format!("port {port} is not published on the host");
-                let hint = format!("use `{port}:{port}` to reach it from outside the cluster");
-                self.note(name, "ports", &first.location, &message, &hint);
-            }
-            items.push((map.into(), Some(first.location.clone())));
-        }
-        let published: BTreeSet<String> =
-            ports.iter().map(|it| it.container().to_string()).collect();
-        for port in service.expose.iter().flat_map(|it| &it.0) {
-            if !published.contains(&port.value) {
-                let map = Map::default().with("container", port.as_str());
-                items.push((map.into(), Some(port.location.clone())));
-            }
-        }
-        let location = service.ports.as_ref().map(|it| &it.location);
-        let location = location.or(service.expose.as_ref().map(|it| &it.location));
-        if let Some(location) = location.filter(|_| !items.is_empty()) {
-            spec.put("ports", items, location);
-        }
-    }
-}
-
-/// Returns whether `port` is at offset `offset` in the range that starts with `first`.
-fn is_at_offset(first: &Located<Port>, port: &Located<Port>, offset: i64) -> bool {
-    let number = |port: &Port| port.host().parse::<i64>().ok();
-    let published = match (number(first), number(port)) {
-        (Some(first_host), Some(other)) => other == first_host + offset,
-        (None, None) => first.host().is_empty() && port.host().is_empty(),
-        _ => false,
-    };
-    let same_line =
-        (first.location.line, first.location.column) == (port.location.line, port.location.column);
-    same_line && published && port.container() == first.container() + offset
 }
 
 #[cfg(test)]

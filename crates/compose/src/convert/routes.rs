@@ -1,0 +1,216 @@
+//! The routes of a service: `x-routes`, uncloud's `x-ports`, and the settings of other proxies.
+
+use serde_json::{Value, json};
+use smr_model::{
+    SourceName, parse_value,
+    spec::{Port as ListedPort, Route, RouteTls},
+};
+
+use super::{Converter, proxies};
+use crate::{
+    document::{Map, Yaml},
+    location::{Located, SourceLocation},
+    port::{Port, parse_range},
+    service::Service,
+};
+
+/// Maximum number of entries of `x-ports` that are read.
+const MAX_UNCLOUD_PORTS: usize = 256;
+
+/// The contents of `x-ports`.
+#[derive(Default)]
+pub(super) struct UncloudPorts {
+    pub(super) ports: Vec<Located<Port>>,
+    pub(super) routes: Vec<Located<Route>>,
+}
+
+impl UncloudPorts {
+    /// Adds `HOST:PORT[/https]`, `HOST:PORT/http`, or a Compose port with an optional `@host`.
+    fn add(&mut self, entry: &Located<&str>) -> Result<(), String> {
+        let (text, mode) = entry.split_once('@').unwrap_or((entry.value, "ingress"));
+        let (target, protocol) = text.split_once('/').unwrap_or((text, ""));
+        let is_http =
+            matches!(protocol, "http" | "https") || (protocol.is_empty() && mode != "host");
+        if !is_http {
+            let ports = Port::parse(text, &entry.location)?;
+            if ports.len() > MAX_UNCLOUD_PORTS {
+                return Err("it has more than 256 ports".to_owned());
+            }
+            self.ports.extend(
+                ports.into_iter().map(|port| entry.with(port.with_mode(&entry.with(mode)))),
+            );
+            return Ok(());
+        }
+        let named = target.split_once(':').filter(|(host, _)| host.contains(char::is_alphabetic));
+        let (host, port) = named.ok_or("it has no host name")?;
+        port.parse::<u16>().map_err(|_| format!("`{port}` is not a container port"))?;
+        let tls = (protocol == "http").then_some(RouteTls::Off);
+        let route = Route { host: host.to_owned(), port: port.to_owned(), tls, ..Route::default() };
+        // A route with TLS also answers plain HTTP, with a redirect.
+        match self.routes.iter_mut().find(|it| it.host == route.host && it.tls != route.tls) {
+            Some(other) if tls.is_none() => other.value = route,
+            Some(_) => {}
+            None => self.routes.push(entry.with(route)),
+        }
+        Ok(())
+    }
+}
+
+impl Converter<'_> {
+    /// Reads `x-ports`. Files may use the name for something else, so problems are only warnings.
+    pub(super) fn uncloud_ports(&mut self, name: &str, service: &Service) -> UncloudPorts {
+        let mut found = UncloudPorts::default();
+        let Some(field) = &service.x_ports else { return found };
+        let entries = field.0.as_array().map_or(std::slice::from_ref(&field.0), Vec::as_slice);
+        for (index, entry) in entries.iter().enumerate() {
+            if index.max(found.ports.len()) >= MAX_UNCLOUD_PORTS {
+                let message = "only the first 256 ports are used";
+                self.warning(name, "x-ports", &field.location, message, "use `ports`");
+                break;
+            }
+            let text = entry.as_str().map_or_else(|| entry.to_string(), str::to_owned);
+            let added = match entry {
+                Value::String(_) => found.add(&field.with(text.as_str())),
+                _ => Err("it is not a string".to_owned()),
+            };
+            if let Err(why) = added {
+                let message = format!("`{text}` is ignored: {why}");
+                let hint =
+                    "write `app.example.com:8000/https`, `5432:5432/tcp` or `53:53/udp@host`";
+                self.warning(name, "x-ports", &field.location, &message, hint);
+            }
+        }
+        found
+    }
+
+    /// Converts `x-routes`. `more` are the routes from `x-ports`.
+    pub(super) fn routes(
+        &mut self,
+        name: &str,
+        service: &Service,
+        more: &[Located<Route>],
+        spec: &mut Map,
+    ) {
+        let item = |value: &Value, at: &SourceLocation| (yaml(value), Some(at.clone()));
+        let written = service.x_routes.iter().flat_map(|it| &it.0);
+        let mut items: Vec<_> = written.map(|it| item(&it.0, &it.location)).collect();
+        items.extend(more.iter().map(|it| item(&shortest_form(it), &it.location)));
+        if service.x_routes.is_none() && more.is_empty() {
+            let adopted = self.routes_of_other_proxies(name, service);
+            items.extend(adopted.iter().map(|it| item(&shortest_form(it), &it.location)));
+        }
+        let first = items.first().and_then(|(_, location)| location.clone());
+        if let Some(first) = first {
+            let location = service.x_routes.as_ref().map_or(&first, |it| &it.location);
+            spec.put("routes", items, location);
+        }
+    }
+
+    /// Reports the routes that another proxy would read from the service, and returns those to write
+    /// into the definition. An apply gets none: the other proxy may be running, and an old file must
+    /// not start ordering certificates.
+    fn routes_of_other_proxies(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
+        let Some(mut found) = proxies::find(service) else { return Vec::new() };
+        let (field, source, at) = (found.field, found.source, found.location.clone());
+        let listed = listed_ports(service);
+        for route in &mut found.routes {
+            choose_port(route, &listed);
+        }
+        if found.routes.is_empty() || !are_valid(&found.routes, service) {
+            let message =
+                format!("{source} are not read by the cluster, and have no equivalent route");
+            self.note(name, field, &at, &message, "keep that proxy, or write `x-routes`");
+            return Vec::new();
+        }
+        let forms: Vec<String> = found.routes.iter().map(|it| flow(&shortest_form(it))).collect();
+        let line = format!("`x-routes: [{}]`", forms.join(", "));
+        let untranslated: Vec<&str> = found.untranslated.iter().map(String::as_str).collect();
+        // Leaving out a middleware could remove a password check, so the user has to decide.
+        let hint = match (untranslated.as_slice(), &self.http_publisher) {
+            ([], None) if self.convert_options.is_standalone => {
+                let message = format!("{source} were converted to `routes`");
+                self.note(name, field, &at, &message, "");
+                let located = |value| Located { location: at.clone(), value };
+                return found.routes.into_iter().map(located).collect();
+            }
+            ([], None) => format!("{line} does the same without another proxy"),
+            ([], Some(proxy)) => {
+                format!("{line} does the same once `{proxy}` no longer publishes ports 80 and 443")
+            }
+            (words, _) => format!(
+                "{line} needs no other proxy, but does not replace `{}`",
+                words.join("`, `")
+            ),
+        };
+        self.note(name, field, &at, &format!("{source} are not read by the cluster"), &hint);
+        Vec::new()
+    }
+}
+
+/// Returns whether a service publishes a port that routes need.
+pub(super) fn publishes_http(service: &Service) -> bool {
+    let mut ports = service.ports.iter().flat_map(|it| &it.0);
+    ports.any(|port| port.transport() == "tcp" && matches!(port.host(), "80" | "443"))
+}
+
+/// Returns the container ports of `ports` and `expose`.
+fn listed_ports(service: &Service) -> Vec<ListedPort> {
+    let published = service.ports.iter().flat_map(|it| &it.0);
+    let published = published.map(|it| format!("{}/{}", it.container(), it.transport()));
+    let exposed = service.expose.iter().flat_map(|it| &it.0).map(|it| it.value.clone());
+    published
+        .chain(exposed)
+        .map(|container| ListedPort { container, ..ListedPort::default() })
+        .collect()
+}
+
+/// Omits a route's port if it is the default. Of several listed ports, proxies use the lowest.
+fn choose_port(route: &mut Route, listed: &[ListedPort]) {
+    match Route::default().container_port(listed) {
+        Some(default) if route.port == default.to_string() => route.port.clear(),
+        None if route.port.is_empty() => {
+            let ranges = listed.iter().map(|it| parse_range(it.container.trim_end_matches("/tcp")));
+            let lowest = ranges.flatten().map(|(first, _)| first).min();
+            route.port = lowest.map(|port| port.to_string()).unwrap_or_default();
+        }
+        _ => {}
+    }
+}
+
+/// Returns whether a definition of the service could have these routes.
+fn are_valid(routes: &[Route], service: &Service) -> bool {
+    let mode = service.network_mode.as_ref().map(|it| it.replace("service:", "container:"));
+    let spec = json!({"image": "image", "network_mode": mode, "routes": routes});
+    let document = json!({"kind": "containers", "meta": {"group": "g", "name": "n"}, "spec": spec});
+    !parse_value(&document, &SourceName::new("")).has_errors()
+}
+
+/// Returns `HOST/PATH` for a route without options, otherwise its mapping.
+fn shortest_form(route: &Route) -> Value {
+    let plain = Route { host: route.host.clone(), path: route.path.clone(), ..Route::default() };
+    if *route == plain { route.key().into() } else { json!(route) }
+}
+
+/// Formats a route on one line, to be pasted into a Compose file.
+fn flow(value: &Value) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "./-_".contains(c);
+    match value {
+        Value::String(text) if text.chars().all(is_plain) => text.clone(),
+        Value::Object(fields) => {
+            let fields = fields.iter().map(|(name, value)| format!("{name}: {}", flow(value)));
+            format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
+        }
+        other => other.to_string(),
+    }
+}
+
+fn yaml(value: &Value) -> Yaml {
+    match value {
+        Value::String(text) => text.as_str().into(),
+        Value::Array(items) => Yaml::List(items.iter().map(|item| (yaml(item), None)).collect()),
+        Value::Object(fields) => {
+            fields.iter().fold(Map::default(), |map, (name, it)| map.with(name, yaml(it))).into()
+        }
+        literal => Yaml::Literal(literal.to_string()),
+    }
+}

@@ -1,0 +1,156 @@
+//! Conversion of port modes, routes and the settings of other proxies.
+
+use serde_json::{Value, json};
+use smr_compose::{ConvertOptions, MemoryFiles, Options, convert, load};
+use smr_model::{SourceName, parse};
+
+/// Converts the first service. Returns its valid `spec`, and all warnings and notes.
+fn converted(files: &[&str], is_standalone: bool) -> (Value, String) {
+    let paths: Vec<std::path::PathBuf> =
+        (0..files.len()).map(|n| format!("{n}.yaml").into()).collect();
+    let texts = files.iter().map(|text| text.as_bytes().to_vec());
+    let files = MemoryFiles(paths.iter().cloned().zip(texts).collect());
+    let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
+    let (project, mut report) = load(&paths, &options, &files);
+    let options = ConvertOptions { is_standalone, ..ConvertOptions::default() };
+    let definitions = convert(&project, options, &files, &mut report);
+    assert!(!report.has_errors(), "{:?}", report.issues);
+    let first = definitions.iter().find(|it| it.kind == "containers").expect("a service");
+    let lines: Vec<&str> = first.lines.iter().map(|it| it.text.as_str()).collect();
+    let parsed = parse(&lines.join("\n"), &SourceName::new("converted"));
+    assert!(!parsed.has_errors(), "{:?}", parsed.issues);
+    let messages = report.issues.iter().chain(&report.notes).map(|it| format!("{it}\n"));
+    (json!(parsed.documents[0].definition)["spec"].take(), messages.collect())
+}
+
+fn service(fields: &str) -> String {
+    format!("services:\n  web:\n    image: web\n    {}\n", fields.replace('\n', "\n    "))
+}
+
+fn applied(fields: &str) -> (Value, String) {
+    converted(&[&service(fields)], false)
+}
+
+#[test]
+fn a_written_mode_is_kept_where_it_is_possible() {
+    let mode = |port: &str| {
+        let (spec, messages) = applied(&format!("ports: [{{target: 80, {port}}}]"));
+        (spec["ports"][0]["mode"].as_str().unwrap_or("-").to_owned(), messages)
+    };
+    for (port, expected, message) in [
+        ("published: 81", "-", ""),
+        ("published: 81, mode: host", "host", ""),
+        ("published: 81, mode: ingress", "ingress", ""),
+        ("published: 81, mode: ingress, host_ip: 127.0.0.1", "host", "has a host address"),
+        ("published: 81, mode: ingress, protocol: sctp", "host", "only tcp and udp"),
+        ("mode: ingress", "-", "is not published"),
+        ("published: 81, mode: mesh", "-", "mode `mesh` is unknown"),
+    ] {
+        let (mode, messages) = mode(port);
+        assert_eq!(mode, expected, "{port}");
+        assert!(
+            messages.contains(message) && messages.is_empty() == message.is_empty(),
+            "{messages}"
+        );
+    }
+}
+
+#[test]
+fn routes_are_interpolated_and_merged_by_host_and_path() {
+    let base = service("x-routes: [\"${HOST:-a.test}\", b.test/api]");
+    let overlay =
+        service("x-routes:\n  - {host: b.test, path: /api, port: 81, auth: {group: g, name: n}}");
+    let (spec, messages) = converted(&[&base, &overlay], false);
+    let api = json!({"host": "b.test", "path": "/api", "port": "81", "auth": {"group": "g", "name": "n"}});
+    assert_eq!(spec["routes"], json!([{"host": "a.test"}, api]));
+    assert_eq!((spec.get("completeOnSuccess"), messages.as_str()), (None, ""));
+}
+
+#[test]
+fn the_ports_of_uncloud_become_routes_and_ports() {
+    let (spec, messages) = applied(
+        "x-ports: [a.test:81/http, a.test:81/https, b.test:82, c.test:83/http, '127.0.0.1:53:53/udp@host', \
+         54:55/tcp, 8000/https, {a: b}]",
+    );
+    let routes = json!([
+        {"host": "a.test", "port": "81"},
+        {"host": "b.test", "port": "82"},
+        {"host": "c.test", "port": "83", "tls": "off"},
+    ]);
+    let ports = json!([
+        {"container": "53/udp", "host": "127.0.0.1:53", "mode": "host"},
+        {"container": "55", "host": "54", "mode": "ingress"},
+    ]);
+    assert_eq!((&spec["routes"], &spec["ports"]), (&routes, &ports));
+    assert!(messages.contains("`8000/https` is ignored: it has no host name"), "{messages}");
+    assert_eq!(messages.lines().count(), 2, "{messages}");
+}
+
+const TRAEFIK: &str = "labels:
+  traefik.http.routers.plain.rule: Host(`a.test`)
+  traefik.http.routers.plain.middlewares: secure@docker
+  traefik.http.middlewares.secure.redirectScheme.scheme: https
+  traefik.http.routers.web.rule: Host(`a.test`)
+  traefik.http.routers.api.rule: Host(`a.test`) && PathPrefix(`/api/`)
+  traefik.http.routers.api.middlewares: strip
+  traefik.http.middlewares.strip.stripprefix.prefixes: /api
+  traefik.http.services.web.loadbalancer.server.port: 81";
+
+#[test]
+fn apply_suggests_the_routes_that_convert_writes() {
+    for (fields, line) in [
+        (
+            TRAEFIK,
+            "[{host: a.test, path: /api, port: 81, stripPath: true}, {host: a.test, port: 81}]",
+        ),
+        (
+            "expose: [90, 85]\ndeploy: {labels: ['traefik.http.routers.a.rule=Host(`a.test`)']}",
+            "[{host: a.test, port: 85}]",
+        ),
+        (
+            "labels: {caddy: 'a.test, http://b.test', caddy.reverse_proxy: '{{upstreams 80}}'}",
+            "[a.test, {host: b.test, tls: off}]",
+        ),
+        (
+            "environment: {VIRTUAL_HOST: 'a.test,*.b.test', VIRTUAL_PATH: /x/}",
+            "[a.test/x, \"*.b.test/x\"]",
+        ),
+    ] {
+        let (spec, messages) = applied(fields);
+        assert_eq!(spec.get("routes"), None);
+        assert!(messages.contains(&format!("`x-routes: {line}` does the same")), "{messages}");
+        let (followed, messages) = applied(&format!("{fields}\nx-routes: {line}"));
+        assert_eq!(messages, "");
+        let (written, messages) = converted(&[&service(fields)], true);
+        assert!(messages.contains("were converted to `routes`"), "{messages}");
+        assert_eq!(written["routes"], followed["routes"]);
+        assert_eq!(written.get("labels"), spec.get("labels"));
+    }
+}
+
+#[test]
+fn convert_writes_no_route_that_is_incomplete_or_could_not_be_applied() {
+    let with_proxy = service(TRAEFIK) + "  proxy: {image: traefik, ports: ['443:443']}\n";
+    let protected =
+        service(&format!("{TRAEFIK}\n  traefik.http.routers.web.middlewares: sso@file"));
+    for (text, message) in [
+        (with_proxy, "once `proxy` no longer publishes"),
+        (protected, "does not replace `sso@file`"),
+        (
+            service(
+                "labels: {caddy: a.test, caddy.reverse_proxy: '{{upstreams}}', caddy.basicauth: x}",
+            ),
+            "`caddy.basicauth`",
+        ),
+        (service("labels: ['traefik.tcp.routers.a.rule=HostSNI(`*`)']"), "no equivalent route"),
+        (service("environment: [VIRTUAL_HOST=~^a.*]"), "no equivalent route"),
+        (service(&format!("{TRAEFIK}\n  traefik.enable: false")), ""),
+    ] {
+        let (spec, messages) = converted(&[&text], true);
+        assert_eq!(spec.get("routes"), None, "{text}");
+        assert!(
+            messages.contains(message) && messages.is_empty() == message.is_empty(),
+            "{messages}"
+        );
+    }
+}
