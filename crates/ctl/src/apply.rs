@@ -1,6 +1,6 @@
 //! `apply` and `diff`.
 
-use std::time::Instant;
+use std::{collections::BTreeSet, time::Instant};
 
 use serde_json::Value;
 use smr_cli_runtime::{
@@ -80,11 +80,9 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             ReadinessWait::new(wanted).monitoring(written, args.waiting.monitor.map(|it| it.0));
         let ready = waiting::ready(settings, &client, wanted, &changed, timeout).await;
         ready.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
-        if input.body.is_project {
-            let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
-            for line in published_addresses(&client, &applied).await? {
-                printer.note(line);
-            }
+        let applied = response.results.iter().map(|result| &result.key).collect::<Vec<_>>();
+        for line in published_addresses(&client, &applied, input.body.is_project).await? {
+            printer.note(line);
         }
     }
     Ok(DONE)
@@ -121,27 +119,40 @@ async fn remove_orphans(
     Ok(())
 }
 
-/// Returns the addresses of the objects' published ports: `web: http://node-2:8080`.
+/// Returns the addresses of the objects' published ports: `web: http://node-2:8080`. Ports with
+/// `mode: host` are only listed for a Compose project.
 async fn published_addresses(
     client: &Client,
     applied: &[&ObjectKey],
+    is_project: bool,
 ) -> Result<Vec<String>, Error> {
-    let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
+    let containers = applied.iter().filter(|it| it.kind == Kind::Containers);
+    let applied: BTreeSet<_> = containers.map(|it| (&it.group, &it.name)).collect();
+    if applied.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut replicas = client.replicas(&ReplicaQuery::default()).await?.items;
+    replicas.retain(|it| applied.contains(&(&it.key.group, &it.key.name)));
+    // An ingress port needs one address only. A node with a ready replica leads to this object even
+    // if another one publishes the same port.
+    replicas.sort_by_key(|it| !it.ready);
+    let mut listed = BTreeSet::new();
+    for replica in &mut replicas {
+        let is_first = listed.insert((replica.key.group.clone(), replica.key.name.clone()));
+        replica.ports.retain(|port| if port.is_ingress() { is_first } else { is_project });
+    }
+    replicas.retain(|it| !it.ports.is_empty());
+    if replicas.is_empty() {
+        return Ok(Vec::new());
+    }
     let nodes = client.nodes().await?.items;
     let mut lines = Vec::new();
     for replica in &replicas {
-        let key = &replica.key;
-        let is_applied = |it: &&&ObjectKey| {
-            it.kind == Kind::Containers && it.group == key.group && it.name == key.name
-        };
-        if applied.iter().any(|it| is_applied(&it)) {
-            // Node names do not resolve, so use the host of the node's peer address.
-            let node = nodes.iter().find(|node| node.status.id == replica.node_id);
-            let host =
-                node.and_then(|node| node.status.peer.rsplit_once(':')).map(|(host, _)| host);
-            let host = host.filter(|host| !matches!(*host, "0.0.0.0" | "[::]"));
-            lines.extend(addresses(&key.name, host.unwrap_or(&replica.node), &replica.ports));
-        }
+        // Node names do not resolve, so use the host of the node's peer address.
+        let node = nodes.iter().find(|node| node.status.id == replica.node_id);
+        let host = node.and_then(|node| node.status.peer.rsplit_once(':')).map(|(host, _)| host);
+        let host = host.filter(|host| !matches!(*host, "0.0.0.0" | "[::]"));
+        lines.extend(addresses(&replica.key.name, host.unwrap_or(&replica.node), &replica.ports));
     }
     lines.sort();
     lines.dedup();

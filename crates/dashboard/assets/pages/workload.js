@@ -45,6 +45,8 @@ export function workload(address, known) {
     h("p", { class: "dim facts-line" }, h("span", { class: "image" }, work.image), work.object && [`, generation ${work.generation}, changed `, ago(work.object.updated), " ago"],
       owner && [", from ", link(to("gitops", owner.group, owner.name), `gitops/${owner.group}/${owner.name}`)]),
     serviceAddresses(work),
+    ports(work),
+    routes(work),
     usedByWorkload(work),
     tabs(view, VIEWS, ["containers", group, name]),
     view === "" && known.needs.filter((need) => need.kind === "containers" && need.group === group && need.name === name && need.state !== "paused").slice(0, 5).map((need) => needRow(need, known)),
@@ -61,6 +63,27 @@ function serviceAddresses(work) {
   const { data } = ask(path, `${work.object.revision} ${Math.floor(Date.now() / 15_000)}`);
   const addresses = Object.entries(/** @type {Api.Object | undefined} */ (data)?.serviceAddresses ?? {});
   return addresses.length > 0 && h("p", { class: "dim facts-line" }, "Virtual IP ", addresses.map(([network, address], at) => [at > 0 && ", ", h("span", { class: "address" }, address), ` on ${network}`]));
+}
+
+/** Renders the published ports, as `smrctl ps` writes them. @param {Workload} work */
+function ports(work) {
+  /** @type {{container: string, host?: string, mode?: string}[]} */
+  const all = work.object?.definition.spec.ports ?? [];
+  const published = all.filter((port) => port.host).map(({ container, host, mode }) => mode === "ingress"
+    ? [h("span", { class: "address" }, `*:${host}->${container}${container.includes("/") ? "" : "/tcp"}`), " on every node"]
+    : [h("span", { class: "address" }, `${host}:${container}`), " on the node of each replica"]);
+  return published.length > 0 && h("p", { class: "dim facts-line" }, "Ports ", published.map((port, at) => [at > 0 && ", ", port]));
+}
+
+/** Renders the routes, each with its destination unless that is the replicas. @param {Workload} work */
+function routes(work) {
+  /** @type {{host: string, path?: string, tls?: string, redirect?: string, target?: string}[]} */
+  const all = work.object?.definition.spec.routes ?? [];
+  return all.length > 0 && h("p", { class: "dim facts-line" }, "Routes ", all.map(({ host, path, tls, redirect, target }, at) => [
+    at > 0 && ", ",
+    h("span", { class: "address" }, `${tls === "off" ? "http" : "https"}://${host}${path ?? ""}`),
+    redirect ? ` redirects to ${redirect}` : target ? ` forwards to ${target}` : null,
+  ]));
 }
 
 /** Renders the progress of a rollout. @param {Workload} work */
