@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use http::Version;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -32,6 +33,8 @@ pub(crate) enum UploadError {
     TooLarge,
     #[error("cannot read the request body")]
     Read(#[source] hyper::Error),
+    #[error("the client reset the stream before the end of the request body")]
+    Reset,
 }
 
 /// A request body on its way to a backend; empty by default.
@@ -40,14 +43,16 @@ pub(crate) struct RequestBody(Option<Streaming>);
 
 struct Streaming {
     body: Incoming,
+    is_http2: bool,
     allowance: u64,
     upload: Arc<Mutex<Upload>>,
 }
 
 impl RequestBody {
-    pub(crate) fn new(body: Incoming, limit: Option<u64>, now: Instant) -> Self {
+    pub(crate) fn new(body: Incoming, version: Version, limit: Option<u64>, now: Instant) -> Self {
         Self((!body.is_end_stream()).then(|| Streaming {
             body,
+            is_http2: version == Version::HTTP_2,
             allowance: limit.unwrap_or(u64::MAX),
             upload: Arc::new(Mutex::new(Upload::AwaitingBackend(now))),
         }))
@@ -77,6 +82,12 @@ impl Body for RequestBody {
             return Poll::Pending;
         };
         let frame = match frame.transpose() {
+            // hyper reports a reset with `NO_ERROR` as the end, but the backend must not take a part
+            // of the body for the whole.
+            Ok(None) if this.is_http2 && !this.body.is_end_stream() => {
+                *upload = Upload::Broken;
+                return Poll::Ready(Some(Err(UploadError::Reset)));
+            }
             Ok(frame) => frame,
             Err(error) => {
                 *upload = Upload::Broken;

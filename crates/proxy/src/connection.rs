@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -90,17 +90,29 @@ impl Accepted {
         }
     }
 
+    /// Limits a step before the first request. Browsers open connections that they never use, and
+    /// those must not delay a shutdown.
+    async fn in_time<T>(&self, step: impl Future<Output = T>) -> Option<T> {
+        let drained = async {
+            self.shutdown.cancelled().await;
+            sleep(DRAIN_DELAY).await;
+        };
+        tokio::select! {
+            biased;
+            result = timeout(self.shared.options.limits.header_timeout, step) => result.ok(),
+            () = drained => None,
+        }
+    }
+
     async fn serve_plain(self, stream: TcpStream) -> Option<Arc<Client>> {
         // gRPC clients without TLS begin with the preface of HTTP/2.
         let mut start = [0; 3];
-        let limit = self.shared.options.limits.header_timeout;
-        timeout(limit, stream.peek(&mut start)).await.ok()?.ok()?;
+        self.in_time(stream.peek(&mut start)).await?.ok()?;
         self.serve_http(stream, None, &start == b"PRI").await
     }
 
     async fn serve_tls(self, stream: TcpStream) -> Option<Arc<Client>> {
-        let limit = self.shared.options.limits.header_timeout;
-        let handshake = Box::pin(timeout(limit, tls::accept(&self.shared, stream))).await.ok()?;
+        let handshake = self.in_time(Box::pin(tls::accept(&self.shared, stream))).await?;
         let (stream, name) = handshake
             .inspect_err(|error| tracing::debug!(client = %self.address, %error, "TLS failed"))
             .ok()??;
@@ -145,7 +157,7 @@ impl Accepted {
             let close = http2::Connection::graceful_shutdown;
             drive(connection.as_mut(), close, &client, &shutdown, Duration::ZERO).await;
         } else {
-            let stream = Observed { stream, activity: Arc::clone(&client.activity) };
+            let stream = Observed::new(stream, Arc::clone(&client.activity));
             let connection = http1::Builder::new()
                 .header_read_timeout(None)
                 .max_header_size(max_header_bytes)
@@ -200,7 +212,8 @@ async fn drive<C: Future<Output = hyper::Result<()>>>(
                     close(connection.as_mut());
                 }
                 let next = now + interval;
-                timer.as_mut().reset(deadline.filter(|_| !is_closing).map_or(next, |it| it.min(next)));
+                let deadline = deadline.filter(|_| !is_closing).unwrap_or(next);
+                timer.as_mut().reset(deadline.min(next));
             }
         }
     }

@@ -105,7 +105,10 @@ impl<'a> Delivery<'a> {
             };
             // The other pooled connections may be just as stale.
             max_idle = Duration::ZERO;
-            self.remember_failure(backend);
+            // A healthy backend also closes idle connections, and must keep its sticky clients.
+            if !lease.is_reused {
+                self.remember_failure(backend);
+            }
             self.refresh_route()?;
         }
     }

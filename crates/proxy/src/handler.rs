@@ -37,6 +37,7 @@ pub(crate) async fn handle(
 ) -> Result<Response<ResponseBody>, Infallible> {
     let (head, body) = request.into_parts();
     let is_http1 = head.version < Version::HTTP_2;
+    let has_body = !body.is_end_stream();
     let mut exchange = Exchange::begin(Arc::clone(&client), &head);
     let mut response = match decide(&client, &head, &mut exchange).await {
         Decision::Respond(response) => response,
@@ -48,6 +49,7 @@ pub(crate) async fn handle(
     if is_http1 && client.is_draining() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
+    client.activity.set_body_rejected(has_body && !response.status().is_success());
     exchange.record_response(response.status());
     Ok(response.map(|content| ResponseBody::new(content, exchange)))
 }
@@ -163,7 +165,7 @@ async fn forward(
     if route.max_body.is_some_and(|limit| body.size_hint().lower() > limit) {
         return Err(Failure::BodyTooLarge);
     }
-    let body = RequestBody::new(body, route.max_body, exchange.started());
+    let body = RequestBody::new(body, head.version, route.max_body, exchange.started());
     let is_https = is_https(client, &head);
     let cookies = if route.is_sticky { headers::sticky_cookies(&head.headers) } else { Vec::new() };
     let upgrade = head.extensions.remove::<OnUpgrade>();

@@ -176,3 +176,95 @@ pub(crate) fn set_sticky_cookie(value: &str, path: &str, is_https: bool) -> Opti
     let secure = if is_https { "; Secure" } else { "" };
     format!("{STICKY_COOKIE}={value}; Path={path}; HttpOnly; SameSite=Lax{secure}").try_into().ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*, sample::select};
+
+    use super::*;
+
+    const END_TO_END: [&str; 4] = ["accept", "authorization", "x-request_id", "trailer"];
+    const OTHERS: [&str; 15] = [
+        "host",
+        "keep-alive",
+        "upgrade",
+        "te",
+        "transfer-encoding",
+        "proxy",
+        "proxy-authorization",
+        "forwarded",
+        "x-real-ip",
+        "x_real_ip",
+        "x-forwarded-for",
+        "x-forwarded_for",
+        "x-forwarded-host",
+        "x-forwarded-proto",
+        "x-forwarded-prefix",
+    ];
+
+    fn map(pairs: &[(&'static str, &str)]) -> HeaderMap {
+        pairs
+            .iter()
+            .map(|(name, it)| (HeaderName::from_static(name), it.parse().unwrap()))
+            .collect()
+    }
+
+    fn rewritten(pairs: &[(&'static str, &str)], is_trusted: bool) -> HeaderMap {
+        let mut headers = map(pairs);
+        let (address, authority) = (&"192.0.2.1".parse().unwrap(), &"shop.test".parse().unwrap());
+        rewrite_request(&mut headers, &Origin { address, authority, is_https: true, is_trusted });
+        headers
+    }
+
+    proptest! {
+        #[test]
+        fn a_backend_gets_exactly_the_end_to_end_headers_and_those_of_the_proxy(
+            sent in vec((select([&END_TO_END[..], &OTHERS].concat()), "[a-z]{1,4}"), 0..12),
+            listed in vec(select([&END_TO_END[..], &OTHERS].concat()), 0..3),
+        ) {
+            let mut sent: Vec<_> = sent.iter().map(|(name, it)| (*name, it.as_str())).collect();
+            let mut expected = sent.clone();
+            expected.retain(|(name, _)| END_TO_END.contains(name) && !listed.contains(name));
+            expected.extend([
+                ("host", "shop.test"),
+                ("x-forwarded-for", "192.0.2.1"),
+                ("x-forwarded-host", "shop.test"),
+                ("x-forwarded-proto", "https"),
+            ]);
+            let connection = listed.join(" ,").to_uppercase();
+            sent.push(("connection", &connection));
+            prop_assert_eq!(rewritten(&sent, false), map(&expected));
+        }
+    }
+
+    #[test]
+    fn a_trusted_proxy_is_appended_to_the_chain() {
+        let sent =
+            [("x-forwarded-for", "a"), ("x-forwarded-for", "b"), ("x-forwarded-proto", "http")];
+        let headers = rewritten(&sent, true);
+        assert_eq!(headers["x-forwarded-for"], "a, b, 192.0.2.1");
+        assert_eq!(headers["x-forwarded-proto"], "http");
+    }
+
+    #[test]
+    fn a_length_beside_a_transfer_coding_is_removed() {
+        let mut headers = map(&[("content-length", "3"), ("transfer-encoding", "chunked")]);
+        rewrite_response(&mut headers);
+        assert!(headers.is_empty());
+    }
+
+    #[test]
+    fn upgrades_to_other_versions_of_http_are_ignored() {
+        let upgrade =
+            |it| requested_upgrade(&map(&[("connection", "a, Upgrade"), ("upgrade", it)]));
+        assert_eq!(upgrade("websocket").unwrap(), "websocket");
+        assert_eq!(["h2c", "websocket, H2C", "TLS/1.0"].map(upgrade), [None, None, None]);
+        assert_eq!(requested_upgrade(&map(&[("upgrade", "websocket")])), None);
+    }
+
+    #[test]
+    fn grpc_web_is_not_grpc() {
+        let types = ["application/grpc", "application/grpc+proto", "application/grpc-web"];
+        assert_eq!(types.map(|it| is_grpc(&map(&[("content-type", it)]))), [true, true, false]);
+    }
+}

@@ -72,3 +72,44 @@ impl<T> HostMap<T> {
         self.exact.get(host).into_iter().chain(wildcard.flatten())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn malformed_authorities_are_refused() {
+        for authority in
+            ["", ":80", "a:b", "a:80:80", "u@a", "a/b", "a b", "*.a", "[::1", "[a]", "::1"]
+        {
+            assert_eq!(parse_authority(authority), None, "{authority}");
+        }
+        assert_eq!(parse_authority("[0:0::1]:80").unwrap(), canonical("[::1]"));
+    }
+
+    #[test]
+    fn a_wildcard_covers_one_label_and_comes_after_the_exact_host() {
+        let mut map = HostMap::default();
+        map.insert("*.shop.test".into(), "wildcard");
+        map.insert("a.shop.test".into(), "exact");
+        let matches = |host| map.matches(host).copied().collect::<Vec<_>>();
+        assert_eq!(matches("a.shop.test"), ["exact", "wildcard"]);
+        assert_eq!(matches("b.shop.test"), ["wildcard"]);
+        for host in ["shop.test", ".shop.test", "a.b.shop.test", "ashop.test"] {
+            assert!(matches(host).is_empty(), "{host}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn case_port_and_final_dot_do_not_change_the_host(
+            name in r"[a-zA-Z0-9-]{1,9}(\.[a-zA-Z]{1,9}){0,3}",
+            suffix in r"\.?(:[0-9]{0,5})?",
+        ) {
+            let authority = format!("{name}{suffix}");
+            prop_assert_eq!(parse_authority(&authority), Some(name.to_lowercase().into()));
+        }
+    }
+}

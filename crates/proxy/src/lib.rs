@@ -40,6 +40,7 @@ mod body;
 mod challenge;
 mod connection;
 mod exchange;
+mod external;
 mod forward;
 mod handler;
 mod headers;

@@ -73,6 +73,10 @@ pub(crate) fn failure(failure: &Failure, object: &str) -> Response<Content> {
         Failure::Unreachable(Some(ErrorKind::TimedOut)) => {
             unavailable("Connections to the application time out.")
         }
+        Failure::Unreachable(Some(ErrorKind::PermissionDenied)) => unavailable(
+            "Connections to the application are not allowed. The name of a target must not resolve \
+             to a loopback or link-local address.",
+        ),
         Failure::Unreachable(_) => unavailable("The application cannot be reached."),
         Failure::Refused(reason) => unavailable(&format!("The site is unavailable: {reason}")),
         Failure::RouteChanged => unavailable("The route changed during the request. Try again."),

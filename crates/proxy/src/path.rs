@@ -76,14 +76,28 @@ pub(crate) fn select<'a>(
             })
     };
     let is_ambiguous = if path.contains(['%', ';', '\\']) || path.contains("//") {
-        // Servers drop parameters either before or after decoding.
-        let segments: Vec<_> = path.as_bytes().split(|byte| *byte == b'/').map(name).collect();
-        is_ambiguous(&read_leniently(path.as_bytes()))
-            || is_ambiguous(&read_leniently(&segments.join(&b'/')))
+        lenient_readings(path).iter().any(|reading| is_ambiguous(reading))
     } else {
         is_ambiguous(path.as_bytes())
     };
     if is_ambiguous { Err(AmbiguousPath) } else { Ok(selected.map(|(index, _)| index)) }
+}
+
+/// Returns the lenient readings of a path. There are several if it has parameters: where those end
+/// depends on whether a server drops them before or after it decodes and replaces backslashes.
+fn lenient_readings(path: &str) -> Vec<Vec<u8>> {
+    let mut readings = vec![read_leniently(path.as_bytes())];
+    if percent_decode(path.as_bytes()).any(|byte| matches!(byte, b';' | 0)) {
+        let cut = |path: &[u8]| {
+            path.split(|byte| *byte == b'/').map(name).collect::<Vec<_>>().join(&b'/')
+        };
+        let decode = |path: &[u8]| percent_decode(path).collect::<Vec<_>>();
+        for path in [path.as_bytes(), path.replace('\\', "/").as_bytes()] {
+            let variants = [cut(path), cut(&decode(path)), cut(&decode(&cut(path)))];
+            readings.extend(variants.map(|variant| read_leniently(&variant)));
+        }
+    }
+    readings
 }
 
 /// Decodes a path, treats backslashes as slashes, and drops parameters and empty segments.
@@ -105,4 +119,120 @@ fn name(segment: &[u8]) -> &[u8] {
 
 fn is_boundary(rest: &[u8]) -> bool {
     matches!(rest.first(), None | Some(b'/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*, sample::select as one_of};
+
+    use super::*;
+
+    fn owner(prefixes: &[&'static str], path: &str) -> Result<Option<&'static str>, AmbiguousPath> {
+        let parsed: Vec<_> = prefixes.iter().map(|prefix| Prefix::new(prefix)).collect();
+        Ok(select(parsed.iter(), path)?.map(|index| prefixes[index]))
+    }
+
+    #[test]
+    fn the_longest_prefix_of_whole_segments_wins() {
+        let prefixes = ["/api", "", "/api/v2/", "/café"];
+        for (path, expected) in [
+            ("/", ""),
+            ("*", ""),
+            ("/apiary", ""),
+            ("/api", "/api"),
+            ("/api/v22", "/api"),
+            ("/api/v2", "/api/v2/"),
+            ("/api/a%2Fb//c;d/...", "/api"),
+            ("/caf%C3%A9/menu", "/café"),
+        ] {
+            assert_eq!(owner(&prefixes, path), Ok(Some(expected)), "{path}");
+        }
+        assert_eq!(owner(&["/api"], "/other"), Ok(None));
+    }
+
+    #[test]
+    fn other_spellings_of_a_prefix_are_refused() {
+        for path in [
+            "//admin",
+            "/ADMIN",
+            "/%61dmin",
+            "/admin%2Fusers",
+            "/admin;x/users",
+            "/admin\\users",
+            "/admin%00",
+            "/./admin",
+            "/x/../admin",
+            "/x/%2e%2E/admin",
+            "/x/..;/admin",
+            "/;x%2Fy/admin",
+            "/;x%2Fy\\admin",
+            "/%3Bx\\y/admin",
+            "/admin/../x",
+        ] {
+            assert_eq!(owner(&["", "/admin"], path), Err(AmbiguousPath), "{path}");
+            assert_eq!(owner(&[""], path), Ok(Some("")), "{path}");
+        }
+    }
+
+    #[test]
+    fn stripping_leaves_an_absolute_path() {
+        let stripped =
+            ["/api", "/api?a", "/api/", "/api/x?a"].map(|it| Prefix::new("/api").strip(it));
+        assert_eq!(stripped, ["/", "/?a", "/", "/x?a"]);
+    }
+
+    /// Returns the path as a server with the given habits understands it.
+    fn as_server(path: &str, habits: [bool; 7]) -> String {
+        let [cuts_early, decodes, backslashes, cuts_late, merges, resolves, folds] = habits;
+        let cut = |path: &str| {
+            path.split('/').map(|it| it.split(';').next().unwrap()).collect::<Vec<_>>().join("/")
+        };
+        let mut path = if cuts_early { cut(path) } else { path.to_owned() };
+        if decodes {
+            path = percent_decode(path.as_bytes()).decode_utf8_lossy().into_owned();
+        }
+        if backslashes {
+            path = path.replace('\\', "/");
+        }
+        if cuts_late {
+            path = cut(&path);
+        }
+        let mut segments = Vec::new();
+        for segment in path.split('/').skip(1) {
+            match segment {
+                "" if merges => {}
+                "." if resolves => {}
+                ".." if resolves => drop(segments.pop()),
+                _ => segments.push(segment),
+            }
+        }
+        let path = format!("/{}", segments.join("/"));
+        if folds { path.to_lowercase() } else { path }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(2000))]
+
+        #[test]
+        fn the_proxy_and_any_server_agree_on_the_owner_of_an_accepted_path(
+            segments in vec(
+                (
+                    one_of(&["/", "/", "/", "%2F", "%5c", "\\"][..]),
+                    one_of(&["a", "a", "b", "A", "%61", "c", "", "", ".", "..", "%2e%2E"][..]),
+                    one_of(&["", "", "", ";x", "%3Bx"][..]),
+                ),
+                1..5,
+            ),
+            habits: [bool; 7],
+        ) {
+            let prefixes = ["", "/a", "/a/b", "/c/a"];
+            let path: String = segments.into_iter().flat_map(<[&str; 3]>::from).collect();
+            let path = if path.starts_with('/') { path } else { format!("/{path}") };
+            if let Ok(chosen) = owner(&prefixes, &path) {
+                let seen = format!("{}/", as_server(&path, habits));
+                let expected = prefixes.into_iter().rfind(|it| seen.starts_with(&format!("{it}/")));
+                prop_assert_eq!(chosen, expected, "the server sees {}", seen);
+            }
+        }
+    }
 }

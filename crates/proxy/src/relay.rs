@@ -188,3 +188,25 @@ fn is_ipv6_missing(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL))
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn with_affinity_only_the_clients_of_a_removed_backend_move(
+            client: IpAddr,
+            removed in 0..5_usize,
+            turn: usize,
+        ) {
+            let backends = (1..=5).map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
+            let mut config = RelayConfig { backends, has_affinity: true, ..RelayConfig::default() };
+            let before = config.choose(client, 0, &[]);
+            let removed = config.backends.swap_remove(removed);
+            prop_assert_eq!(config.choose(client, turn, &[]) == before, before != Some(removed));
+        }
+    }
+}

@@ -57,7 +57,8 @@ pub enum Target {
     /// Nowhere: clients are redirected to this host name or URL. The path and query of the request
     /// are appended, unless the URL has a path of its own.
     Redirect(String),
-    /// To this `HOST:PORT`, without TLS. The name is resolved for each connection.
+    /// To this `HOST:PORT`, without TLS. A name is resolved for each connection, and its
+    /// loopback and link-local addresses are ignored. The caller validates a literal address.
     External(String),
     /// Nowhere: clients get status 503 with this reason.
     Unavailable(String),

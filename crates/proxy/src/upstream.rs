@@ -20,10 +20,10 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
-use tokio::{net::TcpStream, time::Instant};
+use tokio::{net::TcpStream, sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{Backend, atomic_instant::AtomicInstant, body::RequestBody, tunnel};
+use crate::{Backend, atomic_instant::AtomicInstant, body::RequestBody, external, tunnel};
 
 /// How long a backend gets no requests after a failed connection attempt.
 pub(crate) const SET_ASIDE: Duration = Duration::from_secs(1);
@@ -64,6 +64,8 @@ pub(crate) struct Upstream {
     pool: Mutex<Pool>,
     /// Lets concurrent requests share one new HTTP/2 connection.
     http2_connect: tokio::sync::Mutex<()>,
+    /// Limits the name lookups for an external target.
+    lookups: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -102,6 +104,7 @@ impl Upstream {
             is_retired: AtomicBool::new(false),
             pool: Mutex::default(),
             http2_connect: tokio::sync::Mutex::new(()),
+            lookups: Arc::new(Semaphore::new(external::MAX_LOOKUPS)),
         }
     }
 
@@ -167,7 +170,7 @@ impl Upstream {
     async fn open_socket(&self) -> io::Result<TokioIo<TcpStream>> {
         let stream = match &self.endpoint {
             Endpoint::Replica(backend) => TcpStream::connect(backend.address).await?,
-            Endpoint::External(address) => TcpStream::connect(address.as_str()).await?,
+            Endpoint::External(address) => external::connect(address, &self.lookups).await?,
         };
         stream.set_nodelay(true)?;
         tunnel::enable_keepalive(&stream)?;
@@ -236,6 +239,8 @@ impl Drop for Load {
 pub(crate) struct Lease {
     load: Load,
     connection: Connection,
+    /// Whether the connection came from the pool.
+    pub(crate) is_reused: bool,
 }
 
 impl Lease {
@@ -250,7 +255,7 @@ impl Lease {
             Protocol::Http1 => upstream.take_http1(now, max_idle),
             Protocol::Http2 => upstream.share_http2(),
         }?;
-        Some(Self { load: Load::new(upstream), connection })
+        Some(Self { load: Load::new(upstream), connection, is_reused: true })
     }
 
     pub(crate) async fn connect(upstream: &Arc<Upstream>, protocol: Protocol) -> io::Result<Self> {
@@ -259,7 +264,7 @@ impl Lease {
             Protocol::Http1 => upstream.connect_http1().await?,
             Protocol::Http2 => upstream.connect_http2().await?,
         };
-        Ok(Self { load, connection })
+        Ok(Self { load, connection, is_reused: false })
     }
 
     pub(crate) fn upstream(&self) -> &Arc<Upstream> {

@@ -53,3 +53,17 @@ fn octets(address: IpAddr) -> Vec<u8> {
         IpAddr::V6(address) => address.octets().into(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ipv6_headers_follow_the_specification() {
+        let (client, server) = ("[::1]:258".parse().unwrap(), "[::2]:25".parse().unwrap());
+        assert_eq!(ProxyProtocol::V1.header(client, server), b"PROXY TCP6 ::1 ::2 258 25\r\n");
+        let start = b"\x0D\x0A\x0D\x0A\x00\x0D\x0A\x51\x55\x49\x54\x0A\x21\x21\x00\x24";
+        let expected = [&start[..], &[0; 15], &[1], &[0; 15], &[2], &[1, 2, 0, 25]].concat();
+        assert_eq!(ProxyProtocol::V2.header(client, server), expected);
+    }
+}

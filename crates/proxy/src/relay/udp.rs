@@ -70,6 +70,7 @@ pub(super) struct Listener {
     /// Absent once the relay is dropped.
     socket: RwLock<Option<UdpSocket>>,
     sessions: Mutex<HashMap<Flow, Session>>,
+    max_sessions: usize,
     balancer: Arc<Balancer>,
 }
 
@@ -81,7 +82,7 @@ impl Listener {
             setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?;
         }
         let socket = RwLock::new(Some(UdpSocket::from_std(socket.into())?));
-        Ok(Self { socket, sessions: Mutex::default(), balancer })
+        Ok(Self { socket, sessions: Mutex::default(), max_sessions: MAX_SESSIONS, balancer })
     }
 
     pub(super) fn close(&self) {
@@ -137,7 +138,7 @@ impl Listener {
             other.or_else(|| config.choose(client, turn, &[])).filter(|_| config.allows(client))
         };
         let Some(backend) = backend else { return };
-        if sessions.len() >= MAX_SESSIONS || UDP_SESSIONS.available_permits() == 0 {
+        if sessions.len() >= self.max_sessions || UDP_SESSIONS.available_permits() == 0 {
             end_oldest(&mut sessions);
         }
         let Ok(permit) = UDP_SESSIONS.try_acquire() else { return };
@@ -251,5 +252,31 @@ fn reply(socket: &UdpSocket, flow: Flow, datagram: &[u8]) -> nix::Result<usize> 
             ipi6_ifindex: 0,
             ipi6_addr: in6_addr { s6_addr: local.octets() },
         })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RelayConfig;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_table_makes_room_by_ending_the_oldest_sessions() {
+        let backend = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let balancer = Arc::new(Balancer::default());
+        let backends = vec![backend.local_addr().unwrap()];
+        balancer.config.send_replace(RelayConfig { backends, ..RelayConfig::default() });
+        let socket = Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None).unwrap();
+        let listener = Listener::new(socket, false, balancer).unwrap();
+        let listener = Arc::new(Listener { max_sessions: 16, ..listener });
+        let local = IpAddr::from(Ipv4Addr::LOCALHOST);
+        for port in (1..=16).chain([1, 17]) {
+            listener.forward(Flow { client: (local, port).into(), local }, b"query");
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        let mut ports: Vec<_> =
+            listener.sessions.lock().keys().map(|it| it.client.port()).collect();
+        ports.sort_unstable();
+        assert_eq!(ports, [1].into_iter().chain(4..=17).collect::<Vec<_>>());
     }
 }
