@@ -1,0 +1,12 @@
+//! Tests of the proxy and the relay, with real sockets on loopback.
+
+#![allow(clippy::unwrap_used, reason = "a failed setup step should fail the test")]
+
+mod backends;
+mod limits;
+mod relay;
+mod routing;
+mod streams;
+mod support;
+mod telemetry;
+mod tls;

@@ -1,0 +1,254 @@
+//! Certificates, redirects to HTTPS, and ACME challenges.
+
+use std::{collections::HashMap, io, sync::Arc};
+
+use http::Request;
+use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error, HandshakeKind, SignatureScheme,
+    SupportedProtocolVersion,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    version::{TLS12, TLS13},
+};
+use smr_proxy::{
+    Certificate, CertificateError, CertifiedKey, Challenges, Route, Target, certified_key,
+    challenge_key,
+};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+use crate::{
+    streams::{UPGRADE, accept_upgrade},
+    support::*,
+};
+
+fn pem(name: &str, extensions: Vec<CustomExtension>) -> (String, String) {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+    params.custom_extensions = extensions;
+    (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
+}
+
+fn issue(name: &str) -> Arc<CertifiedKey> {
+    let (chain, key) = pem(name, Vec::new());
+    certified_key(&chain, &key).unwrap()
+}
+
+fn ready(host: &str, key: &Arc<CertifiedKey>) -> (String, Certificate) {
+    (host.to_owned(), Certificate::Ready(Arc::clone(key)))
+}
+
+fn secure(route: Route) -> Route {
+    Route { tls: true, ..route }
+}
+
+/// Accepts any certificate, so that a failed handshake is always the proxy's decision.
+#[derive(Debug)]
+struct AcceptAll;
+
+impl ServerCertVerifier for AcceptAll {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+    }
+}
+
+fn client(version: &'static SupportedProtocolVersion, protocol: &str) -> TlsConnector {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AcceptAll))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![protocol.into()];
+    Arc::new(config).into()
+}
+
+async fn connect(
+    running: &Running,
+    client: &TlsConnector,
+    name: &'static str,
+) -> io::Result<TlsStream<TcpStream>> {
+    let stream = TcpStream::connect(running.https).await.unwrap();
+    soon(client.connect(name.try_into().unwrap(), stream)).await
+}
+
+fn presents(stream: &TlsStream<TcpStream>, key: &CertifiedKey) -> bool {
+    stream.get_ref().1.peer_certificates() == Some(&key.cert)
+}
+
+#[tokio::test]
+async fn both_versions_of_tls_carry_both_versions_of_http_and_resume() {
+    let running = start(vec![secure(route("shop.test", &[echo("web").await]))]).await;
+    running.proxy.set_certificates([ready("shop.test", &issue("shop.test"))].into());
+    for version in [&TLS12, &TLS13] {
+        let http1 = client(version, "http/1.1");
+        let stream = connect(&running, &http1, "shop.test").await.unwrap();
+        let seen = read(send_http1(stream, get("shop.test", "/"), full("")).await).await;
+        assert_eq!(seen.header("seen-x-forwarded-proto"), "https");
+        let again = connect(&running, &http1, "shop.test").await.unwrap();
+        assert_eq!(again.get_ref().1.handshake_kind(), Some(HandshakeKind::Resumed));
+
+        let stream = connect(&running, &client(version, "h2"), "shop.test").await.unwrap();
+        let seen =
+            ask_http2(&mut connect_http2(stream).await, Request::get("https://shop.test/")).await;
+        assert_eq!(seen.header("backend"), "web");
+    }
+}
+
+#[tokio::test]
+async fn websockets_work_over_tls() {
+    let (listener, address) = listen().await;
+    let running = start(vec![secure(route("shop.test", &[address]))]).await;
+    running.proxy.set_certificates([ready("shop.test", &issue("shop.test"))].into());
+    let mut stream = connect(&running, &client(&TLS13, "http/1.1"), "shop.test").await.unwrap();
+    write(&mut stream, UPGRADE).await;
+    let mut backend = accept_upgrade(&listener).await;
+    read_until(&mut stream, "hello").await;
+    write(&mut stream, "ping").await;
+    assert_eq!(read_until(&mut backend, "ping").await, "ping");
+}
+
+#[tokio::test]
+async fn a_handshake_uses_the_certificate_of_its_name_or_fails() {
+    let running = start(Vec::new()).await;
+    let [exact, wildcard, address] = ["a.shop.test", "*.shop.test", "127.0.0.1"].map(issue);
+    running.proxy.set_certificates(HashMap::from([
+        ready("a.shop.test", &exact),
+        ready("*.shop.test", &wildcard),
+        ready("127.0.0.1", &address),
+        ("new.shop.test".into(), Certificate::Pending("ordered".into())),
+    ]));
+    let client = client(&TLS13, "h2");
+    for (name, key) in [("a.shop.test", exact), ("b.shop.test", wildcard), ("127.0.0.1", address)] {
+        assert!(presents(&connect(&running, &client, name).await.unwrap(), &key), "{name}");
+    }
+    for name in ["new.shop.test", "shop.test", "other.test"] {
+        assert!(connect(&running, &client, name).await.is_err(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_serves_only_the_hosts_of_its_certificate() {
+    let backend = [echo("web").await];
+    let mut routes =
+        ["*.shop.test", "bank.test"].map(|host| secure(route(host, &backend))).to_vec();
+    routes.push(route("plain.shop.test", &backend));
+    let running = start(routes).await;
+    running
+        .proxy
+        .set_certificates(["*.shop.test", "bank.test"].map(|it| ready(it, &issue(it))).into());
+    let stream = connect(&running, &client(&TLS13, "h2"), "a.shop.test").await.unwrap();
+    let mut sender = connect_http2(stream).await;
+    for (host, status) in [("b.shop.test", 200), ("bank.test", 421), ("plain.shop.test", 404)] {
+        let answer = ask_http2(&mut sender, Request::get(format!("https://{host}/"))).await;
+        assert_eq!(answer.status, status, "{host}");
+    }
+}
+
+#[tokio::test]
+async fn plain_http_is_redirected_once_there_is_a_certificate() {
+    let routes = vec![secure(route("shop.test", &[echo("web").await]))];
+    let running = start_with(routes, |it| it.https_port = 8443).await;
+    let pending = Certificate::Pending("the name has no address".into());
+    running.proxy.set_certificates([("shop.test".into(), pending)].into());
+    running.ask(get("shop.test", "/")).await.assert(503, "the name has no address");
+
+    running.proxy.set_certificates([ready("shop.test", &issue("shop.test"))].into());
+    let answer =
+        running.ask(get("shop.test:80", "/a?b").header("x-forwarded-proto", "https")).await;
+    assert_eq!((answer.status, answer.header("location")), (308, "https://shop.test:8443/a?b"));
+}
+
+#[tokio::test]
+async fn a_trusted_proxy_that_terminates_tls_is_not_redirected_to_itself() {
+    let routes = vec![secure(route_to("www.test", Target::Redirect("shop.test".into())))];
+    let running = start_with(routes, |it| it.trusted = vec!["127.0.0.1/32".parse().unwrap()]).await;
+    let answer = running.ask(get("www.test", "/a").header("x-forwarded-proto", "https")).await;
+    assert_eq!(answer.header("location"), "https://shop.test/a");
+}
+
+#[tokio::test]
+async fn an_http_challenge_is_answered_even_if_it_arrives_after_its_request() {
+    let running = start_with(Vec::new(), |it| it.limits.challenge_wait = NEVER).await;
+    let request = GET.replace(" / ", " /.well-known/acme-challenge/token ");
+    let mut early = running.raw(&format!("{GET}{request}")).await;
+    read_until(&mut early, "</html>\n").await;
+    let http = [("token".into(), "token.thumbprint".into())].into();
+    running.proxy.set_challenges(Challenges { http, ..Challenges::default() });
+    for stream in [&mut early, &mut running.raw(&request).await] {
+        assert!(read_until(stream, "token.thumbprint").await.starts_with("HTTP/1.1 200"));
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_challenge_goes_to_the_route() {
+    let routes = vec![route("shop.test", &[echo("web").await])];
+    let path = "/.well-known/acme-challenge/other";
+    let running = start_with(routes.clone(), |it| it.limits.challenge_wait = SHORT).await;
+    assert_eq!(running.ask(get("shop.test", path)).await.header("backend"), "web");
+
+    // Only 64 requests may wait.
+    let running = start_with(routes, |it| it.limits.challenge_wait = NEVER).await;
+    let sent = (0..65).map(|_| running.send(get("shop.test", path), full("")));
+    assert_eq!(futures_util::future::select_all(sent).await.0.unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn the_certificate_of_an_alpn_challenge_is_shown_only_to_the_authority() {
+    let running = start_with(Vec::new(), |it| it.limits.challenge_wait = SHORT).await;
+    let (chain, key) = pem("shop.test", vec![CustomExtension::new_acme_identifier(&[7; 32])]);
+    let (challenge, regular) = (challenge_key(&chain, &key).unwrap(), issue("shop.test"));
+    running.proxy.set_certificates([ready("shop.test", &regular)].into());
+    let authority = client(&TLS13, "acme-tls/1");
+    assert!(connect(&running, &authority, "shop.test").await.is_err());
+
+    let tls_alpn = [("shop.test".into(), Arc::clone(&challenge))].into();
+    running.proxy.set_challenges(Challenges { tls_alpn, ..Challenges::default() });
+    let mut stream = connect(&running, &authority, "shop.test").await.unwrap();
+    assert!(presents(&stream, &challenge));
+    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"acme-tls/1"[..]));
+    assert_eq!(read_rest(&mut stream).await, "");
+    assert!(presents(
+        &connect(&running, &client(&TLS13, "h2"), "shop.test").await.unwrap(),
+        &regular
+    ));
+}
+
+#[test]
+fn unusable_pem_is_reported() {
+    let ((chain, key), (_, other_key)) = (pem("a.test", Vec::new()), pem("b.test", Vec::new()));
+    assert!(matches!(certified_key(&key, &key), Err(CertificateError::Chain)));
+    assert!(matches!(certified_key(&chain, &chain), Err(CertificateError::Key)));
+    assert!(matches!(certified_key(&chain, &other_key), Err(CertificateError::Mismatch(_))));
+}
