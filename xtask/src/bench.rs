@@ -8,8 +8,10 @@ mod dns;
 mod failover;
 mod gitops;
 mod hosts;
+mod http;
 mod idle;
 mod idle_cluster;
+mod ingress;
 mod overlay;
 mod plain;
 mod requests;
@@ -18,6 +20,7 @@ mod schedule;
 mod spread;
 mod stats;
 mod swarm;
+mod traffic;
 mod vip;
 
 use std::{env, path::PathBuf};
@@ -36,7 +39,7 @@ const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
 /// The names of all benchmarks.
 const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
-                     overlay, vip, dns, gitops and dashboard";
+                     overlay, vip, ingress, http, dns, gitops and dashboard";
 
 /// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
 /// Swarm.
@@ -47,6 +50,8 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "schedule" => schedule::schedule(),
         "overlay" => overlay::overlay(rest),
         "vip" => vip::vip(rest),
+        "ingress" => ingress::ingress(rest),
+        "http" => http::http(rest),
         "dns" => dns::dns(),
         "dashboard" => dashboard::dashboard(),
         "deploy" => deploy::deploy(&lab()?),

@@ -35,6 +35,12 @@ pub(super) fn verdict(value: f64, limit: f64) -> String {
     format!("{value:.2} (limit {limit:.2}: {word})")
 }
 
+/// Like [`verdict`], for a value that must reach `minimum`.
+pub(super) fn verdict_at_least(value: f64, minimum: f64) -> String {
+    let word = if value >= minimum { "kept" } else { "MISSED" };
+    format!("{value:.2} (at least {minimum:.2}: {word})")
+}
+
 /// Prints rows as a Markdown table, for `docs/dev/benchmarks.md`.
 pub(super) fn table(header: &[&str], rows: &[Vec<String>]) {
     let line = |cells: &[String]| println!("| {} |", cells.join(" | "));
@@ -60,5 +66,6 @@ mod tests {
     #[test]
     fn a_missed_target_is_highlighted() {
         assert_eq!(verdict(1.2, 1.1), "1.20 (limit 1.10: MISSED)");
+        assert_eq!(verdict_at_least(0.8, 0.9), "0.80 (at least 0.90: MISSED)");
     }
 }

@@ -1,0 +1,197 @@
+//! What the `ingress` and `http` benchmarks share: alternating rounds, the nginx backend, and
+//! clients and servers in the network namespaces of a rig.
+
+use std::{
+    fs::{self, File},
+    path::Path,
+    process::{Child, Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use smr_integration::{Rig, wait};
+
+use crate::run::output;
+
+/// Timeout for a server to answer its first request, and for any single read.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Concurrent connections of a load. Caddy keeps at most 32 idle connections to a backend.
+pub(super) const CONNECTIONS: &str = "32";
+
+/// The backend answers with the client's address. It logs nothing and never closes a connection.
+const NGINX: &str = "user www-data;
+worker_processes 1;
+pid /run/nginx.pid;
+events { worker_connections 4096; }
+http {
+  access_log off;
+  keepalive_requests 1000000000;
+  server { listen 80 backlog=4096; listen 81 backlog=4096; return 200 $remote_addr; }
+}
+";
+
+/// The length and number of measurements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Rounds {
+    pub(super) seconds: u32,
+    pub(super) count: u32,
+}
+
+impl Rounds {
+    /// Parses `[SECONDS [ROUNDS]]`.
+    pub(super) fn parse(words: &[&str]) -> Result<Self> {
+        ensure!(words.len() <= 2, "too many arguments; expected `[SECONDS [ROUNDS]]`");
+        let number = |index: usize, default: u32| match words.get(index) {
+            None => Ok(default),
+            Some(word) => (word.parse().ok())
+                .filter(|number| (1..=60).contains(number))
+                .with_context(|| format!("`{word}` is not a number from 1 to 60")),
+        };
+        Ok(Self { seconds: number(0, 4)?, count: number(1, 5)? })
+    }
+
+    /// Returns the median of each subject's measurements. Subjects take turns, so that other load
+    /// on the machine affects them equally.
+    pub(super) fn medians<T, const N: usize>(
+        self,
+        subjects: [T; N],
+        mut measure: impl FnMut(&T) -> Result<f64>,
+    ) -> Result<[f64; N]> {
+        let mut samples = [const { Vec::new() }; N];
+        for _ in 0..self.count {
+            for (subject, samples) in subjects.iter().zip(&mut samples) {
+                samples.push(measure(subject)?);
+            }
+        }
+        Ok(samples.map(|mut samples| {
+            samples.sort_by(f64::total_cmp);
+            samples[samples.len() / 2]
+        }))
+    }
+}
+
+/// Returns the definition of one nginx replica on a host, listening on ports 80 and 81. `extra` is
+/// appended to its `spec`.
+pub(super) fn nginx(rig: &Rig, host: u32, name: &str, extra: &str) -> Result<String> {
+    rig[host].image("nginx")?;
+    let config = rig[host].dir().join("nginx.conf");
+    fs::write(&config, NGINX)?;
+    Ok(format!(
+        "prefix: simplecontainer.io/v1\nkind: containers\nmeta: {{group: bench, name: {name}}}\n\
+         spec:\n  image: smr-examples/nginx\n  tag: '1'\n  \
+         placement: {{constraints: ['node.name==n{host}']}}\n  \
+         volumes: [{{type: bind, hostPath: '{}', mountPoint: /etc/nginx/nginx.conf, readOnly: true}}]\n  \
+         {extra}\n",
+        config.display()
+    ))
+}
+
+/// Returns the address of a container on one of its networks.
+pub(super) fn address(rig: &Rig, host: u32, container: &str, network: &str) -> Result<String> {
+    let details = rig[host].docker().inspect(container)?;
+    let address = details["NetworkSettings"]["Networks"][network]["IPAddress"].as_str();
+    Ok(address.with_context(|| format!("`{container}` is not on `{network}`"))?.to_owned())
+}
+
+/// Builds a command that runs in the network namespace of the process `namespace`, and is killed
+/// when the spawning thread exits.
+pub(super) fn command(namespace: u32, program: &str) -> Command {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net=/proc/{namespace}/ns/net"));
+    command.args(["--", "setpriv", "--pdeathsig", "KILL", "--", program]).stdin(Stdio::null());
+    // A machine's OpenSSL settings may prefer P-384, which is so slow that it would hide every
+    // other cost of a handshake. OpenSSL's default is X25519, as in browsers.
+    command.env("OPENSSL_CONF", "/dev/null");
+    command
+}
+
+/// Waits until `curl` with these arguments gets a successful response, and returns its body.
+pub(super) fn first_response(client: u32, arguments: &[&str]) -> Result<String> {
+    wait(&format!("a response to `curl {}`", arguments.join(" ")), PATIENCE, || {
+        let mut curl = command(client, "curl");
+        curl.args(["-sS", "--fail", "--noproxy", "*", "--max-time", "2"]).args(arguments);
+        output(&mut curl).map_err(|error| format!("{error:#}"))
+    })
+}
+
+/// Sends requests with `wrk` and returns how many were answered. Fails if any request failed.
+pub(super) fn wrk(client: u32, url: &str, header: &str, seconds: u32) -> Result<f64> {
+    let mut wrk = command(client, "wrk");
+    wrk.args(["--threads", "1", "--connections", CONNECTIONS, "--timeout", "10s"]);
+    wrk.args(["--duration", &format!("{seconds}s"), "--header", header, url]);
+    wrk_requests(&output(&mut wrk)?).with_context(|| format!("load on `{url}`"))
+}
+
+fn wrk_requests(report: &str) -> Result<f64> {
+    let has_failures = report.contains("Socket errors") || report.contains("Non-2xx");
+    let line = report.lines().find_map(|line| line.split_once(" requests in "));
+    match line.and_then(|(count, _)| count.trim().parse::<u32>().ok()) {
+        Some(count) if count > 0 && !has_failures => Ok(count.into()),
+        _ => bail!("requests failed:\n{report}"),
+    }
+}
+
+/// A server process. Dropping it kills it.
+pub(super) struct Server(Child);
+
+impl Server {
+    /// Starts a server that writes its output to `log`.
+    pub(super) fn start(command: &mut Command, log: &Path) -> Result<Self> {
+        let log = File::create(log)?;
+        let child = command.stdout(log.try_clone()?).stderr(log).spawn();
+        child.map(Self).with_context(|| format!("cannot run {command:?}"))
+    }
+
+    /// Starts HAProxy with one thread. `sections` follows the defaults in its configuration.
+    pub(super) fn haproxy(
+        namespace: u32,
+        config: &Path,
+        max_connections: usize,
+        sections: &str,
+    ) -> Result<Self> {
+        let text = format!(
+            "global\n nbthread 1\n maxconn {max_connections}\n\
+             defaults\n timeout connect 10s\n timeout client 10m\n timeout server 10m\n{sections}"
+        );
+        fs::write(config, text)?;
+        output(command(namespace, "haproxy").args(["-c", "-f"]).arg(config))?;
+        let mut haproxy = command(namespace, "haproxy");
+        Self::start(haproxy.args(["-db", "-f"]).arg(config), &config.with_extension("log"))
+    }
+
+    pub(super) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // Ignore errors: it may have exited already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subjects_take_turns_and_each_gets_its_own_median() {
+        let mut values = [9.0, 20.0, 1.0, 30.0, 5.0, 10.0].into_iter();
+        let rounds = Rounds::parse(&["1", "3"]).unwrap();
+        let medians = rounds.medians(["a", "b"], |_| Ok(values.next().unwrap())).unwrap();
+        assert_eq!(medians.map(|median| median as u32), [5, 20]);
+        assert!(Rounds::parse(&["1", "0"]).is_err());
+    }
+
+    #[test]
+    fn a_load_with_failed_requests_is_not_a_result() {
+        let report = "  5120 requests in 1.00s, 0.75MB read\n";
+        assert_eq!(wrk_requests(report).unwrap() as u32, 5120);
+        assert!(wrk_requests(&format!("{report}  Non-2xx or 3xx responses: 3\n")).is_err());
+        assert!(wrk_requests(&format!("{report}  Socket errors: connect 0, read 1\n")).is_err());
+        assert!(wrk_requests("  0 requests in 1.00s, 0.00B read\n").is_err());
+    }
+}
