@@ -65,11 +65,13 @@ fn plain(service: &str) -> String {
     service.to_lowercase().replace(['_', '.'], "-")
 }
 
-/// Observes the containers that `service` maps to a service name.
+/// Observes the containers that `service` maps to a service name. `ingress_ports` are the TCP ports
+/// that Docker does not bind, by service.
 fn look<L: Deref<Target = Lab>>(
     hosts: &[L],
     wanted: &BTreeSet<String>,
     service: &dyn Fn(&Value) -> Option<String>,
+    ingress_ports: &[(String, u64)],
 ) -> ObservedBehavior {
     let mut seen = ObservedBehavior::default();
     for lab in hosts {
@@ -91,7 +93,8 @@ fn look<L: Deref<Target = Lab>>(
             if !is_running {
                 continue;
             }
-            for port in fixed_ports(&all) {
+            let ingress = ingress_ports.iter().filter(|(name, _)| *name == service);
+            for port in fixed_ports(&all).into_iter().chain(ingress.map(|(_, port)| *port)) {
                 let url = format!("http://127.0.0.1:{port}/");
                 let answer = lab.curl(&["--max-time", "2", "-w", " %{http_code}", &url]);
                 // The error for an unanswered connection varies, so normalize it.
@@ -113,6 +116,23 @@ fn fixed_ports(container: &Value) -> BTreeSet<u64> {
     // The engine picks the first free port of a range.
     let first = |it: &Value| it["HostPort"].as_str()?.split('-').next()?.parse().ok();
     bindings.filter_map(first).filter(|it| *it != 0).collect()
+}
+
+/// Returns the TCP ingress ports in the output of `smrctl ps -o json`, each with its service.
+fn ingress_ports(replicas: &str) -> Vec<(String, u64)> {
+    let mut found = Vec::new();
+    for replica in serde_json::from_str::<Vec<Value>>(replicas).unwrap() {
+        let ports = replica["ports"].as_array().into_iter().flatten();
+        let is_tcp = |port: &&Value| !port["container"].as_str().unwrap().contains('/');
+        for port in ports.filter(|port| port["mode"] == "ingress").filter(is_tcp) {
+            let host = port["host"].as_str().unwrap();
+            let (first, last) = host.split_once('-').unwrap_or((host, host));
+            let name = replica["key"]["name"].as_str().unwrap();
+            let numbers = first.parse::<u64>().unwrap()..=last.parse().unwrap();
+            found.extend(numbers.map(|number| (name.to_owned(), number)));
+        }
+    }
+    found
 }
 
 /// Returns whether a container can resolve a name, using its resolver and search domains as libc
@@ -232,7 +252,7 @@ fn compare(
         let label = &container["Config"]["Labels"]["com.docker.compose.service"];
         Some(plain(label.as_str()?))
     };
-    let look_there = || look(&[compose.lab], &names, &of_compose);
+    let look_there = || look(&[compose.lab], &names, &of_compose, &[]);
     let mut before = look_there();
     let expected = wait("the project to settle with Compose", LIMIT, || {
         pace(Duration::from_secs(1));
@@ -254,7 +274,8 @@ fn compare(
     };
     let mut now = ObservedBehavior::default();
     let alike = wait("the project to behave alike", LIMIT, || {
-        now = look(rig.hosts(), &names, &of_smr);
+        let replicas = node.ok(&["ps", "-o", "json"]).map_err(|error| format!("{error:#}"))?;
+        now = look(rig.hosts(), &names, &of_smr, &ingress_ports(&replicas));
         // In smr, an alias applies to all networks of a service, not just one.
         let is_alias = |name: &str| !expected.services.contains_key(&plain(name));
         // A virtual address exists as long as its service, also after the last container has exited.

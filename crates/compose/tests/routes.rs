@@ -38,7 +38,8 @@ fn a_written_mode_is_kept_where_it_is_possible() {
         (spec["ports"][0]["mode"].as_str().unwrap_or("-").to_owned(), messages)
     };
     for (port, expected, message) in [
-        ("published: 81", "-", ""),
+        ("published: 81", "auto", ""),
+        ("published: 81, host_ip: 127.0.0.1", "-", ""),
         ("published: 81, mode: host", "host", ""),
         ("published: 81, mode: ingress", "ingress", ""),
         ("published: 81, mode: ingress, host_ip: 127.0.0.1", "host", "has a host address"),

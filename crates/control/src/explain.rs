@@ -286,7 +286,9 @@ impl Control {
         // A plan does not start volume searches: use each node's last reported list.
         view.members.iter_mut().for_each(|member| member.is_up = false);
         for (definition, result) in definitions.iter().zip(&results) {
-            self.replace_workload(&mut view, definition, result);
+            // The modes of its ports depend on the stored object.
+            let normalized = self.load_stored(definition, None)?.wanted;
+            self.replace_workload(&mut view, &normalized, result);
         }
         let results: BTreeMap<&ObjectKey, &ApplyResult> =
             results.iter().map(|result| (&result.key, result)).collect();

@@ -7,6 +7,7 @@
 
 mod certificates;
 mod claims;
+mod default_mode;
 mod shared_ports;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,6 +21,7 @@ impl Control {
         });
         // An existing worker may rely on being restarted after exit code 0.
         spec.complete_on_success &= stored.is_none_or(|it| it.complete_on_success);
+        self.resolve_port_modes(spec, stored)?;
         self.resolve_network_case(spec, stored)
     }
 

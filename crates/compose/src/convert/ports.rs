@@ -105,7 +105,9 @@ impl Converter<'_> {
         ingress_count: usize,
     ) -> Option<&'static str> {
         match (port.written_mode(), ingress_obstacle(service, port, ingress_count)) {
-            ("", _) => None,
+            // The node decides, because it knows the cluster and whether the object exists.
+            ("", None) => Some("auto"),
+            ("", Some(_)) => None,
             ("host", _) => Some("host"),
             ("ingress", None) => Some("ingress"),
             ("ingress", Some(why)) => {

@@ -101,7 +101,7 @@ impl NetworkHandle<'_> {
 
     /// Returns each member's reserved resources by node name; `None` for older versions, which
     /// report none.
-    pub(super) fn host_reservations(
+    pub(crate) fn host_reservations(
         self,
     ) -> Result<BTreeMap<String, Option<HostReservations>>, Error> {
         let mut reported: BTreeMap<u64, HostReservations> = BTreeMap::new();

@@ -1,9 +1,10 @@
 //! Admission of routes and ingress ports.
 
 use rcgen::{CertificateParams, KeyPair};
+use smr_mesh::{Lease, NetworkConfig, PublicKey};
 use smr_model::{Kind, ObjectKey};
 
-use crate::support::{Fixture, control, kim, node_status};
+use crate::support::{Fixture, cluster::founded, control, kim, node_status};
 
 fn object(name: &str, spec: &str) -> String {
     format!(
@@ -159,4 +160,72 @@ async fn an_own_certificate_must_fit_its_route_and_stays_while_it_is_used() {
     assert_eq!(error.to_string(), "`certkey/g/own` is used by `containers/g/a`");
     apply(&it, &object("a", "routes: [b.org]")).await;
     it.delete(&own, None, &kim()).await.unwrap();
+}
+
+/// Returns a cluster whose only node can forward ports.
+async fn forwarding_node() -> Fixture {
+    let it = founded().await;
+    let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
+    it.network().init_network(&config).await.unwrap();
+    let lease = Lease::wireguard(1, [10, 77, 0, 1].into(), 51820, PublicKey([1; 32]));
+    it.network().lease_subnet(&config, None, &lease).await.unwrap();
+    it
+}
+
+/// Applies an object with ports written as `HOST>CONTAINER[>MODE]`, and returns their stored modes.
+async fn modes(it: &Fixture, name: &str, ports: &str, more: &str) -> String {
+    let port = |text: &str| {
+        let parts: Vec<&str> = text.split('>').chain(["auto"]).collect();
+        format!("{{host: '{}', container: '{}', mode: {}}}", parts[0], parts[1], parts[2])
+    };
+    let ports: Vec<String> = ports.split(' ').map(port).collect();
+    let text = object(name, &format!("ports: [{}], {more}", ports.join(", ")));
+    apply(it, &text).await;
+    let again = it.apply(&text, "1.yaml", true, &kim()).await.unwrap();
+    assert_eq!(again.results[0].action, smr_wire::ApplyAction::Unchanged);
+    let stored = it.get(&key(name), false).await.unwrap().definition;
+    let stored = stored["spec"]["ports"].as_array().unwrap().iter();
+    stored.map(|port| port["mode"].as_str().unwrap_or("-")).collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test]
+async fn a_new_object_gets_ingress_ports_where_they_are_possible_and_useful() {
+    let it = forwarding_node().await;
+    let data = "replicas: 2, volumes: [{type: volume, name: d, mountPoint: /d}]";
+    let cases = [
+        ("81>80 53>53/udp 90-99>90-99", "", "ingress ingress ingress"),
+        ("127.0.0.1:81>80 0>80 82>80/sctp 83>80", "", "- - - ingress"),
+        ("80>80 443>443/udp 51820>51820/udp", "", "- - -"),
+        ("5060>5060 10000-10255>10000-10255/udp", "", "- -"),
+        ("81>81", "network_mode: host", "-"),
+        ("81>80", "placement: {strategy: global}", "-"),
+        ("81>80", data, "-"),
+    ];
+    for (index, (ports, more, expected)) in cases.into_iter().enumerate() {
+        assert_eq!(modes(&it, &format!("o{index}"), ports, more).await, expected, "{ports} {more}");
+    }
+    it.put_node(&smr_model::NodeStatus { engine_ready: true, ..node_status(1) }).await.unwrap();
+    let text = object("several", "replicas: 2, ports: [{container: 80, host: 8000, mode: auto}]");
+    let plan = it.plan(&text, "1.yaml", &kim()).await.unwrap();
+    let nodes: Vec<_> = plan.replicas.iter().map(|it| it.node_id).collect();
+    assert_eq!((nodes, plan.warnings.len()), (vec![Some(1); 2], 0), "{plan:?}");
+
+    let older = smr_model::NodeStatus { definitions: smr_model::INGRESS - 1, ..node_status(1) };
+    it.put_node(&older).await.unwrap();
+    assert_eq!(modes(&it, "older", "81>80", "").await, "-");
+    assert_eq!(modes(&founded().await, "no-overlay", "81>80", "").await, "-");
+}
+
+#[tokio::test]
+async fn a_stored_object_keeps_its_port_mode_until_it_names_another() {
+    let it = forwarding_node().await;
+    apply(&it, &object("old", "ports: ['81:80']")).await;
+    assert_eq!(modes(&it, "old", "81>80", "").await, "-");
+    assert_eq!(it.get(&key("old"), false).await.unwrap().generation, 1);
+    assert_eq!(modes(&it, "old", "82>80 83>90", "tag: '2'").await, "- -");
+    assert_eq!(modes(&it, "old", "82>80>ingress 83>90", "").await, "ingress -");
+    assert_eq!(modes(&it, "old", "82>80 83>90 84>91", "").await, "ingress - ingress");
+    assert_eq!(modes(&it, "old", "127.0.0.1:82>80 85>91", "").await, "- ingress");
+    assert_eq!(modes(&it, "old", "85>91>host", "").await, "host");
+    assert_eq!(modes(&it, "old", "85>91", "").await, "host");
 }

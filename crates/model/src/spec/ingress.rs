@@ -55,6 +55,9 @@ pub enum PortMode {
     Host,
     /// On every node.
     Ingress,
+    /// `ingress` for a new object where that is possible and useful, otherwise `host`; an existing
+    /// object keeps its mode. Set for Compose ports without a `mode`, and resolved on apply.
+    Auto,
 }
 
 /// Which connections go to the same replica.

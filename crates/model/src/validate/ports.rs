@@ -6,7 +6,7 @@ use super::Problems;
 use crate::{
     ports::{MAX_INGRESS_PORTS, allowed_network, expand, ports, published_ports},
     run::Protocol,
-    spec::{ContainersSpec, Port},
+    spec::{ContainersSpec, Port, PortMode},
 };
 
 /// Maximum number of entries in a port's `allow`.
@@ -42,7 +42,7 @@ fn collisions(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         let mut collided = false;
         for binding in published_ports(slice::from_ref(port)) {
             let Some(host) = binding.host else { continue };
-            if !port.is_ingress() {
+            if matches!(port.mode, None | Some(PortMode::Host)) {
                 fixed = fixed.or(Some((index, host)));
             }
             let is_wildcard = |ip: &str| matches!(ip, "" | "0.0.0.0" | "::");

@@ -1,0 +1,90 @@
+//! Resolves `mode: auto`, which Compose ports get when their file has no `mode`.
+//!
+//! A new object is published on every node. Changing the mode recreates containers and opens the
+//! port on more machines, so a stored object keeps its mode until its file names one.
+
+use smr_model::{
+    HTTP_PORTS, INGRESS, MAX_INGRESS_PORTS, PortBinding, Protocol, published_ports,
+    spec::{ContainersSpec, Port, PortMode},
+};
+
+use crate::{Control, Error, HostReservations};
+
+/// The default ports of the overlay (WireGuard, VXLAN) and of the resolver. A node gives them up only
+/// for a replica of its own, so it cannot forward them.
+const NODE_DEFAULT_PORTS: [u16; 3] = [smr_mesh::DEFAULT_PORT, 8472, 10053];
+
+fn is_auto(port: &Port) -> bool {
+    port.mode == Some(PortMode::Auto)
+}
+
+fn bindings(port: &Port) -> impl Iterator<Item = PortBinding> {
+    published_ports(std::slice::from_ref(port))
+}
+
+impl Control {
+    /// Replaces each `mode: auto` with the mode that the port gets.
+    pub(crate) fn resolve_port_modes(
+        &self,
+        spec: &mut ContainersSpec,
+        stored: Option<&ContainersSpec>,
+    ) -> Result<(), Error> {
+        if spec.ports.iter().any(is_auto) {
+            resolve(spec, stored, self.forwarding_nodes()?.as_deref());
+        }
+        Ok(())
+    }
+
+    /// Returns the reservations of all members, or `None` unless every member can forward ports. A
+    /// node without the overlay or the host's network has no subnet.
+    fn forwarding_nodes(&self) -> Result<Option<Vec<HostReservations>>, Error> {
+        let (members, leases) = (self.members()?, self.network().state()?.leases);
+        let has_subnet = |id| leases.values().any(|lease| lease.node() == Some(id));
+        if members.is_empty()
+            || !members.iter().all(|member| has_subnet(member.id))
+            || self.older_node(INGRESS)?.is_some()
+        {
+            return Ok(None);
+        }
+        Ok(Some(self.network().host_reservations()?.into_values().flatten().collect()))
+    }
+}
+
+/// `nodes` is `None` if some node cannot forward ports.
+fn resolve(
+    spec: &mut ContainersSpec,
+    stored: Option<&ContainersSpec>,
+    nodes: Option<&[HostReservations]>,
+) {
+    // Large ranges usually carry media streams, which must reach the same replica as the service's
+    // other ports. So the limit decides for all of them.
+    let candidates = spec.ports.iter().filter(|port| is_auto(port) || port.is_ingress());
+    let fits = candidates.flat_map(bindings).nth(MAX_INGRESS_PORTS).is_none();
+    let is_possible = fits && spec.has_addresses();
+    // Clients of a per-node service, or of replicas with their own data, choose the node on purpose.
+    let is_wanted = !spec.is_global()
+        && spec.suits_virtual_address()
+        && stored.is_none_or(|it| it.ports.iter().any(Port::is_ingress));
+    let nodes = nodes.filter(|_| is_wanted);
+    for port in spec.ports.iter_mut().filter(|port| is_auto(port)) {
+        let is_same = |it: &&Port| it.container == port.container && it.host == port.host;
+        let mode = match stored.and_then(|it| it.ports.iter().find(is_same)) {
+            Some(stored) => stored.mode,
+            None => nodes.filter(|it| suits_ingress(port, it)).map(|_| PortMode::Ingress),
+        };
+        port.mode = mode.filter(|mode| is_possible || *mode != PortMode::Ingress);
+    }
+}
+
+fn suits_ingress(port: &Port, nodes: &[HostReservations]) -> bool {
+    let suits = |binding: PortBinding| {
+        let (number, protocol) = (binding.host.unwrap_or_default(), binding.protocol);
+        binding.host_ip.is_empty()
+            && protocol != Protocol::Sctp
+            // The user's own reverse proxy keeps Docker's binding.
+            && !HTTP_PORTS.contains(&number)
+            && !NODE_DEFAULT_PORTS.contains(&number)
+            && nodes.iter().all(|it| it.conflicting_listener(number, protocol, None).is_none())
+    };
+    bindings(port).next().is_some() && bindings(port).all(suits)
+}
