@@ -59,6 +59,9 @@ pub struct BackendData {
     /// The isolated network that the subnet belongs to; absent for the shared `cluster` network.
     #[serde(rename = "Network", default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
+    /// Whether the node uses the kernel's WireGuard, which drops packets with foreign sources.
+    #[serde(rename = "Kernel", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kernel: bool,
     /// Network identifier of VXLAN.
     #[serde(rename = "VNI", default, skip_serializing_if = "Option::is_none")]
     pub vni: Option<u32>,

@@ -10,7 +10,7 @@ use std::{
 
 use ipnet::IpNet;
 
-pub use self::transit::{NextHops, transit_peers};
+pub use self::transit::{NextHops, peers_keep_client_address, transit_peers};
 use crate::{
     Lease, Leases, NetworkConfig, PresharedKey, PublicKey, Reports, SubnetKey,
     config::family,

@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use smr_config::Backend as BackendName;
 use smr_host_net::{EnsureOutcome, HostNet, HostPlan, Warning};
 use smr_mesh::{
-    Lease, NetworkConfig, Plan, PlanInput, SubnetKey, TransitPath, rotation::AnnouncedKeys,
-    transit_peers,
+    Lease, NetworkConfig, Plan, PlanInput, SubnetKey, TransitPath, peers_keep_client_address,
+    rotation::AnnouncedKeys, transit_peers,
 };
 use smr_overlay::device::PrivateKey;
 use smr_wire::NetworkPeer;
@@ -117,7 +117,7 @@ pub(crate) fn transit_path(
     Some(TransitPath {
         device: host.device.clone(),
         source,
-        keeps_client_address: backend.keeps_client_address(),
+        keeps_client_address: backend.keeps_client_address() && peers_keep_client_address(view),
         peers: transit_peers(view),
     })
 }

@@ -300,3 +300,11 @@ fn transit_peers_have_the_next_hop_of_their_backend() {
         assert_eq!(transit_peers(&net.view(1)), [(crate::NodeNumber::from_id(2), peer)].into());
     }
 }
+
+#[test]
+fn one_node_with_kernel_wireguard_makes_the_others_masquerade() {
+    let mut net = Net::new(3);
+    assert!(peers_keep_client_address(&net.view(1)));
+    net.leases.get_mut(&subnet(3)).unwrap().backend_data.is_kernel = true;
+    assert!(!peers_keep_client_address(&net.view(1)));
+}

@@ -30,6 +30,12 @@ pub fn transit_peers(view: &PlanInput<'_>) -> BTreeMap<NodeNumber, TransitPeer> 
     peers.filter(|(number, _)| *number != NodeNumber::from_id(view.me)).collect()
 }
 
+/// Returns whether the other nodes carry packets with the address of an external client. Userspace
+/// and kernel WireGuard can be mixed, and any node may be the target or a relay.
+pub fn peers_keep_client_address(view: &PlanInput<'_>) -> bool {
+    node_leases(view).values().all(|(_, lease)| !lease.backend_data.is_kernel)
+}
+
 /// For each other node, the WireGuard peer that its packets are sent to: itself or a relay.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NextHops(BTreeMap<u64, u64>);

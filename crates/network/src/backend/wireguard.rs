@@ -41,8 +41,9 @@ impl Backend for Wireguard {
     }
 
     fn lease(&self, input: &LeaseInput<'_>) -> Lease {
-        Lease::wireguard(input.node, input.public, input.port, input.keys.in_use)
-            .with_keys(&input.keys)
+        let mut lease = Lease::wireguard(input.node, input.public, input.port, input.keys.in_use);
+        lease.backend_data.is_kernel = self.in_kernel;
+        lease.with_keys(&input.keys)
     }
 
     async fn create_device(

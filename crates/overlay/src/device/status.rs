@@ -39,7 +39,7 @@ pub struct PeerStatus {
     pub primary_key: Option<PublicKey>,
     /// The source of the last authenticated packet, or else the configured endpoint.
     pub endpoint: Option<SocketAddr>,
-    /// The inner addresses that belong to the peer.
+    /// The inner addresses that belong to the peer, without transit ranges.
     pub allowed_ips: Vec<IpNet>,
     /// Seconds between keepalives.
     pub keepalive: Option<u16>,
