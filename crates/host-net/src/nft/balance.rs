@@ -6,7 +6,7 @@ use super::super::netlink::Attributes;
 use super::expression::{
     EQUAL, Expressions, META_L4PROTO, NETWORK_HEADER, REGISTER, VERDICT_REGISTER,
 };
-use super::{NamedSet, RoundRobinMap};
+use super::{NamedSet, RoundRobinMap, forwarding::SECOND_WORD};
 
 /// The offsets of the addresses in the IPv4 header.
 const SOURCE_OFFSET: u32 = 12;
@@ -39,7 +39,11 @@ impl Expressions {
 
     /// Matches packets whose source and destination pair is in the set.
     pub(in super::super) fn address_pair_in(self, set: &NamedSet) -> Self {
-        self.v4().payload(NETWORK_HEADER, SOURCE_OFFSET, 8).register_in(set)
+        // Two loads instead of one, so that `nft` prints a rule that it can parse again.
+        let destination = Attributes::new().number(1, SECOND_WORD).number(2, NETWORK_HEADER);
+        let destination = destination.number(3, DESTINATION_OFFSET).number(4, 4);
+        let source = self.v4().payload(NETWORK_HEADER, SOURCE_OFFSET, 4);
+        source.push("payload", destination).register_in(set)
     }
 
     /// Matches connections whose original destination, before NAT, is in the set.

@@ -15,7 +15,7 @@ use super::{
 use crate::netlink::Attributes;
 
 /// The 32-bit registers that follow the first four bytes of [`REGISTER`], for concatenations.
-const SECOND_WORD: u32 = 9;
+pub(super) const SECOND_WORD: u32 = 9;
 const THIRD_WORD: u32 = 10;
 /// The register that follows an IPv6 address in [`REGISTER`].
 const SECOND_REGISTER: u32 = 2;
