@@ -19,6 +19,8 @@ mod input;
 mod lab;
 #[path = "host/mesh.rs"]
 mod mesh;
+#[path = "host/ports.rs"]
+mod ports;
 #[path = "host/redirect.rs"]
 mod redirect;
 #[path = "host/rules.rs"]

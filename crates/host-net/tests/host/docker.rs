@@ -4,12 +4,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use smr_host_net::{Bridge, HostNet, HostPlan};
+use smr_host_net::{Bridge, HostNet, HostPlan, PortRules};
+use smr_mesh::PortRouting;
 use tokio::sync::watch;
 
 use super::{
     eventually,
     lab::{self, Firewall, Lab, run},
+    ports::cluster::{ask, forwarding, local, publish, serve},
 };
 
 /// A private Docker engine, with its files on a tmpfs that disappears with the namespace.
@@ -91,8 +93,16 @@ fn a_real_docker_may_restart_and_lose_everything() {
         assert_eq!(lab.far.counted(), 1, "Docker does not masquerade it");
         eventually("from the other side", || lab.far.ping("10.10.3.2")).await;
 
+        serve(&lab.container, "replica", 80);
+        let routing = publish(&PortRouting::default(), &forwarding(&[local("10.10.3.2:80")]));
+        let mut ports = PortRules::new("smr").unwrap();
+        ports.ensure(&routing).await.unwrap();
+        let ask_port = || lab.world.inside(|| ask("192.0.2.1:8080"));
+        assert_eq!(ask_port(), "replica 192.0.2.2");
+
         docker.stop();
         let docker = Docker::start();
+        assert_eq!(ask_port(), "replica 192.0.2.2", "after a restart");
         eventually("after a restart", || Docker::rules() == 3 && lab.container.ping("10.10.2.2"))
             .await;
 
@@ -102,6 +112,10 @@ fn a_real_docker_may_restart_and_lose_everything() {
         run("iptables -P FORWARD DROP");
         let both = || lab.container.ping("10.10.2.2") && lab.far.ping("10.10.3.2");
         eventually("after everything was flushed", || Docker::rules() == 3 && both()).await;
+
+        ports.wait_for_drift().await.unwrap();
+        ports.ensure(&routing).await.unwrap();
+        assert_eq!(ask_port(), "replica 192.0.2.2", "after everything was flushed");
 
         run("docker -H unix:///run/docker.sock network rm cluster");
         docker.network();
