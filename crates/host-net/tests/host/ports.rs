@@ -117,7 +117,9 @@ fn a_relay_takes_over_open_connections() {
         sh(&two.space, "iptables-nft -A INPUT -s 10.77.0.1 -j DROP");
         let cut: Reports =
             [(2, LinkReport { unreachable: [1].into(), ..LinkReport::default() })].into();
-        nodes.iter_mut().for_each(|node| node.apply_overlay(&cut));
+        for node in &mut nodes {
+            node.apply_overlay(&cut);
+        }
         assert_echoes(&open);
         assert_eq!(ask(ONE), format!("replica-2 {CLIENT}"));
         assert_eq!(ask_udp(&udp_client(ONE)), format!("replica-2 {CLIENT}"));
@@ -254,7 +256,9 @@ fn ipv6_clients_keep_their_address() {
         sh(&nodes[0].space, "iptables-nft -A INPUT -s 10.77.0.2 -j DROP");
         let cut: Reports =
             [(2, LinkReport { unreachable: [1].into(), ..LinkReport::default() })].into();
-        nodes.iter_mut().for_each(|node| node.apply_overlay(&cut));
+        for node in &mut nodes {
+            node.apply_overlay(&cut);
+        }
         for expected in both {
             let (stream, greeting) = connect(ADDRESS).unwrap();
             assert_eq!(greeting, expected, "through a relay");
