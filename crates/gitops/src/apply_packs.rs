@@ -48,10 +48,10 @@ impl Gitops {
             })?;
             policy.check(&bundle).map_err(Failure::into_api_error)?;
             let inputs = Inputs { set: request.set.clone(), ..Inputs::default() };
-            let work = move |scratch: &std::path::Path, inputs: &Inputs| {
+            let work = move |inputs: &Inputs| {
                 // Prefix file names in messages with the pack reference.
                 let tree = Tree { directory: bundle.reference.clone(), ..tree(&bundle, "")? };
-                read_all(&tree, scratch, inputs)
+                read_all(&tree, inputs)
             };
             let read =
                 self.read_definitions(inputs, work).await.map_err(Failure::into_api_error)?;

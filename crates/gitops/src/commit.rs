@@ -59,7 +59,6 @@ impl Gitops {
             source(control, &spec, limits, &known).await.map_err(Failure::into_api_error)?;
         let inputs = self.inputs(&spec).await.map_err(Failure::into_api_error)?;
         let (address, revision) = (source.address.clone(), spec.revision.clone());
-        let scratch = self.scratch();
         let request = request.clone();
         let requester = actor.name.clone();
         let work = move |clone: &crate::gitops::LocalClone| {
@@ -81,7 +80,7 @@ impl Gitops {
                 };
                 let base = fetched.commit.id;
                 let tree = files(&clone.repository, &base, &spec.directory_path)?;
-                let before = read(&tree, &scratch, &inputs)?.wanted;
+                let before = read(&tree, &inputs)?.wanted;
                 let (file, definition) = find_definition(&before, &request.object)?;
                 let top = if tree.directory.is_empty() {
                     String::new()
@@ -105,7 +104,7 @@ impl Gitops {
                     })?
                     .into_bytes();
                 let bytes = edited_file.bytes.clone();
-                let after = read(&changed, &scratch, &inputs)?.wanted;
+                let after = read(&changed, &inputs)?.wanted;
                 verify_edit(&before, &after, definition, &request, &file)?;
                 let changes = [Change { path: file.clone(), bytes }];
                 match clone.repository.push(&source, &branch, &base, &changes, &author, &message) {

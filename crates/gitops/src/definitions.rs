@@ -2,17 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
-    io::{ErrorKind, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
-    path::Path,
     sync::Arc,
 };
 
 use smr_control::Error as ControlError;
 use smr_git::{Repository, Tree};
 use smr_model::{Definition, FileName, ObjectKey};
-use smr_pack::{ComposeOptions, Error as PackError, SourceText};
+use smr_pack::{ComposeOptions, Error as PackError, MemoryDir, SourceText};
 use smr_wire::{ErrorDetail, Warning};
 use tokio_util::sync::CancellationToken;
 
@@ -108,12 +104,8 @@ pub(crate) struct Inputs {
 }
 
 /// Reads a directory of a commit, which must contain at least one definition.
-pub(crate) fn read(
-    tree: &Tree,
-    scratch: &Path,
-    inputs: &Inputs,
-) -> Result<LoadedDefinitions, Failure> {
-    let read = read_all(tree, scratch, inputs)?;
+pub(crate) fn read(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
+    let read = read_all(tree, inputs)?;
     if read.wanted.is_empty() {
         let location = match tree.directory.as_str() {
             "" => "in the repository root".to_owned(),
@@ -128,36 +120,21 @@ pub(crate) fn read(
     Ok(read)
 }
 
-/// Reads a directory the way `apply` reads a local one. Unless all files are plain definitions,
-/// they are temporarily written to `scratch`.
-pub(crate) fn read_all(
-    tree: &Tree,
-    scratch: &Path,
-    inputs: &Inputs,
-) -> Result<LoadedDefinitions, Failure> {
-    let failed = |error: std::io::Error| {
-        let message = format!("cannot write to `{}`: {error}", scratch.display());
-        match error.kind() {
-            // Invalid file names are an error in the repository, not in the node.
-            ErrorKind::InvalidFilename
-            | ErrorKind::InvalidInput
-            | ErrorKind::NotADirectory
-            | ErrorKind::IsADirectory
-            | ErrorKind::AlreadyExists => Failure::definitions("Files", message, Vec::new()),
-            _ => Failure::internal(&message),
-        }
-    };
-    let top =
-        if tree.directory.is_empty() { String::new() } else { format!("{}/", tree.directory) };
+/// Reads a directory the way `apply` reads a local one. Files are named by their paths in the
+/// repository.
+pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
+    let mut dir = MemoryDir::new(&tree.directory);
+    for file in &tree.files {
+        dir.add(&file.path, &file.bytes, file.executable)
+            .map_err(|error| Failure::definitions("Files", error.to_string(), Vec::new()))?;
+    }
     let decryptor = Decryptor::new(&inputs.age_key);
     let dir_name = if tree.directory.is_empty() { &inputs.repository } else { &tree.directory };
     let dir_name = dir_name.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
     let compose = ComposeOptions {
         directory_name: Some(dir_name.trim_end_matches(".git").to_owned()),
-        is_untrusted: true,
         ..ComposeOptions::default()
     };
-    let set = &inputs.set;
     // Called for each file, so it doubles as the cancellation point.
     let decrypt = |source: SourceText| {
         if inputs.cancel.is_cancelled() {
@@ -166,37 +143,19 @@ pub(crate) fn read_all(
         }
         decryptor.decrypt(source)
     };
-    let files = tree.files.iter().map(|file| (file.path.as_str(), file.bytes.as_slice()));
-    let found = match smr_pack::read_plain_files(scratch, files, &decrypt).transpose() {
-        Some(found) => found,
-        None => {
-            clear(scratch).map_err(failed)?;
-            create_private_dir(scratch).map_err(failed)?;
-            let now = jiff::Timestamp::now();
-            let written =
-                tree.files.iter().try_for_each(|file| write(scratch, file)).map_err(failed);
-            let read = || smr_pack::read_encrypted_dir(scratch, set, now, &compose, &decrypt);
-            let found = written.map(|()| read());
-            clear(scratch).map_err(failed)?;
-            found?
-        }
-    };
-    // Rewrite paths in messages to be relative to the repository.
-    let scratch_prefix = format!("{}/", scratch.display());
-    let display_dir = if tree.directory.is_empty() { "." } else { &tree.directory };
+    let now = jiff::Timestamp::now();
+    let found = smr_pack::read_memory_dir(&dir, &inputs.set, now, &compose, &decrypt);
     let found = found.map_err(|error| {
         let code = if matches!(error, PackError::Encrypted { .. }) { "Encrypted" } else { "Pack" };
-        let message = describe(&error).replace(&scratch_prefix, &top);
-        let message = decryptor
-            .redact(message.replace(&scratch_prefix[..scratch_prefix.len() - 1], display_dir));
+        let message = decryptor.redact(describe(&error));
         Failure::definitions(code, message.clone(), vec![message])
     })?;
-    let sanitize = |message: String| decryptor.redact(message.replace(&scratch_prefix, &top));
+    let redact = |message: String| decryptor.redact(message);
     let files: BTreeSet<&str> = found.sources.iter().map(|source| source.file.as_str()).collect();
     let mut read = LoadedDefinitions {
         wanted: Vec::new(),
-        warnings: found.warnings.into_iter().map(|it| Warning { message: sanitize(it) }).collect(),
-        notes: found.notes.into_iter().map(sanitize).collect(),
+        warnings: found.warnings.into_iter().map(|it| Warning { message: redact(it) }).collect(),
+        notes: found.notes.into_iter().map(redact).collect(),
     };
     let (mut errors, mut size) = (Vec::new(), 0);
     let is_from_compose = !found.objects.is_empty();
@@ -205,17 +164,16 @@ pub(crate) fn read_all(
         if inputs.cancel.is_cancelled() {
             return Err(Failure::cancelled());
         }
-        let file = source.file.replace(&scratch_prefix, &top);
-        let is_secret = decryptor.may_contain_secrets(&source.file, &files);
-        match pass.read(&source.text, &file) {
+        let file = &source.file;
+        let is_secret = decryptor.may_contain_secrets(file, &files);
+        match pass.read(&source.text, file) {
             Ok(Parsed { definitions, warnings, size: more }) => {
                 size += more;
                 if size > MAX_EXPANDED_BYTES {
-                    return Err(too_large(&file));
+                    return Err(too_large(file));
                 }
-                read.warnings.extend(
-                    warnings.into_iter().map(|it| Warning { message: sanitize(it.message) }),
-                );
+                read.warnings
+                    .extend(warnings.into_iter().map(|it| Warning { message: redact(it.message) }));
                 let with_file = |definition| SourcedDefinition {
                     definition,
                     file: file.clone(),
@@ -226,9 +184,9 @@ pub(crate) fn read_all(
             }
             Err(ControlError::Invalid { details }) => {
                 errors.extend(details.into_iter().map(|detail| {
-                    let hint = detail.hint.clone().map(sanitize);
+                    let hint = detail.hint.clone().map(redact);
                     map_to_source(
-                        ErrorDetail { message: sanitize(detail.message.clone()), hint, ..detail },
+                        ErrorDetail { message: redact(detail.message.clone()), hint, ..detail },
                         source,
                     )
                 }));
@@ -251,28 +209,6 @@ fn too_large(file: &str) -> Failure {
         MAX_EXPANDED_BYTES >> 20
     );
     Failure::definitions("TooLarge", message.clone(), vec![message])
-}
-
-/// Writes a file that only the owner can read. Keeps the executable bit, which matters for Compose
-/// mounts.
-fn write(dir: &Path, file: &smr_git::File) -> std::io::Result<()> {
-    let path = dir.join(&file.path);
-    fs::create_dir_all(path.parent().unwrap_or(dir))?;
-    let mode = if file.executable { 0o700 } else { 0o600 };
-    let mut options = fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(mode).open(path)?.write_all(&file.bytes)
-}
-
-/// Creates a directory that only the owner can access.
-fn create_private_dir(dir: &Path) -> std::io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
-}
-
-fn clear(dir: &Path) -> std::io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// Maps an error's location from the rendered text back to the source file.

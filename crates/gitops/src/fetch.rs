@@ -82,7 +82,7 @@ impl Gitops {
             Ok(files(&clone.repository, &id, &directory)?)
         };
         let tree = self.with_clone(&address, &spec.revision, work).await?;
-        self.read_definitions(inputs, move |scratch, inputs| read(&tree, scratch, inputs)).await
+        self.read_definitions(inputs, move |inputs| read(&tree, inputs)).await
     }
 
     /// Collects the inputs for rendering an object's definitions.

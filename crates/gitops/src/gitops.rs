@@ -3,10 +3,7 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use smr_control::Control;
@@ -45,8 +42,6 @@ pub struct Gitops {
     dir_locks: Arc<Mutex<BTreeMap<PathBuf, Arc<Turn<()>>>>>,
     /// Cancels work started through this handle.
     cancel: CancellationToken,
-    /// The counter for scratch directory names.
-    scratch_counter: Arc<AtomicU64>,
 }
 
 /// A clone that is locked for exclusive use.
@@ -56,32 +51,22 @@ pub(crate) struct LocalClone {
     pub(crate) cancel: CancellationToken,
 }
 
-/// The parent directory of the scratch directories.
-const SCRATCH_DIR: &str = "reading";
-
 impl Gitops {
     /// Creates the handle. Reconciliation starts with [`run`](Self::run).
     pub fn new(options: Options) -> Self {
-        // Remove scratch files left behind by a crash or power loss.
-        let _ = std::fs::remove_dir_all(options.dir.join(SCRATCH_DIR));
+        // Earlier versions unpacked files here, and left them behind after a crash.
+        let _ = std::fs::remove_dir_all(options.dir.join("reading"));
         Self {
             options: Arc::new(options),
             comparisons: ComparisonCache::default(),
             dir_locks: Arc::default(),
             cancel: CancellationToken::new(),
-            scratch_counter: Arc::default(),
         }
     }
 
     /// Returns a handle whose work stops when `cancel` is cancelled.
     pub(crate) fn with_cancellation(&self, cancel: CancellationToken) -> Self {
         Self { cancel, ..self.clone() }
-    }
-
-    /// Returns a unique scratch directory path.
-    pub(crate) fn scratch(&self) -> PathBuf {
-        let number = self.scratch_counter.fetch_add(1, Ordering::Relaxed);
-        self.options.dir.join(SCRATCH_DIR).join(number.to_string())
     }
 
     pub(crate) fn control(&self) -> &Control {
@@ -92,15 +77,10 @@ impl Gitops {
     pub(crate) async fn read_definitions(
         &self,
         inputs: Inputs,
-        read: impl FnOnce(&Path, &Inputs) -> Result<LoadedDefinitions, Failure> + Send + 'static,
+        read: impl FnOnce(&Inputs) -> Result<LoadedDefinitions, Failure> + Send + 'static,
     ) -> Result<LoadedDefinitions, Failure> {
-        let scratch = self.scratch();
-        let work = move |cancel: &CancellationToken| {
-            let done = read(&scratch, &Inputs { cancel: cancel.clone(), ..inputs });
-            // After a panic, the directory remains until the node's next start.
-            let _ = std::fs::remove_dir_all(&scratch);
-            done
-        };
+        let work =
+            move |cancel: &CancellationToken| read(&Inputs { cancel: cancel.clone(), ..inputs });
         guarded_work::run(self.options.limits.time, &self.cancel, work).await
     }
 
@@ -151,7 +131,7 @@ impl Gitops {
             Spec::Gitops(spec) => cache_dir_name(&object.key(), spec),
             _ => None,
         });
-        let folders: Vec<String> = used.chain([SCRATCH_DIR.to_owned()]).collect();
+        let folders: Vec<String> = used.collect();
         let dir = self.options.dir.clone();
         // Concurrent users of a removed clone get an error and retry.
         let _ = tokio::task::spawn_blocking(move || remove_others(&dir, &folders)).await;

@@ -110,9 +110,7 @@ impl Gitops {
         // Check on every read, since the policy may have changed after the fetch.
         self.signature_policy().await?.check(&bundle)?;
         let directory = spec.directory_path.clone();
-        let read = move |scratch: &Path, inputs: &Inputs| {
-            read(&tree(&bundle, &directory)?, scratch, inputs)
-        };
+        let read = move |inputs: &Inputs| read(&tree(&bundle, &directory)?, inputs);
         self.read_definitions(inputs, read).await
     }
 

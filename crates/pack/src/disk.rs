@@ -1,124 +1,126 @@
-//! The files of a Compose project on disk.
+//! Reads files from the disk and from standard input.
 
 use std::{
-    cell::RefCell,
-    fs,
-    io::ErrorKind,
+    fs::{self, File},
+    io::{self, Read},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
-use smr_compose::{Entry, Files, PrivatePermissions};
+use smr_compose::PrivatePermissions;
+use smr_model::decode_text;
 
-use crate::{Error, SourceText, confined_dir::ConfinedDir, directory::Decrypt};
+use crate::{
+    Error, SourceText,
+    confined_dir::ConfinedDir,
+    file_system::{FileSystem, Metadata},
+};
 
-/// Maximum size of a file to read. Later stages would reject anything larger.
-pub(crate) const MAX_FILE_BYTES: u64 = 32 << 20;
+/// Maximum input size, equal to the largest possible `api.body_limit`.
+const MAX_INPUT_BYTES: u64 = 1 << 30;
 
-/// The error message for a file that an untrusted project may not read.
-const OUTSIDE_MESSAGE: &str = "is outside the project directory";
-
-/// File access for a project, confined to its directory if it is untrusted.
-pub(crate) struct Disk<'a> {
-    /// The directory as an absolute path, and as the user gave it.
-    dir_paths: (PathBuf, PathBuf),
+/// The file system of this machine.
+pub(crate) struct Disk {
     /// The directory to which reads are confined, if any.
-    only: Option<&'a ConfinedDir>,
-    decrypt: &'a Decrypt<'a>,
-    /// The first decryption error.
-    pub(crate) failure: RefCell<Option<Error>>,
+    pub(crate) confined: Option<ConfinedDir>,
 }
 
-impl<'a> Disk<'a> {
-    /// Creates file access relative to `dir`. `confined` confines an untrusted project.
-    pub(crate) fn new(
-        dir: &Path,
-        confined: Option<&'a ConfinedDir>,
-        decrypt: &'a Decrypt<'a>,
-    ) -> Result<Self, Error> {
-        let failed = |source| Error::Read { path: dir.to_owned(), source };
-        let base = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-        let absolute = smr_compose::resolve(&std::path::absolute(base).map_err(failed)?, ".");
-        let failure = RefCell::new(None);
-        Ok(Self { dir_paths: (absolute, dir.to_owned()), only: confined, decrypt, failure })
-    }
+impl Disk {
+    /// Access for the user's own files, which may refer to any path.
+    pub(crate) const TRUSTED: Self = Self { confined: None };
 
-    /// Returns the absolute path of the directory.
-    pub(crate) fn dir(&self) -> &Path {
-        &self.dir_paths.0
-    }
-
-    /// Returns whether a path may be accessed.
-    fn is_allowed(&self, path: &Path) -> bool {
-        self.only.is_none_or(|confined| confined.contains(path))
+    /// Creates access for the files of `dir`, confined to it if they are untrusted.
+    pub(crate) fn new(dir: &Path, is_untrusted: bool) -> Result<Self, Error> {
+        Ok(Self { confined: is_untrusted.then(|| ConfinedDir::new(dir)).transpose()? })
     }
 }
 
-fn is_null_device(path: &Path) -> bool {
-    fs::canonicalize(path).is_ok_and(|canonical| canonical == Path::new("/dev/null"))
-}
-
-impl Files for Disk<'_> {
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
-        if !self.is_allowed(path) {
-            return Err(OUTSIDE_MESSAGE.to_owned());
-        }
-        let bytes = match fs::metadata(path) {
-            Err(error)
-                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
-            {
-                return Ok(None);
-            }
-            Err(error) => return Err(format!("cannot be read: {error}")),
-            // `/dev/null` is the usual way to specify no variables.
-            Ok(metadata) if !metadata.is_file() && is_null_device(path) => Vec::new(),
-            Ok(metadata) if !metadata.is_file() => return Err("is not a file".to_owned()),
-            Ok(metadata) if metadata.len() > MAX_FILE_BYTES => {
-                return Err(format!("is too large ({} MiB)", metadata.len() >> 20));
-            }
-            Ok(_) => fs::read(path).map_err(|error| format!("cannot be read: {error}"))?,
-        };
-        let text = match String::from_utf8(bytes) {
-            Ok(text) => text,
-            Err(error) => return Ok(Some(error.into_bytes())),
-        };
-        match (self.decrypt)(SourceText::new(self.name(path), text)) {
-            Ok(source) => Ok(Some(source.text.into_bytes())),
-            Err(error) => {
-                let why = error.to_string();
-                self.failure.borrow_mut().get_or_insert(error);
-                Err(why)
-            }
-        }
-    }
-
-    fn entry(&self, path: &Path) -> Entry {
-        if !self.is_allowed(path) {
-            return Entry::Other;
-        }
-        let Ok(metadata) = fs::metadata(path) else { return Entry::Missing };
+impl FileSystem for Disk {
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        let metadata = fs::metadata(path)?;
         if metadata.is_dir() {
-            let names = fs::read_dir(path).into_iter().flatten().flatten();
-            let mut names: Vec<String> =
-                names.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-            names.sort();
-            return Entry::Directory(names);
+            return Ok(Metadata::Directory);
         }
         if !metadata.is_file() {
-            return Entry::Other;
+            let is_null = fs::canonicalize(path).is_ok_and(|it| it == Path::new("/dev/null"));
+            return Ok(if is_null { Metadata::NullDevice } else { Metadata::Other });
         }
         let mode = metadata.permissions().mode();
         let (owner, group) = (metadata.uid(), metadata.gid());
         // Untrusted files were unpacked temporarily, so their modes are ours, not the author's.
-        let is_private = self.only.is_none() && mode & 0o004 == 0;
+        let is_private = !self.is_confined() && mode & 0o004 == 0;
         let private = is_private.then_some(PrivatePermissions { owner, group, mode: mode & 0o777 });
-        Entry::File { size: metadata.len(), executable: mode & 0o100 != 0, private }
+        Ok(Metadata::File { size: metadata.len(), executable: mode & 0o100 != 0, private })
     }
 
-    fn name(&self, path: &Path) -> String {
-        let (absolute, as_given) = &self.dir_paths;
-        let path =
-            path.strip_prefix(absolute).map_or_else(|_| path.to_owned(), |it| as_given.join(it));
-        path.display().to_string()
+    fn is_symlink(&self, path: &Path) -> bool {
+        path.is_symlink()
     }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
+        let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+        paths.sort();
+        Ok(paths)
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
+    fn read_text(&self, path: &Path) -> Result<String, Error> {
+        read_text(path)
+    }
+
+    fn absolute(&self, path: &Path) -> io::Result<PathBuf> {
+        std::path::absolute(if path.as_os_str().is_empty() { Path::new(".") } else { path })
+    }
+
+    fn is_confined(&self) -> bool {
+        self.confined.is_some()
+    }
+
+    fn is_allowed(&self, path: &Path) -> bool {
+        self.confined.as_ref().is_none_or(|confined| confined.contains(path))
+    }
+}
+
+/// Reads a file of definitions.
+///
+/// # Errors
+/// As [`read_text`].
+pub fn read_source(path: &Path) -> Result<SourceText, Error> {
+    Disk::TRUSTED.read_source(path)
+}
+
+/// Reads a text file in the encoding that it declares.
+///
+/// # Errors
+/// When the file is unreadable, larger than 1 GiB, or not text.
+pub fn read_text(path: &Path) -> Result<String, Error> {
+    let failed = |source| Error::Read { path: path.to_owned(), source };
+    let file = File::open(path).map_err(failed)?;
+    // Check the size before reading: such a large file is probably a disk image.
+    if file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > MAX_INPUT_BYTES)
+    {
+        return Err(Error::TooLarge { what: path.display().to_string() });
+    }
+    read(file, &path.display().to_string(), failed)
+}
+
+/// Reads definitions from standard input.
+///
+/// # Errors
+/// As [`read_text`].
+pub fn read_stdin() -> Result<SourceText, Error> {
+    Ok(SourceText::new("<stdin>".to_owned(), read(io::stdin().lock(), "<stdin>", Error::Stdin)?))
+}
+
+fn read(from: impl Read, name: &str, failed: impl Fn(io::Error) -> Error) -> Result<String, Error> {
+    let mut bytes = Vec::new();
+    from.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes).map_err(&failed)?;
+    if bytes.len() as u64 > MAX_INPUT_BYTES {
+        return Err(Error::TooLarge { what: name.to_owned() });
+    }
+    decode_text(bytes).map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))
 }

@@ -2,7 +2,7 @@
 //! expressions are rendered with variables.
 //!
 //! Start reading at [`read_dir`]. The caller receives texts ([`SourceText`]) and warnings, and decides
-//! how to report them.
+//! how to report them. [`read_memory_dir`] reads files that are in memory with the same code.
 //!
 //! Other crates define the meaning of definitions (`smr-model`), the template language
 //! (`smr-template`) and Compose semantics (`smr-compose`).
@@ -12,23 +12,27 @@
 //! caller named.
 
 mod compose;
+mod compose_files;
+mod compose_options;
 mod confined_dir;
 mod directory;
 mod disk;
 mod error;
 mod file;
-mod plain;
+mod file_system;
+mod loaded;
+mod memory;
 mod project_files;
 mod render;
 mod source_text;
 
-pub use compose::{
-    ComposeOptions, is_compose, is_compose_file, is_project, read_project, read_project_text,
-};
-pub use directory::{Decrypt, LoadedSources, is_in_pack, is_pack, read_dir, read_encrypted_dir};
+pub use compose::{is_project, read_project, read_project_text};
+pub use compose_options::ComposeOptions;
+pub use directory::{is_in_pack, is_pack, read_dir, read_encrypted_dir, read_memory_dir};
+pub use disk::{read_source as read_file, read_stdin, read_text};
 pub use error::Error;
-pub use file::{read_source as read_file, read_stdin, read_text};
-pub use plain::read_plain_files;
-pub use project_files::continues_project;
+pub use loaded::{Decrypt, LoadedSources};
+pub use memory::{MemoryDir, PathConflict};
+pub use project_files::{continues_project, is_compose, is_compose_file};
 pub use smr_compose::{Budget, DEFAULT_FILE_NAMES as COMPOSE_FILES};
 pub use source_text::{SourceText, origin};

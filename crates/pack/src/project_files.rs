@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
 };
 
@@ -13,9 +12,34 @@ use smr_model::{
 };
 
 use crate::{
-    ComposeOptions, Error, compose::options, confined_dir::ConfinedDir, directory::Decrypt,
-    disk::Disk, file, is_compose_file,
+    ComposeOptions, Decrypt, Error,
+    compose_files::{ComposeFiles, MAX_FILE_BYTES},
+    compose_options::options,
+    disk::{Disk, read_text},
+    file,
+    file_system::FileSystem,
 };
+
+/// Returns whether the text is a Compose file: it has `services` and no `kind`.
+pub fn is_compose(text: &str) -> bool {
+    let has_key = |name: &str| {
+        text.lines().any(|line| {
+            let line = line.trim_start_matches(['\u{feff}', '"', '{']);
+            let rest =
+                line.strip_prefix(name).map(|rest| rest.trim_start_matches('"').trim_start());
+            rest.is_some_and(|rest| rest.starts_with(':'))
+        })
+    };
+    has_key("services") && !has_key("kind")
+}
+
+/// Returns whether a file is a Compose file, by its name or its content.
+pub fn is_compose_file(path: &Path) -> bool {
+    let name = file::file_name(path);
+    let is_named = smr_compose::DEFAULT_FILE_NAMES.contains(&name.as_str())
+        || name.contains("compose.override.");
+    path.is_file() && (is_named || read_text(path).is_ok_and(|text| is_compose(&text)))
+}
 
 /// The Compose project of a directory.
 #[derive(Default)]
@@ -30,26 +54,25 @@ pub(crate) struct ProjectFiles {
 
 impl ProjectFiles {
     /// Finds the files listed in `COMPOSE_FILE` (from the environment or `.env`), or else those
-    /// with the default names. An untrusted project is confined to `confined`.
+    /// with the default names.
     pub(crate) fn find(
+        fs: &dyn FileSystem,
         dir: &Path,
         set: &[String],
         compose: &ComposeOptions,
-        confined: Option<&ConfinedDir>,
         decrypt: &Decrypt<'_>,
     ) -> Result<Self, Error> {
-        let is_allowed = |path: &Path| confined.is_none_or(|confined| confined.contains(path));
-        let defaults = Self::with_default_names(dir);
+        let defaults = Self::with_default_names(fs, dir);
         let env = dir.join(".env");
-        let disk = Disk::new(dir, confined, decrypt)?;
+        let access = ComposeFiles::new(fs, dir, decrypt)?;
         // Next to plain definitions, `.env` may belong to another program, so parse it only if it
         // sets `COMPOSE_FILE`.
-        let line = if is_allowed(&env) { line_of_compose_file(&env) } else { None };
+        let line = if fs.is_allowed(&env) { line_of_compose_file(fs, &env) } else { None };
         let read_env = || {
-            load_env(&disk.dir().join(".env"), &options(set, compose, "")?, &disk).map_err(
+            load_env(&access.dir().join(".env"), &options(set, compose, "")?, &access).map_err(
                 |issues| {
                     let issues = issues.iter().map(ToString::to_string).collect();
-                    disk.failure.take().unwrap_or(Error::Compose { issues })
+                    access.failure.take().unwrap_or(Error::Compose { issues })
                 },
             )
         };
@@ -66,22 +89,22 @@ impl ProjectFiles {
         };
         // The user's shell variable may refer to a different project.
         let from_shell = list(&compose.environment).filter(|paths| {
-            if confined.is_some() {
-                return paths.iter().all(|path| is_allowed(path) && path.is_file());
+            if fs.is_confined() {
+                return paths.iter().all(|path| fs.is_allowed(path) && fs.is_file(path));
             }
-            line.is_some() || !defaults.paths.is_empty() || paths.iter().any(|it| it.is_file())
+            line.is_some() || !defaults.paths.is_empty() || paths.iter().any(|it| fs.is_file(it))
         });
         let line = line.filter(|_| from_shell.is_none());
         let Some(paths) = from_shell.or_else(|| list(&written)).filter(|it| !it.is_empty()) else {
             return Ok(defaults);
         };
         for path in &paths {
-            let (problem, hint) = if !is_allowed(path) {
+            let (problem, hint) = if !fs.is_allowed(path) {
                 (
                     "is outside the project directory",
                     "use files in the directory of `.env` or its subdirectories",
                 )
-            } else if !path.is_file() {
+            } else if !fs.is_file(path) {
                 ("does not exist or is not a file", "correct the name, or remove it from the list")
             } else {
                 continue;
@@ -95,7 +118,7 @@ impl ProjectFiles {
             return Err(Error::Compose { issues: vec![issue.to_string()] });
         }
         let mut files = Self { paths, ..Self::default() };
-        if directory(&files.paths[0]) != disk.dir() {
+        if directory(fs, &files.paths[0]) != access.dir() {
             files.variables = read_env()?;
             // Honouring it would rename an already deployed project and give it new, empty volumes.
             if files.variables.remove("COMPOSE_PROJECT_NAME").is_some() {
@@ -110,11 +133,11 @@ impl ProjectFiles {
         Ok(files)
     }
 
-    fn with_default_names(dir: &Path) -> Self {
-        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        let names: Vec<String> = entries.map(|entry| file::file_name(&entry.path())).collect();
+    fn with_default_names(fs: &dyn FileSystem, dir: &Path) -> Self {
+        let entries = fs.list(dir).unwrap_or_default();
+        let names: Vec<String> = entries.iter().map(|path| file::file_name(path)).collect();
         let paths = project_files(&names).into_iter().map(|name| dir.join(name));
-        let paths: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
+        let paths: Vec<PathBuf> = paths.filter(|path| fs.is_file(path)).collect();
         let mut warnings = Vec::new();
         for path in &paths {
             for other in ["yaml", "yml"].map(|extension| path.with_extension(extension)) {
@@ -129,9 +152,9 @@ impl ProjectFiles {
 }
 
 /// Returns the number of the last line that sets `COMPOSE_FILE`, even if other lines are not UTF-8.
-fn line_of_compose_file(env: &Path) -> Option<usize> {
-    fs::metadata(env).ok().filter(|it| it.is_file() && it.len() <= crate::disk::MAX_FILE_BYTES)?;
-    let bytes = fs::read(env).ok()?;
+fn line_of_compose_file(fs: &dyn FileSystem, env: &Path) -> Option<usize> {
+    fs.file_size(env).filter(|size| *size <= MAX_FILE_BYTES)?;
+    let bytes = fs.read(env).ok()?;
     let text =
         decode_text(bytes.clone()).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
     let sets_it = |line: &str| {
@@ -141,8 +164,8 @@ fn line_of_compose_file(env: &Path) -> Option<usize> {
 }
 
 /// Returns the absolute directory of a file.
-fn directory(path: &Path) -> PathBuf {
-    resolve(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()), "..")
+fn directory(fs: &dyn FileSystem, path: &Path) -> PathBuf {
+    resolve(&fs.absolute(path).unwrap_or_else(|_| path.to_owned()), "..")
 }
 
 /// Returns whether a Compose file extends the project of the preceding files rather than starting a
@@ -156,11 +179,12 @@ pub fn continues_project(earlier: &[&Path], path: &Path) -> bool {
     else {
         return false;
     };
+    let directory = |path| directory(&Disk::TRUSTED, path);
     let dir = directory(path);
     if earlier.iter().any(|it| directory(it) == dir) {
         return true;
     }
-    let outline = |path: &Path| Outline::parse(&file::read_text(path).unwrap_or_default());
+    let outline = |path: &Path| Outline::parse(&read_text(path).unwrap_or_default());
     let own = outline(path);
     let outlines: Vec<Outline> = earlier.iter().map(|it| outline(it)).collect();
     let name = file::file_name(path);
@@ -172,4 +196,17 @@ pub fn continues_project(earlier: &[&Path], path: &Path) -> bool {
         (is_subordinate || !has_image)
             && outlines.iter().any(|it| it.services.contains_key(service))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compose_file_has_services_and_no_kind() {
+        assert!(is_compose("# shop\nservices:\n  web: {image: a}\n"));
+        assert!(is_compose("\u{feff}{\"services\": {}}"));
+        assert!(!is_compose("kind: custom\nspec: {}\nservices: x\n"));
+        assert!(!is_compose("spec:\n  services: x\n"));
+    }
 }

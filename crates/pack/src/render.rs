@@ -9,9 +9,9 @@ use smr_model::{Variable, Variables, parse_variables};
 use smr_template::{Context, Delimiters};
 
 use crate::{
-    Error, LoadedSources, SourceText,
-    directory::Decrypt,
+    Decrypt, Error, LoadedSources, SourceText,
     file::{self, Listing, find_yaml, has_definitions},
+    file_system::FileSystem,
 };
 
 const VARIABLES_FILE: &str = "variables";
@@ -21,27 +21,29 @@ const WORK_BUDGET: u64 = 256 << 20;
 
 /// Renders the definitions of a pack in byte order of their names.
 pub(crate) fn render(
+    fs: &dyn FileSystem,
     definitions: &Path,
     set: &[String],
     now: jiff::Timestamp,
     decrypt: &Decrypt<'_>,
 ) -> Result<LoadedSources, Error> {
-    render_within(WORK_BUDGET, definitions, set, now, decrypt)
+    render_within(WORK_BUDGET, fs, definitions, set, now, decrypt)
 }
 
 fn render_within(
     mut budget: u64,
+    fs: &dyn FileSystem,
     definitions: &Path,
     set: &[String],
     now: jiff::Timestamp,
     decrypt: &Decrypt<'_>,
 ) -> Result<LoadedSources, Error> {
-    let path = find_yaml(definitions, VARIABLES_FILE);
+    let path = find_yaml(fs, definitions, VARIABLES_FILE);
     let written = match &path {
-        Some(path) => read_variables(path, &decrypt(file::read_source(path)?)?.text)?,
+        Some(path) => read_variables(path, &decrypt(fs.read_source(path)?)?.text)?,
         None => Variables::new(),
     };
-    let size = path.as_ref().and_then(|path| path.metadata().ok()).map_or(0, |it| it.len());
+    let size = path.as_ref().and_then(|path| fs.file_size(path)).unwrap_or(0);
     let mut variables = written.clone();
     let assignments =
         set.iter().map(|text| parse_assignment(text)).collect::<Result<Vec<_>, _>>()?;
@@ -51,8 +53,8 @@ fn render_within(
     let context = Context { variables: (&variables).into(), lookup: None, now };
     let mut used = UsedVariables(BTreeSet::new());
     let mut found = LoadedSources::default();
-    for path in files(definitions, path.as_deref(), &mut found.warnings)? {
-        let source = decrypt(file::read_source(&path)?)?;
+    for path in files(fs, definitions, path.as_deref(), &mut found.warnings)? {
+        let source = decrypt(fs.read_source(&path)?)?;
         let failed = |err| Error::Template { file: source.file.clone(), source: Box::new(err) };
         used.0.extend(
             smr_template::check(&source.text, Delimiters::Pack, false).map_err(failed)?.paths,
@@ -74,16 +76,17 @@ fn render_within(
 
 /// Returns the files to render, and warns about skipped ones that may have been intended.
 fn files(
+    fs: &dyn FileSystem,
     definitions: &Path,
     variables: Option<&Path>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<PathBuf>, Error> {
-    let listing = Listing::of(definitions, true)?;
+    let listing = Listing::of(fs, definitions, true)?;
     let mut files = Vec::new();
     for path in listing.definitions {
         // Files with an extension other than `.yaml` may belong to other programs.
         let is_usual = path.extension().is_some_and(|extension| extension == "yaml");
-        if Some(path.as_path()) != variables && (is_usual || has_definitions(&path)) {
+        if Some(path.as_path()) != variables && (is_usual || has_definitions(fs, &path)) {
             files.push(path);
         }
     }
@@ -203,7 +206,14 @@ mod tests {
             write(&format!("{number:02}.yaml"), "kind: configuration\na: {{ .short }}\n");
         }
         let read = |work| {
-            render_within(work, dir.path(), &[], jiff::Timestamp::UNIX_EPOCH, &|source| Ok(source))
+            render_within(
+                work,
+                &crate::disk::Disk::TRUSTED,
+                dir.path(),
+                &[],
+                jiff::Timestamp::UNIX_EPOCH,
+                &|source| Ok(source),
+            )
         };
         assert_eq!(read(300_000).unwrap().sources.len(), 20);
         let refused = read(100_000).unwrap_err().to_string();

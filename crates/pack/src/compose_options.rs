@@ -1,0 +1,52 @@
+//! Options for reading a Compose project.
+
+use std::collections::BTreeMap;
+
+use smr_compose::{Budget, Options};
+
+use crate::{Error, render::parse_assignment};
+
+/// Options for reading a Compose project.
+#[derive(Debug, Clone, Default)]
+pub struct ComposeOptions {
+    /// The project name, which overrides all other sources.
+    pub project_name: Option<String>,
+    /// A directory name to use instead of the actual one, as the last fallback for the project
+    /// name.
+    pub directory_name: Option<String>,
+    /// The active profiles.
+    pub profiles: Vec<String>,
+    /// Environment variables.
+    pub environment: BTreeMap<String, String>,
+    /// Whether the target node is on this machine.
+    pub local: bool,
+    /// Whether the files are untrusted (from a repository, archive or pack). They then cannot refer
+    /// to files outside the directory being read.
+    pub is_untrusted: bool,
+    /// Whether comments are kept.
+    pub comments: bool,
+    /// Whether the definitions replace the files; see [`smr_compose::ConvertOptions::is_standalone`].
+    pub is_standalone: bool,
+    /// Limits on the size of a project. The same files give the same result on every node.
+    pub budget: Budget,
+}
+
+/// Builds the Compose loader's options for a project in a directory of this name.
+pub(crate) fn options(
+    set: &[String],
+    compose: &ComposeOptions,
+    directory: &str,
+) -> Result<Options, Error> {
+    let mut overrides = BTreeMap::new();
+    for text in set {
+        let (key, value) = parse_assignment(text)?;
+        overrides.insert(key.join("."), value.to_owned());
+    }
+    Ok(Options {
+        project_name: compose.project_name.clone(),
+        directory_name: compose.directory_name.clone().unwrap_or_else(|| directory.to_owned()),
+        profiles: compose.profiles.clone(),
+        variables: vec![overrides, compose.environment.clone()],
+        budget: compose.budget,
+    })
+}

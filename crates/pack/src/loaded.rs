@@ -1,0 +1,21 @@
+//! The result of reading definitions, and the hook that decrypts their files.
+
+use crate::{Error, SourceText};
+
+/// A function that decrypts a text if it is encrypted.
+pub type Decrypt<'d> = dyn Fn(SourceText) -> Result<SourceText, Error> + 'd;
+
+/// The result of reading definitions.
+#[derive(Debug, Default)]
+pub struct LoadedSources {
+    /// The texts, in byte order of their file names.
+    pub sources: Vec<SourceText>,
+    /// Warnings about likely errors.
+    pub warnings: Vec<String>,
+    /// Informational notes.
+    pub notes: Vec<String>,
+    /// Kind and name of the object in each text, if the texts were converted from a Compose file.
+    pub objects: Vec<(String, String)>,
+    /// Names of `containers` objects of the Compose project whose profile is not active.
+    pub inactive: Vec<String>,
+}
