@@ -6,9 +6,12 @@ use std::{
 };
 
 use anyhow::Context as _;
-use serde_json::{Value, json};
 use smr_config::{Gitops, Packs};
-use smr_control::{Actor, Control};
+use smr_control::{Actor, ApplyOptions, Control};
+use smr_model::{
+    DEFAULT_PREFIX, Definition, Meta, Severity, Spec,
+    spec::{CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec},
+};
 use smr_registry::PublicKey;
 use tokio_util::sync::CancellationToken;
 
@@ -22,9 +25,11 @@ const NAME: &str = "main";
 pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToken) {
     loop {
         let applied = async {
-            let documents = documents(&config)?;
+            let definitions = definitions(&config)?;
             let actor = Actor::node(control.node_name());
-            let applied = control.apply(&documents, "smr.toml", false, &actor).await?;
+            let applied = control
+                .apply_parsed(definitions, Vec::new(), ApplyOptions::default(), false, &actor)
+                .await?;
             anyhow::Ok(applied)
         };
         tokio::select! {
@@ -42,32 +47,57 @@ pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToke
     }
 }
 
-/// Returns the documents to apply: the credentials, then the `gitops` object.
-fn documents(config: &Gitops) -> anyhow::Result<String> {
-    let meta = |name: &str| json!({ "group": GROUP, "name": name });
+/// Returns the validated objects to apply: the credentials, then the `gitops` object.
+fn definitions(config: &Gitops) -> anyhow::Result<Vec<Definition>> {
     let mut all = Vec::new();
-    let mut spec = json!({
-        "repoURL": config.repository,
-        "revision": config.revision,
-        "directoryPath": config.directory,
-        "automaticSync": true,
-    });
+    let mut add = |name: &str, spec: Spec| {
+        let (prefix, group, name) = (DEFAULT_PREFIX.to_owned(), GROUP.to_owned(), name.to_owned());
+        let meta = Meta { group: group.clone(), name: name.clone(), ..Meta::default() };
+        all.push(Definition { prefix: prefix.clone(), meta, spec });
+        CredentialRef { prefix, group, name }
+    };
+    let mut spec = GitopsSpec {
+        repo_url: config.repository.clone().unwrap_or_default(),
+        revision: config.revision.clone(),
+        directory_path: config.directory.clone(),
+        automatic_sync: true,
+        ..GitopsSpec::default()
+    };
     if let (Some(user), Some(file)) = (&config.user, &config.password_file) {
-        let auth = json!({ "username": user, "password": read(file)?.trim() });
-        all.push(json!({ "kind": "httpauth", "meta": meta("repository"), "spec": auth }));
-        spec["httpAuthRef"] = meta("repository");
+        let password = read_credential(file)?.trim().to_owned();
+        let auth = HttpauthSpec { username: user.clone(), password };
+        spec.http_auth_ref = Some(add("repository", Spec::Httpauth(auth)));
     }
-    for (file, name, reference) in
-        [(&config.key_file, "repository", "certKeyRef"), (&config.age_key_file, "age", "ageKeyRef")]
-    {
+    for (file, name, reference) in [
+        (&config.key_file, "repository", &mut spec.cert_key_ref),
+        (&config.age_key_file, "age", &mut spec.age_key_ref),
+    ] {
         let Some(file) = file else { continue };
-        let key = json!({ "privateKey": read(file)? });
-        all.push(json!({ "kind": "certkey", "meta": meta(name), "spec": key }));
-        spec[reference] = meta(name);
+        let key = CertkeySpec { private_key: read_credential(file)?, ..CertkeySpec::default() };
+        *reference = Some(add(name, Spec::Certkey(key)));
     }
-    all.push(json!({ "kind": "gitops", "meta": meta(NAME), "spec": spec }));
-    let texts: Vec<String> = all.iter().map(Value::to_string).collect();
-    Ok(texts.join("\n---\n"))
+    add(NAME, Spec::Gitops(spec));
+    all.iter().try_for_each(validate)?;
+    Ok(all)
+}
+
+fn validate(definition: &Definition) -> anyhow::Result<()> {
+    let problems = smr_model::validate(definition).into_iter();
+    let errors = problems.filter(|problem| problem.severity == Severity::Error);
+    let errors: Vec<String> = errors.map(|problem| problem.to_string()).collect();
+    anyhow::ensure!(errors.is_empty(), "smr.toml: `{}`: {}", definition.key(), errors.join("; "));
+    Ok(())
+}
+
+/// Reads a password or key. Rejects SOPS ciphertext, which would otherwise be stored as the credential.
+fn read_credential(file: &Path) -> anyhow::Result<String> {
+    let text = read(file)?;
+    anyhow::ensure!(
+        !smr_sops::has_encrypted_value(&text),
+        "`{}`: a value is still encrypted with SOPS; decrypt it with `sops decrypt`",
+        file.display()
+    );
+    Ok(text)
 }
 
 /// Reads the public keys configured in `[packs]`. Only the keys are taken from the files, because
