@@ -53,30 +53,33 @@ pub enum Change {
 pub struct Reflector {
     store: Store,
     ranges: Vec<KeyRange>,
-    watches: Vec<Watch>,
-    /// Revision that the caller has already read, until the first watch starts from it.
-    read_revision: Option<Revision>,
+    state: State,
     /// Time of the last full read request, and the delay before the next.
     last_resync: Option<(Instant, Duration)>,
+}
+
+/// What a [`Reflector`] does when it is asked for the next change.
+#[derive(Debug)]
+enum State {
+    /// The caller has already read this revision, so the watches start right after it.
+    Resume(Revision),
+    /// The caller's view is missing or may have gaps, so it must read everything.
+    Resync,
+    /// The caller's view is current up to these watches, one per range. There is at least one.
+    Watching(Vec<Watch>),
 }
 
 impl Reflector {
     /// Creates a reflector whose first notification is [`Change::Everything`].
     pub fn new(store: &Store, ranges: impl IntoIterator<Item = KeyRange>) -> Self {
         let ranges = ranges.into_iter().collect();
-        Self {
-            store: store.clone(),
-            ranges,
-            watches: Vec::new(),
-            read_revision: None,
-            last_resync: None,
-        }
+        Self { store: store.clone(), ranges, state: State::Resync, last_resync: None }
     }
 
     /// Creates a reflector that reports changes after `revision`, for a caller that has already
     /// read that revision.
     pub fn since(store: &Store, range: KeyRange, revision: Revision) -> Self {
-        Self { read_revision: Some(revision), ..Self::new(store, [range]) }
+        Self { state: State::Resume(revision), ..Self::new(store, [range]) }
     }
 
     /// Creates a reflector over the prefixes of cache `C`, for use with [`update`](Self::update).
@@ -94,35 +97,30 @@ impl Reflector {
     /// Cancel-safe: a dropped call loses nothing.
     pub async fn next(&mut self) -> Change {
         loop {
-            if self.watches.is_empty() {
-                if let Some(revision) = self.read_revision.take() {
+            let received = match &mut self.state {
+                &mut State::Resume(revision) => {
                     self.watch(Some(revision + 1));
                     continue;
                 }
-                let delay = match self.last_resync {
-                    Some((at, delay)) if at.elapsed() < MAX_RESYNC_DELAY => {
-                        tokio::time::sleep_until(at + delay).await;
-                        (delay * 2).min(MAX_RESYNC_DELAY)
+                State::Resync => {
+                    self.wait_before_resync().await;
+                    if self.watch(None) {
+                        return Change::Everything;
                     }
-                    _ => MIN_RESYNC_DELAY,
-                };
-                self.last_resync = Some((Instant::now(), delay));
-                if self.watch(None) {
-                    return Change::Everything;
+                    continue;
                 }
-                continue;
-            }
-            let received = match self.watches.as_mut_slice() {
-                [watch] => watch.next().await,
-                watches => select_all(watches.iter_mut().map(|it| Box::pin(it.next()))).await.0,
+                State::Watching(watches) => match watches.as_mut_slice() {
+                    [watch] => watch.next().await,
+                    watches => select_all(watches.iter_mut().map(|it| Box::pin(it.next()))).await.0,
+                },
             };
             match received {
                 Some(Ok(batch)) => return Change::One(batch),
                 Some(Err(error)) => {
                     tracing::warn!(%error, "watch interrupted, reloading");
-                    self.watches.clear();
+                    self.resync();
                 }
-                None => self.watches.clear(),
+                None => self.resync(),
             }
         }
     }
@@ -163,14 +161,31 @@ impl Reflector {
 
     /// Schedules another [`Change::Everything`] after a delay. Call this when a full read failed.
     pub fn resync(&mut self) {
-        self.watches.clear();
+        if let State::Watching(_) = self.state {
+            self.state = State::Resync;
+        }
     }
 
+    async fn wait_before_resync(&mut self) {
+        let delay = match self.last_resync {
+            Some((at, delay)) if at.elapsed() < MAX_RESYNC_DELAY => {
+                tokio::time::sleep_until(at + delay).await;
+                (delay * 2).min(MAX_RESYNC_DELAY)
+            }
+            _ => MIN_RESYNC_DELAY,
+        };
+        self.last_resync = Some((Instant::now(), delay));
+    }
+
+    /// Starts the watches and returns whether that succeeded.
     fn watch(&mut self, from: Option<Revision>) -> bool {
-        let ranges = self.ranges.iter();
-        match ranges.map(|range| self.store.watch(range.clone(), from)).collect() {
+        self.state = State::Resync;
+        let watches = self.ranges.iter().map(|range| self.store.watch(range.clone(), from));
+        match watches.collect::<Result<Vec<_>, _>>() {
             Ok(watches) => {
-                self.watches = watches;
+                if !watches.is_empty() {
+                    self.state = State::Watching(watches);
+                }
                 true
             }
             Err(error) => {
