@@ -1,14 +1,14 @@
-//! Command errors and how they are reported.
+//! Command errors and their hints.
 
-mod hint;
+mod report;
 mod wording;
 
-use std::{error::Error as StdError, fmt::Write as _, io, path::PathBuf};
+use std::{error::Error as StdError, io, path::PathBuf};
 
-use smr_wire::{ApiError, Code, ErrorDetail};
+use smr_wire::ApiError;
 
 pub use self::wording::count;
-use self::wording::{after_colon, config_message, definition_errors, join_names, upgrade_progress};
+use self::wording::{after_colon, config_message, join_names, upgrade_progress};
 
 /// Exit codes. Scripts depend on these.
 pub mod exit {
@@ -489,81 +489,148 @@ impl Error {
         Self::Usage { message: message.into(), hint: hint.into() }
     }
 
-    /// Returns the exit code for this error.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::Client(err) if err.is_unreachable() => exit::UNREACHABLE,
-            Self::EditRejected { source, .. } | Self::NotDrained { source } => source.exit_code(),
-            Self::Usage { .. } => exit::USAGE,
-            Self::BrokenPipe => exit::DONE,
-            Self::Serialise { .. } => exit::BUG,
-            _ => exit::REFUSED,
-        }
-    }
-
-    /// Returns the first line of the report. Several definition errors are only counted here,
-    /// because each gets its own line.
-    fn headline(&self) -> String {
-        let Self::Client(smr_client::Error::Api(err)) = self else { return self.to_string() };
-        match definition_errors(err).as_slice() {
-            [] => err.to_string(),
-            [only] => only.to_string(),
-            several => format!("{} in the definitions", count(several.len(), "error")),
-        }
-    }
-
-    /// Returns the detail lines below the headline, such as individual errors or unmet conditions.
-    fn lines(&self) -> Vec<String> {
-        match self {
-            Self::Client(smr_client::Error::Api(err)) => {
-                let single = definition_errors(err).len() == 1;
-                let is_listed = |detail: &&ErrorDetail| !(single && detail.is_error());
-                err.details.iter().filter(is_listed).map(ToString::to_string).collect()
+    /// Returns a suggested next step, if there is one.
+    pub fn hint(&self) -> Option<String> {
+        let hint = match self {
+            Self::Client(err) => return err.hint(),
+            Self::Context(smr_pki::ContextError::NoActive) => {
+                "start a node with `smr start`, or, if one is running here, run the command as the node's user; \
+                 otherwise use `smrctl context switch NAME` or `smrctl context import`"
             }
-            Self::Config(errors) if errors.problems().len() > 1 => {
-                errors.problems().iter().map(ToString::to_string).collect()
+            Self::Context(err) => return err.hint(),
+            Self::Pki(err) => return err.hint(),
+            Self::Purge { .. } => "fix the cause and run `smr stop --purge` again",
+            Self::Start { source } => return start_hint(&**source),
+            Self::ResourceNotFound { hint, .. } => return hint.clone(),
+            Self::EditRejected { source, path } => {
+                return Some(source.hint().unwrap_or_else(|| {
+                    format!("fix it and run `smrctl apply {}`", path.display())
+                }));
             }
-            Self::Definitions { issues } | Self::Variables { issues } => issues.clone(),
-            Self::WaitTimeout { missing: lines, .. }
-            | Self::CaRotationTimeout { nodes: lines, .. } => lines.clone(),
-            Self::NetworkRangeInUse { reasons, .. } => reasons.clone(),
-            Self::ReplicasFailed { failed } | Self::CreationFailed { failed } => failed.clone(),
-            Self::ContainerExited { log, .. } => log.lines().map(str::to_owned).collect(),
-            Self::UpgradeRefused { lines }
-            | Self::ExitedBeforeReady { lines, .. }
-            | Self::NotStopped { replicas: lines } => lines.clone(),
-            Self::UpgradeStopped { missing, .. } => missing.clone(),
-            Self::EditRejected { source, .. } => source.lines(),
-            _ => Vec::new(),
-        }
-    }
-
-    /// Returns whether the cluster responded with "not found".
-    pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::Client(err) if err.code() == Some(Code::NotFound))
-    }
-
-    /// Formats the message, causes, details and hint for standard error.
-    pub fn report(&self) -> String {
-        let mut text = format!("error: {}\n", self.headline());
-        let mut cause = self.source();
-        if let Self::EditRejected { source, .. } = self {
-            let _ = writeln!(text, "  caused by: {}", source.headline());
-            cause = source.source();
-        }
-        while let Some(err) = cause {
-            let _ = writeln!(text, "  caused by: {err}");
-            cause = err.source();
-        }
-        for line in self.lines() {
-            let _ = writeln!(text, "  {line}");
-        }
-        if let Some(hint) = self.hint() {
-            let _ = writeln!(text, "hint: {hint}");
-        }
-        text
+            Self::Usage { hint, .. } => hint,
+            Self::Engine(err) if err.class() == smr_engine::ErrorClass::Unavailable => {
+                "start Docker; non-root users must be in its group: run `sudo usermod -aG docker $USER` and log in \
+                 again"
+            }
+            Self::StillMember { name, .. } => {
+                return Some(format!(
+                    "stop it with `smrmgr stop`, which drains it, remove it with `smrctl node rm {name}` on another \
+                     node, then use `--force`"
+                ));
+            }
+            Self::NeedsRoot { .. } => "run the same command with `sudo`",
+            Self::NoImage { .. } => {
+                "load one with `docker load -i FILE`, or use `sudo` to run the node without a container"
+            }
+            Self::NoSuchSource { .. } => {
+                "specify a file, a directory, a pack, an http(s) URL, or `-` for standard input"
+            }
+            Self::NotAPack { .. } => {
+                "a pack has `Pack.yaml` and the directory `definitions`; a plain directory of \
+                 definitions has neither"
+            }
+            Self::TooLarge { .. } => {
+                "nodes accept 16 MiB per request by default; `api.body_limit` in smr.toml can raise this to 1 GiB"
+            }
+            Self::Exists { .. } => "use another name, or replace it with `--force`",
+            Self::ContextExists { .. } => "replace it with `-y`, or choose another name",
+            Self::NoAuthority { .. } => {
+                "the node creates the CA on first start; if its data is elsewhere, specify `--data-dir` or `--config`"
+            }
+            Self::NotRunning { .. } => {
+                "start it with `smr start`; if its data is elsewhere, specify `--data-dir` or `--config`"
+            }
+            Self::IdentityChanged { .. } => {
+                "prefix, kind, group and name cannot be changed; create a new object with `smrctl apply FILE`"
+            }
+            Self::SeveralReplicas { .. } => "specify one of them",
+            Self::StatusDenied { .. } => "run the command as the node's user or as root",
+            Self::AlreadyRunning { .. } => "stop it with `smr stop`",
+            Self::NotOurProcess { .. } => "if no node is running, remove the file",
+            Self::WaitTimeout { missing, .. }
+                if missing.iter().any(|it| it.contains(PENDING_MARKER)) =>
+            {
+                "`smrctl explain containers/GROUP/NAME` shows why each node rejects a pending replica; use `--timeout \
+                 10m` to wait longer"
+            }
+            Self::WaitTimeout { missing, .. } if !missing.is_empty() => {
+                "`smrctl trace REPLICA` shows what the node did; use `--timeout 10m` to wait longer"
+            }
+            Self::CaRotationTimeout { .. } => {
+                "start the nodes that are down, or remove lost ones with `smrctl node rm NODE`; `smrctl cert \
+                 rotate-ca --force` continues without them, and they get the new CA when they return"
+            }
+            Self::RolloutStopped { key, is_paused: true, .. } => {
+                return Some(format!(
+                    "run `smrctl rollout resume {key}` to continue or `smrctl rollout undo {key}` to roll back"
+                ));
+            }
+            Self::RolloutStopped { key, .. } => {
+                return Some(format!("`smrctl rollout status {key}` shows the replicas"));
+            }
+            Self::GitopsStopped { key, .. } => {
+                return Some(format!("`smrctl gitops definitions {key}` lists all errors"));
+            }
+            Self::UsersOnOldCa { .. } => {
+                "issue them new certificates (`smr user create NAME`), then run `smrctl cert rotate-ca finish`; \
+                 `--force` locks them out"
+            }
+            Self::NotAProgram { .. } => "download the binary for this machine's platform again",
+            Self::NotUpgraded { .. } => "see the node's log for details",
+            Self::UpgradeRefused { .. } => {
+                "upgrade the other nodes with `smrctl upgrade FILE --node NODE`"
+            }
+            Self::UpgradeStopped { .. } => {
+                "adjacent versions are compatible; see the node's log and `smrctl events --no-follow` for details, \
+                 then rerun the command to resume"
+            }
+            Self::NotDrained { .. } => {
+                "use `--now` to stop it without draining; its containers keep running"
+            }
+            Self::NoJoinCredentials => {
+                "import a context with `smr agent import CONTEXT KEY` (printed by `smrctl context export --api \
+                 HOST:PORT` on a node), or use `--token-file` (create a token with `smrctl token create` on a node)"
+            }
+            Self::NoLeader => {
+                "a majority of the voters must be reachable; `smrctl node ls --stale` shows which are down"
+            }
+            Self::NotStopped { .. } => {
+                "the request is saved: the node stops them when it is back, and no other node will start them"
+            }
+            Self::ReplicasFailed { .. } => "`smrctl logs REPLICA` shows its output",
+            Self::ExitedBeforeReady { log, .. } => {
+                return Some(format!("the full log is in `{}`", log.display()));
+            }
+            Self::Stale { .. } => "regenerate it with `smr generate docs`",
+            Self::Editor { .. } => "set the EDITOR environment variable to choose an editor",
+            Self::Unhealthy => "see the node's log for details",
+            _ => return None,
+        };
+        Some(hint.to_owned())
     }
 }
+
+/// Searches the cause chain of a failed node start for a hint.
+fn start_hint(source: &(dyn StdError + 'static)) -> Option<String> {
+    let mut next = Some(source);
+    while let Some(err) = next {
+        if let Some(err) = err.downcast_ref::<smr_pki::JoinTokenError>() {
+            return err.hint();
+        }
+        if let Some(err) = err.downcast_ref::<smr_pki::PkiError>() {
+            return err.hint();
+        }
+        // Only the server's hint: client hints concern contexts, which do not apply to a node.
+        if let Some(smr_client::Error::Api(err)) = err.downcast_ref() {
+            return err.hint.clone();
+        }
+        next = err.source();
+    }
+    None
+}
+
+/// Marks the detail line of an unscheduled replica.
+const PENDING_MARKER: &str = ": pending";
 
 /// The errors are not kept as a `source`, because they already form the message.
 impl From<smr_config::ConfigErrors> for Error {
@@ -575,95 +642,5 @@ impl From<smr_config::ConfigErrors> for Error {
 impl From<ApiError> for Error {
     fn from(err: ApiError) -> Self {
         Self::Client(err.into())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_report_has_message_errors_and_hint() {
-        let details = vec![
-            ErrorDetail {
-                file: "web.yaml".into(),
-                document: 1,
-                line: 4,
-                column: 7,
-                path: "spec.ports[0].host".into(),
-                message: "`x` is not a port".into(),
-                hint: Some("use 1 to 65535".into()),
-                severity: None,
-            },
-            ErrorDetail { document: 2, message: "no kind".into(), ..ErrorDetail::default() },
-        ];
-        let err = ApiError::new(Code::Invalid, "2 errors in the definitions")
-            .details(details)
-            .hint("see `smrctl explain containers`");
-        assert_eq!(
-            Error::from(err).report(),
-            "error: 2 errors in the definitions\n  \
-             web.yaml:4:7: spec.ports[0].host: `x` is not a port; use 1 to 65535\n   \
-             (document 2): no kind\n\
-             hint: see `smrctl explain containers`\n"
-        );
-    }
-
-    #[test]
-    fn a_single_error_is_printed_once_with_warnings_below_it() {
-        let detail = |line, message: &str| ErrorDetail {
-            file: "a.yaml".into(),
-            line,
-            column: 1,
-            message: message.into(),
-            hint: Some("do".into()),
-            ..ErrorDetail::default()
-        };
-        let err = |details| {
-            let message = "a.yaml:2:1: is missing";
-            Error::from(ApiError::new(Code::Invalid, message).details(details)).report()
-        };
-        let one = "error: a.yaml:2:1: is missing; do\n";
-        assert_eq!(err(vec![detail(2, "is missing")]), one);
-        assert_eq!(
-            err(vec![detail(1, "warning: unknown"), detail(2, "is missing")]),
-            format!("{one}  a.yaml:1:1: warning: unknown; do\n")
-        );
-        let edited = Error::EditRejected {
-            path: "kept".into(),
-            source: Box::new(
-                ApiError::new(Code::Invalid, "x").details(vec![detail(2, "is missing")]).into(),
-            ),
-        };
-        assert_eq!(
-            edited.report(),
-            "error: the edited definition was rejected; it is saved in `kept`\n  \
-             caused by: a.yaml:2:1: is missing; do\nhint: fix it and run `smrctl apply kept`\n"
-        );
-    }
-
-    #[test]
-    fn ambiguous_replica_candidates_are_listed() {
-        let several = |number: u32| {
-            let replicas = (1..=number).map(|index| format!("a-{index}")).collect();
-            Error::SeveralReplicas { resource: "containers/shop/a".into(), replicas }.report()
-        };
-        assert_eq!(
-            several(2),
-            "error: `containers/shop/a` has 2 replicas: a-1, a-2\nhint: specify one of them\n"
-        );
-        assert!(several(12).contains("a-10 and 2 more\n"));
-    }
-
-    #[test]
-    fn exit_codes_distinguish_rejected_from_unreachable() {
-        let unreachable = smr_client::Error::Timeout {
-            url: "https://a:1".into(),
-            after: std::time::Duration::from_secs(5),
-        };
-        assert_eq!(Error::from(unreachable).exit_code(), 3);
-        assert_eq!(Error::from(ApiError::new(Code::NotFound, "x")).exit_code(), 1);
-        assert_eq!(Error::usage("x", "y").exit_code(), 2);
-        assert_eq!(Error::BrokenPipe.exit_code(), 0);
     }
 }
