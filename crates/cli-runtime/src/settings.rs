@@ -167,19 +167,6 @@ pub fn home() -> PathBuf {
     homes.next().and_then(|fields| fields.get(5).map(PathBuf::from)).unwrap_or_else(|| "/".into())
 }
 
-/// Returns whether to use colours on a stream.
-pub fn colours(choice: clap::ColorChoice, is_terminal: bool) -> bool {
-    match choice {
-        clap::ColorChoice::Always => true,
-        clap::ColorChoice::Never => false,
-        clap::ColorChoice::Auto => {
-            is_terminal
-                && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
-                && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
-        }
-    }
-}
-
 /// Returns whether standard error is a terminal, where progress can be redrawn.
 pub fn stderr_is_terminal() -> bool {
     std::io::stderr().is_terminal()

@@ -2,7 +2,7 @@
 
 mod join_token;
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 pub(crate) use join_token::{VARIABLE as TOKEN_VARIABLE, for_container as token_for_container};
 use serde::Serialize;
@@ -23,9 +23,6 @@ use crate::{
     hooks::Hooks,
     lock_file::{self, DataDirLock},
 };
-
-/// Timeout for a node to exit.
-pub(crate) const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Runs a node until it is stopped.
 pub(crate) fn start(settings: &Settings, args: &StartArgs, hooks: Hooks) -> Outcome {

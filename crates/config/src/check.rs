@@ -10,8 +10,8 @@ use std::{
 use toml::de::{DeTable, DeValue};
 
 use crate::{
-    alerts,
     field::Kind,
+    receivers::receivers,
     units::{format_duration, format_size, parse_duration, parse_size},
     value::{Value, bare_key, quote},
 };
@@ -94,7 +94,7 @@ pub(crate) fn value(
         Kind::Receivers => {
             let table =
                 found.as_table().ok_or_else(|| written.type_error("a table of receivers"))?;
-            alerts::receivers(table).map(Value::Tables)
+            receivers(table).map(Value::Tables)
         }
         Kind::Labels => {
             let what = "a table of strings";

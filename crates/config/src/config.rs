@@ -11,8 +11,9 @@ use std::{
 use crate::{
     Alerts, ConfigErrors, Dashboard, Problem, cross_check,
     gitops::{Gitops, Packs},
+    host::Host,
     network::{Dns, Etcd, Overlay},
-    parse,
+    parse::{self, Override},
     setting::{Origin, Settings},
 };
 
@@ -21,29 +22,6 @@ pub const DEFAULT_PATH: &str = "/etc/smr/smr.toml";
 
 /// Maximum size of a configuration file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-
-/// Host facts that some defaults depend on. The caller supplies them, because this crate does not
-/// inspect the host.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Host {
-    /// The machine's host name; its first label is the default of `node.name`.
-    pub hostname: String,
-    /// Home directory of the current user, which contains the default `contexts.dir`.
-    pub home: PathBuf,
-}
-
-/// A key set outside the file, by a flag or an environment variable.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Override {
-    /// Dotted key, such as `api.listen`.
-    pub key: String,
-    /// The value as text. Lists are separated by commas or written as in TOML; `node.labels` is
-    /// `name=value,name=value`.
-    pub value: String,
-    /// The flag or variable that set the key (`--listen`, `SMR_LISTEN`), shown in errors instead of
-    /// a file and line.
-    pub origin: String,
-}
 
 /// The whole configuration of a node.
 #[derive(Debug, Clone, PartialEq)]

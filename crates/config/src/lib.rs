@@ -13,10 +13,12 @@ mod dashboard;
 mod error;
 mod field;
 mod gitops;
+mod host;
 mod kind;
 mod network;
 mod nixos;
 mod parse;
+mod receivers;
 mod reference;
 mod render;
 mod schema;
@@ -26,17 +28,20 @@ mod syntax;
 mod units;
 mod value;
 
-pub use alerts::{Alerts, Receiver, ReceiverType, Source};
+pub use alerts::Alerts;
 pub use check::overlay_range;
 pub use config::{
-    Api, Bootstrap, Certificates, Cluster, Config, Contexts, DEFAULT_PATH, Data, Docker, Host,
-    LogFormat, LogLevel, Node, NodeRole, Override, Reserved, Store, Telemetry,
+    Api, Bootstrap, Certificates, Cluster, Config, Contexts, DEFAULT_PATH, Data, Docker, LogFormat,
+    LogLevel, Node, NodeRole, Reserved, Store, Telemetry,
 };
 pub use dashboard::{Dashboard, DashboardFiles};
 pub use error::{ConfigErrors, Problem};
 pub use gitops::{Gitops, Packs};
+pub use host::Host;
 pub use network::{Backend, Dns, Etcd, Overlay};
 pub use nixos::nixos_options;
+pub use parse::Override;
+pub use receivers::{Receiver, ReceiverType, Source};
 pub use reference::reference_markdown;
 pub use render::init_text;
 pub use schema::schema;

@@ -7,8 +7,8 @@ use toml::{
 };
 
 use crate::{
-    ConfigErrors, Override, Problem, check, cross_check, field,
-    field::Kind,
+    ConfigErrors, Problem, check, cross_check,
+    field::{self, Kind},
     setting::{Origin, Settings},
     syntax,
     value::{bare_key, quote},
@@ -241,4 +241,17 @@ fn as_toml(kind: Kind, text: &str) -> String {
         | Kind::Text
         | Kind::Receivers => quote(text),
     }
+}
+
+/// A key set outside the file, by a flag or an environment variable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Override {
+    /// Dotted key, such as `api.listen`.
+    pub key: String,
+    /// The value as text. Lists are separated by commas or written as in TOML; `node.labels` is
+    /// `name=value,name=value`.
+    pub value: String,
+    /// The flag or variable that set the key (`--listen`, `SMR_LISTEN`), shown in errors instead of
+    /// a file and line.
+    pub origin: String,
 }

@@ -1,11 +1,8 @@
 //! Validated values and their TOML formatting.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, time::Duration};
 
-use crate::{
-    alerts::Tables,
-    units::{format_duration, format_size},
-};
+use crate::units::{format_duration, format_size};
 
 /// A value that passed its field's checks.
 #[derive(Debug, Clone, PartialEq)]
@@ -72,4 +69,28 @@ pub(crate) fn bare_key(key: &str) -> String {
     let is_bare =
         !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
     if is_bare { key.to_owned() } else { quote(key) }
+}
+
+/// Validated receiver tables by name, with their values as written.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Tables(pub(crate) BTreeMap<String, BTreeMap<String, String>>);
+
+impl fmt::Debug for Tables {
+    /// Prints only the names, because URLs may contain tokens.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Tables {
+    pub(crate) fn to_toml(&self) -> String {
+        if self.0.is_empty() {
+            return "{}".to_owned();
+        }
+        let tables = self.0.iter().map(|(name, table)| {
+            let table = inline_table(table);
+            format!("{} = {table}", bare_key(name))
+        });
+        format!("{{ {} }}", tables.collect::<Vec<_>>().join(", "))
+    }
 }

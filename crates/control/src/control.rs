@@ -11,7 +11,7 @@ use smr_pki::{DataKey, Role};
 use smr_state::{KeyValue, RangeOutcome, RangeQuery, Revision};
 use smr_store::Store;
 
-use crate::{DecryptedObject, Disclosure, Error, Registries, events::EventRing, keyspace};
+use crate::{DecryptedObject, Disclosure, Error, Registries, event_ring::EventRing, keyspace};
 
 /// A snapshot of all objects at one revision, for agents.
 #[derive(Debug, Clone, PartialEq)]

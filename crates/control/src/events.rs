@@ -6,21 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use smr_model::{Event, Kind, ObjectKey};
 use smr_state::{KeyValue, Op, RangeQuery};
 use smr_wire::{EventList, EventQuery};
-use tokio::sync::OnceCell;
 
 use crate::{Actor, Control, Error, control::now, keyspace};
-
-/// Tracks the next slot of this node's ring. Initialized from the keyspace on first use.
-pub(crate) struct EventRing {
-    node: u64,
-    next: OnceCell<AtomicU64>,
-}
-
-impl EventRing {
-    pub(crate) fn new(node: u64) -> Self {
-        Self { node, next: OnceCell::new() }
-    }
-}
 
 /// Selects events by resource.
 #[derive(Debug, Clone)]

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use smr_model::{Definition, is_scale_only};
 
 use crate::{
-    images::{self, Digests},
-    lookups::LookupImpact,
+    digests::{self, Digests},
+    lookup_impact::LookupImpact,
 };
 
 /// Generations of looked-up objects, by keyspace key.
@@ -90,7 +90,7 @@ impl GenerationInputs {
     fn images_of(&self, definition: &Definition, resolved: Option<&Digests>) -> Digests {
         let mut images = self.images.clone();
         images.extend(resolved.cloned().unwrap_or_default());
-        let used = images::images(definition);
+        let used = digests::images(definition);
         images.retain(|image, _| used.contains(image));
         images
     }

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use smr_model::{
     DEFAULT_PREFIX, Definition, ObjectKey, Owner, RegistryAuth, ReplicaKey, Spec, is_scale_only,
     spec::PullPolicy,
@@ -15,23 +15,13 @@ use smr_model::{
 use smr_reconcile::{NodeFacts, render};
 use smr_wire::{FieldChange, Warning};
 
-use crate::{Control, Error, control::now, pushed_images::pushed_digests_of};
-
-/// Digests by image reference.
-pub(crate) type Digests = BTreeMap<String, String>;
+use crate::{
+    Control, Error, control::now, digests::Digests, pushed_images::pushed_digests_of,
+    registries::Registries,
+};
 
 /// Timeout for registry queries.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A client for image registries.
-pub trait Registries: Send + Sync {
-    /// Returns the image's current digest at its registry, or an error message.
-    fn digest(
-        &self,
-        image: String,
-        auth: Option<RegistryAuth>,
-    ) -> BoxFuture<'static, Result<String, String>>;
-}
 
 /// When registries are queried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,13 +32,6 @@ pub(crate) enum ResolvePolicy {
     IfChanged,
     /// An explicit request for new images: for every pull policy except `Never`.
     Forced,
-}
-
-/// Returns the image references of a definition.
-pub(crate) fn images(definition: &Definition) -> Vec<String> {
-    let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
-    let init = init.iter().map(|init| init.image_reference());
-    std::iter::once(spec.image_reference()).chain(init).collect()
 }
 
 /// Returns digest changes in the form of field changes.

@@ -18,37 +18,13 @@ use serde::Deserialize;
 use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, Reason, ReplicaKey};
 use smr_reconcile::{NodeFacts, Objects, Rendered, render};
 use smr_state::{KeyRange, KeyValue, Op, RangeQuery};
-use smr_wire::FieldChange;
 
 use crate::{
-    Control, DecryptedObject, Error, KEPT_GENERATIONS, generation_inputs::Versions, keyspace,
+    Control, DecryptedObject, Error, KEPT_GENERATIONS,
+    generation_inputs::Versions,
+    keyspace,
+    lookup_impact::{LookupChange, LookupImpact},
 };
-
-/// A change to an object that `containers` may look up.
-pub(crate) struct LookupChange {
-    /// Its generation before the change.
-    pub(crate) from: u64,
-    /// Its generation after it.
-    pub(crate) to: u64,
-    /// Its definition before the change.
-    pub(crate) before: Definition,
-    /// Its definition after the change; `None` if it is deleted.
-    pub(crate) after: Option<Definition>,
-}
-
-/// How changes to looked-up objects affect one `containers` object.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct LookupImpact {
-    /// Versions that its existing generations keep using.
-    pub(crate) old_versions: Versions,
-    /// Versions that its next generation must use, if that generation is written before them.
-    pub(crate) pins: Versions,
-    /// Whether the current definition uses a changed object, so that a new generation starts. If
-    /// not, only replicas on previous generations use it.
-    pub(crate) needs_generation: bool,
-    /// Whether any replica still runs a previous generation.
-    pub(crate) has_old_replicas: bool,
-}
 
 /// The fields of a record needed to resolve lookup versions.
 #[derive(Deserialize)]
@@ -78,22 +54,6 @@ fn same_containers(left: &Result<Rendered, Reason>, right: &Result<Rendered, Rea
     match (left, right) {
         (Ok(left), Ok(right)) => left.main == right.main && left.init == right.init,
         _ => false,
-    }
-}
-
-impl LookupImpact {
-    /// Returns the changed lookups in the form of field changes.
-    pub(crate) fn changes(&self, changed: &BTreeMap<ObjectKey, LookupChange>) -> Vec<FieldChange> {
-        let relevant = changed
-            .iter()
-            .filter(|(key, _)| self.old_versions.contains_key(&keyspace::object(key)));
-        let change = |(key, it): (&ObjectKey, &LookupChange)| FieldChange {
-            op: "replace".to_owned(),
-            path: key.to_string(),
-            old: Some(it.from.into()),
-            new: Some(it.to.into()),
-        };
-        relevant.map(change).collect()
     }
 }
 

@@ -16,10 +16,12 @@ use crate::{
     Actor, Control, DecryptedObject, Error,
     control::now,
     diff,
-    images::{self, Digests},
+    digests::{self, Digests},
+    images,
     ingress::Replacement,
     keyspace,
-    lookups::{LookupChange, LookupImpact, is_looked_up, version_ops},
+    lookup_impact::{LookupChange, LookupImpact},
+    lookups::{is_looked_up, version_ops},
     network::ConflictCheck,
     origin::{self, ApplyOptions, Origin},
     owners::{check_owner, revert_warning},
@@ -440,7 +442,7 @@ impl Control {
     fn runs_already(&self, stored: &DecryptedObject, found: &[FieldChange]) -> Result<bool, Error> {
         let key = stored.key();
         let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
-        let main = images::images(&stored.definition).into_iter().next().unwrap_or_default();
+        let main = digests::images(&stored.definition).into_iter().next().unwrap_or_default();
         let runs = |it: &FieldChange| {
             let digest = it.new.as_ref().and_then(serde_json::Value::as_str);
             it.old.is_none()

@@ -13,7 +13,7 @@ use crate::{
     Actor, Control, Error, ReplicaView,
     cluster::encode,
     control::now,
-    images::{Digests, images},
+    digests::{Digests, images},
     keyspace,
 };
 

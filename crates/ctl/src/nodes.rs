@@ -1,11 +1,12 @@
 //! `node`: the nodes of the cluster.
 
 mod drain;
+mod evacuation;
 mod own_certificate;
 
 use std::collections::BTreeMap;
 
-pub use drain::{Evacuation, drain};
+pub use drain::drain;
 use jiff::Timestamp;
 use smr_cli_runtime::{
     args::{
@@ -21,6 +22,7 @@ use smr_model::{Availability, NodeRole};
 use smr_wire::{NodePatch, NodeView};
 
 use super::{DONE, Outcome, with_progress_note};
+pub use evacuation::Evacuation;
 
 /// Runs a `node` subcommand.
 pub(crate) async fn run(settings: &Settings, command: NodesCommand) -> Outcome {

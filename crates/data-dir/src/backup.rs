@@ -5,13 +5,11 @@ mod file;
 mod restore;
 
 use std::{
-    fs::File,
     io,
     path::{Path, PathBuf},
 };
 
 use anyhow::bail;
-use rustix::fs::{FlockOperation, flock};
 use smr_config::Config;
 use smr_pki::{DataKey, KeyLock, PkiError, SecretString};
 use smr_wire::BackupInfo;
@@ -109,15 +107,6 @@ fn authenticate(
         );
     }
     Ok(None)
-}
-
-/// Fails if a running node holds the lock of the store.
-pub(crate) fn ensure_node_stopped(dir: &Path) -> anyhow::Result<()> {
-    let Ok(lock) = File::open(dir.join("lock")) else { return Ok(()) };
-    if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
-        bail!("a node is running on `{}`; stop it first with `smr stop`", dir.display());
-    }
-    Ok(())
 }
 
 fn backup_info(

@@ -9,7 +9,7 @@ use smr_config::Config;
 use smr_store::Inspection;
 
 use crate::{
-    LocalCopy, MemberAddress, NodeRecord, backup::ensure_node_stopped, record::read_if_intact,
+    LocalCopy, MemberAddress, NodeRecord, lock::ensure_node_stopped, record::read_if_intact,
     store_dir,
 };
 

@@ -33,6 +33,8 @@
 
 mod backup;
 mod damage;
+mod local_copy;
+mod lock;
 mod record;
 mod recover;
 
@@ -44,8 +46,9 @@ pub use backup::{
     RestoreParams, backup_has_data_key, complete_backup, restore_backup, verify_backup,
 };
 pub use damage::{last_known_cluster, repair_advice};
+pub use local_copy::{LocalCopy, MemberAddress};
 pub use record::NodeRecord;
-pub use recover::{LocalCopy, MemberAddress, inspect_local_copy, recover};
+pub use recover::{inspect_local_copy, recover};
 
 /// The default node ID, that of a cluster's first node.
 pub const FIRST_NODE: u64 = 1;

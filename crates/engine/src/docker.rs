@@ -5,6 +5,7 @@
 //! upgraded or replaced.
 
 mod attach;
+mod caches;
 mod client;
 mod compose;
 mod containers;
@@ -14,6 +15,7 @@ mod exec;
 mod failure;
 mod file_volume;
 mod files;
+mod image_volumes;
 mod images;
 mod log_limit;
 mod mounts;
@@ -44,12 +46,10 @@ pub use compose::COMPOSE_PROJECT;
 pub use node_container::{NodeContainer, NodeContainerRequest, NodeContainerState, container_of};
 
 use self::{
+    caches::{CachedInspection, FileVolumes, LayerCache},
     client::{Connection, Endpoint, Limits},
-    containers::CachedInspection,
     failure::{OperationContext, classify},
-    file_volume::FileVolumes,
-    transfer::LayerCache,
-    volumes::is_image_declared,
+    image_volumes::is_image_declared,
 };
 use crate::{
     engine::{ContainerEngine, ExecSession},

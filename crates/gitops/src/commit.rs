@@ -13,8 +13,7 @@ use crate::{
     edit::edit,
     failure::Failure,
     fetch::commit,
-    pack_source::is_pack,
-    source::source,
+    source::{is_pack, source},
 };
 
 /// Maximum number of attempts when other clients push concurrently.

@@ -9,8 +9,7 @@ use crate::{
     Gitops,
     definitions::{Inputs, LoadedDefinitions, files, read},
     failure::Failure,
-    pack_source::is_pack,
-    source::{age_key, source},
+    source::{age_key, is_pack, source},
 };
 
 /// The current resolution of an object's revision.

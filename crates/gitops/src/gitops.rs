@@ -8,15 +8,16 @@ use std::{
 
 use smr_control::Control;
 use smr_git::{Limits, RepoUrl, Repository};
-use smr_model::{ObjectKey, Spec, spec::GitopsSpec};
+use smr_model::Spec;
 use tokio::sync::Mutex as Turn;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    cache_dirs::{cache_dir_name, clone_dir_name},
     comparison_cache::ComparisonCache,
     definitions::{Inputs, LoadedDefinitions},
     failure::Failure,
-    guarded_work, pack_source,
+    guarded_work,
 };
 
 /// The GitOps settings of a node.
@@ -147,34 +148,6 @@ fn remove_others(dir: &Path, folders: &[String]) {
             tracing::debug!(dir = %entry.path().display(), %error, "failed to remove an old clone");
         }
     }
-}
-
-/// Returns the cache directory name for an object's source.
-fn cache_dir_name(key: &ObjectKey, spec: &GitopsSpec) -> Option<String> {
-    if pack_source::is_pack(spec) {
-        return Some(pack_source::folder_of(key, spec));
-    }
-    let address = RepoUrl::parse(&spec.repo_url).ok()?;
-    Some(clone_dir_name(&address, &spec.revision))
-}
-
-/// Returns the directory name of the clone for a repository and revision.
-fn clone_dir_name(address: &RepoUrl, revision: &str) -> String {
-    let identity = address.to_string();
-    let identity = if revision.is_empty() { identity } else { format!("{identity} {revision}") };
-    hashed_dir_name(address.name(), &identity)
-}
-
-/// Builds a directory name from a readable name and a hash of the address.
-pub(crate) fn hashed_dir_name(name: &str, address: &str) -> String {
-    // FNV-1a: the hash must be stable across runs but need not be cryptographic.
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in address.bytes() {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let name: String = name.chars().filter(is_plain).take(40).collect();
-    format!("{name}-{hash:016x}")
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@
 //! `guarded_work.rs`, which enforces a timeout.
 
 mod apply_packs;
+mod cache_dirs;
 mod commit;
 mod compare;
 mod comparison_cache;

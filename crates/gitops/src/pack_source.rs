@@ -14,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     Gitops,
+    cache_dirs::folder_of,
     definitions::{Inputs, LoadedDefinitions, is_wanted, read},
     failure::Failure,
     fetch::Fetched,
-    gitops::hashed_dir_name,
     source::look_up,
 };
 
@@ -25,17 +25,6 @@ use crate::{
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The digest prefix, which is omitted from commit IDs.
 const DIGEST_PREFIX: &str = "sha256:";
-
-/// Returns whether an object refers to a pack rather than a Git repository.
-pub(crate) fn is_pack(spec: &GitopsSpec) -> bool {
-    spec.repo_url.starts_with("oci://")
-}
-
-/// Returns the cache directory name for an object's pack.
-pub(crate) fn folder_of(key: &ObjectKey, spec: &GitopsSpec) -> String {
-    let name = spec.repo_url.rsplit('/').next().unwrap_or_default();
-    hashed_dir_name(name, &format!("{} {key}", spec.repo_url))
-}
 
 impl Gitops {
     /// Resolves the revision to a pack, and caches the pack if it satisfies the signature policy.

@@ -17,9 +17,9 @@ use crate::{
     failure::Failure,
     fetch::redacted_url,
     inventory::{Inventory, ObjectMetadata},
-    pack_source::is_pack,
     plan::{PlanContext, check_owners},
     schedule::{is_due, next_poll, next_retry},
+    source::is_pack,
     translation_drift,
 };
 

@@ -74,6 +74,11 @@ fn decode_key(text: &str) -> String {
         .unwrap_or_else(|| text.to_owned())
 }
 
+/// Returns whether an object refers to a pack rather than a Git repository.
+pub(crate) fn is_pack(spec: &GitopsSpec) -> bool {
+    spec.repo_url.starts_with("oci://")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

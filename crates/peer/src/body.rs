@@ -1,11 +1,11 @@
 //! Request and response bodies.
 
+use std::io;
+
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
+use futures_util::{TryStreamExt as _, stream::BoxStream};
 use http_body_util::{BodyExt as _, Empty, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Body as HttpBody, Frame, Incoming};
-
-use crate::ImageStream;
 
 /// Any error from sending or receiving a body.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -59,3 +59,6 @@ pub(crate) async fn read(mut body: Incoming, limit: usize) -> Result<Vec<u8>, Re
     }
     Ok(bytes)
 }
+
+/// A stream of chunks of an image archive.
+pub type ImageStream = BoxStream<'static, Result<Bytes, io::Error>>;

@@ -6,14 +6,14 @@ use std::{
     time::Duration,
 };
 
-use rustls::{CertificateError, OtherError, pki_types::ServerName};
-use smr_pki::{PeerRefusal, RevocationList};
+use rustls::{CertificateError, ClientConfig, OtherError, pki_types::ServerName};
+use smr_pki::{PeerRefusal, PkiError, RevocationList};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
-    ClientTls, PeerError, caller,
+    PeerError, caller,
     error::Alert,
     instrumented_stream::{ConnectionInfo, InstrumentedStream, Traffic},
 };
@@ -133,6 +133,10 @@ fn server_name(address: &str) -> Option<ServerName<'static>> {
     let host = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host);
     ServerName::try_from(host.to_owned()).ok()
 }
+
+/// Provides the TLS configuration for the node with this ID. Called for each new connection, so
+/// that renewed certificates and new revocations take effect at once. See [`crate::tls()`].
+pub type ClientTls = Arc<dyn Fn(u64) -> Result<ClientConfig, PkiError> + Send + Sync>;
 
 #[cfg(test)]
 mod tests {

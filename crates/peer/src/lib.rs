@@ -27,12 +27,13 @@ mod tls;
 
 pub use body::{Body, BoxError, full};
 pub use caller::Caller;
+pub use dial::ClientTls;
 pub use error::{Alert, PeerError, Refusal};
 pub use listener::{Api, Limits, ListenError, Listener, ListenerConfig, ServerTls};
 pub use message::{
     EnrolAnswer, EnrolRequest, OnBehalfOf, Ping, Pong, ProbeResult, RegisterRequest, Run,
 };
-pub use peers::{ClientTls, ImageStream, Peers, PeersConfig, RemovalClaim, Timeouts};
+pub use peers::{ImageStream, Peers, PeersConfig, RemovalClaim, Timeouts};
 pub use protocol::PROTOCOL;
 pub use service::{Membership, Service, ServiceError};
 pub use stats::PeerStats;

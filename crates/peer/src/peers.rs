@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
-use rustls::ClientConfig;
-use smr_pki::{PkiError, RevocationList};
+use smr_pki::RevocationList;
 use smr_store::{Member, NotSent, Rpc, RpcKind, Transport, TransportError};
 use tokio::{sync::watch, time::Instant};
 
+pub use crate::body::ImageStream;
 use crate::{
     Body, EnrolAnswer, EnrolRequest, PeerError, PeerStats, Ping, Pong, ProbeResult, Refusal,
-    RegisterRequest, Run, body, connection::Connection, protocol,
+    RegisterRequest, Run, body, connection::Connection, dial::ClientTls, protocol,
 };
 
 mod address_book;
@@ -20,7 +20,6 @@ mod images;
 mod proxy;
 
 use address_book::{AddressBook, Peer};
-pub use images::ImageStream;
 
 /// Maximum size of a response that is read into memory.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -33,10 +32,6 @@ const LARGE_APPEND_BYTES: usize = 64 << 10;
 
 /// Assumed minimum throughput for large appends: 32 KB/s.
 const MIN_BYTES_PER_MILLI: u64 = 32;
-
-/// Provides the TLS configuration for the node with this ID. Called for each new connection, so
-/// that renewed certificates and new revocations take effect at once. See [`crate::tls()`].
-pub type ClientTls = Arc<dyn Fn(u64) -> Result<ClientConfig, PkiError> + Send + Sync>;
 
 /// Timeouts by type of call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use secrecy::ExposeSecret as _;
 
 use crate::{
     Credentials, Identity, PkiError, PrivateKey, Role, Subject, TrustBundle, Validity,
-    files::{ensure_private_dir, read_private, write_private, write_public},
+    files::{ensure_private_dir, quoted, read_private, write_private, write_public},
     identity,
     key::{certificate_to_pem, certificates_from_pem},
     subject::ORGANISATION,
@@ -303,8 +303,4 @@ pub(crate) fn random_serial() -> Result<Vec<u8>, PkiError> {
     })?;
     serial[0] = serial[0] & 0x7f | 0x40;
     Ok(serial)
-}
-
-pub(crate) fn quoted(path: &Path) -> String {
-    format!("`{}`", path.display())
 }

@@ -9,15 +9,13 @@ use secrecy::{ExposeSecret as _, SecretString};
 use x509_parser::prelude::GeneralName;
 
 use crate::{
-    Authority, Identity, PkiError, PrivateKey, Subject, TrustBundle, Validity,
-    authority::quoted,
-    files::{read_private, write_private},
+    Authority, Identity, PkiError, PrivateKey, Subject, TrustBundle, Validity, alt_names,
+    files::{quoted, read_private, write_private},
     identity,
     key::{certificate_to_pem, certificates_from_pem},
+    provider::provider,
     subject::NODE_URI,
-    tls,
     verify::{client_verifier, unix_time},
-    web,
 };
 
 /// A key, its certificate and the trusted CAs. The key always matches the certificate;
@@ -166,7 +164,7 @@ impl Credentials {
 
     /// Returns the DNS names and IP addresses in the certificate.
     pub fn names(&self) -> Vec<String> {
-        web::names(&self.certificate)
+        alt_names::names(&self.certificate)
     }
 
     /// Returns the private key.
@@ -185,17 +183,13 @@ impl Credentials {
     }
 
     pub(crate) fn certified_key(&self, origin: &str) -> Result<CertifiedKey, PkiError> {
-        CertifiedKey::from_der(
-            vec![self.certificate.clone()],
-            self.key.to_rustls(),
-            &tls::provider(),
-        )
-        .map_err(|source| match source {
-            rustls::Error::InconsistentKeys(_) => {
-                PkiError::KeyMismatch { origin: origin.to_owned() }
-            }
-            source => PkiError::Tls { origin: origin.to_owned(), source },
-        })
+        CertifiedKey::from_der(vec![self.certificate.clone()], self.key.to_rustls(), &provider())
+            .map_err(|source| match source {
+                rustls::Error::InconsistentKeys(_) => {
+                    PkiError::KeyMismatch { origin: origin.to_owned() }
+                }
+                source => PkiError::Tls { origin: origin.to_owned(), source },
+            })
     }
 
     /// Returns whether renewal is due and a new certificate would expire later than this one.

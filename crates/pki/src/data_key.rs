@@ -83,11 +83,9 @@ impl DataKey {
     /// See [`DataKey::load_or_create`].
     pub fn load(path: &Path) -> Result<Option<Self>, PkiError> {
         let Some(bytes) = files::read_private(path)? else { return Ok(None) };
-        let bytes =
-            <&[u8; KEY_LEN]>::try_from(bytes.as_slice()).map_err(|_| PkiError::Damaged {
-                origin: crate::authority::quoted(path),
-                what: "data key (32 bytes)",
-            })?;
+        let bytes = <&[u8; KEY_LEN]>::try_from(bytes.as_slice()).map_err(|_| {
+            PkiError::Damaged { origin: crate::files::quoted(path), what: "data key (32 bytes)" }
+        })?;
         Ok(Some(Self::from_bytes(bytes)))
     }
 

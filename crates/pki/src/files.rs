@@ -124,6 +124,10 @@ fn temporary_beside(path: &Path) -> Result<PathBuf, PkiError> {
     Ok(path.with_file_name(format!(".{name}.{}.tmp", hex::encode(random))))
 }
 
+pub(crate) fn quoted(path: &Path) -> String {
+    format!("`{}`", path.display())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

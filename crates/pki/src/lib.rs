@@ -4,6 +4,7 @@
 //!
 //! This crate never reads the clock: every time-dependent function takes `now`.
 
+mod alt_names;
 mod authorities;
 mod authority;
 mod context;
@@ -20,6 +21,7 @@ mod member_keys;
 mod node_key;
 mod pass;
 mod passphrase;
+mod provider;
 mod request;
 mod revocation;
 mod role;

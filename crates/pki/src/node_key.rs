@@ -6,8 +6,7 @@ use rcgen::CertificateParams;
 
 use crate::{
     Credentials, PkiError, PrivateKey, Subject,
-    authority::quoted,
-    files::{create_private, read_private},
+    files::{create_private, quoted, read_private},
     request,
     trust::sha256_hex,
 };

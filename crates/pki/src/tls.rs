@@ -3,13 +3,12 @@
 
 use std::{
     fmt,
-    sync::{Arc, LazyLock, PoisonError, RwLock},
+    sync::{Arc, PoisonError, RwLock},
 };
 
 use rustls::{
     ClientConfig, ServerConfig, SignatureScheme,
     client::{ResolvesClientCert, Resumption},
-    crypto::CryptoProvider,
     server::{ClientHello, NoServerSessionStorage, ResolvesServerCert},
     sign::CertifiedKey,
     version::TLS13,
@@ -17,6 +16,7 @@ use rustls::{
 
 use crate::{
     Credentials, JoinToken, MemberKeys, PkiError, RevocationList, TrustBundle,
+    provider::provider,
     verify::{ClientVerifier, Clients, CurrentTrust, ServerVerifier, Servers, Trust},
 };
 
@@ -223,12 +223,6 @@ pub(crate) fn web_config(
         .with_cert_resolver(certificate);
     config.alpn_protocols = Alpn::Http.protocols();
     Ok(Arc::new(config))
-}
-
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-        LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
-    PROVIDER.clone()
 }
 
 fn no_tls13(source: rustls::Error) -> PkiError {

@@ -25,7 +25,7 @@ use rustls::{
 };
 
 use crate::{
-    Identity, MemberKeys, PkiError, RevocationList, Role, TrustBundle, identity, tls::provider,
+    Identity, MemberKeys, PkiError, RevocationList, Role, TrustBundle, identity, provider::provider,
 };
 
 /// The reason a certificate signed by the cluster is rejected on a peer connection.

@@ -1,6 +1,6 @@
 //! Certificates for browsers, issued by an external CA that they trust.
 
-use std::{net::IpAddr, sync::Arc};
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use rustls::{
@@ -9,12 +9,13 @@ use rustls::{
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
-use x509_parser::prelude::GeneralName;
 
 use crate::{
     PkiError,
+    alt_names::names,
     identity::{parse, validity},
     key::certificates_from_pem,
+    provider::provider,
     tls,
 };
 
@@ -41,7 +42,7 @@ impl WebCertificate {
             origin: origin.clone(),
             what: "private key (PEM, without a passphrase)",
         })?;
-        let key = CertifiedKey::from_der(chain, key, &tls::provider());
+        let key = CertifiedKey::from_der(chain, key, &provider());
         let key = key.map_err(|source| match source {
             rustls::Error::InconsistentKeys(_) => PkiError::KeyMismatch { origin },
             source => PkiError::Tls { origin, source },
@@ -77,22 +78,6 @@ impl ResolvesServerCert for SingleCertResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.clone())
     }
-}
-
-/// Returns the DNS names and IP addresses in a certificate.
-pub(crate) fn names(certificate: &[u8]) -> Vec<String> {
-    let Ok(parsed) = parse(certificate, "") else { return Vec::new() };
-    let Ok(Some(found)) = parsed.subject_alternative_name() else { return Vec::new() };
-    let text = |name: &GeneralName<'_>| match name {
-        GeneralName::DNSName(domain) => Some(domain.to_ascii_lowercase()),
-        GeneralName::IPAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-            let ip = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
-            ip.ok().map(|ip| ip.to_string())
-        }
-        _ => None,
-    };
-    found.value.general_names.iter().filter_map(text).collect()
 }
 
 #[cfg(test)]

@@ -30,10 +30,12 @@ mod backoff;
 mod dependencies;
 mod desired;
 mod handover;
+mod objects;
 mod observed_container;
 mod one_off;
 mod plan;
 mod render;
+mod role;
 mod rollout;
 mod spread;
 mod variables;
@@ -46,14 +48,16 @@ pub use desired::{Desired, ReplicaView};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,
 };
+pub use objects::Objects;
 pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
 pub use plan::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
     DesiredReplica, HOST_PORT_TAKEN, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX, Plan, PlannerState,
-    RenderedTarget, Replica, Role, is_previous, needs_relist, plan, record_outcome,
+    RenderedTarget, Replica, is_previous, needs_relist, plan, record_outcome,
 };
-pub use render::{NodeFacts, Objects, Probe, ProbeCheck, Rendered, render};
+pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, render};
+pub use role::Role;
 pub use rollout::{
     RolloutInput, RolloutReplica, RolloutReplicaStatus, RolloutStep, generation_of_new,
     is_equivalent_generation, rollout,

@@ -14,21 +14,9 @@ use smr_model::{
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
 
-use crate::{variables::Scope, volumes::VolumeSettings};
+use crate::{objects::Objects, variables::Scope, volumes::VolumeSettings};
 
 mod directories;
-
-/// Lookup of objects by key.
-pub trait Objects {
-    /// Returns the definition with confidential values decrypted.
-    fn get(&self, key: &ObjectKey) -> Option<&Definition>;
-}
-
-impl Objects for BTreeMap<ObjectKey, Definition> {
-    fn get(&self, key: &ObjectKey) -> Option<&Definition> {
-        BTreeMap::get(self, key)
-    }
-}
 
 /// Node properties that rendering needs.
 #[derive(Debug, Clone, Default)]

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use smr_model::{Definition, Kind, ObjectKey, Reason, Spec};
 use smr_template::{Context, Delimiters, Lookup, LookupError, ObjectKind, Reference};
 
-use crate::render::Objects;
+use crate::objects::Objects;
 
 /// Maximum nesting depth of looked-up values that are themselves templates with lookups.
 const MAX_DEPTH: usize = 4;

@@ -8,10 +8,7 @@ use smr_model::{
     spec::{ContainersSpec, Volume, VolumeType},
 };
 
-use crate::{
-    render::{Objects, volume_object},
-    variables::Scope,
-};
+use crate::{objects::Objects, render::volume_object, variables::Scope};
 
 /// A named volume whose data pins a replica to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]

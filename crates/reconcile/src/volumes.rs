@@ -13,7 +13,7 @@ use smr_model::{
     spec::{ContainersSpec, Volume, VolumeType},
 };
 
-use crate::{observed_container::ObservedContainer, plan::Role};
+use crate::{observed_container::ObservedContainer, role::Role};
 
 /// Settings of a volume that are not part of its mount.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! Reproducible compressed archives of a pack's files.
 
+mod bad_archive;
 mod unpack;
 mod zip;
 
@@ -14,8 +15,11 @@ use flate2::{Compression, write::GzEncoder};
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
 
-pub use self::unpack::{Access, BadArchive, PackedFile, is_archive, unpack};
 pub(crate) use self::unpack::{list, read, unpack_layer};
+pub use self::{
+    bad_archive::BadArchive,
+    unpack::{Access, PackedFile, is_archive, unpack},
+};
 use crate::{Error, FILE_LIMIT, PACK_LIMIT, UNPACKED_LIMIT, digest::Digest};
 
 /// The archive of a pack.

@@ -1,47 +1,22 @@
-//! The router and the middleware that every request passes through.
-//!
-//! Outermost, [`trace`] adds the request ID, span and metrics and turns a panic into an error
-//! response. Next, [`authenticate`] turns the connection's certificate into a [`Caller`]. Finally,
-//! on each route, [`guard`] is the single place that authorizes the caller and applies the timeout.
+//! The state that all handlers share.
 
-use std::{
-    panic::AssertUnwindSafe,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
-use axum::{
-    Router,
-    extract::{MatchedPath, Request, State},
-    middleware::{self, Next},
-    response::{IntoResponse as _, Response},
-};
+use axum::extract::FromRequestParts;
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use http::{HeaderName, HeaderValue, header};
+use http::request::Parts;
 use smr_control::{Control, Runtime};
-use smr_pki::RevocationList;
-use smr_wire::Code;
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument as _;
 
 use crate::{
     ServerConfig,
-    caller::{Caller, Peer, StreamEnd, unauthenticated},
-    openapi,
+    caller::{Caller, StreamEnd, unauthenticated},
     respond::Failure,
-    route::{Access, Route},
-    routes, unread_body,
 };
-
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The state shared by all handlers.
 #[derive(Clone)]
-pub(crate) struct Api(Arc<Inner>);
+pub(crate) struct Api(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) control: Control,
@@ -67,193 +42,10 @@ impl Api {
     }
 }
 
-/// The rules of one route.
-struct Rules {
-    access: Access,
-    parameters: Vec<String>,
-    timeout: Option<Duration>,
-}
+impl FromRequestParts<Api> for Caller {
+    type Rejection = Failure;
 
-/// Builds the router for all routes.
-pub(crate) fn router(
-    control: Control,
-    runtime: Runtime,
-    config: ServerConfig,
-    stop: CancellationToken,
-) -> Router {
-    let table = routes::table();
-    let openapi = Bytes::from(openapi::text(&table));
-    let limit = config.request_timeout;
-    let revoked = config.revoked.clone();
-    let api = Api(Arc::new(Inner { control, runtime, config, stop, openapi }));
-    let mut router = Router::new();
-    for route in table {
-        let Route { path, handler, .. } = route;
-        let rules = Arc::new(Rules {
-            access: route.access,
-            parameters: route.parameters(),
-            timeout: (!route.no_timeout).then_some(limit),
-        });
-        router = router.route(path, handler().layer(middleware::from_fn_with_state(rules, guard)));
+    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Failure> {
+        parts.extensions.get::<Self>().cloned().ok_or_else(unauthenticated)
     }
-    router
-        .fallback(no_route)
-        .method_not_allowed_fallback(no_method)
-        .layer(middleware::from_fn_with_state(revoked, authenticate))
-        .layer(middleware::from_fn(unread_body::discard))
-        .layer(middleware::from_fn(trace))
-        .with_state(api)
-}
-
-/// Gives the request an ID and a span, and records its metrics.
-async fn trace(request: Request, next: Next) -> Response {
-    static REQUESTS: AtomicU64 = AtomicU64::new(1);
-    let id = format!("{:08x}", REQUESTS.fetch_add(1, Ordering::Relaxed));
-    let method = request.method().clone();
-    let route = request.extensions().get::<MatchedPath>();
-    let route = route.map_or("none", MatchedPath::as_str).to_owned();
-    let peer = request.extensions().get::<Peer>();
-    let peer = peer.and_then(|peer| peer.as_ref().ok());
-    let span = tracing::info_span!(
-        "request",
-        request.id = %id,
-        %method,
-        path = %request.uri().path(),
-        peer.name = peer.map(|peer| peer.name.as_str()),
-    );
-    async move {
-        let start = Instant::now();
-        let result = AssertUnwindSafe(next.run(request)).catch_unwind().await;
-        let mut response = result.unwrap_or_else(|_| {
-            tracing::error!("request handler panicked");
-            Failure::new(Code::Internal, "the node failed to handle the request; this is a bug")
-                .hint("see the node's log for details")
-                .into_response()
-        });
-        let duration = start.elapsed();
-        let status = response.status();
-        tracing::debug!(status = status.as_u16(), duration_ms = duration.as_millis(), "answered");
-        let labels = [
-            ("method", method.to_string()),
-            ("route", route.clone()),
-            ("status", status.as_str().to_owned()),
-        ];
-        metrics::counter!("smr_api_requests_total", &labels).increment(1);
-        metrics::histogram!("smr_api_request_seconds", "route" => route)
-            .record(duration.as_secs_f64());
-        if let Ok(id) = HeaderValue::from_str(&id) {
-            response.headers_mut().insert(REQUEST_ID, id);
-        }
-        response
-    }
-    .instrument(span)
-    .await
-}
-
-/// Rejects requests whose certificate has no known role, has expired or is revoked.
-async fn authenticate(
-    State(revoked): State<RevocationList>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    let identity = match request.extensions().get::<Peer>() {
-        Some(Ok(identity)) => Arc::clone(identity),
-        Some(Err(reason)) => {
-            return Failure::new(Code::Unauthenticated, &**reason)
-                .hint("use a certificate issued by this cluster")
-                .into_response();
-        }
-        None => return unauthenticated().into_response(),
-    };
-    // The certificate was valid at the handshake, but may have expired or been revoked since.
-    let caller = match Caller::admit(identity, revoked) {
-        Ok(caller) => caller,
-        Err(failure) => return failure.into_response(),
-    };
-    if let Some(refusal) = foreign_origin(&request) {
-        return refusal.into_response();
-    }
-    request.extensions_mut().insert(caller);
-    next.run(request).await
-}
-
-/// Rejects cross-origin requests, so that other sites cannot use a certificate installed in a
-/// browser.
-fn foreign_origin(request: &Request) -> Option<Failure> {
-    let origin = request.headers().get(header::ORIGIN)?.to_str().unwrap_or_default();
-    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let host = host.or_else(|| request.uri().authority().map(|authority| authority.as_str()));
-    if origin.strip_prefix("https://") == host {
-        return None;
-    }
-    Some(Failure::new(
-        Code::Forbidden,
-        format!("cross-origin requests from `{origin}` are not allowed"),
-    ))
-}
-
-/// Authorizes the caller for the route and its parameters, and applies the request timeout.
-async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) -> Response {
-    if let Err(failure) = check(&rules, &request) {
-        return failure.into_response();
-    }
-    let Some(limit) = rules.timeout else { return next.run(request).await };
-    match tokio::time::timeout(limit, next.run(request)).await {
-        Ok(response) => response,
-        Err(_) => Failure::new(
-            Code::Timeout,
-            format!("the request timed out after {} seconds", limit.as_secs_f32()),
-        )
-        .hint("the operation may still complete; check its result before retrying")
-        .into_response(),
-    }
-}
-
-fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
-    let caller = request.extensions().get::<Caller>().ok_or_else(unauthenticated)?;
-    let forbidden = |what: &str, roles: &str| {
-        let message =
-            format!("role `{}` of `{}` is not allowed to {what}", caller.role(), caller.name());
-        Failure::new(Code::Forbidden, message).hint(format!("allowed for {roles}"))
-    };
-    if !rules.access.allows(caller.role()) {
-        let what = format!("{} {}", request.method(), request.uri().path());
-        return Err(forbidden(&what, rules.access.roles()));
-    }
-    for (name, value) in parameters(request.uri().query().unwrap_or_default()) {
-        if !rules.parameters.contains(&name) {
-            let message = format!("unknown parameter `{name}`");
-            let failure = Failure::new(Code::BadRequest, message);
-            let known = rules.parameters.join(", ");
-            return Err(if known.is_empty() {
-                failure
-            } else {
-                failure.hint(format!("use {known}"))
-            });
-        }
-        if name == "reveal" && value != "false" && !caller.role().may_admin() {
-            return Err(forbidden("see confidential values", Access::Admin.roles()));
-        }
-    }
-    Ok(())
-}
-
-fn parameters(query: &str) -> Vec<(String, String)> {
-    let uri = format!("/?{query}").parse::<http::Uri>();
-    let read = uri
-        .ok()
-        .and_then(|uri| axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&uri).ok());
-    read.map(|query| query.0).unwrap_or_default()
-}
-
-async fn no_route(request: Request) -> Failure {
-    let path = request.uri().path();
-    Failure::new(Code::NotFound, format!("path `{path}` not found"))
-        .hint("the API description is at `/api/v1/openapi.json`")
-}
-
-async fn no_method(request: Request) -> Failure {
-    let message = format!("`{}` does not support {}", request.uri().path(), request.method());
-    Failure::new(Code::MethodNotAllowed, message)
-        .hint("the API description is at `/api/v1/openapi.json`")
 }

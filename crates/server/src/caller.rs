@@ -2,8 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::extract::FromRequestParts;
-use http::request::Parts;
 use jiff::Timestamp;
 use smr_control::Actor;
 use smr_pki::{Identity, RevocationList, Role};
@@ -11,7 +9,7 @@ use smr_wire::{ApiError, Code};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::{api::Api, respond::Failure};
+use crate::respond::Failure;
 
 /// Interval at which streams recheck the caller's certificate.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,14 +74,6 @@ impl Caller {
                 return error;
             }
         }
-    }
-}
-
-impl FromRequestParts<Api> for Caller {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, Failure> {
-        parts.extensions.get::<Self>().cloned().ok_or_else(unauthenticated)
     }
 }
 

@@ -20,6 +20,7 @@ mod in_process;
 mod openapi;
 mod respond;
 mod route;
+mod router;
 mod routes;
 mod server;
 mod telemetry;

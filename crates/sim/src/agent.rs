@@ -16,11 +16,11 @@ use smr_state::{Cache as _, Event, KeyValue, MemoryView, RangeQuery};
 
 use self::reporter::Reporter;
 use crate::{
-    Ms,
     bug::Bug,
     context::{Context, WorldEffect},
     engine::{Engine, EngineOp, Job},
     mirror::Mirror,
+    time::Ms,
 };
 
 /// How long a restarted node waits to catch up.
@@ -307,10 +307,6 @@ impl Agent {
         );
         self.finish_job(&claim.key, claim.job, outcome, clock);
     }
-}
-
-pub(crate) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    serde_json::to_vec(value).expect("a record always serializes to JSON")
 }
 
 /// Derives a replica from a container name, for the injected bug that ignores labels.

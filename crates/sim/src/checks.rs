@@ -9,10 +9,10 @@ use smr_model::{
 use smr_reconcile::{handover_order, pinning_volume};
 
 use crate::{
-    Ms,
     check::{Check, Failure},
     mirror::{Mirror, Object},
     node::Node,
+    time::Ms,
     world::World,
 };
 

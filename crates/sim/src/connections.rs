@@ -9,11 +9,11 @@ use std::{collections::BTreeSet, net::IpAddr};
 use smr_model::ReplicaKey;
 
 use crate::{
-    Ms,
     bug::Bug,
     check::{Check, Failure},
     engine::Job,
     mirror::Mirror,
+    time::Ms,
     world::{Event, World},
 };
 

@@ -4,13 +4,13 @@
 use smr_model::ReplicaKey;
 
 use crate::{
-    Ms,
     bug::Bug,
     check::Check,
     engine::Job,
     invariants::InvariantChecker,
     log::{LeaderResponse, Message},
     random::Random,
+    time::Ms,
     trace::Trace,
 };
 

@@ -8,7 +8,7 @@ use smr_model::{EngineState, Mount, MountKind, ReplicaKey};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, Outcome, Role};
 use smr_replicas::{ContainerChange, ContainerEvent};
 
-use crate::{Ms, random::Random};
+use crate::{random::Random, time::Ms};
 
 /// The label of definitions with a readiness check, whose containers serve only after it succeeds.
 pub(crate) const READINESS_LABEL: &str = "checked";

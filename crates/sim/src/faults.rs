@@ -1,8 +1,8 @@
 //! Simulation steps: user actions, injected faults and their repair.
 
 use crate::{
-    Ms,
     network::Network,
+    time::Ms,
     world::{Event, Repair, World},
 };
 

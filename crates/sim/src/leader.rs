@@ -16,7 +16,7 @@ use smr_placement::Controller;
 use smr_state::MemoryView;
 
 use self::health::{PendingCheck, Transfer};
-use crate::{Ms, mirror::ObjectName};
+use crate::{mirror::ObjectName, time::Ms};
 
 /// The purpose of a controller's write.
 #[derive(Debug, Clone, PartialEq, Eq)]

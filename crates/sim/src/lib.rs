@@ -26,12 +26,16 @@ mod log;
 mod mirror;
 mod network;
 mod node;
+mod options;
 mod raft;
 mod random;
 mod replica;
 mod scenarios;
+mod snapshot;
+mod time;
 mod trace;
 mod user;
+mod voter_config;
 mod world;
 
 use smr_model::keyspace;
@@ -40,27 +44,8 @@ pub use bug::Bug;
 pub use check::{Check, Failure};
 pub use scenarios::{lost_link, lost_links, power_cut, stale_read};
 
+pub use options::Options;
 use world::World;
-
-/// Milliseconds of simulated time.
-pub(crate) type Ms = u64;
-
-/// The parameters of a simulation.
-#[derive(Debug, Clone, Default)]
-pub struct Options {
-    /// The seed for all randomness.
-    pub seed: u64,
-    /// The number of user actions and faults before everything is repaired.
-    pub steps: u64,
-    /// The number of nodes; chosen by the seed if absent.
-    pub nodes: Option<u64>,
-    /// Whether to keep the whole trace.
-    pub trace: bool,
-    /// Whether to disable injected faults. Containers still crash.
-    pub calm: bool,
-    /// A bug to inject.
-    pub bug: Option<Bug>,
-}
 
 /// The result of a simulation.
 #[derive(Debug, Clone)]

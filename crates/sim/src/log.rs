@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use smr_state::{Command, CommandResult};
 
-use crate::{disk::Config, replica::Snapshot};
+use crate::{snapshot::Snapshot, voter_config::Config};
 
 /// The proposer of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use smr_replicas::{ObjectView, Records};
 use smr_scheduler::Node;
 use smr_state::{Commit, EventKind, KeyValue, MemoryView, RangeQuery};
 
-use crate::{agent::json, keyspace, random::fnv};
+use crate::{keyspace, random::fnv};
 
 /// A stored object: the fields of the real record, without encryption.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -212,4 +212,8 @@ fn put_object<K: Ord>(map: &mut BTreeMap<K, Object>, key: K, kv: Option<&KeyValu
         Some(object) => drop(map.insert(key, object)),
         None => drop(map.remove(&key)),
     }
+}
+
+pub(crate) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
+    serde_json::to_vec(value).expect("a record always serializes to JSON")
 }

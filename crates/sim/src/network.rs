@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{Ms, log::Message, random::Random};
+use crate::{log::Message, random::Random, time::Ms};
 
 /// The network between nodes.
 #[derive(Debug, Default)]
@@ -64,3 +64,6 @@ impl Network {
         self.severed.remove(&(b, a));
     }
 }
+
+/// The timeout of a ping sent on behalf of another node.
+pub(crate) const RELAYED_PING_TIMEOUT: Ms = 1000;

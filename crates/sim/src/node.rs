@@ -10,7 +10,6 @@ use jiff::Timestamp;
 use smr_model::{Assignment, NodeStatus, ReplicaKey};
 
 use crate::{
-    Ms,
     agent::Agent,
     bug::Bug,
     context::Context,
@@ -20,8 +19,10 @@ use crate::{
     leader::{Leader, WriteKind},
     log::{LeaderRequest, Message, Payload},
     mirror::Mirror,
+    network::RELAYED_PING_TIMEOUT,
     raft::Raft,
     replica::State,
+    time::Ms,
 };
 
 pub(crate) use requests::{Purpose, Requests};
@@ -30,9 +31,6 @@ pub(crate) use requests::{Purpose, Requests};
 const EPOCH_MILLIS: i64 = 1_767_225_600_000;
 /// The log length above which a snapshot is taken.
 const SNAPSHOT_THRESHOLD: usize = 300;
-/// The timeout of a ping sent on behalf of another node.
-pub(crate) const RELAYED_PING_TIMEOUT: Ms = 1000;
-
 /// One node.
 pub(crate) struct Node {
     pub(crate) id: u64,

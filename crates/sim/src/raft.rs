@@ -14,13 +14,14 @@ use std::{
 };
 
 use crate::{
-    Ms,
     bug::Bug,
     check::Check,
     context::Context,
-    disk::{Config, Disk, Record, RecoveredState},
+    disk::{Disk, Record, RecoveredState},
     log::{Entry, Message, Origin, Payload},
-    replica::Snapshot,
+    snapshot::Snapshot,
+    time::Ms,
+    voter_config::Config,
 };
 
 pub(crate) const HEARTBEAT_INTERVAL: Ms = 250;

@@ -5,20 +5,11 @@ use std::rc::Rc;
 use smr_state::{Command, CommandResult, Commit, Machine, MemoryView};
 
 use crate::{
-    disk::Config,
     log::{Entry, Payload},
     random::fnv,
+    snapshot::Snapshot,
+    voter_config::Config,
 };
-
-/// State as of an index.
-#[derive(Debug, Clone)]
-pub(crate) struct Snapshot {
-    pub(crate) index: u64,
-    pub(crate) term: u64,
-    pub(crate) config: Config,
-    pub(crate) view: MemoryView,
-    pub(crate) digest: u64,
-}
 
 /// The result of applying an entry, and the commits for watches.
 pub(crate) struct Effect {

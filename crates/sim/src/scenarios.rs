@@ -1,6 +1,6 @@
 //! Scripted scenarios, in which only details such as timing are random.
 
-use crate::{Check, Ms, Options, Report, report, user::UserOperation, world::World};
+use crate::{Check, Options, Report, report, time::Ms, user::UserOperation, world::World};
 
 /// Partitions the leader, writes through its successor, and then reads from the old leader before
 /// it has noticed. The old leader must not answer.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::Ms;
+use crate::time::Ms;
 
 /// The number of lines kept unless the whole trace is requested.
 const MAX_LINES: usize = 120;

@@ -5,21 +5,23 @@ use std::collections::BTreeMap;
 use smr_model::{MountKind, ReplicaKey};
 
 use crate::{
-    Ms, Options,
-    agent::json,
+    Options,
     check::Check,
     connections::PendingStop,
     context::{Context, WorldEffect},
-    disk::{Config, Disk, Record},
+    disk::{Disk, Record},
     engine::{EngineOp, Job},
     invariants::InvariantChecker,
     keyspace,
     log::{Entry, Message, Payload},
+    mirror::json,
     network::Network,
     node::Node,
     random::Random,
+    time::Ms,
     trace::Trace,
     user::Users,
+    voter_config::Config,
 };
 
 /// The names of volumes that objects share. The first exists before the cluster does.

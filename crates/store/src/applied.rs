@@ -9,8 +9,10 @@
 //! marker is invalidated during a flush, and a process killed at that point rebuilds the state on
 //! the next start.
 
+mod fault;
 mod history;
 mod memtable;
+mod sled_view;
 #[cfg(test)]
 mod tests;
 
@@ -28,14 +30,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use smr_state::{
-    Applied as Outcome, Changes, DATA_END, DATA_START, HISTORY_END, HISTORY_START, Meta, View,
-    Visitor,
+    Applied as Outcome, Changes, DATA_END, DATA_START, HISTORY_END, HISTORY_START, Meta, View as _,
 };
 
-pub(crate) use self::memtable::StateView;
+pub(crate) use self::{fault::Fault, memtable::StateView};
 use self::{
     history::{HistoryIndex, ObsoleteFiles, Writer},
     memtable::{FlushBatch, FlushUrgency, Memtable},
+    sled_view::SledView,
 };
 
 use crate::{
@@ -70,54 +72,6 @@ struct StoredMarker {
     marker: Marker,
     /// Number of history entries. Without it, truncated history files could look complete.
     history: u64,
-}
-
-/// An error reading or writing the applied state.
-#[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum Fault {
-    #[error("sled failed")]
-    Sled {
-        #[from]
-        source: sled::Error,
-    },
-    #[error("sled panicked")]
-    Panicked,
-    #[error("the applied state marker is missing or does not match the data")]
-    Marker,
-    #[error("the process exited while the applied state was being written")]
-    Unfinished,
-    #[error("the applied state was written by a different version of smr")]
-    Version,
-    #[error("not enough disk space for the applied state; free up space")]
-    Full,
-    #[error("stored record `{key}` is corrupt")]
-    Corrupt { key: String },
-    #[error("the applied state is closed")]
-    Closed,
-}
-
-/// A read-only view of sled.
-#[derive(Debug)]
-pub(crate) struct SledView<'a>(&'a sled::Tree);
-
-impl View for SledView<'_> {
-    type Error = Fault;
-
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        Ok(self.0.get(key)?.map(|value| value.to_vec()))
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visitor<'_>) -> Result<(), Fault> {
-        if start < end {
-            for entry in self.0.range(start..end) {
-                let (key, value) = entry?;
-                if visit(&key, &value).is_break() {
-                    break;
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
 /// The marker and metadata of the current state, for readers that need no keys.

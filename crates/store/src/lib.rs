@@ -54,6 +54,7 @@ mod membership;
 mod open;
 mod options;
 mod proposer;
+mod raft_network;
 mod read_index;
 mod recovery;
 mod snapshots;

@@ -33,10 +33,10 @@ use crate::{
     log_storage::LogStorage,
     open::{Disk, open_disk},
     proposer::{self, DiskSpace, Proposal, Scope},
+    raft_network::Network,
     read_index::{self, ReadIndexRequest},
     snapshots::SharedSnapshots,
     state_machine::StateMachine,
-    transport::Network,
     wal::Wal,
 };
 

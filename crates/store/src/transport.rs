@@ -1,28 +1,12 @@
 //! Communication between members. The store encodes and decodes messages; the caller's transport
 //! carries the bytes.
 
-mod commits;
-mod long_append;
-
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 use futures_util::future::BoxFuture;
-use openraft::{
-    BasicNode, RaftNetwork, RaftNetworkFactory,
-    error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable},
-    network::RPCOption,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest,
-        InstallSnapshotResponse, VoteRequest, VoteResponse,
-    },
-};
 use serde::{Serialize, de::DeserializeOwned};
 
-use self::{commits::Commits, long_append::LongAppends};
-use crate::{
-    Error, NodeId, SnapshotProgress, batch::TypeConfig, cluster::Cluster,
-    snapshots::SharedSnapshots, wal::Wal,
-};
+use crate::{Error, NodeId};
 
 /// Version of the messages between members; the first byte of each.
 const RPC_VERSION: u8 = 1;
@@ -132,130 +116,6 @@ impl Transport for NoPeers {
     fn call(&self, target: Member, _: Rpc) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
         let source = "this node runs without peers".into();
         Box::pin(std::future::ready(Err(TransportError { target: target.id, source })))
-    }
-}
-
-/// The connection factory for openraft.
-pub(crate) struct Network {
-    pub(crate) cluster: Arc<Cluster>,
-    pub(crate) snapshots: SharedSnapshots,
-    pub(crate) wal: Arc<Wal>,
-}
-
-/// An openraft connection to one member.
-pub(crate) struct Connection {
-    sender: Sender,
-    snapshots: SharedSnapshots,
-    commits: Commits,
-    long_appends: LongAppends,
-}
-
-/// Sends messages to one member.
-#[derive(Clone)]
-struct Sender {
-    cluster: Arc<Cluster>,
-    wal: Arc<Wal>,
-    target: Member,
-}
-
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Connection;
-
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
-        let target = Member { id: target, address: node.addr.clone() };
-        let (cluster, wal) = (Arc::clone(&self.cluster), Arc::clone(&self.wal));
-        let sender = Sender { cluster, wal, target };
-        let snapshots = Arc::clone(&self.snapshots);
-        let (commits, unhurried) = (Commits::default(), LongAppends::default());
-        Connection { sender, snapshots, commits, long_appends: unhurried }
-    }
-}
-
-type RpcResult<T, E> = Result<T, RPCError<u64, BasicNode, E>>;
-
-impl Sender {
-    async fn call<Req, Resp, E>(&self, kind: RpcKind, request: &Req) -> RpcResult<Resp, E>
-    where
-        Req: Serialize,
-        Resp: DeserializeOwned,
-        E: DeserializeOwned + std::error::Error,
-    {
-        let answer = self.cluster.call(&self.target, kind, encode(request)).await;
-        let answer = answer.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
-        let result: Result<Resp, E> =
-            decode(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        result.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target.id, error)))
-    }
-
-    async fn append(
-        &self,
-        rpc: &AppendEntriesRequest<TypeConfig>,
-    ) -> RpcResult<AppendEntriesResponse<u64>, RaftError<u64>> {
-        if self.cluster.disk_stalled(&self.wal).is_some() {
-            let error = std::io::Error::other("the leader's disk is not responding");
-            return Err(RPCError::Unreachable(Unreachable::new(&error)));
-        }
-        if let Err(error) = self.cluster.probe_if_suspended(&self.target).await {
-            return Err(RPCError::Unreachable(Unreachable::new(&error)));
-        }
-        if let Some(committed) = rpc.leader_commit {
-            // Do not announce a commit before it is durable locally: the quorum counts this node,
-            // which syncs its own entries while they are being replicated.
-            let durable = self.wal.wait_durable(committed.index).await;
-            durable.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        }
-        self.call(RpcKind::AppendEntries, rpc).await
-    }
-}
-
-impl Connection {
-    /// Returns the size of the snapshot being sent, if it is still the newest.
-    fn snapshot_bytes(&self, id: &str) -> Option<u64> {
-        let (meta, path) = self.snapshots.current()?;
-        (meta.snapshot_id == id).then(|| std::fs::metadata(path).ok()).flatten().map(|m| m.len())
-    }
-}
-
-impl RaftNetwork<TypeConfig> for Connection {
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<u64>, RaftError<u64>> {
-        // Commit-only messages are sent out of band. The follower already has all earlier entries,
-        // so report success.
-        let Some(rpc) = self.commits.intercept(&self.sender, rpc) else {
-            return Ok(AppendEntriesResponse::Success);
-        };
-        self.commits.record_sent(&rpc);
-        if LongAppends::is_large(&rpc) {
-            return self.long_appends.append(&self.sender, rpc).await;
-        }
-        let answer = self.sender.append(&rpc).await?;
-        self.commits.record_response(&rpc, &answer);
-        Ok(answer)
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> RpcResult<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>> {
-        let sent = rpc.offset + rpc.data.len() as u64;
-        let (done, id) = (rpc.done, rpc.meta.snapshot_id.clone());
-        let answer = self.sender.call(RpcKind::InstallSnapshot, &rpc).await?;
-        let progress = || SnapshotProgress { sent, total: self.snapshot_bytes(&id) };
-        let Sender { cluster, target, .. } = &self.sender;
-        cluster.snapshot_progress(target.id, (!done).then(progress));
-        Ok(answer)
-    }
-
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<u64>,
-        _: RPCOption,
-    ) -> RpcResult<VoteResponse<u64>, RaftError<u64>> {
-        self.sender.call(RpcKind::Vote, &rpc).await
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 use serde::Serialize;
 
 use super::Table;
-use crate::{error::Error, settings::colours};
+use crate::error::Error;
 
 /// Writes results to standard output and everything else to standard error.
 #[derive(Debug, Clone, Copy)]
@@ -98,5 +98,18 @@ fn stdout_error(source: io::Error) -> Error {
     match source.kind() {
         io::ErrorKind::BrokenPipe => Error::BrokenPipe,
         _ => Error::Terminal { what: "standard output", source },
+    }
+}
+
+/// Returns whether to use colours on a stream.
+fn colours(choice: clap::ColorChoice, is_terminal: bool) -> bool {
+    match choice {
+        clap::ColorChoice::Always => true,
+        clap::ColorChoice::Never => false,
+        clap::ColorChoice::Auto => {
+            is_terminal
+                && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+                && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+        }
     }
 }

@@ -15,8 +15,6 @@ use smr_engine::{
     Owner, container_of,
 };
 
-use crate::node;
-
 /// Path of the binary inside the image.
 const BINARY_PATH: &str = "/smr";
 /// Image tags to look for, in addition to the current version.
@@ -261,7 +259,7 @@ pub(crate) async fn upgrade(
         has_tun: Path::new(TUN_DEVICE).exists(),
     };
     settings.printer.note(format_args!("stopping the node; its containers keep running"));
-    engine.stop(node::STOP_TIMEOUT).await?;
+    engine.stop(STOP_TIMEOUT).await?;
     let Err(error) = run(config, &request(image), timeout).await else {
         settings.printer.line(format_args!("the node runs from {image}"))?;
         return Ok(());
@@ -272,6 +270,9 @@ pub(crate) async fn upgrade(
     let works_again = run(config, &request(&state.image), timeout).await.is_ok();
     Err(Error::NotUpgraded { version: image.to_owned(), works_again, source: Box::new(error) })
 }
+
+/// Timeout for a node to exit.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {

@@ -140,7 +140,7 @@ async fn ensure_not_member(local: &LocalNode) -> Result<(), Error> {
 async fn stop_container(config: &Config) -> Result<(), Error> {
     let engine = NodeContainer::at(&config.docker.host);
     match engine.find().await? {
-        Some(_) => Ok(engine.stop(node::STOP_TIMEOUT).await?),
+        Some(_) => Ok(engine.stop(container::STOP_TIMEOUT).await?),
         None => Ok(()),
     }
 }

@@ -13,9 +13,10 @@ use smr_config::Config;
 use smr_pki::{DataKey, SecretString, ensure_private_dir};
 use smr_wire::BackupInfo;
 
-use super::{authenticate, backup_info, data_key_path, ensure_node_stopped, file};
+use super::{authenticate, backup_info, data_key_path, file};
 use crate::{
     FIRST_NODE,
+    lock::ensure_node_stopped,
     record::{self, NodeRecord},
     store_dir,
 };

@@ -22,6 +22,7 @@ use smr_model::{ContainerFile, EngineSpec, EngineState, Mount};
 
 use super::{
     DockerEngine,
+    caches::CachedInspection,
     client::{Api, ApiVersion},
     convert::{
         create_body, from_inspect, from_summary, network_plan, start_fingerprint, user_networks,
@@ -43,13 +44,6 @@ use crate::{
 const ARCHIVE_PROBE_BYTES: usize = 16 << 10;
 /// Maximum number of concurrent inspections while listing.
 const MAX_CONCURRENT_INSPECTS: usize = 16;
-
-/// A cached inspection result, valid while the container's start mark is unchanged.
-#[derive(Debug, Clone)]
-pub(super) struct CachedInspection {
-    fingerprint: Vec<String>,
-    container: Container,
-}
 
 impl DockerEngine {
     pub(super) async fn summaries(&self) -> Result<Vec<ContainerSummary>, Error> {

@@ -59,13 +59,6 @@ enum FileDelivery {
     Mounted { read_only: bool },
 }
 
-/// The file volume of each container.
-#[derive(Debug, Default)]
-pub(super) struct FileVolumes {
-    by_container: HashMap<String, String>,
-    last_sweep: Option<Instant>,
-}
-
 /// Chooses the delivery method based on the innermost mount that contains the file.
 fn delivery_for(spec: &EngineSpec, path: &str) -> FileDelivery {
     let mounts = spec.mounts.iter().map(|it| (it.target.as_str(), it.kind, it.read_only));

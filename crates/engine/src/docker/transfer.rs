@@ -30,14 +30,6 @@ use crate::{
 /// Maximum number of cached images.
 const MAX_CACHED_IMAGES: usize = 512;
 
-/// A cache of the immutable layer lists of images, by id.
-#[derive(Debug, Default)]
-pub(super) struct LayerCache {
-    layers: Mutex<HashMap<String, Vec<String>>>,
-    /// The paths of the layers in each image's archive, once determined.
-    paths: Mutex<HashMap<String, Vec<String>>>,
-}
-
 fn cache_get(cache: &Mutex<HashMap<String, Vec<String>>>, id: &str) -> Option<Vec<String>> {
     cache.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
 }

@@ -11,6 +11,7 @@ use super::{
     DockerEngine,
     failure::{OperationContext, is_status},
     file_volume::FILES_LABEL,
+    image_volumes::is_image_declared,
 };
 use crate::{
     error::Error,
@@ -165,13 +166,6 @@ impl DockerEngine {
             Err(error) => Err(self.classify(&context, error)),
         }
     }
-}
-
-/// Returns whether a volume exists only because an image declares it. Such volumes have no owner
-/// labels, because an owned volume without an object would be garbage-collected.
-pub(super) fn is_image_declared(volume: &Volume) -> bool {
-    let made_up = volume.name.len() == 64 && volume.name.chars().all(|c| c.is_ascii_hexdigit());
-    made_up || volume.labels.contains_key(IMAGE_VOLUME)
 }
 
 fn convert(volume: ApiVolume) -> Volume {

@@ -9,11 +9,10 @@ use std::{
 use smr_pki::RevocationList;
 use smr_store::Member;
 
-use super::ClientTls;
 use crate::{
     PeerError, PeerStats,
     connection::{Connection, KeepAlive},
-    dial::Target,
+    dial::{ClientTls, Target},
     instrumented_stream::Traffic,
     stats::Counters,
 };

@@ -2,22 +2,22 @@
 
 use std::{io, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 use http_body_util::BodyDataStream;
 use smr_model::{ImageOffer, ImageQuery, ImageRequest};
 
 use super::{Peers, decode, encode, uri};
-use crate::{PeerError, body, protocol};
+use crate::{
+    PeerError,
+    body::{self, ImageStream},
+    protocol,
+};
 
 /// Timeout for listing images; the engine may be busy or have many.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the first byte; the engine builds the whole archive before sending it.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_mins(15);
-
-/// A stream of chunks of an image archive.
-pub type ImageStream = BoxStream<'static, Result<Bytes, io::Error>>;
 
 impl Peers {
     /// Returns the images on node `target` that match the query. An older node rejects the request

@@ -4,17 +4,8 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use smr_model::{EngineSpec, RegistryAuth, ReplicaVolumes, VolumeClaim};
 
-use super::RenderedTarget;
-use crate::observed_container::ObservedContainer;
-
-/// The role of a container in a replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
-    /// The application container.
-    Main,
-    /// The container that runs to completion before the main one.
-    Init,
-}
+use super::replica::RenderedTarget;
+use crate::{observed_container::ObservedContainer, role::Role};
 
 /// A single operation. It carries all its inputs, so the executor makes no decisions.
 pub enum Action {

@@ -3,11 +3,13 @@
 use smr_model::{Reason, ReplicaStatus, spec::UpdateOrder};
 
 use super::{
-    ActionErrorKind, ActionKind, DesiredReplica, Outcome, PlannerState, Replica, Role,
+    ActionErrorKind, ActionKind, Outcome,
     replace::is_previous,
+    replica::{DesiredReplica, PlannerState, Replica},
 };
 use crate::{
-    dependencies::DependencyState, observed_container::ObservedContainer, volumes::VolumeLocations,
+    dependencies::DependencyState, observed_container::ObservedContainer, role::Role,
+    volumes::VolumeLocations,
 };
 
 /// One of the containers that a replica can have.

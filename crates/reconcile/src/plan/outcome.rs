@@ -4,11 +4,11 @@ use jiff::{SignedDuration, Timestamp};
 use smr_model::{EngineState, ImageState, Reason, ReplicaState};
 
 use super::{
-    ActionKind, HOST_PORT_TAKEN, MISSING_OBJECT, Replica,
-    action::{ActionError, ActionErrorKind, Outcome, Role},
-    to_signed,
+    ActionKind, HOST_PORT_TAKEN, MISSING_OBJECT,
+    action::{ActionError, ActionErrorKind, Outcome},
+    replica::{Replica, to_signed},
 };
-use crate::{backoff::retry_delay, observed_container::ObservedContainer};
+use crate::{backoff::retry_delay, observed_container::ObservedContainer, role::Role};
 
 /// Delay before retrying a probe that could not run, for example on a paused container.
 const PROBE_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(1);

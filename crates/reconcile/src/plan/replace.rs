@@ -11,7 +11,11 @@ use smr_model::{
     spec::{RestartPolicy, UpdateOrder},
 };
 
-use super::{Action, DesiredReplica, RenderedTarget, Replica, steps::Planner, to_signed};
+use super::{
+    Action,
+    replica::{DesiredReplica, RenderedTarget, Replica, to_signed},
+    steps::Planner,
+};
 use crate::{backoff::crash_delay, observed_container::ObservedContainer};
 
 /// Name suffix of a previous container.

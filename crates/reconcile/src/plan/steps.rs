@@ -9,13 +9,15 @@ use smr_model::{
 };
 
 use super::{
-    Action, DesiredReplica, Plan, RenderedTarget, Replica, action::Role, replace::PREVIOUS_SUFFIX,
-    to_signed,
+    Action,
+    replace::PREVIOUS_SUFFIX,
+    replica::{DesiredReplica, Plan, PlannerState, RenderedTarget, Replica, to_signed},
 };
 use crate::{
     backoff::{crash_delay, recovery_period, retry_delay},
     dependencies::DependencyState,
     observed_container::ObservedContainer,
+    role::Role,
 };
 
 /// Run time after which a container counts as healthy, so that its next crash resets the count.
@@ -173,7 +175,7 @@ impl<'a> Planner<'a> {
         token.clone_into(&mut self.replica.status.restart_token);
         self.replica.status.retry_at = None;
         self.replica.status.quick_deaths = 0;
-        self.replica.memory = super::PlannerState::default();
+        self.replica.memory = PlannerState::default();
         self.enter(ReplicaState::Restarting, None);
     }
 

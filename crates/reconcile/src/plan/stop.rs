@@ -3,7 +3,7 @@
 
 use smr_model::{Reason, ReplicaState};
 
-use super::{Action, DesiredReplica, steps::Planner};
+use super::{Action, replica::DesiredReplica, steps::Planner};
 
 /// Reason code: the container is being stopped at a user's request.
 const STOPPING: &str = "Stopping";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use smr_model::{EngineSpec, ImageState, ReplicaKey};
+use smr_model::{EngineSpec, ImageState, ReplicaKey, ReplicaStatus, spec::UpdateOrder};
 
 mod delays;
 mod histories;
@@ -12,7 +12,10 @@ mod stop;
 mod volumes;
 
 use super::*;
-use crate::render::{Probe, ProbeCheck, Rendered};
+use crate::{
+    DependencyState, VolumeLocations,
+    render::{Probe, ProbeCheck, Rendered},
+};
 
 use smr_model::spec::{PullPolicy, RestartPolicy};
 

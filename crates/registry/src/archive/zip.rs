@@ -7,7 +7,10 @@ use std::{
 
 use zip::{ZipArchive, result::ZipError};
 
-use super::unpack::{BadArchive, EntryTracker, Limits};
+use super::{
+    bad_archive::BadArchive,
+    unpack::{EntryTracker, Limits},
+};
 use crate::Error;
 
 /// The metadata directory that macOS adds to archives.

@@ -6,8 +6,7 @@ use smr_model::{NodeStatus, NodeVolumes, ReplicaKey, ReplicaStatus};
 use smr_replicas::Report;
 use smr_state::{Command, Op, Txn};
 
-use super::json;
-use crate::{Ms, keyspace};
+use crate::{keyspace, mirror::json, time::Ms};
 
 /// The retry delay for a failed write.
 const RETRY_DELAY: Ms = 200;

@@ -10,14 +10,14 @@ use smr_state::{Command, MemoryView};
 
 use super::{Leader, WriteKind};
 use crate::{
-    Ms,
     bug::Bug,
     context::Context,
-    disk::Config,
     log::Message,
     mirror::Mirror,
-    node::RELAYED_PING_TIMEOUT,
+    network::RELAYED_PING_TIMEOUT,
     raft::{Raft, TRANSFER_TIMEOUT},
+    time::Ms,
+    voter_config::Config,
 };
 
 const PING_INTERVAL: Ms = 1000;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use smr_model::{Assignment, ReplicaState, ReplicaStatus};
 use smr_state::{Event, EventKind, KeyValue};
 
-use crate::{agent::json, bug::Bug, context::Context, keyspace};
+use crate::{bug::Bug, context::Context, keyspace, mirror::json};
 
 /// Returns the events that the agent of node `me` receives: all of them, unless a bug is injected.
 pub(super) fn events<'a>(me: u64, events: &'a [Event], cx: &mut Context<'_>) -> Cow<'a, [Event]> {

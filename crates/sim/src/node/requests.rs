@@ -9,13 +9,14 @@ use smr_state::{CmpOp, Command, CommandResult, Compare, Op, RangeQuery, Response
 
 use super::Node;
 use crate::{
-    Ms,
-    agent::{Claim, json},
+    agent::Claim,
     bug::Bug,
     context::{Context, WorldEffect},
     keyspace,
     leader::WriteKind,
     log::{Entry, LeaderRequest, LeaderResponse, Message, Origin, Payload},
+    mirror::json,
+    time::Ms,
 };
 
 /// The request timeout.

@@ -8,7 +8,7 @@ use crate::{
     context::Context,
     disk::Record,
     log::{Entry, Message, Payload},
-    replica::Snapshot,
+    snapshot::Snapshot,
 };
 
 /// The maximum number of entries per message.

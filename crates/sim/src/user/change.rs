@@ -13,13 +13,12 @@ use smr_model::{
 use smr_state::{CmpOp, Compare, KeyRange, Op, Txn};
 
 use crate::{
-    Ms,
-    agent::json,
     engine::READINESS_LABEL,
     keyspace,
-    mirror::Object,
+    mirror::{Object, json},
     node::Node,
     random::Random,
+    time::Ms,
     world::{VOLUMES, World},
 };
 

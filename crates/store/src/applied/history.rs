@@ -16,7 +16,7 @@ use std::{
 
 use smr_state::{HISTORY_END, HISTORY_START, View, Visitor};
 
-use super::Fault;
+use super::fault::Fault;
 use crate::dir::{create_dir, create_file};
 
 /// Size at which a new file is started.

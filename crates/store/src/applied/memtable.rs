@@ -14,8 +14,9 @@ use std::{
 use smr_state::{Changes, HISTORY_END, HISTORY_START, Layer, View, Visitor};
 
 use super::{
-    Fault, SledView,
+    fault::Fault,
     history::{self, HistoryIndex},
+    sled_view::SledView,
 };
 
 /// Number of buffered non-history changes that triggers a full flush.

@@ -17,8 +17,10 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 
-use super::{RpcResult, Sender};
-use crate::batch::{LogId, TypeConfig, Vote};
+use crate::{
+    batch::{LogId, TypeConfig, Vote},
+    raft_network::sender::{RpcResult, Sender},
+};
 
 /// Size from which an append counts as large. Any link fast enough for a cluster delivers smaller
 /// ones within a heartbeat interval.

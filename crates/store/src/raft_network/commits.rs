@@ -15,8 +15,10 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-use super::Sender;
-use crate::batch::{LogId, TypeConfig};
+use crate::{
+    batch::{LogId, TypeConfig},
+    raft_network::sender::Sender,
+};
 
 /// Delay of a commit notification when no writer is waiting on a follower.
 const NOTIFY_DELAY: Duration = Duration::from_millis(2);

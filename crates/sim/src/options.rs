@@ -1,0 +1,20 @@
+//! The parameters of one simulation.
+
+use crate::bug::Bug;
+
+/// The parameters of a simulation.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// The seed for all randomness.
+    pub seed: u64,
+    /// The number of user actions and faults before everything is repaired.
+    pub steps: u64,
+    /// The number of nodes; chosen by the seed if absent.
+    pub nodes: Option<u64>,
+    /// Whether to keep the whole trace.
+    pub trace: bool,
+    /// Whether to disable injected faults. Containers still crash.
+    pub calm: bool,
+    /// A bug to inject.
+    pub bug: Option<Bug>,
+}

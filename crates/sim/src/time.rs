@@ -1,0 +1,4 @@
+//! Simulated time.
+
+/// Milliseconds of simulated time.
+pub(crate) type Ms = u64;
