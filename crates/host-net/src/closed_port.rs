@@ -1,10 +1,12 @@
-//! Detects host firewalls that block traffic from other nodes to the device's port.
+//! Detects host firewalls that block a port of this process.
 //!
 //! An accept in our own table would not help, because a packet must pass every chain on the hook.
 //! This module changes nothing: it reports the likely chain and the command that opens the port.
 
+use smr_mesh::{HostPort, Transport};
+
 use crate::{
-    HostError, HostNet,
+    HostError,
     firewall::nft_error,
     legacy,
     netlink::Netlink,
@@ -23,24 +25,28 @@ pub struct ClosedPort {
     pub command: String,
 }
 
-impl HostNet {
-    /// Returns the chains that probably block this UDP port. Replies to the host's own packets may
-    /// still pass, so report these only when no traffic arrives.
-    pub async fn closed_port(&self, port: u16) -> Result<Vec<ClosedPort>, HostError> {
-        let mut closed = closed_in_nft(port)?;
-        if let Some(program) = legacy::filter_program().await
-            && is_closed_in_iptables(&legacy::input_rules(program).await?, port)
-        {
-            closed.push(ClosedPort {
-                chain: format!("{program} INPUT"),
-                command: format!("{program} -I INPUT -p udp --dport {port} -j ACCEPT"),
-            });
-        }
-        Ok(closed)
+/// Returns the chains that probably block this port. Replies to the host's own UDP packets may still
+/// pass, so report a UDP port only when no traffic arrives.
+pub async fn closed_port(port: HostPort) -> Result<Vec<ClosedPort>, HostError> {
+    let mut closed = closed_in_nft(port)?;
+    if let Some(program) = legacy::filter_program().await
+        && is_closed_in_iptables(&legacy::input_rules(program).await?, port)
+    {
+        let chain = format!("{program} INPUT");
+        closed.push(ClosedPort { chain, command: iptables_command(program, port) });
     }
+    Ok(closed)
 }
 
-fn closed_in_nft(port: u16) -> Result<Vec<ClosedPort>, HostError> {
+fn protocol(port: HostPort) -> &'static str {
+    if port.transport == Transport::Tcp { "tcp" } else { "udp" }
+}
+
+fn iptables_command(program: &str, port: HostPort) -> String {
+    format!("{program} -I INPUT -p {} --dport {} -j ACCEPT", protocol(port), port.number)
+}
+
+fn closed_in_nft(port: HostPort) -> Result<Vec<ClosedPort>, HostError> {
     let list_error = |source| nft_error("list firewall rules", source);
     let mut socket =
         Netlink::netfilter().map_err(|source| HostError::Open { family: "netfilter", source })?;
@@ -49,7 +55,20 @@ fn closed_in_nft(port: u16) -> Result<Vec<ClosedPort>, HostError> {
         let chains = nft::chains(&mut socket, family).map_err(list_error)?;
         let is_input = |hook: Option<(u32, i32)>| hook.is_some_and(|(hook, _)| hook == INPUT_HOOK);
         for chain in chains.iter().filter(|chain| is_input(chain.hook)) {
-            let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(list_error)?;
+            let mut rules =
+                nft::rules(&mut socket, family, &chain.table, None).map_err(list_error)?;
+            for rule in &mut rules {
+                let Some(set) = rule.ports.set.take() else { continue };
+                let members =
+                    nft::members(&mut socket, family, &chain.table, &set).map_err(list_error)?;
+                let ports = members
+                    .iter()
+                    .filter_map(|key| key.first_chunk().copied().map(u16::from_be_bytes));
+                // A set with ranges starts at 0. They are not inspected: assume all ports.
+                rule.ports
+                    .ranges
+                    .extend(ports.map(|it| if it == 0 { 0..=u16::MAX } else { it..=it }));
+            }
             if is_closed(&rules, &chain.name, chain.drops, port) {
                 let has_ufw = chains.iter().any(|it| it.name.starts_with("ufw-"));
                 closed.push(ClosedPort {
@@ -63,9 +82,11 @@ fn closed_in_nft(port: u16) -> Result<Vec<ClosedPort>, HostError> {
 }
 
 /// Returns whether a chain denies by default and no rule in its table accepts the port.
-fn is_closed(rules: &[RuleInfo], chain: &str, drops: bool, port: u16) -> bool {
+fn is_closed(rules: &[RuleInfo], chain: &str, drops: bool, port: HostPort) -> bool {
     let opens = |rule: &RuleInfo| {
-        rule.accepts && rule.udp_ports.as_ref().is_some_and(|ports| ports.contains(&port))
+        rule.accepts
+            && rule.ports.allows_transport(port.transport)
+            && rule.ports.ranges.iter().any(|range| range.contains(&port.number))
     };
     let mut own = rules.iter().filter(|rule| rule.chain == chain);
     let refuses = match own.find(|rule| rule.unconditional && (rule.denies || rule.accepts)) {
@@ -75,21 +96,29 @@ fn is_closed(rules: &[RuleInfo], chain: &str, drops: bool, port: u16) -> bool {
     refuses && !rules.iter().any(opens)
 }
 
-fn open_port_command(family: &str, table: &str, chain: &str, has_ufw: bool, port: u16) -> String {
+fn open_port_command(
+    family: &str,
+    table: &str,
+    chain: &str,
+    has_ufw: bool,
+    port: HostPort,
+) -> String {
     match (family, table, chain) {
         (_, "firewalld", _) => {
-            format!("firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload")
+            format!("firewall-cmd --permanent --add-port={port} && firewall-cmd --reload")
         }
-        ("ip", "filter", "INPUT") if has_ufw => format!("ufw allow {port}/udp"),
-        ("ip", "filter", "INPUT") => {
-            format!("iptables -I INPUT -p udp --dport {port} -j ACCEPT")
-        }
-        _ => format!("nft insert rule {family} {table} {chain} udp dport {port} accept"),
+        ("ip", "filter", "INPUT") if has_ufw => format!("ufw allow {port}"),
+        ("ip", "filter", "INPUT") => iptables_command("iptables", port),
+        _ => format!(
+            "nft insert rule {family} {table} {chain} {} dport {} accept",
+            protocol(port),
+            port.number
+        ),
     }
 }
 
 /// Like `is_closed`, for the output of `iptables -S INPUT`.
-fn is_closed_in_iptables(rules: &[Vec<String>], port: u16) -> bool {
+fn is_closed_in_iptables(rules: &[Vec<String>], port: HostPort) -> bool {
     let option_value = |rule: &[String], option: &str| {
         rule.windows(2).find(|words| words[0] == option).map(|words| words[1].clone())
     };
@@ -99,12 +128,11 @@ fn is_closed_in_iptables(rules: &[Vec<String>], port: u16) -> bool {
             ports.split(',').any(|part| {
                 let (first, last) = part.split_once(':').unwrap_or((part, part));
                 let number = |text: &str| text.parse::<u16>().ok();
-                number(first).zip(number(last)).is_some_and(|(a, b)| (a..=b).contains(&port))
+                number(first).zip(number(last)).is_some_and(|(a, b)| (a..=b).contains(&port.number))
             })
         };
         option_value(rule, "-j").as_deref() == Some("ACCEPT")
-            && option_value(rule, "-p")
-                .is_none_or(|protocol| protocol == "udp" || protocol == "all")
+            && option_value(rule, "-p").is_none_or(|name| name == protocol(port) || name == "all")
             && ports.as_deref().is_some_and(contains)
     };
     let policy = rules.iter().find(|rule| rule.first().is_some_and(|word| word == "-P"));
@@ -126,6 +154,8 @@ fn is_closed_in_iptables(rules: &[Vec<String>], port: u16) -> bool {
 mod tests {
     use super::*;
 
+    const WIREGUARD: HostPort = HostPort { transport: Transport::Udp, number: 51820 };
+
     fn rule(accepts: bool, unconditional: bool, udp: Option<u16>) -> RuleInfo {
         RuleInfo {
             table: "t".to_owned(),
@@ -136,14 +166,17 @@ mod tests {
             counters: None,
             denies: !accepts,
             accepts,
-            udp_ports: udp.map(|port| port..=port),
+            ports: nft::MatchedPorts {
+                ranges: udp.map(|port| port..=port).into_iter().collect(),
+                ..Default::default()
+            },
             body: Vec::new(),
         }
     }
 
     #[test]
     fn a_chain_is_closed_if_nothing_opens_the_port() {
-        let closed = |rules: &[RuleInfo], drops| is_closed(rules, "input", drops, 51820);
+        let closed = |rules: &[RuleInfo], drops| is_closed(rules, "input", drops, WIREGUARD);
         let (ssh, ours) = (rule(true, false, Some(22)), rule(true, false, Some(51820)));
         let (all, none) = (rule(true, true, None), rule(false, true, None));
         assert!(closed(&[], true) && !closed(&[], false));
@@ -159,7 +192,7 @@ mod tests {
     fn legacy_iptables_gives_the_same_result() {
         let refuses = |text: &str| {
             let lines = text.lines().map(|line| line.split(' ').map(str::to_owned).collect());
-            is_closed_in_iptables(&lines.collect::<Vec<Vec<String>>>(), 51820)
+            is_closed_in_iptables(&lines.collect::<Vec<Vec<String>>>(), WIREGUARD)
         };
         assert!(!refuses("-P INPUT ACCEPT"));
         assert!(refuses("-P INPUT DROP\n-A INPUT -i lo -j ACCEPT"));
@@ -174,7 +207,7 @@ mod tests {
     #[test]
     fn the_command_fits_the_firewall() {
         let command =
-            |family, table, chain, ufw| open_port_command(family, table, chain, ufw, 51820);
+            |family, table, chain, ufw| open_port_command(family, table, chain, ufw, WIREGUARD);
         assert_eq!(
             command("inet", "filter", "input", false),
             "nft insert rule inet filter input udp dport 51820 accept"

@@ -240,7 +240,7 @@ mod tests {
             counters: None,
             denies: refuses,
             accepts: !refuses,
-            udp_ports: None,
+            ports: nft::MatchedPorts::default(),
             body: Vec::new(),
         }
     }

@@ -44,7 +44,7 @@ use std::{
 use ipnet::IpNet;
 use tokio::sync::Mutex;
 
-pub use closed_port::ClosedPort;
+pub use closed_port::{ClosedPort, closed_port};
 pub use conntrack::has_busy_connections;
 pub use error::HostError;
 pub use firewall::{DropCounter, Warning};

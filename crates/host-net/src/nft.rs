@@ -4,8 +4,9 @@
 //! The constants are from `linux/netfilter/nf_tables.h`. Rules are encoded as `nft` and
 //! `iptables-nft` encode them, so both tools can print them in full.
 
-use std::{io, ops::RangeInclusive};
+use std::io;
 
+pub(crate) use self::ports::MatchedPorts;
 use crate::netlink::{
     APPEND, Attributes, CREATE, DUMP, Message, Netlink, REQUEST, attribute, attributes, number,
     text,
@@ -105,8 +106,7 @@ pub(crate) struct RuleInfo {
     pub(crate) denies: bool,
     /// Whether it accepts.
     pub(crate) accepts: bool,
-    /// The UDP ports that the rule matches, if any. Ports given as a set are treated as all ports.
-    pub(crate) udp_ports: Option<RangeInclusive<u16>>,
+    pub(crate) ports: MatchedPorts,
     /// The expressions without counter values, so that equal rules have equal bytes.
     pub(crate) body: Vec<u8>,
 }
@@ -377,7 +377,7 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
         unconditional: true,
         denies: false,
         accepts: false,
-        udp_ports: None,
+        ports: MatchedPorts::default(),
         counters: None,
         body: Vec::new(),
     };
@@ -422,7 +422,7 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
             }
         }
     }
-    rule.udp_ports = ports.into_udp_ports();
+    rule.ports = ports.finish();
     Some(rule)
 }
 

@@ -112,7 +112,8 @@ impl PortRules {
     pub async fn ensure(&mut self, routing: &PortRouting) -> Result<EnsureOutcome, HostError> {
         let mut outcome = EnsureOutcome::default();
         let before = std::mem::replace(&mut self.state, State::Unknown);
-        if routing.ports.is_empty() && routing.replicas.is_empty() && !routing.has_remote_backends {
+        let has_ports = !routing.ports.is_empty() || !routing.paused.is_empty();
+        if !has_ports && routing.replicas.is_empty() && !routing.has_remote_backends {
             if !matches!(before, State::Absent) {
                 remove(&mut self.socket, &self.name, &RouteNetlink::open()?, &mut outcome).await?;
             }

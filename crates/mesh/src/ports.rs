@@ -2,7 +2,7 @@
 //! driver turns it into kernel rules.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
 };
@@ -107,6 +107,12 @@ pub struct PortRouting {
     pub transit: Option<TransitPath>,
     /// The published ports.
     pub ports: BTreeMap<HostPort, PortForwarding>,
+    /// The `ports` that another program uses on this node. Only clients that other nodes forward are
+    /// translated.
+    pub yielded: BTreeSet<HostPort>,
+    /// Ports whose socket is about to close for a restart. New connections are dropped for 10 s, so
+    /// that clients retransmit instead of being refused.
+    pub paused: BTreeSet<HostPort>,
     /// The local replicas that the proxies of other nodes connect to: from a
     /// [`Transit::Replica`](crate::Transit::Replica) address and port to the container's.
     pub replicas: BTreeMap<(Transport, SocketAddrV4), SocketAddrV4>,

@@ -9,8 +9,12 @@ use std::{
 use futures_util::future::BoxFuture;
 use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
 use smr_control::{Control, NetworkState, Reflector, keyspace};
+use smr_host_net::closed_port;
 use smr_host_net::{Bridge, ClosedPort, HostNet, HostPlan, Warning};
-use smr_mesh::{LinkReport, NextHops, Plan, PlanInput, PublicKey, plan, rotation::secondary_keys};
+use smr_mesh::{
+    HostPort, LinkReport, NextHops, Plan, PlanInput, PublicKey, Transport, plan,
+    rotation::secondary_keys,
+};
 use smr_model::Health;
 use smr_overlay::device::{Event, PeerConfig, PeerStatus};
 use smr_store::KeyRange;
@@ -532,17 +536,14 @@ impl Mesh {
 
     /// If nothing arrives from peers, reports the firewall chains that probably block the port.
     async fn diagnose_blocked_port(&self) {
-        let (Some(TunnelDevice::Userspace(device)), Some(host)) =
-            (self.tunnel.as_deref(), self.host.as_deref())
-        else {
-            return;
-        };
+        let Some(TunnelDevice::Userspace(device)) = self.tunnel.as_deref() else { return };
         let peers = device.status().peers;
         let is_silent = |peer: &PeerStatus| peer.alive == Some(false);
         let receives_nothing = peers.iter().any(|peer| is_silent(peer) && peer.rx_bytes == 0)
             || (!peers.is_empty() && peers.iter().all(is_silent));
         let port = self.context.config.overlay.port;
-        let found = if receives_nothing { host.closed_port(port).await } else { Ok(Vec::new()) };
+        let udp = HostPort { transport: Transport::Udp, number: port };
+        let found = if receives_nothing { closed_port(udp).await } else { Ok(Vec::new()) };
         let closed = found.unwrap_or_else(|error| {
             tracing::debug!(error = %error_chain(&error), "cannot inspect the host firewall");
             Vec::new()

@@ -1,10 +1,13 @@
-//! Determines from its expressions which UDP ports another program's rule matches.
+//! Determines from its expressions which ports another program's rule matches.
 
 use std::ops::RangeInclusive;
+
+use smr_mesh::Transport;
 
 use super::super::netlink::{attribute, number, text};
 
 const META_L4PROTO: u32 = 16;
+const TCP: u8 = 6;
 const UDP: u8 = 17;
 const TRANSPORT_HEADER: u32 = 2;
 const NETWORK_HEADER: u32 = 1;
@@ -19,12 +22,27 @@ enum Loaded {
     DestinationPort,
 }
 
+/// The destination ports that a rule matches.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct MatchedPorts {
+    /// The IP protocol number, if the rule names one.
+    pub(crate) protocol: Option<u8>,
+    pub(crate) ranges: Vec<RangeInclusive<u16>>,
+    /// The name of a set with further ports.
+    pub(crate) set: Option<String>,
+}
+
+impl MatchedPorts {
+    pub(crate) fn allows_transport(&self, transport: Transport) -> bool {
+        self.protocol.is_none_or(|it| it == if transport == Transport::Tcp { TCP } else { UDP })
+    }
+}
+
 /// The parser state for one rule.
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     loaded: Loaded,
-    other_protocol: bool,
-    ports: Option<RangeInclusive<u16>>,
+    matched: MatchedPorts,
 }
 
 impl Ports {
@@ -47,9 +65,12 @@ impl Ports {
                 let compared = attribute(data, 3).and_then(|data| attribute(data, 1));
                 self.compare(value(2) == Some(EQUAL), compared.unwrap_or_default());
             }
-            // Sets and ranges are not inspected: assume all ports.
-            "lookup" | "range" if self.loaded == Loaded::DestinationPort => {
-                self.ports = Some(0..=u16::MAX);
+            "lookup" if self.loaded == Loaded::DestinationPort => {
+                self.matched.set = attribute(data, 1).map(text);
+            }
+            // Ranges are not inspected: assume all ports.
+            "range" if self.loaded == Loaded::DestinationPort => {
+                self.matched.ranges.push(0..=u16::MAX)
             }
             "match" => self.extension(data),
             _ => {}
@@ -59,11 +80,11 @@ impl Ports {
     fn compare(&mut self, is_equal: bool, value: &[u8]) {
         match (self.loaded, value) {
             (Loaded::Protocol, [protocol, ..]) if is_equal => {
-                self.other_protocol |= *protocol != UDP;
+                self.matched.protocol = Some(*protocol)
             }
             (Loaded::DestinationPort, &[high, low, ..]) => {
                 let port = u16::from_be_bytes([high, low]);
-                self.ports = Some(if is_equal { port..=port } else { 0..=u16::MAX });
+                self.matched.ranges.push(if is_equal { port..=port } else { 0..=u16::MAX });
             }
             _ => {}
         }
@@ -72,22 +93,31 @@ impl Ports {
     /// Processes an `iptables` match extension.
     fn extension(&mut self, data: &[u8]) {
         let info = attribute(data, 3).unwrap_or_default();
+        let port =
+            |index: usize| Some(u16::from_ne_bytes(info.get(index * 2..)?.first_chunk().copied()?));
         match attribute(data, 1).map(text).as_deref() {
-            // The source port range, the destination port range and the invert flags.
-            Some("udp") => {
-                if let &[_, _, _, _, a, b, c, d, ..] = info {
-                    self.ports = Some(u16::from_ne_bytes([a, b])..=u16::from_ne_bytes([c, d]));
-                }
+            // The source port range, then the destination port range.
+            Some(name @ ("udp" | "tcp")) => {
+                self.matched.protocol = Some(if name == "tcp" { TCP } else { UDP });
+                let range = port(2).zip(port(3)).map(|(first, last)| first..=last);
+                // A rule for TCP flags names no port.
+                self.matched.ranges.extend(range.filter(|range| *range != (0..=u16::MAX)));
             }
-            Some("multiport") => self.ports = Some(0..=u16::MAX),
-            Some("tcp") => self.other_protocol = true,
+            // The direction, a count, 15 ports, and for each port whether it starts a range.
+            Some("multiport") => {
+                let range = |index: usize| {
+                    let starts_range = info.get(32 + index).is_some_and(|flag| *flag != 0);
+                    Some(port(1 + index)?..=port(1 + index + usize::from(starts_range))?)
+                };
+                let count = info.get(1).copied().unwrap_or_default().min(15);
+                self.matched.ranges.extend((0..count.into()).filter_map(range));
+            }
             _ => {}
         }
     }
 
-    /// Returns the ports, or `None` if the rule matches another protocol or no port.
-    pub(super) fn into_udp_ports(self) -> Option<RangeInclusive<u16>> {
-        self.ports.filter(|_| !self.other_protocol)
+    pub(super) fn finish(self) -> MatchedPorts {
+        self.matched
     }
 }
 
@@ -95,12 +125,12 @@ impl Ports {
 mod tests {
     use super::{super::super::netlink::Attributes, *};
 
-    fn ports(parts: &[(&str, Attributes)]) -> Option<RangeInclusive<u16>> {
+    fn ports(parts: &[(&str, Attributes)]) -> MatchedPorts {
         let mut ports = Ports::default();
         for (name, data) in parts {
             ports.visit(name, data.as_slice());
         }
-        ports.into_udp_ports()
+        ports.finish()
     }
 
     fn protocol(number: u8) -> [(&'static str, Attributes); 2] {
@@ -120,19 +150,23 @@ mod tests {
     fn ports_are_read_in_every_form() {
         let number = 51820_u16.to_be_bytes();
         let [meta, udp] = protocol(UDP);
-        let [_, tcp] = protocol(6);
         let is_port = ("cmp", equal(&number));
-        assert_eq!(
-            ports(&[meta.clone(), udp.clone(), port(), is_port.clone()]),
-            Some(51820..=51820)
+        let matched = ports(&[meta.clone(), udp.clone(), port(), is_port.clone()]);
+        assert_eq!(matched.ranges, [51820..=51820]);
+        assert!(
+            matched.allows_transport(Transport::Udp) && !matched.allows_transport(Transport::Tcp)
         );
-        assert_eq!(ports(&[meta.clone(), tcp, port(), is_port.clone()]), None);
-        assert_eq!(ports(&[meta.clone(), udp]), None);
-        assert_eq!(ports(&[is_port]), None, "it compares something else");
-        assert_eq!(ports(&[port(), ("lookup", Attributes::new())]), Some(0..=u16::MAX));
-        let info: Vec<u8> =
-            [0, u16::MAX, 51000, 52000].iter().flat_map(|it: &u16| it.to_ne_bytes()).collect();
-        let extension = Attributes::new().text(1, "udp").bytes(3, &info);
-        assert_eq!(ports(&[("match", extension)]), Some(51000..=52000));
+        assert!(ports(&[meta, udp]).ranges.is_empty());
+        assert!(ports(&[is_port]).ranges.is_empty(), "it compares something else");
+        let lookup = ("lookup", Attributes::new().text(1, "__set0"));
+        assert_eq!(ports(&[port(), lookup]).set.as_deref(), Some("__set0"));
+        let extension = |name: &str, info: &[u8]| {
+            ports(&[("match", Attributes::new().text(1, name).bytes(3, info))]).ranges
+        };
+        let bytes =
+            |ports: &[u16]| -> Vec<u8> { ports.iter().flat_map(|it| it.to_ne_bytes()).collect() };
+        assert_eq!(extension("udp", &bytes(&[0, u16::MAX, 51000, 52000])), [51000..=52000]);
+        let list = [vec![1, 3], bytes(&[22, 8000, 8010]), vec![0; 24], vec![0, 1, 0]].concat();
+        assert_eq!(extension("multiport", &list), [22..=22, 8000..=8010, 8010..=8010]);
     }
 }

@@ -42,7 +42,7 @@ const FORWARDED: NamedSet = NamedSet::new("forwarded", 2, MembersKind::PortChain
 const REPLICAS: NamedSet = NamedSet::new("replicas", 3, MembersKind::Endpoints);
 /// The ports without a ready replica.
 const UNSERVED: NamedSet = NamedSet::new("unserved", 4, MembersKind::Ports);
-/// The ports without a ready replica, while their clients are made to wait.
+/// The paused ports and those without a ready replica, while their clients are made to wait.
 const WAITING: NamedSet = NamedSet::new("waiting", 5, MembersKind::ExpiringPorts);
 /// The addresses of the other nodes.
 const NODES: NamedSet = NamedSet::new("nodes", 6, MembersKind::Addresses);
@@ -222,6 +222,17 @@ fn chain_name(kind: &str, port: HostPort) -> String {
 fn add_ports(table: &mut Ruleset, plan: &PortPlan<'_>) {
     let [mut entry, mut forwarded, mut unserved, mut waiting] = [const { Elements::new() }; 4];
     for (&port, forwarding) in &plan.routing.ports {
+        let slots = [true, false].map(|is_v4| plan.forwarded_slots(port, is_v4));
+        let rules: Vec<Rule> =
+            slots.into_iter().filter_map(|slots| balance(port, forwarding, slots)).collect();
+        if !rules.is_empty() {
+            let chain = chain_name("forwarded", port);
+            table.chains.insert(chain.clone(), rules);
+            forwarded.insert(port_key(port), Value::Chain(chain));
+        }
+        if plan.routing.yielded.contains(&port) {
+            continue;
+        }
         let name = forwarding.name.as_str();
         let chain = chain_name("entry", port);
         if !forwarding.allow.is_empty() {
@@ -242,15 +253,12 @@ fn add_ports(table: &mut Ruleset, plan: &PortPlan<'_>) {
         let rules = slots.into_iter().filter_map(|slots| balance(port, forwarding, slots));
         table.chains.entry(chain.clone()).or_default().extend(rules);
         entry.insert(port_key(port), Value::Chain(chain));
-
-        let slots = [true, false].map(|is_v4| plan.forwarded_slots(port, is_v4));
-        let rules: Vec<Rule> =
-            slots.into_iter().filter_map(|slots| balance(port, forwarding, slots)).collect();
-        if !rules.is_empty() {
-            let chain = chain_name("forwarded", port);
-            table.chains.insert(chain.clone(), rules);
-            forwarded.insert(port_key(port), Value::Chain(chain));
-        }
+    }
+    for &port in &plan.routing.paused {
+        let chain = chain_name("paused", port);
+        table.push(&chain, rule().port_in(&WAITING).drop(), "the node is restarting");
+        waiting.insert(port_key(port), Value::Expiring(NO_REPLICA_GRACE));
+        entry.insert(port_key(port), Value::Chain(chain));
     }
     let sets = [(ENTRY, entry), (FORWARDED, forwarded), (UNSERVED, unserved), (WAITING, waiting)];
     table.sets.extend(sets);

@@ -108,8 +108,14 @@ fn dockers_own_tables_let_the_overlay_in() {
 fn a_blocked_port_is_reported_with_a_fix() {
     lab::isolated("foreign::a_blocked_port_is_reported_with_a_fix", async || {
         let _lab = Lab::build(Firewall::None);
-        let host = HostNet::new("smr").unwrap();
-        let closed = async || host.closed_port(51820).await.unwrap();
+        let closed = async || {
+            smr_host_net::closed_port(smr_mesh::HostPort {
+                transport: smr_mesh::Transport::Udp,
+                number: 51820,
+            })
+            .await
+            .unwrap()
+        };
         assert_eq!(closed().await, []);
         nft(
             "table inet guard { chain in { type filter hook input priority 0; policy drop; ct state established accept; tcp dport 22 accept; }; }",
