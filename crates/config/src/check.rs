@@ -68,6 +68,7 @@ pub(crate) fn value(
         Kind::Urls => list(written, "a list of addresses", url).map(Value::Texts),
         Kind::Domains => list(written, "a list of DNS names", domain).map(Value::Texts),
         Kind::Ips => list(written, "a list of IP addresses", ip).map(Value::Texts),
+        Kind::Networks => list(written, "a list of networks", network).map(Value::Texts),
         Kind::Ip => {
             let text = written.text("an IP address")?;
             ip(text).map(Value::Text).map_err(value_fault)
@@ -335,6 +336,16 @@ fn domain(text: &str) -> Result<String, String> {
     }
     let more = if is_ip { " (addresses belong in node.ips)" } else { "" };
     Err(format!("{} is not a DNS name{more}; write e.g. \"node-1.example.com\"", quote(text)))
+}
+
+fn network(text: &str) -> Result<String, String> {
+    match crate::http::parse_network(text) {
+        Some(_) => Ok(text.to_owned()),
+        None => Err(format!(
+            "{} is not an IP address or a network; write e.g. \"192.0.2.0/24\"",
+            quote(text)
+        )),
+    }
 }
 
 fn ip(text: &str) -> Result<String, String> {

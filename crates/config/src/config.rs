@@ -12,6 +12,7 @@ use crate::{
     Alerts, ConfigErrors, Dashboard, Problem, cross_check,
     gitops::{Gitops, Packs},
     host::Host,
+    http::Http,
     network::{Dns, Etcd, Overlay},
     parse::{self, Override},
     setting::{Origin, Settings},
@@ -36,6 +37,8 @@ pub struct Config {
     pub overlay: Overlay,
     /// `[dns]`
     pub dns: Dns,
+    /// `[http]`
+    pub http: Http,
     /// `[etcd]`
     pub etcd: Etcd,
     /// `[telemetry]`
@@ -360,6 +363,7 @@ impl Config {
             },
             overlay: Overlay::from_settings(s),
             dns: Dns::from_settings(s),
+            http: Http::from_settings(s),
             etcd: Etcd::from_settings(s),
             telemetry: Telemetry {
                 listen: s.addresses("telemetry.listen").to_vec(),

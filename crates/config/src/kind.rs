@@ -47,6 +47,8 @@ pub(crate) enum Kind {
     Urls,
     Domains,
     Ips,
+    /// IP addresses or networks with a prefix length.
+    Networks,
     /// One IP address of a machine.
     Ip,
     /// A private IPv4 network with its prefix length.

@@ -202,7 +202,12 @@ fn as_toml(kind: Kind, text: &str) -> String {
     let trimmed = text.trim();
     match kind {
         Kind::Integer { .. } | Kind::Number { .. } | Kind::Bool => trimmed.to_owned(),
-        Kind::Addresses { .. } | Kind::Domains | Kind::Ips | Kind::Paths | Kind::Urls => {
+        Kind::Addresses { .. }
+        | Kind::Domains
+        | Kind::Ips
+        | Kind::Networks
+        | Kind::Paths
+        | Kind::Urls => {
             // `["a"]` is TOML, `[::1]:80` an address.
             let inside = trimmed.strip_prefix('[').map(str::trim_start);
             if inside.is_some_and(|inside| inside.starts_with(['"', '\'', ']'])) {

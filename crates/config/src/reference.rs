@@ -81,6 +81,7 @@ pub(crate) fn type_of(kind: Kind) -> String {
         Kind::Peer => "DNS name or IP address, with a port".to_owned(),
         Kind::Urls => "list of `https://` addresses".to_owned(),
         Kind::Domains => "list of DNS names, `*.` allowed in front".to_owned(),
+        Kind::Networks => "list of IP addresses or networks".to_owned(),
         Kind::Ips => "list of IP addresses".to_owned(),
         Kind::Ip => "IP address".to_owned(),
         Kind::Age { .. } => "duration, or `off`".to_owned(),

@@ -79,7 +79,7 @@ fn property(field: &Field) -> Value {
         Kind::Urls => {
             json!({"type": "array", "items": {"type": "string", "pattern": "^https://"}})
         }
-        Kind::Addresses { empty: true } | Kind::Domains | Kind::Ips => texts(),
+        Kind::Addresses { empty: true } | Kind::Domains | Kind::Ips | Kind::Networks => texts(),
         Kind::Addresses { empty: false } => {
             json!({"type": "array", "items": {"type": "string"}, "minItems": 1})
         }

@@ -30,6 +30,10 @@ pub(crate) const SECTIONS: &[Section] = &[
             only on the addresses of Docker's bridges, never on the host's other addresses.",
     },
     Section {
+        key: "http",
+        doc: "The HTTP proxy for `routes`. It listens only while the cluster has a route.",
+    },
+    Section {
         key: "etcd",
         doc: "An etcd v3 API that exposes subnet leases and `custom` objects to etcd clients.",
     },
