@@ -32,8 +32,9 @@ impl PublishedPorts {
 
     /// Applies a replica's status; `None` if the replica was removed.
     pub(crate) fn update(&mut self, key: &ReplicaKey, status: Option<&ReplicaStatus>) {
-        let ports: HostPorts =
-            status.iter().flat_map(|it| &it.ports).flat_map(host_ports).collect();
+        // Docker does not bind ingress ports; the node itself does.
+        let bound = status.iter().flat_map(|it| &it.ports).filter(|port| !port.is_ingress());
+        let ports: HostPorts = bound.flat_map(host_ports).collect();
         if self.by_replica.get(key).map_or(ports.is_empty(), |known| *known == ports) {
             return;
         }

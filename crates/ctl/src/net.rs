@@ -9,7 +9,9 @@ use smr_cli_runtime::{
     output::{CellColour, Table, age},
     settings::Settings,
 };
-use smr_wire::{NetworkPeer, NetworkService, NetworkStatus, NetworkSubnet};
+use smr_wire::{
+    NetworkPeer, NetworkPort, NetworkService, NetworkStatus, NetworkSubnet, PortServer,
+};
 
 use super::{DONE, Outcome};
 
@@ -43,6 +45,10 @@ async fn status(settings: &Settings, output: Output) -> Outcome {
             if !status.networks.is_empty() {
                 printer.line("")?;
                 printer.table(&network_table(&status.networks))?;
+            }
+            if !status.ports.is_empty() {
+                printer.line("")?;
+                printer.table(&port_table(&status.ports))?;
             }
             if output == Output::Wide && !status.services.is_empty() {
                 printer.line("")?;
@@ -126,6 +132,26 @@ fn lease_table(status: &NetworkStatus) -> Table {
             lease.public_address.clone(),
             lease.backend.clone(),
             if lease.network.is_empty() { "(all)".to_owned() } else { lease.network.clone() },
+        ]);
+    }
+    table
+}
+
+fn port_table(ports: &[NetworkPort]) -> Table {
+    let mut table = Table::new(["PORT", "LEADS TO", "READY", "SERVED HERE BY"]);
+    for port in ports {
+        let server = match port.served_by {
+            PortServer::Kernel => "kernel rules",
+            PortServer::Relay => "relay",
+            PortServer::Proxy => "HTTP proxy",
+            PortServer::Container => "a local container with `mode: host`",
+            PortServer::Nothing => "nothing",
+        };
+        table.plain_row([
+            port.port.clone(),
+            if port.object.is_empty() { "(routes)".to_owned() } else { port.object.clone() },
+            port.ready.map_or_else(|| "-".to_owned(), |ready| ready.to_string()),
+            server.to_owned(),
         ]);
     }
     table

@@ -99,6 +99,16 @@ impl Exposures {
         self.revision
     }
 
+    /// Returns whether no object has an ingress port or a route.
+    pub fn is_empty(&self) -> bool {
+        self.objects.is_empty()
+    }
+
+    /// Returns the nodes that the leader has declared down.
+    pub fn down_nodes(&self) -> &BTreeSet<u64> {
+        &self.down
+    }
+
     /// Returns whether anything changed since the last call that can affect the plan or the
     /// credentials of a route.
     pub fn take_changed(&mut self) -> bool {

@@ -1,17 +1,18 @@
-//! Tracks which state this node's DNS answers and service rules reflect.
+//! Tracks which state this node's DNS answers, virtual IPs, published ports and routes
+//! reflect.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 
-/// The maximum time to wait for DNS and service rules to catch up.
+/// The maximum time to wait for all components to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that one component has applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Applied {
     /// The version of the local endpoints:
-    /// [`LocalEndpoints::version`](smr_endpoints::LocalEndpoints::number).
+    /// [`LocalEndpoints::version`](smr_endpoints::LocalEndpoints::version).
     local_version: u64,
     /// The keyspace revision.
     revision: u64,
@@ -21,7 +22,7 @@ impl Applied {
     const MAX: Self = Self { local_version: u64::MAX, revision: u64::MAX };
 }
 
-/// The progress of one component: DNS or service rules.
+/// The progress of one component.
 #[derive(Debug, Clone)]
 pub(crate) struct Progress(Arc<watch::Sender<Applied>>);
 
@@ -47,38 +48,52 @@ impl Progress {
     }
 }
 
-/// A handle for waiting until this node's DNS and service rules have caught up.
+/// A handle for waiting until this node's DNS, rules and proxy have caught up.
 #[derive(Debug, Clone)]
 pub struct AppliedRevisions {
     pub(crate) dns: Progress,
     pub(crate) services: Progress,
+    pub(crate) ingress: Progress,
     /// The group and name of each object that this node routes through a virtual address.
     pub(crate) objects_with_virtual_ip: Arc<watch::Sender<BTreeSet<(String, String)>>>,
+    /// The group and name of each object with ingress ports or routes.
+    pub(crate) exposed_objects: Arc<watch::Sender<BTreeSet<(String, String)>>>,
 }
 
 impl AppliedRevisions {
-    /// Creates the tracker. The flags say which components are running.
-    pub(crate) fn new(dns: bool, services: bool) -> Self {
-        let objects_with_virtual_ip = Arc::new(watch::Sender::default());
-        Self { dns: Progress::new(dns), services: Progress::new(services), objects_with_virtual_ip }
+    /// Creates the tracker. The flags say whether DNS runs, and whether the components that need the
+    /// host's network do.
+    pub(crate) fn new(has_dns: bool, has_host_network: bool) -> Self {
+        Self {
+            dns: Progress::new(has_dns),
+            services: Progress::new(has_host_network),
+            ingress: Progress::new(has_host_network),
+            objects_with_virtual_ip: Arc::default(),
+            exposed_objects: Arc::default(),
+        }
     }
 
-    /// Waits up to a second for both components to apply `revision`. Returns the revision that both
+    fn components(&self) -> [&Progress; 3] {
+        [&self.dns, &self.services, &self.ingress]
+    }
+
+    /// Waits up to a second for all components to apply `revision`. Returns the revision that all
     /// have reached.
     pub async fn wait_for_revision(&self, revision: u64) -> u64 {
-        self.wait_for_both(|applied| applied.revision >= revision).await;
-        self.dns.0.borrow().revision.min(self.services.0.borrow().revision)
+        self.wait_for_all(|applied| applied.revision >= revision).await;
+        self.components().map(|it| it.0.borrow().revision).into_iter().min().unwrap_or_default()
     }
 
-    /// Waits up to a second for both components to apply this version of the local endpoints.
+    /// Waits up to a second for all components to apply this version of the local endpoints.
     pub(crate) async fn wait_for_local(&self, version: u64) {
-        self.wait_for_both(|applied| applied.local_version >= version).await;
+        self.wait_for_all(|applied| applied.local_version >= version).await;
     }
 
-    async fn wait_for_both(&self, is_new: impl Fn(&Applied) -> bool) {
+    async fn wait_for_all(&self, is_new: impl Fn(&Applied) -> bool) {
         let caught_up = async {
-            self.dns.wait_for(&is_new).await;
-            self.services.wait_for(&is_new).await;
+            for component in self.components() {
+                component.wait_for(&is_new).await;
+            }
         };
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
     }
@@ -92,6 +107,7 @@ mod tests {
     async fn the_applied_revision_is_the_minimum_of_dns_and_services() {
         let answered = AppliedRevisions::new(true, true);
         answered.dns.set_applied(0, 7);
+        answered.ingress.set_applied(0, 8);
         assert_eq!(answered.wait_for_revision(0).await, 0);
         answered.services.set_applied(0, 5);
         assert_eq!(answered.wait_for_revision(5).await, 5);

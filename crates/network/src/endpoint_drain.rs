@@ -32,8 +32,11 @@ impl smr_agent::DrainBarrier for DrainBarrier {
         let Withdrawn { replica, addresses, sequence, revision } = withdrawn;
         self.applied.wait_for_local(sequence).await;
         self.wait_for_peers(revision).await;
-        // Only clients of a virtual address reconnect to another replica automatically.
-        if self.applied.objects_with_virtual_ip.borrow().contains(&(replica.group, replica.name)) {
+        // Clients that got the address from DNS keep using it, so their connections never go idle.
+        let object = (replica.group, replica.name);
+        let is_balanced = self.applied.objects_with_virtual_ip.borrow().contains(&object)
+            || self.applied.exposed_objects.borrow().contains(&object);
+        if is_balanced {
             let _ = tokio::time::timeout(IDLE_WAIT_TIMEOUT, wait_until_idle(&addresses)).await;
         }
     }
@@ -70,7 +73,7 @@ impl DrainBarrier {
             match self.peers.wait_for_dns_revision(node, revision).await {
                 Ok(applied) if applied >= revision => {}
                 Ok(_) => {
-                    tracing::warn!(node, "a node's DNS still lists a container that is being stopped")
+                    tracing::warn!(node, "a node still sends clients to a container that is being stopped")
                 }
                 // Do not wait for an unreachable node: it will either be marked down or come back.
                 Err(error) => tracing::debug!(node, %error, "cannot check with a node before stopping a container"),

@@ -11,7 +11,8 @@
 //! - `dns_service` serves DNS; `zone_diff` computes zone updates from endpoint changes.
 //! - `services` maintains the kernel rules that forward virtual addresses to ready replicas;
 //!   `service_plan` computes them.
-//! - `applied_revisions` tracks which revision DNS and those rules reflect. `endpoint_drain` delays stopping
+//! - `ingress` publishes ports on this node and runs the HTTP proxy for routes.
+//! - `applied_revisions` tracks which revision these three reflect. `endpoint_drain` delays stopping
 //!   a container until no node routes to it and its connections are idle.
 //! - `host_input` opens the host's firewall for containers; `etcd_api` serves leases and `custom`
 //!   objects.
@@ -36,6 +37,7 @@ mod endpoint_drain;
 mod etcd_api;
 mod host_input;
 mod host_reservations;
+mod ingress;
 mod keys;
 mod lease;
 mod network;

@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     AppliedRevisions, NetworkShared, NodeClientFactory, container_routes, dns_listener,
-    dns_service, endpoint_drain::DrainBarrier, etcd_api, host_input, host_reservations, networks,
-    overlay, own_network::NO_HOST_NETWORK_MESSAGE, runtime::NodeNetworkControl, services,
-    zone_diff::ZoneDiff,
+    dns_service, endpoint_drain::DrainBarrier, etcd_api, host_input, host_reservations,
+    ingress::Ingress, networks, overlay, own_network::NO_HOST_NETWORK_MESSAGE,
+    runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
 };
 
 /// The network components of a node.
@@ -30,6 +30,8 @@ pub struct Network {
     has_own_network: bool,
     tasks: Vec<JoinHandle<()>>,
     stop: CancellationToken,
+    /// The task for published ports and routes, which is stopped first.
+    ingress: Option<(JoinHandle<()>, CancellationToken)>,
 }
 
 impl Network {
@@ -63,6 +65,7 @@ impl Network {
             has_own_network,
             tasks: Vec::new(),
             stop: CancellationToken::new(),
+            ingress: None,
         }
     }
 
@@ -134,6 +137,16 @@ impl Network {
             applied: self.applied.clone(),
         };
         self.tasks.push(tokio::spawn(services.run()));
+        let stop_ingress = self.stop.child_token();
+        let ingress = Ingress {
+            context: context.clone(),
+            local: agent.local_endpoints(),
+            networks: agent.networks(),
+            docker_ports: agent.published_ports(),
+            applied: self.applied.clone(),
+            stop: stop_ingress.clone(),
+        };
+        self.ingress = Some((tokio::spawn(ingress.run()), stop_ingress));
         if self.config.overlay.enabled {
             self.tasks.push(tokio::spawn(overlay::run(context.clone(), agent.published_ports())));
             let isolated = networks::IsolatedNetworks {
@@ -168,12 +181,20 @@ impl Network {
     /// Stops all components. Rules and routes stay on the host, so that local containers can still
     /// reach each other.
     pub async fn shutdown(self) {
+        if let Some((task, stop)) = self.ingress {
+            stop.cancel();
+            join(task).await;
+        }
         self.stop.cancel();
         for task in self.tasks {
-            if let Err(error) = task.await {
-                tracing::error!(%error, "a network task panicked");
-            }
+            join(task).await;
         }
+    }
+}
+
+async fn join(task: JoinHandle<()>) {
+    if let Err(error) = task.await {
+        tracing::error!(%error, "a network task panicked");
     }
 }
 

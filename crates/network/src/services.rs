@@ -155,9 +155,7 @@ fn masquerade_warnings(bridges: &BTreeSet<String>) -> Vec<String> {
 fn bridges(config: &Config, networks: &Networks) -> BTreeMap<String, (String, ServiceBridge)> {
     let interface = &config.overlay.interface;
     let bridge = |network: &Network| {
-        let chosen = network.options.get(BRIDGE_NAME_OPTION).cloned();
-        // Docker's default bridge name.
-        let name = chosen.or_else(|| Some(format!("br-{}", network.id.get(..12)?)))?;
+        let name = bridge_name(network)?;
         let subnets = network.subnets.iter().filter_map(|it| it.parse::<Ipv4Net>().ok());
         let bridge = ServiceBridge {
             subnets: subnets.map(|it| it.trunc()).collect(),
@@ -165,7 +163,14 @@ fn bridges(config: &Config, networks: &Networks) -> BTreeMap<String, (String, Se
         };
         Some((network.name.clone(), (name, bridge)))
     };
-    networks.values().filter(|network| network.driver == "bridge").filter_map(bridge).collect()
+    networks.values().filter_map(bridge).collect()
+}
+
+/// Returns the interface of a network with the `bridge` driver.
+pub(crate) fn bridge_name(network: &Network) -> Option<String> {
+    let chosen = network.options.get(BRIDGE_NAME_OPTION).cloned();
+    let dockers_default = || Some(format!("br-{}", network.id.get(..12)?));
+    chosen.or_else(dockers_default).filter(|_| network.driver == "bridge")
 }
 
 #[cfg(test)]

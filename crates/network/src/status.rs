@@ -16,7 +16,7 @@ use smr_control::{Control, NetworkState};
 use smr_host_net::{HostNet, KernelWireGuard};
 use smr_mesh::{Plan, TransitPath, is_transit_range};
 use smr_overlay::device::{Device, PeerStatus};
-use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkStatus};
+use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkPort, NetworkStatus};
 use tokio::sync::watch;
 
 use crate::{backend, dns_listener::DnsAddresses, lease::NodeSubnet};
@@ -68,6 +68,8 @@ struct State {
     problems: BTreeMap<&'static str, Vec<String>>,
     dns_server: Option<Arc<smr_dns::Server>>,
     etcd: Vec<SocketAddr>,
+    /// The ports for clients outside the cluster.
+    ports: Vec<NetworkPort>,
 }
 
 impl NetworkShared {
@@ -209,6 +211,10 @@ impl NetworkShared {
 
     pub(crate) fn set_dns_server(&self, server: Option<Arc<smr_dns::Server>>) {
         self.state().dns_server = server;
+    }
+
+    pub(crate) fn set_ports(&self, ports: Vec<NetworkPort>) {
+        self.state().ports = ports;
     }
 
     pub(crate) fn set_etcd(&self, listening: Vec<SocketAddr>) {
@@ -376,6 +382,7 @@ impl NetworkShared {
             leases: state.leases.iter().map(lease).collect(),
             networks,
             services,
+            ports: own.ports.clone(),
             peers,
             dns: own.dns_server.as_ref().map(|server| {
                 let stats = server.stats();

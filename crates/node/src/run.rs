@@ -49,6 +49,7 @@ const MAX_WORKER_THREADS: usize = 4;
 /// Any error that prevents startup; nothing is left running in that case.
 pub fn run(config: Config) -> anyhow::Result<()> {
     logging::start(&config.telemetry);
+    raise_descriptor_limit();
     let program = Program::find(&config.data.dir)?;
     let threads =
         std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
@@ -67,12 +68,23 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     }
 }
 
+/// Raises the soft limit on open files to the hard one. A shell's default of 1,024 would allow the
+/// HTTP proxy only 256 connections.
+fn raise_descriptor_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::debug!(%error, "cannot raise the limit on open files");
+    }
+}
+
 async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     // Install the handlers before starting anything, so that no signal is lost.
     let mut terminate =
         signal(SignalKind::terminate()).context("cannot install signal handlers")?;
     let mut interrupt =
         signal(SignalKind::interrupt()).context("cannot install signal handlers")?;
+    crate::telemetry::install_recorder();
     let certificate = dashboard::certificate(&config.dashboard)?;
     reject_foreign_data_dir(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;

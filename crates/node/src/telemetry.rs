@@ -3,20 +3,49 @@
 //! Metrics derived from the keyspace are written directly instead of through the recorder, which
 //! never drops a series and would report deleted containers forever.
 
-use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
-use metrics_exporter_prometheus::PrometheusBuilder;
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use smr_control::Control;
 use smr_network::NetworkShared;
 use smr_server::RenderMetrics;
 
+/// How often recorded samples are folded into their histograms.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The recorder. A process can install only one; further nodes in it, as in tests, share it.
+static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
+
+/// Starts recording. Call this before any component starts, because they keep their metric handles.
+pub(crate) fn install_recorder() {
+    RECORDER.get_or_init(|| {
+        let duration = Matcher::Full(smr_proxy::DURATION_METRIC.to_owned());
+        let builder =
+            PrometheusBuilder::new().set_buckets_for_metric(duration, smr_proxy::DURATION_BUCKETS);
+        let recorder = builder.and_then(PrometheusBuilder::install_recorder).ok()?;
+        // A histogram keeps every sample until it is rendered, which may be never.
+        let upkeep = recorder.clone();
+        tokio::spawn(async move {
+            let mut ticker = tokio::time::interval(UPKEEP_INTERVAL);
+            loop {
+                ticker.tick().await;
+                upkeep.run_upkeep();
+            }
+        });
+        Some(recorder)
+    });
+}
+
 /// Returns a function that renders all metrics: those recorded by components and those derived from
 /// the keyspace.
 pub(crate) fn renderer(control: Control, network: Arc<NetworkShared>) -> RenderMetrics {
-    // A process can install only one recorder. Further nodes in it, as in tests, report only
-    // derived metrics.
-    let recorder = PrometheusBuilder::new().install_recorder().ok();
+    let recorder = RECORDER.get().cloned().flatten();
     Arc::new(move || {
         let mut text = recorder.as_ref().map(|handle| handle.render()).unwrap_or_default();
         write_node_metrics(&control, &mut text);

@@ -53,8 +53,8 @@ pub use images::{
 };
 pub use network::{
     KeyRotation, KeyRotationRequest, NetworkChange, NetworkChanged, NetworkDns, NetworkFit,
-    NetworkLease, NetworkPeer, NetworkRange, NetworkService, NetworkStatus, NetworkSubnet,
-    NetworkTrace, TraceStep,
+    NetworkLease, NetworkPeer, NetworkPort, NetworkRange, NetworkService, NetworkStatus,
+    NetworkSubnet, NetworkTrace, PortServer, TraceStep,
 };
 pub use node::{
     BackupInfo, Health, HealthCheck, NodeList, NodePatch, NodeRemoveQuery, NodeRemoved, NodeView,

@@ -60,6 +60,10 @@ pub struct NetworkStatus {
     /// Virtual addresses of services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<NetworkService>,
+    /// Ports that this node opens for clients outside the cluster: ingress ports, and those of its
+    /// HTTP proxy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<NetworkPort>,
     /// Peers of the device.
     pub peers: Vec<NetworkPeer>,
     /// The resolver; `None` when there is none.
@@ -136,6 +140,38 @@ pub struct NetworkService {
     /// Whether the node routes connections on this address to replicas. If not, the name resolves
     /// to the replicas' own addresses.
     pub active: bool,
+}
+
+/// A port for clients outside the cluster, as seen from one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NetworkPort {
+    /// Number and protocol, `8080/tcp`.
+    pub port: String,
+    /// Group and name of the object that it leads to, `shop/web`; empty for the HTTP proxy.
+    pub object: String,
+    /// Number of ready replicas that this node sends clients to; `None` for the HTTP proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<usize>,
+    /// What serves the port on this node.
+    pub served_by: PortServer,
+}
+
+/// What serves a port on a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum PortServer {
+    /// Kernel rules. Replicas see the client's address, and connections survive a restart of `smr`.
+    Kernel,
+    /// The relay in the node's process.
+    Relay,
+    /// The node's HTTP proxy.
+    Proxy,
+    /// A local container that publishes the same port with `mode: host`.
+    Container,
+    /// Nothing; `problems` has the reason.
+    #[default]
+    Nothing,
 }
 
 /// A peer of the overlay's device.

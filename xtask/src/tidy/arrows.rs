@@ -54,7 +54,11 @@ const CRATES: &[Crate] = &[
     on(3, "smr-certificates", &["smr-control"]),
     on(3, "smr-gitops", &["smr-control"]),
     on(3, "smr-alerts", &["smr-control", "smr-cluster-admin"]),
-    on(3, "smr-network", &["smr-control", "smr-agent", "smr-client", "smr-peer", "smr-etcd"]),
+    on(
+        3,
+        "smr-network",
+        &["smr-control", "smr-agent", "smr-client", "smr-peer", "smr-etcd", "smr-certificates"],
+    ),
     on(3, "smr-dashboard", &["smr-client"]),
     on(3, "smr-cli-runtime", &["smr-client"]),
     on(3, "smr-ctl", &["smr-client", "smr-cli-runtime", "smr-dashboard"]),

@@ -1,0 +1,220 @@
+//! Applies the plan of `smr-ingress` on this node: kernel rules and relays for published ports
+//! ([`ports`]), and the HTTP proxy for routes ([`http`]).
+
+mod http;
+mod ports;
+mod proxy_routes;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use smr_agent::{HostPorts, Networks};
+use smr_control::Reflector;
+use smr_endpoints::LocalEndpoints;
+use smr_engine::Network;
+use smr_ingress::{Exposures, LocalState, Plan, Planner};
+use smr_mesh::{NodeNumber, PortRouting, TransitPath};
+use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use self::{http::HttpServer, ports::PublishedPorts};
+use crate::{AppliedRevisions, NetworkContext, services::bridge_name};
+
+/// The delay before a port that was in use or a rejected rule is tried again.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// How long the previous process's rules stay while the engine or the overlay is not up yet.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
+/// The time to accept the connections that the kernel queued before their port was paused.
+const BACKLOG_WAIT: Duration = Duration::from_millis(200);
+
+/// The component for clients outside the cluster.
+pub(crate) struct Ingress {
+    pub(crate) context: NetworkContext,
+    pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
+    pub(crate) networks: watch::Receiver<Networks>,
+    /// The ports that Docker binds for local replicas.
+    pub(crate) docker_ports: watch::Receiver<HostPorts>,
+    pub(crate) applied: AppliedRevisions,
+    /// Cancelled before the other components stop, because open requests still need the overlay.
+    pub(crate) stop: CancellationToken,
+}
+
+impl Ingress {
+    /// Runs until the node stops. The kernel rules remain afterwards, so that connections survive.
+    pub(crate) async fn run(mut self) {
+        let mut ports = PublishedPorts::new(&self.context);
+        let mut http = HttpServer::new(&self.context);
+        let stop = self.stop.clone();
+        stop.run_until_cancelled(self.follow(&mut ports, &mut http)).await;
+        self.applied.ingress.set_stopped();
+        // A closed socket refuses clients. Drop their SYNs instead, so that they retransmit and
+        // reach the next process.
+        if ports.pause(http.ports()).await {
+            tokio::time::sleep(BACKLOG_WAIT).await;
+        }
+        http.shutdown().await;
+    }
+
+    async fn follow(&mut self, ports: &mut PublishedPorts, http: &mut HttpServer) {
+        let (control, shared) = (self.context.control.clone(), Arc::clone(&self.context.shared));
+        let (mut transit, mut unreachable) =
+            (shared.watch_transit_path(), shared.unreachable_nodes());
+        let mut exposures = Exposures::default();
+        let mut changes = Reflector::for_cache::<Exposures>(control.store());
+        let mut planner = Planner::new(control.node_id());
+        let mut certificates = smr_certificates::watch_served(control.clone(), self.stop.clone());
+        let started = Instant::now();
+        changes.update(&mut exposures).await;
+        if !exposures.is_empty() {
+            let _ = tokio::time::timeout(STARTUP_WAIT, async {
+                let _ = self.networks.wait_for(|networks| !networks.is_empty()).await;
+                let _ = transit
+                    .wait_for(|it| it.is_some() || !self.context.config.overlay.enabled)
+                    .await;
+                let _ = certificates.wait_for(|served| served.revision > 0).await;
+            })
+            .await;
+        }
+        let (mut is_outdated, mut wake_at) = (true, None);
+        loop {
+            let local = Arc::clone(&self.local.borrow_and_update());
+            if exposures.take_changed() || is_outdated {
+                let networks = self.networks.borrow_and_update().clone();
+                let transit = transit.borrow_and_update().clone();
+                let unreachable = unreachable.borrow_and_update().clone();
+                let state = LocalState {
+                    endpoints: &local,
+                    networks: &by_gateway_priority(&networks),
+                    has_overlay: transit.is_some(),
+                    unreachable: &unreachable,
+                    now: started.elapsed(),
+                };
+                let plan = planner.plan(&exposures, &state);
+                let dead = dead_nodes(&exposures, transit.as_ref(), &unreachable);
+                let docker_ports = self.docker_ports.borrow_and_update().clone();
+                // The proxy listens first, because new rules end the previous process's pause.
+                http.set_certificates(&certificates.borrow_and_update());
+                let mut status = http.apply(&plan, &docker_ports).await;
+                let routing = self.routing(&plan, transit, &networks);
+                status.merge(ports.apply(&plan, routing, &docker_ports).await);
+                ports.reset_connections_to(dead);
+                let retry_at = status.needs_retry.then(|| Instant::now() + RETRY_DELAY);
+                wake_at = retry_at.into_iter().chain(plan.expires_at.map(|at| started + at)).min();
+                status.problems.extend(plan.problems);
+                shared.set_problems("ingress", status.problems);
+                shared.set_ports(status.ports);
+                self.applied.exposed_objects.send_replace(plan.objects);
+            }
+            self.applied.ingress.set_applied(local.version, exposures.revision());
+            is_outdated = tokio::select! {
+                () = changes.update(&mut exposures) => false,
+                Ok(()) = self.local.changed() => !exposures.is_empty(),
+                Ok(()) = self.networks.changed() => true,
+                Ok(()) = self.docker_ports.changed() => true,
+                Ok(()) = transit.changed() => true,
+                Ok(()) = unreachable.changed() => true,
+                Ok(()) = certificates.changed() => {
+                    http.set_certificates(&certificates.borrow_and_update());
+                    false
+                }
+                () = tokio::time::sleep_until(wake_at.unwrap_or(started)), if wake_at.is_some() => true,
+                () = ports.wait_for_drift() => true,
+            };
+        }
+    }
+
+    /// Returns the kernel's plan without the published ports.
+    fn routing(
+        &self,
+        plan: &Plan,
+        transit: Option<TransitPath>,
+        networks: &Networks,
+    ) -> PortRouting {
+        let bridges = networks.values().filter_map(|network| {
+            let subnets = network.subnets.iter().filter_map(|subnet| subnet.parse().ok());
+            Some((bridge_name(network)?, subnets.collect()))
+        });
+        let has_peers = transit.as_ref().is_some_and(|path| !path.peers.is_empty());
+        PortRouting {
+            node: NodeNumber::from_id(self.context.control.node_id()),
+            replicas: plan
+                .local_replicas
+                .iter()
+                .filter(|_| has_peers)
+                .map(|(k, v)| (*k, *v))
+                .collect(),
+            has_remote_backends: has_peers && !plan.objects.is_empty(),
+            bridges: bridges.collect(),
+            transit,
+            ..PortRouting::default()
+        }
+    }
+}
+
+/// The outcome of applying a plan, for `net status`.
+#[derive(Debug, Default)]
+struct Status {
+    ports: Vec<smr_wire::NetworkPort>,
+    problems: Vec<String>,
+    /// Whether a problem may go away without any event that this node sees.
+    needs_retry: bool,
+}
+
+impl Status {
+    fn merge(&mut self, other: Self) {
+        self.ports.extend(other.ports);
+        self.problems.extend(other.problems);
+        self.needs_retry |= other.needs_retry;
+    }
+
+    fn add_temporary_problem(&mut self, problem: String) {
+        self.problems.push(problem);
+        self.needs_retry = true;
+    }
+}
+
+/// Returns the nodes whose connections will not resume. A node that is merely unreachable may be
+/// restarting, and one that is merely down may have lost only its link to the leader.
+fn dead_nodes(
+    exposures: &Exposures,
+    transit: Option<&TransitPath>,
+    unreachable: &BTreeSet<u64>,
+) -> BTreeSet<u64> {
+    // Only our own WireGuard device, which also keeps client addresses, detects silence in seconds.
+    let detects_silence = transit.is_some_and(|path| path.keeps_client_address);
+    let down = exposures.down_nodes().iter().copied();
+    down.filter(|node| !detects_silence || unreachable.contains(node)).collect()
+}
+
+/// Returns the bridge networks in the order in which Docker picks a container's default route:
+/// external before internal, dual-stack first, then by name.
+fn by_gateway_priority(networks: &Networks) -> Vec<String> {
+    let mut bridges: Vec<&Network> = networks.values().filter(|it| it.driver == "bridge").collect();
+    let has_ipv6 = |network: &Network| network.subnets.iter().any(|subnet| subnet.contains(':'));
+    bridges.sort_by_key(|network| (network.internal, !has_ipv6(network), &network.name));
+    bridges.into_iter().map(|network| network.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn networks_are_ordered_as_docker_picks_the_default_route() {
+        let network = |name: &str, driver: &str, subnet: &str, internal| Network {
+            name: name.to_owned(),
+            driver: driver.to_owned(),
+            subnets: vec!["10.0.0.0/24".to_owned(), subnet.to_owned()],
+            internal,
+            ..Network::default()
+        };
+        let networks = [
+            network("a-closed", "bridge", "10.1.0.0/24", true),
+            network("bridge", "bridge", "10.2.0.0/24", false),
+            network("cluster", "bridge", "10.3.0.0/24", false),
+            network("dual", "bridge", "fd00::/64", false),
+            network("lan", "macvlan", "10.4.0.0/24", false),
+        ];
+        let networks = networks.into_iter().map(|it| (it.name.clone(), it)).collect();
+        assert_eq!(by_gateway_priority(&networks), ["dual", "bridge", "cluster", "a-closed"]);
+    }
+}

@@ -1,0 +1,171 @@
+//! Runs the HTTP proxy while the cluster has routes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
+
+use smr_agent::HostPorts;
+use smr_certificates::Served;
+use smr_config::AccessLog;
+use smr_ingress::Plan;
+use smr_mesh::{HostPort, Transport};
+use smr_proxy::{Limits, Options, Proxy};
+use smr_wire::{NetworkPort, PortServer};
+use tokio::{task::JoinSet, time::Instant};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{
+    Status,
+    ports::{bind_failure, is_docker_port},
+    proxy_routes::{CertificateCache, proxy_routes},
+};
+use crate::{NetworkContext, overlay::error_chain};
+
+/// How long open requests may continue when the node stops. New clients wait meanwhile, and are
+/// refused after ten seconds, so the next process must start well before that.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(4);
+/// How long the result of inspecting the host's firewall is reused.
+const FIREWALL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The proxy with its sockets.
+pub(super) struct HttpServer {
+    context: NetworkContext,
+    proxy: Proxy,
+    /// The addresses of each port, and whether it serves TLS.
+    configured: BTreeMap<HostPort, (Vec<SocketAddr>, bool)>,
+    /// The open ports. Dropping a guard closes the port gracefully.
+    listening: BTreeMap<HostPort, DropGuard>,
+    /// The reason for each port that could not be bound.
+    bind_failures: BTreeMap<HostPort, String>,
+    servers: JoinSet<()>,
+    certificates: CertificateCache,
+    /// The time and the result of the last firewall check.
+    firewall_problems: Option<(Instant, Vec<String>)>,
+}
+
+impl HttpServer {
+    pub(super) fn new(context: &NetworkContext) -> Self {
+        let config = &context.config.http;
+        let options = Options {
+            trusted: config.trusted.clone(),
+            access_log: match config.access_log {
+                AccessLog::Off => smr_proxy::AccessLog::Off,
+                AccessLog::Text => smr_proxy::AccessLog::Text,
+                AccessLog::Json => smr_proxy::AccessLog::Json,
+            },
+            limits: Limits { shutdown_grace: SHUTDOWN_GRACE, ..Limits::default() },
+            ..Options::default()
+        };
+        let mut configured: BTreeMap<HostPort, (Vec<SocketAddr>, bool)> = BTreeMap::new();
+        for (addresses, is_tls) in [(&config.listen, false), (&config.listen_tls, true)] {
+            for address in addresses {
+                let port = HostPort { transport: Transport::Tcp, number: address.port() };
+                configured.entry(port).or_insert((Vec::new(), is_tls)).0.push(*address);
+            }
+        }
+        Self {
+            context: context.clone(),
+            proxy: Proxy::new(options),
+            configured,
+            listening: BTreeMap::new(),
+            bind_failures: BTreeMap::new(),
+            servers: JoinSet::new(),
+            certificates: CertificateCache::default(),
+            firewall_problems: None,
+        }
+    }
+
+    /// Returns the ports that the proxy listens on.
+    pub(super) fn ports(&self) -> BTreeSet<HostPort> {
+        self.listening.keys().copied().collect()
+    }
+
+    pub(super) fn set_certificates(&mut self, served: &Served) {
+        self.certificates.update(served, &self.proxy);
+    }
+
+    /// Sets the routes, and opens or closes the ports.
+    pub(super) async fn apply(&mut self, plan: &Plan, docker_ports: &HostPorts) -> Status {
+        self.proxy.set_routes(proxy_routes(&plan.routes, &self.context.control));
+        while self.servers.try_join_next().is_some() {}
+        let mut status = Status::default();
+        if plan.routes.is_empty() {
+            self.listening.clear();
+            self.bind_failures.clear();
+            self.firewall_problems = None;
+            return status;
+        }
+        for port in self.configured.keys().copied().collect::<Vec<_>>() {
+            let served_by = if is_docker_port(port, docker_ports) {
+                self.listening.remove(&port);
+                PortServer::Container
+            } else if let Err(reason) = self.listen(port) {
+                status.add_temporary_problem(format!(
+                    "{reason}, so routes are served there only by the other nodes"
+                ));
+                PortServer::Nothing
+            } else {
+                PortServer::Proxy
+            };
+            status.ports.push(NetworkPort {
+                port: port.to_string(),
+                served_by,
+                ..NetworkPort::default()
+            });
+        }
+        for problem in self.firewall_problems().await {
+            status.add_temporary_problem(problem);
+        }
+        status
+    }
+
+    fn listen(&mut self, port: HostPort) -> Result<(), String> {
+        if self.listening.contains_key(&port) {
+            return Ok(());
+        }
+        let (addresses, is_tls) = &self.configured[&port];
+        let sockets = smr_listener::bind(addresses).map_err(|error| {
+            let reason = self.bind_failures.entry(port).or_insert_with(|| match &error {
+                smr_listener::Error::InUse { source, .. } => bind_failure(port, source),
+                error => error_chain(error),
+            });
+            reason.clone()
+        })?;
+        self.bind_failures.remove(&port);
+        let (plain, tls) = if *is_tls { (Vec::new(), sockets) } else { (sockets, Vec::new()) };
+        let (proxy, shutdown) = (self.proxy.clone(), CancellationToken::new());
+        self.listening.insert(port, shutdown.clone().drop_guard());
+        self.servers.spawn(async move { proxy.serve(plain, tls, shutdown).await });
+        Ok(())
+    }
+
+    /// Returns a message for each firewall that blocks a port of the proxy. Unlike published ports,
+    /// these are sockets of the host, so its input rules apply.
+    async fn firewall_problems(&mut self) -> Vec<String> {
+        if let Some((at, problems)) = &self.firewall_problems
+            && at.elapsed() < FIREWALL_CHECK_INTERVAL
+        {
+            return problems.clone();
+        }
+        let mut problems = Vec::new();
+        for port in self.ports() {
+            let closed = smr_host_net::closed_port(port).await.unwrap_or_default();
+            problems.extend(closed.into_iter().map(|closed| {
+                format!(
+                    "the firewall chain `{}` probably blocks port {port}, which routes need; to open it, run `{}`",
+                    closed.chain, closed.command
+                )
+            }));
+        }
+        self.firewall_problems = Some((Instant::now(), problems.clone()));
+        problems
+    }
+
+    /// Closes the ports, and waits for open requests.
+    pub(super) async fn shutdown(mut self) {
+        self.listening.clear();
+        while self.servers.join_next().await.is_some() {}
+    }
+}

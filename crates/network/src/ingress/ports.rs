@@ -1,0 +1,195 @@
+//! Publishes ports on this node.
+//!
+//! Kernel rules take a port away from whichever program listens on it, even from `sshd`. So the node
+//! first binds the port with a relay socket, and translates its clients only if that succeeds. The
+//! socket also keeps other programs from taking the port, and serves the clients that the kernel
+//! cannot forward.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    io,
+};
+
+use smr_agent::HostPorts;
+use smr_host_net::{HostError, PortRules};
+use smr_ingress::{Plan, PortPlan};
+use smr_listener::PortHolder;
+use smr_mesh::{HostPort, NodeNumber, PortRouting, Transport};
+use smr_model::{Protocol, spec::ProxyProtocol};
+use smr_proxy::{Relay, RelayConfig};
+use smr_wire::{NetworkPort, PortServer};
+
+use super::{RETRY_DELAY, Status};
+use crate::{NetworkContext, overlay::error_chain};
+
+/// The relay sockets and kernel rules of the published ports.
+pub(super) struct PublishedPorts {
+    rules: Result<PortRules, HostError>,
+    relays: BTreeMap<HostPort, Relay>,
+    /// The reason for each port that could not be bound. It is kept between attempts, because
+    /// finding the other program reads the descriptors of every process.
+    bind_failures: BTreeMap<HostPort, String>,
+    /// The last plan for the kernel.
+    routing: PortRouting,
+    /// The dead nodes whose connections have been reset.
+    dead: BTreeSet<u64>,
+}
+
+impl PublishedPorts {
+    pub(super) fn new(context: &NetworkContext) -> Self {
+        Self {
+            rules: PortRules::new(&context.config.overlay.interface),
+            relays: BTreeMap::new(),
+            bind_failures: BTreeMap::new(),
+            routing: PortRouting::default(),
+            dead: BTreeSet::new(),
+        }
+    }
+
+    /// Adds the plan's ports to `routing`, and applies it.
+    pub(super) async fn apply(
+        &mut self,
+        plan: &Plan,
+        mut routing: PortRouting,
+        docker_ports: &HostPorts,
+    ) -> Status {
+        let mut status = Status::default();
+        let is_wanted =
+            |port: &HostPort| plan.ports.contains_key(port) && !is_docker_port(*port, docker_ports);
+        self.relays.retain(|port, _| is_wanted(port));
+        self.bind_failures.retain(|port, _| is_wanted(port));
+        for (&port, port_plan) in &plan.ports {
+            let served_by = if is_wanted(&port) {
+                self.bind(port, port_plan, &mut status)
+            } else {
+                PortServer::Container
+            };
+            if port_plan.proxy_protocol.is_none() {
+                routing.ports.insert(port, port_plan.forwarding.clone());
+                routing.yielded.extend((served_by != PortServer::Kernel).then_some(port));
+            }
+            let (object, ready) =
+                (port_plan.forwarding.name.clone(), Some(port_plan.backends.len()));
+            status.ports.push(NetworkPort { port: port.to_string(), object, ready, served_by });
+        }
+        self.routing = routing;
+        match self.ensure_rules().await {
+            Ok(warnings) => status.problems.extend(warnings),
+            // A node without the privileges has no rules to remove either.
+            Err(_) if plan.objects.is_empty() => {}
+            Err(error) => {
+                status.add_temporary_problem(format!(
+                    "replicas do not see the addresses of clients, and those on other nodes may be unreachable: {error}"
+                ));
+                let by_kernel =
+                    status.ports.iter_mut().filter(|it| it.served_by == PortServer::Kernel);
+                by_kernel.for_each(|port| port.served_by = PortServer::Relay);
+            }
+        }
+        status
+    }
+
+    /// Binds the port if necessary and updates its relay.
+    fn bind(&mut self, port: HostPort, plan: &PortPlan, status: &mut Status) -> PortServer {
+        let transport = match port.transport {
+            Transport::Tcp => smr_proxy::Transport::Tcp,
+            Transport::Udp => smr_proxy::Transport::Udp,
+        };
+        let relay = match self.relays.entry(port) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => match Relay::bind(transport, port.number) {
+                Ok(relay) => entry.insert(relay),
+                Err(error) => {
+                    let reason = self
+                        .bind_failures
+                        .entry(port)
+                        .or_insert_with(|| bind_failure(port, &error));
+                    let object = &plan.forwarding.name;
+                    status.add_temporary_problem(format!(
+                        "{reason}, so `containers/{object}` is published only on the other nodes"
+                    ));
+                    return PortServer::Nothing;
+                }
+            },
+        };
+        self.bind_failures.remove(&port);
+        relay.set(RelayConfig {
+            backends: plan.backends.iter().map(|backend| backend.address).collect(),
+            allow: plan.forwarding.allow.clone(),
+            has_affinity: plan.forwarding.has_affinity,
+            proxy_protocol: plan.proxy_protocol.map(|version| match version {
+                ProxyProtocol::V1 => smr_proxy::ProxyProtocol::V1,
+                ProxyProtocol::V2 => smr_proxy::ProxyProtocol::V2,
+            }),
+        });
+        if plan.proxy_protocol.is_some() { PortServer::Relay } else { PortServer::Kernel }
+    }
+
+    /// Applies the last plan. Returns the warnings, or the error's text.
+    async fn ensure_rules(&mut self) -> Result<Vec<String>, String> {
+        let rules = self.rules.as_mut().map_err(|error| error_chain(error))?;
+        let outcome = rules.ensure(&self.routing).await.map_err(|error| error_chain(&error))?;
+        Ok(outcome.warnings.iter().map(ToString::to_string).collect())
+    }
+
+    /// Makes new clients of this process's TCP sockets wait for the next process: those of
+    /// `proxy_ports`, and of the ports that only the relay serves. Returns whether there are any.
+    pub(super) async fn pause(&mut self, proxy_ports: BTreeSet<HostPort>) -> bool {
+        let relayed = self.relays.keys().filter(|port| !self.routing.ports.contains_key(port));
+        self.routing.paused = relayed.copied().chain(proxy_ports).collect();
+        !self.routing.paused.is_empty() && self.ensure_rules().await.is_ok()
+    }
+
+    /// Resets the clients that this node forwarded to nodes that have just died, so that they
+    /// reconnect instead of waiting for a timeout.
+    pub(super) fn reset_connections_to(&mut self, dead: BTreeSet<u64>) {
+        let known = std::mem::replace(&mut self.dead, dead);
+        let Ok(rules) = &self.rules else { return };
+        for &node in self.dead.difference(&known).filter(|_| !self.routing.ports.is_empty()) {
+            match rules.reset_connections_to(NodeNumber::from_id(node)) {
+                Ok(0) => {}
+                Ok(count) => {
+                    tracing::info!(node, count, "reset the connections to a node that is down")
+                }
+                Err(error) => {
+                    tracing::warn!(node, error = %error_chain(&error), "cannot reset the connections to a node that is down");
+                }
+            }
+        }
+    }
+
+    /// Waits until the host no longer matches the last plan.
+    pub(super) async fn wait_for_drift(&mut self) {
+        let Ok(rules) = &mut self.rules else { return std::future::pending().await };
+        if let Err(error) = rules.wait_for_drift().await {
+            tracing::warn!(error = %error_chain(&error), "cannot watch the rules for published ports");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns whether Docker binds the port for a local replica.
+pub(super) fn is_docker_port(port: HostPort, docker_ports: &HostPorts) -> bool {
+    let protocol = match port.transport {
+        Transport::Tcp => Protocol::Tcp,
+        Transport::Udp => Protocol::Udp,
+    };
+    docker_ports.contains(&(port.number, protocol))
+}
+
+/// Says why a port cannot be bound, with the program that has it.
+pub(super) fn bind_failure(port: HostPort, error: &io::Error) -> String {
+    if error.kind() != io::ErrorKind::AddrInUse {
+        return format!("port {port} cannot be opened on this node ({error})");
+    }
+    let holder = match port.transport {
+        Transport::Tcp => PortHolder::find_tcp(port.number),
+        Transport::Udp => PortHolder::find_any(port.number),
+    };
+    match holder {
+        Some(PortHolder { name, pid }) => {
+            format!("port {port} is used by `{name}` (PID {pid}) on this node")
+        }
+        None => format!("port {port} is used by another program on this node"),
+    }
+}

@@ -1,0 +1,118 @@
+//! Converts planned routes and stored certificates into the proxy's tables.
+
+use std::collections::HashMap;
+
+use smr_certificates::{Pem, Served};
+use smr_control::Control;
+use smr_ingress::RoutePlan;
+use smr_model::{
+    Kind, ObjectKey, Spec, keyspace,
+    spec::{ObjectNameRef, RouteProtocol, RouteTls},
+};
+use smr_proxy::{
+    Backend, BasicAuth, Certificate, Challenges, Proxy, Route, Target, certified_key, challenge_key,
+};
+
+use crate::overlay::error_chain;
+
+/// Returns the proxy's routes, with the credentials that they refer to.
+pub(super) fn proxy_routes(routes: &[RoutePlan], control: &Control) -> Vec<Route> {
+    routes.iter().map(|plan| proxy_route(plan, |name| read_credentials(control, name))).collect()
+}
+
+fn proxy_route(
+    plan: &RoutePlan,
+    credentials: impl FnOnce(&ObjectNameRef) -> Option<BasicAuth>,
+) -> Route {
+    let RoutePlan { object: (group, name), route, backends } = plan;
+    let auth = route.auth.as_ref().and_then(credentials);
+    let target = if route.auth.is_some() && auth.is_none() {
+        // Never serve a protected route without its protection.
+        Target::Unavailable("the `httpauth` object that protects this route is missing".to_owned())
+    } else if !route.redirect.is_empty() {
+        Target::Redirect(route.redirect.clone())
+    } else if !route.target.is_empty() {
+        Target::External(route.target.clone())
+    } else {
+        let backend = |backend: &smr_ingress::Backend| Backend {
+            address: backend.address,
+            id: backend.replica.generated_name(),
+        };
+        Target::Replicas(backends.iter().map(backend).collect())
+    };
+    Route {
+        host: route.host.clone(),
+        path: route.path.clone(),
+        strip_path: route.strip_path,
+        timeout: route.timeout.map(|timeout| timeout.0),
+        max_body: route.max_body.map(|limit| limit.0),
+        uses_h2c: route.protocol == Some(RouteProtocol::H2c),
+        is_sticky: route.sticky,
+        tls: route.certificate.is_some() || route.effective_tls() != RouteTls::Off,
+        auth,
+        object: format!("containers/{group}/{name}"),
+        target,
+    }
+}
+
+/// Reads an `httpauth` object from the local copy of the keyspace, which needs no quorum.
+fn read_credentials(control: &Control, name: &ObjectNameRef) -> Option<BasicAuth> {
+    let key = keyspace::object(&ObjectKey::new(Kind::Httpauth, &name.group, &name.name));
+    let stored = control.store().get(&key).ok()??;
+    match control.decode(&stored).ok()?.definition.spec {
+        Spec::Httpauth(auth) => Some(BasicAuth { user: auth.username, password: auth.password }),
+        _ => None,
+    }
+}
+
+/// The parsed certificates. Parsing checks the key, which is too slow to repeat for every host on
+/// every change.
+#[derive(Default)]
+pub(super) struct CertificateCache {
+    parsed: HashMap<String, (Result<Pem, String>, Certificate)>,
+}
+
+impl CertificateCache {
+    /// Gives the proxy these certificates and challenges.
+    pub(super) fn update(&mut self, served: &Served, proxy: &Proxy) {
+        let mut known = std::mem::take(&mut self.parsed);
+        for (host, stored) in &served.hosts {
+            let unchanged = known.remove(host).filter(|(source, _)| source == stored);
+            let entry = unchanged.unwrap_or_else(|| (stored.clone(), parse_certificate(stored)));
+            self.parsed.insert(host.clone(), entry);
+        }
+        let certificates =
+            self.parsed.iter().map(|(host, (_, parsed))| (host.clone(), parsed.clone()));
+        proxy.set_certificates(certificates.collect());
+        let tls_alpn = served.alpn_challenges.iter().filter_map(|(host, pem)| {
+            Some((host.clone(), challenge_key(&pem.chain, pem.key.expose()).ok()?))
+        });
+        let http = served.http_challenges.clone().into_iter().collect();
+        proxy.set_challenges(Challenges { http, tls_alpn: tls_alpn.collect() });
+    }
+}
+
+fn parse_certificate(stored: &Result<Pem, String>) -> Certificate {
+    match stored.as_ref().map(|pem| certified_key(&pem.chain, pem.key.expose())) {
+        Ok(Ok(key)) => Certificate::Ready(key),
+        Ok(Err(error)) => Certificate::Pending(error_chain(&error)),
+        Err(reason) => Certificate::Pending(reason.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_protected_route_is_unavailable_while_its_credentials_are_missing() {
+        let auth = Some(ObjectNameRef { group: "shop".to_owned(), name: "staff".to_owned() });
+        let route =
+            smr_model::spec::Route { host: "shop.test".to_owned(), auth, ..Default::default() };
+        let plan = RoutePlan { object: ("shop".into(), "web".into()), route, backends: Vec::new() };
+        assert!(matches!(proxy_route(&plan, |_| None).target, Target::Unavailable(_)));
+        let staff = BasicAuth { user: "staff".to_owned(), password: "secret".to_owned() };
+        let route = proxy_route(&plan, |_| Some(staff.clone()));
+        assert_eq!((route.auth, route.target), (Some(staff), Target::Replicas(Vec::new())));
+    }
+}
