@@ -176,6 +176,11 @@ impl<'l> Pebble<'l> {
         self.change_dns("set-txt", &json!({"host": name, "value": value}))
     }
 
+    /// Returns the log of both servers.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.dir.join("log")).unwrap_or_default()
+    }
+
     /// Returns the number of orders that the server has accepted.
     pub fn orders(&self) -> Result<usize> {
         Ok(fs::read_to_string(self.dir.join("log"))?.matches("Added order ").count())

@@ -1,0 +1,71 @@
+//! Clients outside the cluster reach replicas through every node: by published ports, and by host
+//! names over HTTPS. Adjacent hosts run different Docker versions, so all three are covered.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+#[path = "ingress/acme.rs"]
+mod acme;
+#[path = "ingress/changes.rs"]
+mod changes;
+#[path = "nix/firewall.rs"]
+mod firewall;
+#[path = "ingress/ports.rs"]
+mod ports;
+#[path = "ingress/routes.rs"]
+mod routes;
+
+use std::{net::SocketAddr, process::Command, time::Duration};
+
+use smr_integration::{Cluster, Rig, in_network, wait};
+
+const LIMIT: Duration = Duration::from_mins(2);
+/// The client timeout. A port or route without a ready replica holds clients for ten seconds.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// The number of the client's machine, which is on the switch but not in the cluster.
+const CLIENT: u32 = 9;
+
+/// Starts three hosts and the client's machine. Returns the PID of the client's network namespace.
+fn rig_with_client() -> Option<(Rig, u32)> {
+    let mut rig = Rig::require(3)?;
+    let client = rig.add_bare_machine(CLIENT).unwrap();
+    Some((rig, client))
+}
+
+fn socket_address(rig: &Rig, host: u32, port: u16) -> SocketAddr {
+    SocketAddr::new(rig[host].address().parse().unwrap(), port)
+}
+
+/// Returns idle containers on Docker's default bridge, whose network namespaces host the test's
+/// sockets. `more` has further lines of the specification.
+fn idle_containers(name: &str, nodes: &[u32], more: &str) -> String {
+    format!(
+        "kind: containers\nmeta: {{group: shop, name: {name}}}\nspec:\n  image: busybox\n  tag: latest\n  replicas: {}\n  \
+         spread: {{spread: specific, agents: {nodes:?}}}\n  args: [sleep, '3600']\n  stopSignal: SIGKILL\n  {more}\n---\n",
+        nodes.len()
+    )
+}
+
+/// Runs `curl` in a network namespace, with every host name leading to one host of the rig.
+fn curl(namespace: u32, rig: &Rig, host: u32, arguments: &[&str]) -> Result<String, String> {
+    let mut command = Command::new("curl");
+    command.args(["-sS", "--noproxy", "*", "--max-time", "20", "--connect-to"]);
+    command.arg(format!("::{}:", rig[host].address())).args(arguments);
+    let output = in_network(namespace, || command.output().unwrap());
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+/// Waits until `check` returns a text that contains `expected`, and returns that text.
+fn wait_for_text(expected: &str, mut check: impl FnMut() -> Result<String, String>) -> String {
+    wait(&format!("`{expected}`"), LIMIT, || {
+        check().and_then(|text| if text.contains(expected) { Ok(text) } else { Err(text) })
+    })
+    .unwrap()
+}
+
+/// Waits until `net status` on a node contains this text.
+fn wait_for_net_status(cluster: &Cluster<'_>, node: u32, expected: &str) {
+    wait_for_text(expected, || {
+        cluster[node].ok(&["net", "status", "-o", "json"]).map_err(|error| error.to_string())
+    });
+}

@@ -1,0 +1,183 @@
+//! Counts the requests through all nodes while replicas are replaced and nodes restart or fail.
+
+use std::{
+    io::{self, Read as _, Write as _},
+    net::{SocketAddr, TcpStream},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    thread::{self, Scope},
+    time::Duration,
+};
+
+use smr_integration::{Cluster, Rig, enter_network, in_network, pace, wait};
+
+use super::{LIMIT, PATIENCE, rig_with_client, socket_address, wait_for_text};
+
+/// The published port and the port of the node's proxy.
+const PORTS: [u16; 2] = [8080, 80];
+
+/// Returns web servers that close their port on the stop signal and finish accepted requests.
+fn app(version: usize, replicas: usize) -> String {
+    format!(
+        "kind: containers\nmeta: {{group: shop, name: app}}\nspec:\n  \
+         image: busybox\n  tag: latest\n  replicas: {replicas}\n  spread: {{spread: uniform}}\n  \
+         ports: [{{container: '8000', host: '8080', mode: ingress}}]\n  routes: [{{host: shop.test, tls: 'off'}}]\n  \
+         envs: ['VERSION={version}']\n  entrypoint: [sh, -c]\n  \
+         args: ['mkdir -p /www/cgi-bin && cd /www/cgi-bin && printf \"#!/bin/sh\\nsleep 0.5; echo; echo served\\n\" > slow \
+         && echo served > ../fast && chmod +x * || exit 1; httpd -f -p 8000 -h /www & \
+         trap \"kill $!; while pidof httpd; do sleep 0.1; done; exit\" TERM; wait']\n  \
+         readiness: [{{command: [sh, -c, 'printf \"GET /fast HTTP/1.0\\r\\n\\r\\n\" | nc -w 2 127.0.0.1 8000 | grep served']}}]\n"
+    )
+}
+
+fn deploy(cluster: &Cluster<'_>, version: usize, replicas: usize) {
+    cluster[1].apply(&app(version, replicas)).unwrap();
+    cluster[1].ok(&["rollout", "status", "containers/shop/app", "--wait"]).unwrap();
+    cluster.wait_running("all web servers", "shop-app-", LIMIT, |it| it.len() == replicas).unwrap();
+}
+
+fn request(address: SocketAddr, path: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text).map(|_| text)
+}
+
+/// The shared state and results of the clients. They never retry.
+#[derive(Default)]
+struct Load {
+    is_ended: AtomicBool,
+    answered: AtomicUsize,
+    failed: Mutex<Vec<String>>,
+}
+
+/// Stops the clients on drop, even if the test fails.
+struct Running<'a>(&'a Load);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.is_ended.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Load {
+    /// Starts a client for each host, port and path, once all of them are served.
+    fn start<'scope>(
+        &'scope self,
+        scope: &'scope Scope<'scope, '_>,
+        (rig, client): (&Rig, u32),
+        hosts: &[u32],
+        paths: &[&'static str],
+    ) -> Running<'scope> {
+        let running = Running(self);
+        for address in hosts.iter().flat_map(|host| PORTS.map(|it| socket_address(rig, *host, it)))
+        {
+            wait_for_text("served", || {
+                in_network(client, || request(address, "/fast")).map_err(|it| it.to_string())
+            });
+            for &path in paths {
+                scope.spawn(move || self.send_requests(client, address, path));
+            }
+        }
+        running
+    }
+
+    fn send_requests(&self, client: u32, address: SocketAddr, path: &str) {
+        enter_network(client);
+        while !self.is_ended.load(Ordering::Relaxed) {
+            // Pace the clients, or the test would only measure CPU starvation of the nodes.
+            pace(Duration::from_millis(50));
+            match request(address, path) {
+                Ok(text) if text.contains("served") => {
+                    self.answered.fetch_add(1, Ordering::Relaxed);
+                }
+                other => self.failed.lock().unwrap().push(format!("{address}{path}: {other:?}")),
+            }
+        }
+    }
+
+    fn wait_answered(&self, more: usize) {
+        let before = self.answered.load(Ordering::Relaxed);
+        wait("further answers", LIMIT, || {
+            let count = self.answered.load(Ordering::Relaxed) - before;
+            if count >= more { Ok(()) } else { Err(format!("{count} of {more}")) }
+        })
+        .unwrap();
+    }
+
+    fn assert_nothing_lost(&self, when: &str) {
+        let failed = self.failed.lock().unwrap();
+        let answered = self.answered.load(Ordering::Relaxed);
+        let first: Vec<_> = failed.iter().take(9).collect();
+        assert!(failed.is_empty(), "{when}: {} beside {answered}, {first:#?}", failed.len());
+    }
+}
+
+/// `SMR_RELEASES` sets the number of rolling updates and of scalings.
+#[test]
+fn no_request_through_any_node_is_lost_while_replicas_and_nodes_change() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let releases: usize = std::env::var("SMR_RELEASES").map_or(2, |it| it.parse().unwrap());
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    deploy(&cluster, 0, 3);
+    let load = Load::default();
+    thread::scope(|scope| {
+        let _running = load.start(scope, (&rig, client), &[1, 2, 3], &["/fast", "/cgi-bin/slow"]);
+        let check = |when: &str| {
+            load.wait_answered(20);
+            load.assert_nothing_lost(when);
+        };
+        for version in 1..=releases {
+            deploy(&cluster, version, 3);
+            check(&format!("release {version}"));
+        }
+        for replicas in [5, 2].repeat(releases.div_ceil(2)) {
+            deploy(&cluster, releases, replicas);
+            check(&format!("{replicas} replicas"));
+        }
+        for number in 1..=3 {
+            cluster.node(number).restart().unwrap();
+            cluster.wait_ready().unwrap();
+            check(&format!("restart of node {number}"));
+        }
+        let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
+        cluster[1].ok(&["node", "drain", &format!("n{host}")]).unwrap();
+        let is_moved = |all: &[(String, u32)]| all.len() == 2 && all.iter().all(|it| it.1 != host);
+        cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, is_moved).unwrap();
+        check("a drain");
+    });
+    load.assert_nothing_lost("the last requests");
+    eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_node_without_power_costs_only_the_connections_that_it_carried() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    deploy(&cluster, 0, 3);
+    let lost = cluster.leader(1).unwrap();
+    let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
+    let load = Load::default();
+    thread::scope(|scope| {
+        let _running = load.start(scope, (&rig, client), &survivors, &["/fast"]);
+        load.wait_answered(20);
+        rig.cut(lost).unwrap();
+        cluster.node(lost).kill().unwrap();
+        rig[lost].power_off().unwrap();
+        cluster.wait_ready_of(&survivors, &survivors).unwrap();
+        cluster.wait_running("a replacement", "shop-app-", LIMIT, |it| it.len() == 3).unwrap();
+        load.wait_answered(50);
+    });
+    // Each client had at most one connection open.
+    let failed = load.failed.into_inner().unwrap();
+    eprintln!("{} requests failed", failed.len());
+    let clients: std::collections::BTreeSet<_> =
+        failed.iter().map(|it| it.split('/').next()).collect();
+    assert_eq!(clients.len(), failed.len(), "{failed:#?}");
+}

@@ -1,0 +1,243 @@
+//! Ports with `mode: ingress`: who reaches them, which address the replica sees, and what is left
+//! on the host afterwards.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, BufRead as _, BufReader, Read as _, Write as _},
+    net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    thread,
+    time::Duration,
+};
+
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use smr_integration::{Cluster, Rig, in_network, pace, wait};
+
+use super::{
+    CLIENT, LIMIT, PATIENCE, firewall::Opened, idle_containers, rig_with_client, socket_address,
+    wait_for_net_status,
+};
+
+/// The container port that answers with the replica's number and the client's address.
+const WHO: u16 = 70;
+/// The container port that returns what it receives.
+const ECHO: u16 = 7;
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Starts the servers of [`WHO`] and [`ECHO`] in a replica's network namespace.
+fn serve(rig: &Rig, host: u32, container: &str, replica: u32) {
+    let any = Ipv4Addr::UNSPECIFIED;
+    let (who, udp, echo) = in_network(rig[host].container_pid(container).unwrap(), || {
+        let bind = |port| TcpListener::bind((any, port)).unwrap();
+        (bind(WHO), UdpSocket::bind((any, WHO)).unwrap(), bind(ECHO))
+    });
+    thread::spawn(move || {
+        while let Ok((mut stream, client)) = who.accept() {
+            let _ = write!(stream, "{replica} {}", client.ip());
+        }
+    });
+    thread::spawn(move || {
+        while let Ok((_, client)) = udp.recv_from(&mut [0; 8]) {
+            let _ = udp.send_to(format!("{replica} {}", client.ip()).as_bytes(), client);
+        }
+    });
+    thread::spawn(move || {
+        while let Ok((stream, _)) = echo.accept() {
+            thread::spawn(move || io::copy(&mut &stream, &mut &stream));
+        }
+    });
+}
+
+fn ask_tcp(address: SocketAddr) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).map(|_| answer)
+}
+
+fn ask_udp(address: SocketAddr) -> io::Result<String> {
+    let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+    socket.connect(address)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.send(b"?")?;
+    let mut answer = [0; 64];
+    let length = socket.recv(&mut answer)?;
+    Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
+}
+
+/// Reaches both replicas by TCP and by UDP, and returns the client addresses that they saw.
+fn reach_both(who: &str, namespace: u32, address: SocketAddr) -> BTreeSet<String> {
+    in_network(namespace, || {
+        let mut seen = BTreeSet::new();
+        for (protocol, ask) in [("TCP", ask_tcp as fn(_) -> _), ("UDP", ask_udp)] {
+            // Rules and tunnels on other nodes may lag behind the apply.
+            let answers = wait(&format!("{protocol} from {who} to {address}"), LIMIT, || {
+                let answers: io::Result<Vec<String>> = (0..6).map(|_| ask(address)).collect();
+                let answers = answers.map_err(|error| error.to_string())?;
+                let replicas: BTreeSet<_> = answers.iter().filter_map(|it| it.get(..1)).collect();
+                if replicas.len() == 2 { Ok(answers) } else { Err(format!("{answers:?}")) }
+            });
+            seen.extend(answers.unwrap().iter().map(|answer| answer[2..].to_owned()));
+        }
+        seen
+    })
+}
+
+/// Returns the host's rules and routes, without the values of counters.
+fn host_state(rig: &Rig, host: u32) -> String {
+    let script =
+        "nft --stateless list ruleset; iptables-legacy -S; ip rule; ip -4 route show table all";
+    String::from_utf8(rig[host].command("sh").args(["-c", script]).output().unwrap().stdout)
+        .unwrap()
+}
+
+#[test]
+fn every_node_answers_with_the_clients_address_behind_firewalls() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let open = json!({"firewall": {"allowedTCPPorts": [1443, 9212], "allowedUDPPorts": [51820]}});
+    rig[1].enable_ufw().unwrap();
+    Opened::by(&open).with_iptables(&rig, 2);
+    Opened::by(&open).with_nftables(&rig, 3);
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let web = |ports: &str| idle_containers("web", &[1, 2], &format!("ports: [{ports}]"));
+    let exposed = format!("{{container: '{WHO}'}}, {{container: '{WHO}/udp'}}");
+    cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
+    let before = [1, 2, 3].map(|host| host_state(&rig, host));
+
+    let port = |container: &str, host: u16, more: &str| {
+        format!("{{container: '{container}', host: '{host}', mode: ingress, {more}}}")
+    };
+    let ports = [
+        port("70", 7000, ""),
+        port("70/udp", 7000, ""),
+        port("70", 7001, "affinity: client"),
+        port("70", 7002, &format!("allow: ['{}']", rig[3].address())),
+    ];
+    cluster[1].apply(&web(&ports.join(", "))).unwrap();
+    assert!(cluster[1].ok(&["ps"]).unwrap().contains("*:7000->70/tcp"));
+    for host in [1, 2] {
+        serve(&rig, host, &format!("shop-web-{host}"), host);
+    }
+    let containers = ["shop-client-1", "shop-web-1"].map(|it| rig[1].container_pid(it).unwrap());
+    for host in 1..=3 {
+        let address = socket_address(&rig, host, 7000);
+        assert_eq!(reach_both("outside", client, address), [rig.address_of(CLIENT)].into());
+        let seen = reach_both("host 3", rig[3].namespace(), address);
+        assert!(host == 3 || seen == [rig[3].address()].into(), "through {host}: {seen:?}");
+        reach_both("host 1", rig[1].namespace(), address);
+        reach_both("a neighbour", containers[0], address);
+        reach_both("a replica", containers[1], address);
+        reach_both("loopback", rig[host].namespace(), (Ipv4Addr::LOCALHOST, 7000).into());
+        reach_both("loopback", rig[host].namespace(), (Ipv6Addr::LOCALHOST, 7000).into());
+    }
+    in_network(client, || {
+        let through = |host| ask_tcp(socket_address(&rig, host, 7001)).unwrap();
+        let answers: BTreeSet<_> = [1, 2, 3].repeat(3).into_iter().map(through).collect();
+        assert_eq!(answers.len(), 1, "affinity holds through all nodes: {answers:?}");
+        assert!(ask_tcp(socket_address(&rig, 3, 7002)).is_err(), "the client is not allowed");
+    });
+    in_network(rig[3].namespace(), || ask_tcp(socket_address(&rig, 1, 7002)).unwrap());
+    // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
+    cluster[1]
+        .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
+        .unwrap();
+    wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");
+    wait_for_net_status(&cluster, 2, "--dport 443");
+    wait_for_net_status(&cluster, 3, "tcp dport 443 accept");
+
+    cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
+    for (host, before) in (1..=3).zip(before) {
+        wait(&format!("the former rules on host {host}"), LIMIT, || {
+            let now = host_state(&rig, host);
+            if now == before { Ok(()) } else { Err(format!("before:\n{before}\nnow:\n{now}")) }
+        })
+        .unwrap();
+    }
+}
+
+/// `SMR_TRANSFER_MB` and `SMR_IDLE_SECONDS` lengthen this test.
+#[test]
+fn connections_survive_restarts_and_ports_yield_to_other_programs() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let setting =
+        |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    let foreign = in_network(rig[2].namespace(), || TcpListener::bind("0.0.0.0:7000").unwrap());
+    let ports = format!(
+        "ports: [{{container: '{ECHO}', host: '7000', mode: ingress}}, \
+         {{container: '{ECHO}', host: '7001', mode: ingress, proxyProtocol: v1}}]"
+    );
+    cluster[1].apply(&idle_containers("web", &[2], &ports)).unwrap();
+    serve(&rig, 2, "shop-web-1", 1);
+    let connect = |address: SocketAddr| {
+        let connected = wait(&format!("a connection to {address}"), LIMIT, || {
+            in_network(client, || TcpStream::connect_timeout(&address, TIMEOUT))
+                .map_err(|error| error.to_string())
+        });
+        let stream = connected.unwrap();
+        stream.set_read_timeout(Some(PATIENCE * 4)).unwrap();
+        stream
+    };
+    let first_line = |stream: &TcpStream| BufReader::new(stream).lines().next().unwrap().unwrap();
+
+    // The other program keeps its port on node 2, whose replica still serves the other nodes.
+    wait_for_net_status(&cluster, 2, &format!("(PID {})", std::process::id()));
+    let _to_foreign = connect(socket_address(&rig, 2, 7000));
+    assert_eq!(foreign.accept().unwrap().1.ip().to_string(), rig.address_of(CLIENT));
+    let idle = connect(socket_address(&rig, 1, 7000));
+
+    let header = first_line(&connect(socket_address(&rig, 3, 7001)));
+    let addresses = format!("PROXY TCP4 {} {} ", rig.address_of(CLIENT), rig[3].address());
+    assert!(header.starts_with(&addresses), "{header}");
+
+    let address = "ip -6 address add fd77::$0/64 dev eth0 nodad";
+    for (namespace, number) in [(client, "9"), (rig[3].namespace(), "3")] {
+        let add = || std::process::Command::new("sh").args(["-c", address, number]).status();
+        assert!(in_network(namespace, add).unwrap().success());
+    }
+    let header = first_line(&connect("[fd77::3]:7001".parse().unwrap()));
+    assert!(header.starts_with("PROXY TCP6 fd77::9 fd77::3 "), "{header}");
+
+    // Each node restarts while a quarter of the data is on its way through nodes 1 and 2.
+    let stream = connect(socket_address(&rig, 1, 7000));
+    let mut sent = Sha256::new();
+    let received = thread::scope(|scope| {
+        let reader = scope.spawn(|| {
+            let (mut sum, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
+            while let length @ 1.. = (&stream).read(&mut buffer).unwrap() {
+                sum.update(&buffer[..length]);
+            }
+            sum.finalize()
+        });
+        let mut block: Vec<u8> = (0..1_000_000_u32).map(|index| (index % 251) as u8).collect();
+        for quarter in 0..4 {
+            if quarter > 0 {
+                cluster.node(quarter).stop().unwrap();
+                cluster.node(quarter).spawn().unwrap();
+            }
+            for megabyte in 0..setting("SMR_TRANSFER_MB", 4) / 4 {
+                block[..8].copy_from_slice(&(megabyte * 4 + u64::from(quarter)).to_be_bytes());
+                sent.update(&block);
+                (&stream).write_all(&block).unwrap();
+            }
+            if quarter > 0 {
+                cluster.node(quarter).wait_ready().unwrap();
+            }
+        }
+        stream.shutdown(Shutdown::Write).unwrap();
+        reader.join().unwrap()
+    });
+    assert_eq!(received, sent.finalize());
+
+    pace(Duration::from_secs(setting("SMR_IDLE_SECONDS", 0)));
+    writeln!(&idle, "still here").unwrap();
+    assert_eq!(first_line(&idle), "still here");
+
+    drop(foreign);
+    wait("node 2 to take over the port", LIMIT, || {
+        let stream = connect(socket_address(&rig, 2, 7000));
+        writeln!(&stream, "echo").map_err(|error| error.to_string())?;
+        if first_line(&stream) == "echo" { Ok(()) } else { Err("no echo".to_owned()) }
+    })
+    .unwrap();
+}

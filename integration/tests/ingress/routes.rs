@@ -1,0 +1,153 @@
+//! HTTP routes: certificates of the cluster's authority, route options, and WebSockets.
+
+use std::{
+    fs,
+    io::{self, BufRead as _, BufReader, Read as _, Write as _},
+    net::TcpListener,
+    process::{Command, Stdio},
+    thread,
+};
+
+use smr_integration::{Cluster, in_network};
+
+use super::{LIMIT, curl, idle_containers, rig_with_client, wait_for_net_status, wait_for_text};
+
+/// nginx on node 2 only, on Docker's default bridge. It answers with what it knows of the request.
+const SHOP: &str = "
+kind: resource
+meta: {group: shop, name: site}
+spec:
+  data:
+    site: |
+      server { listen 80; return 200 '$request_uri for $http_x_forwarded_for by $http_x_forwarded_proto'; }
+---
+kind: httpauth
+meta: {group: shop, name: staff}
+spec: {username: staff, password: only-for-the-test}
+---
+kind: containers
+meta: {group: shop, name: web}
+spec:
+  image: smr-examples/nginx
+  tag: '1'
+  spread: {spread: specific, agents: [2]}
+  resources: [{group: shop, name: site, key: site, mountPoint: /etc/nginx/conf.d/default.conf}]
+  readiness: [{tcp: '80'}]
+";
+
+const ROUTES: &str = "  routes:
+    - shop.test
+    - {host: shop.test, path: /admin, stripPath: true, auth: {group: shop, name: staff}}
+    - {host: www.shop.test, redirect: shop.test}
+";
+
+/// Exports the certificate of the cluster's web authority, and returns its path.
+fn export_root(cluster: &Cluster<'_>) -> String {
+    cluster[1].file("root.pem", &cluster[1].ok(&["cert", "root"]).unwrap()).unwrap()
+}
+
+#[test]
+fn every_node_serves_a_host_name_over_https() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    rig[2].image("nginx").unwrap();
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster[1].apply(SHOP).unwrap();
+    let container = rig[2].container_pid("shop-web-1").unwrap();
+    // Without a route, ports 80 and 443 are free for other programs.
+    let foreign = in_network(rig[3].namespace(), || TcpListener::bind("0.0.0.0:443").unwrap());
+    let applied = cluster[1].apply(&format!("{SHOP}{ROUTES}")).unwrap();
+    assert!(applied.contains("https://shop.test"), "{applied}");
+    assert_eq!(rig[2].container_pid("shop-web-1").unwrap(), container, "a route restarts nothing");
+    wait_for_net_status(&cluster, 3, "443/tcp is used by");
+    drop(foreign);
+
+    let root = export_root(&cluster);
+    let client_address = rig.address_of(super::CLIENT);
+    for host in 1..=3 {
+        let get = |arguments: &[&str]| {
+            let summary = " %{http_version} %{http_code} %{redirect_url}";
+            curl(client, &rig, host, &[&["--cacert", &root, "-w", summary], arguments].concat())
+        };
+        let page = wait_for_text(" 200", || get(&["--http2", "https://shop.test/a?b"]));
+        assert_eq!(page, format!("/a?b for {client_address} by https 2 200 "));
+        let expect = |arguments: &[&str], ending: &str| {
+            let page = get(arguments).unwrap();
+            assert!(page.trim_end().ends_with(ending), "{arguments:?} on host {host}: {page}");
+        };
+        expect(&["--http1.1", "https://shop.test/"], "1.1 200");
+        expect(&["http://shop.test/a"], "308 https://shop.test/a");
+        wait_for_text("https://shop.test/a", || get(&["https://www.shop.test/a"]));
+        expect(&["https://shop.test/admin/users"], "401");
+        let page =
+            get(&["-u", "staff:only-for-the-test", "https://shop.test/admin/users"]).unwrap();
+        assert!(page.starts_with("/users for "), "{page}");
+        expect(&["http://other.test/"], "404");
+        assert!(get(&["--insecure", "https://other.test/"]).is_err(), "no certificate of others");
+    }
+    let routes = cluster[2].ok(&["get", "routes"]).unwrap();
+    assert!(routes.contains("shop.test") && routes.contains("valid until"), "{routes}");
+
+    cluster[1].apply(SHOP).unwrap();
+    wait_for_text("free", || {
+        let bound = in_network(rig[1].namespace(), || TcpListener::bind("0.0.0.0:80"));
+        bound.map(|_| "free".to_owned()).map_err(|error| error.to_string())
+    });
+}
+
+#[test]
+fn a_websocket_stays_open_while_other_replicas_are_replaced() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let chat = |nodes: &[u32]| idle_containers("chat", nodes, "routes: [chat.test]");
+    cluster[1].apply(&chat(&[2])).unwrap();
+    let pid = rig[2].container_pid("shop-chat-1").unwrap();
+    let server = in_network(pid, || TcpListener::bind("0.0.0.0:80").unwrap());
+    thread::spawn(move || {
+        let (stream, _) = server.accept().unwrap();
+        let mut reader = BufReader::new(&stream);
+        reader.by_ref().lines().map_while(Result::ok).find(String::is_empty);
+        let upgrade =
+            "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+        (&stream).write_all(upgrade.as_bytes()).unwrap();
+        io::copy(&mut reader, &mut &stream)
+    });
+    let root = export_root(&cluster);
+    wait_for_text("308", || curl(client, &rig, 1, &["-w", "%{http_code}", "http://chat.test/"]));
+    let mut tls = Command::new("timeout");
+    tls.args(["300", "openssl", "s_client", "-quiet", "-verify_return_error", "-CAfile", &root]);
+    tls.args(["-servername", "chat.test", "-connect", &format!("{}:443", rig[1].address())]);
+    let mut tls =
+        in_network(client, || tls.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut input = tls.stdin.take().unwrap();
+    let mut lines = BufReader::new(tls.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let upgrade = "GET / HTTP/1.1\r\nHost: chat.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
+                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    input.write_all(upgrade.as_bytes()).unwrap();
+    assert!(lines.next().unwrap().contains(" 101 "));
+    lines.find(String::is_empty).unwrap();
+    for nodes in [&[2, 1, 3][..], &[2, 3], &[2]] {
+        cluster[1].apply(&chat(nodes)).unwrap();
+        cluster
+            .wait_running("the replicas", "shop-chat-", LIMIT, |it| it.len() == nodes.len())
+            .unwrap();
+        writeln!(input, "{nodes:?}").unwrap();
+        assert_eq!(lines.next().unwrap(), format!("{nodes:?}"));
+    }
+    // `timeout` passes SIGTERM on to the client.
+    let _ = Command::new("kill").arg(tls.id().to_string()).status();
+    tls.wait().unwrap();
+}
+
+#[test]
+fn the_web_example_works_as_its_readme_says() {
+    let Some(lab) = smr_integration::Lab::require() else { return };
+    lab.image("busybox").unwrap();
+    let node = smr_integration::Node::start(&lab, "").unwrap();
+    let example = fs::canonicalize("../examples/web").unwrap();
+    node.ok(&["apply", example.to_str().unwrap(), "--wait"]).unwrap();
+    let root = node.file("root.pem", &node.ok(&["cert", "root"]).unwrap()).unwrap();
+    for url in ["https://web.localhost", "http://www.web.localhost", "http://127.0.0.1:8092"] {
+        let page = lab.curl(&["--noproxy", "*", "--location", "--cacert", &root, url]).unwrap();
+        assert!(page.starts_with("Hello from web-site-"), "{url}: {page}");
+    }
+}
