@@ -88,12 +88,16 @@ fn is_closed(rules: &[RuleInfo], chain: &str, drops: bool, port: HostPort) -> bo
             && rule.ports.allows_transport(port.transport)
             && rule.ports.ranges.iter().any(|range| range.contains(&port.number))
     };
-    let mut own = rules.iter().filter(|rule| rule.chain == chain);
-    let refuses = match own.find(|rule| rule.unconditional && (rule.denies || rule.accepts)) {
-        Some(last) => last.denies,
-        None => drops,
-    };
-    refuses && !rules.iter().any(opens)
+    denies_by_default(rules, chain).unwrap_or(drops) && !rules.iter().any(opens)
+}
+
+/// Returns whether a packet that matches no condition is denied in a chain or in one that it jumps
+/// to, as with NixOS; `None` if it reaches the chain's end. The kernel rejects loops of jumps.
+fn denies_by_default(rules: &[RuleInfo], chain: &str) -> Option<bool> {
+    rules.iter().filter(|rule| rule.chain == chain).find_map(|rule| match &rule.always_enters {
+        Some(next) => denies_by_default(rules, next),
+        None => (rule.unconditional && (rule.denies || rule.accepts)).then_some(rule.denies),
+    })
 }
 
 fn open_port_command(
@@ -163,6 +167,7 @@ mod tests {
             handle: 1,
             comment: None,
             unconditional,
+            always_enters: None,
             counters: None,
             denies: !accepts,
             accepts,

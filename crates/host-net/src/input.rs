@@ -237,6 +237,7 @@ mod tests {
             handle: 1,
             comment: None,
             unconditional,
+            always_enters: None,
             counters: None,
             denies: refuses,
             accepts: !refuses,

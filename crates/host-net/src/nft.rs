@@ -100,6 +100,8 @@ pub(crate) struct RuleInfo {
     pub(crate) comment: Option<String>,
     /// Whether the verdict applies to every packet that reaches the rule.
     pub(crate) unconditional: bool,
+    /// The chain that every packet that reaches the rule continues in.
+    pub(crate) always_enters: Option<String>,
     /// The packet and byte counters, if the rule has them.
     pub(crate) counters: Option<(u64, u64)>,
     /// Whether it drops or rejects.
@@ -375,6 +377,7 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
         handle: u64::from_be_bytes(attribute(body, 3)?.try_into().ok()?),
         comment: attribute(body, 7).and_then(decode_comment),
         unconditional: true,
+        always_enters: None,
         denies: false,
         accepts: false,
         ports: MatchedPorts::default(),
@@ -397,10 +400,10 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
                 rule.comment = attribute(data, 3).map(text);
             }
             "immediate" => {
-                let verdict = attribute(data, 2)
-                    .and_then(|data| attribute(data, 2))
-                    .and_then(|data| attribute(data, 1));
-                let verdict = verdict.and_then(number).map(u32::cast_signed);
+                let fields =
+                    attribute(data, 2).and_then(|data| attribute(data, 2)).unwrap_or_default();
+                let verdict = attribute(fields, 1).and_then(number).map(u32::cast_signed);
+                rule.always_enters = attribute(fields, 2).map(text).filter(|_| rule.unconditional);
                 rule.denies |= verdict == Some(DROP);
                 rule.accepts |= verdict == Some(ACCEPT);
                 // After a jump returns, evaluation continues with the next rule.
