@@ -104,6 +104,11 @@ impl Exposures {
         self.objects.is_empty()
     }
 
+    /// Returns the ports that objects publish on every node.
+    pub fn ports(&self) -> impl Iterator<Item = HostPort> {
+        self.objects.values().flat_map(|object| object.ports.keys().copied())
+    }
+
     /// Returns the nodes that the leader has declared down.
     pub fn down_nodes(&self) -> &BTreeSet<u64> {
         &self.down

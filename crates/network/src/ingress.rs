@@ -4,6 +4,7 @@
 mod http;
 mod ports;
 mod proxy_routes;
+mod taken_ports;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -16,6 +17,7 @@ use smr_mesh::{NodeNumber, PortRouting, TransitPath};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::taken_ports::TakenPorts;
 use self::{http::HttpServer, ports::PublishedPorts};
 use crate::{AppliedRevisions, NetworkContext, services::bridge_name};
 
@@ -33,6 +35,7 @@ pub(crate) struct Ingress {
     pub(crate) networks: watch::Receiver<Networks>,
     /// The ports that Docker binds for local replicas.
     pub(crate) docker_ports: watch::Receiver<HostPorts>,
+    pub(crate) taken_ports: TakenPorts,
     pub(crate) applied: AppliedRevisions,
     /// Cancelled before the other components stop, because open requests still need the overlay.
     pub(crate) stop: CancellationToken,
@@ -91,6 +94,7 @@ impl Ingress {
                 let plan = planner.plan(&exposures, &state);
                 let dead = dead_nodes(&exposures, transit.as_ref(), &unreachable);
                 let docker_ports = self.docker_ports.borrow_and_update().clone();
+                self.taken_ports.update(&exposures, &docker_ports);
                 // The proxy listens first, because new rules end the previous process's pause.
                 http.set_certificates(&certificates.borrow_and_update());
                 let mut status = http.apply(&plan, &docker_ports).await;

@@ -14,9 +14,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     AppliedRevisions, NetworkShared, NodeClientFactory, container_routes, dns_listener,
-    dns_service, endpoint_drain::DrainBarrier, etcd_api, host_input, host_reservations,
-    ingress::Ingress, networks, overlay, own_network::NO_HOST_NETWORK_MESSAGE,
-    runtime::NodeNetworkControl, services, zone_diff::ZoneDiff,
+    dns_service,
+    endpoint_drain::DrainBarrier,
+    etcd_api, host_input, host_reservations,
+    ingress::{Ingress, TakenPorts},
+    networks, overlay,
+    own_network::NO_HOST_NETWORK_MESSAGE,
+    runtime::NodeNetworkControl,
+    services,
+    zone_diff::ZoneDiff,
 };
 
 /// The network components of a node.
@@ -138,17 +144,20 @@ impl Network {
         };
         self.tasks.push(tokio::spawn(services.run()));
         let stop_ingress = self.stop.child_token();
+        let taken_ports = TakenPorts::new(&self.control, &agent.published_ports().borrow());
+        let published = taken_ports.subscribe();
         let ingress = Ingress {
             context: context.clone(),
             local: agent.local_endpoints(),
             networks: agent.networks(),
             docker_ports: agent.published_ports(),
+            taken_ports,
             applied: self.applied.clone(),
             stop: stop_ingress.clone(),
         };
         self.ingress = Some((tokio::spawn(ingress.run()), stop_ingress));
         if self.config.overlay.enabled {
-            self.tasks.push(tokio::spawn(overlay::run(context.clone(), agent.published_ports())));
+            self.tasks.push(tokio::spawn(overlay::run(context.clone(), published.clone())));
             let isolated = networks::IsolatedNetworks {
                 context: context.clone(),
                 asked: agent.needed_networks(),
@@ -167,7 +176,7 @@ impl Network {
                 routed: self.shared.routed_addresses(),
                 containers: BTreeMap::new(),
                 diff: ZoneDiff::default(),
-                published: agent.published_ports(),
+                published,
                 listener: dns_listener::DnsListener::new(&self.config.overlay.interface),
             };
             self.tasks.push(tokio::spawn(names.run()));

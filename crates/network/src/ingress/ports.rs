@@ -15,11 +15,11 @@ use smr_host_net::{HostError, PortRules};
 use smr_ingress::{Plan, PortPlan};
 use smr_listener::PortHolder;
 use smr_mesh::{HostPort, NodeNumber, PortRouting, Transport};
-use smr_model::{Protocol, spec::ProxyProtocol};
+use smr_model::spec::ProxyProtocol;
 use smr_proxy::{Relay, RelayConfig};
 use smr_wire::{NetworkPort, PortServer};
 
-use super::{RETRY_DELAY, Status};
+use super::{RETRY_DELAY, Status, taken_ports::with_protocol};
 use crate::{NetworkContext, overlay::error_chain};
 
 /// The relay sockets and kernel rules of the published ports.
@@ -170,11 +170,7 @@ impl PublishedPorts {
 
 /// Returns whether Docker binds the port for a local replica.
 pub(super) fn is_docker_port(port: HostPort, docker_ports: &HostPorts) -> bool {
-    let protocol = match port.transport {
-        Transport::Tcp => Protocol::Tcp,
-        Transport::Udp => Protocol::Udp,
-    };
-    docker_ports.contains(&(port.number, protocol))
+    docker_ports.contains(&with_protocol(port))
 }
 
 /// Says why a port cannot be bound, with the program that has it.
