@@ -40,7 +40,7 @@ pub(crate) async fn check_volumes_exist(
     key: &ReplicaKey,
     spec: &EngineSpec,
 ) -> Result<(), ActionError> {
-    let known = spec.mounts.iter().filter(|it| it.is_known && it.kind == MountKind::Volume);
+    let known = spec.mounts.iter().filter(|it| it.must_exist && it.kind == MountKind::Volume);
     for mount in known {
         if !engine.volume_exists(&mount.source).await.map_err(|it| problem(&it))? {
             let message = format!("volume `{}` no longer exists", mount.source);
@@ -53,7 +53,7 @@ pub(crate) async fn check_volumes_exist(
 /// Converts a creation error. If a bind directory that held data is missing, the replica waits for
 /// it.
 pub(crate) fn creation_error(key: &ReplicaKey, spec: &EngineSpec, error: Error) -> ActionError {
-    let held_data = spec.mounts.iter().any(|it| it.is_known && it.kind == MountKind::Bind);
+    let held_data = spec.mounts.iter().any(|it| it.must_exist && it.kind == MountKind::Bind);
     match &error {
         Error::NoDirectory { path, .. } if held_data => {
             volume_missing(key, &format!("`{path}` does not exist on this node"))
@@ -77,7 +77,11 @@ fn volume_missing(key: &ReplicaKey, what: &str) -> ActionError {
 /// Returns the mounts that may hold data.
 pub(crate) fn data_mounts(mounts: Vec<Mount>) -> Vec<Mount> {
     let holds_data = |mount: &Mount| mount.kind != MountKind::Tmpfs;
-    mounts.into_iter().filter(holds_data).map(|mount| Mount { is_known: false, ..mount }).collect()
+    mounts
+        .into_iter()
+        .filter(holds_data)
+        .map(|mount| Mount { must_exist: false, ..mount })
+        .collect()
 }
 
 /// Persists this node's claims on a replica's volumes.

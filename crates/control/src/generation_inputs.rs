@@ -5,7 +5,7 @@
 //! like any other.
 //!
 //! Changing a looked-up object writes the next generation of all its users in the same transaction.
-//! Their marks record which version earlier generations keep, and `Control::lookups_at` gives
+//! Their inputs record which version earlier generations keep, and `Control::lookups_at` gives
 //! agents that version. If this does not fit in one transaction, the generations are written first
 //! and wait for the version they pin.
 
@@ -25,7 +25,7 @@ pub(crate) type Versions = BTreeMap<String, u64>;
 /// The inputs that distinguish generations of a `containers` object with equal definitions.
 ///
 /// Two generations have identical replicas if their definitions differ at most in the replica count
-/// and [`GenerationInputs::turn`] is equal. Records from older versions have an empty mark.
+/// and [`GenerationInputs::turn`] is equal. Records from older versions have empty inputs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GenerationInputs {
@@ -58,7 +58,7 @@ impl GenerationInputs {
         *self == Self::default()
     }
 
-    /// Returns the mark of the next generation after a change to the definition, its lookups, or
+    /// Returns the inputs of the next generation after a change to the definition, its lookups, or
     /// both. `impact` describes the changed lookups, and `resolved` has newly resolved digests.
     pub(crate) fn next(
         &self,
@@ -95,7 +95,7 @@ impl GenerationInputs {
         images
     }
 
-    /// Returns this mark updated in place with the versions that earlier generations keep and with
+    /// Returns these inputs updated in place with the versions that earlier generations keep and with
     /// resolved digests, or `None` if nothing changes.
     pub(crate) fn updated_in_place(
         &self,
@@ -110,14 +110,14 @@ impl GenerationInputs {
         (inputs != *self).then_some(inputs)
     }
 
-    /// Returns the mark of a generation that restarts all replicas with the currently stored
+    /// Returns the inputs of a generation that restarts all replicas with the currently stored
     /// lookups.
     pub(crate) fn restarted(&self, generation: u64) -> Self {
         let images = self.images.clone();
         Self { turn: generation, restart: generation, images, ..Self::default() }
     }
 
-    /// Returns the mark of a generation that rolls back to the one marked `target`. `versions` are
+    /// Returns the inputs of a generation that rolls back to the one with the inputs `target`. `versions` are
     /// that generation's lookups that differ from the stored objects.
     pub(crate) fn rolled_back_to(
         &self,
@@ -176,13 +176,13 @@ mod tests {
     #[test]
     fn a_value_used_only_by_previous_generations_needs_no_rollout() {
         let one = definition(1, 1);
-        let mark = GenerationInputs::default().next(
+        let inputs = GenerationInputs::default().next(
             2,
             (&one, &one),
             Some(&concern(&[("s", 4)], false)),
             None,
         );
-        assert_eq!((mark.turn, mark.until.len()), (0, 1));
+        assert_eq!((inputs.turn, inputs.until.len()), (0, 1));
     }
 
     #[test]
@@ -206,8 +206,8 @@ mod tests {
 
     #[test]
     fn old_records_have_no_inputs_and_empty_inputs_are_not_written() {
-        let mark: GenerationInputs = serde_json::from_str("{}").unwrap();
-        assert!(mark.is_empty());
-        assert_eq!(serde_json::to_string(&mark).unwrap(), "{}");
+        let inputs: GenerationInputs = serde_json::from_str("{}").unwrap();
+        assert!(inputs.is_empty());
+        assert_eq!(serde_json::to_string(&inputs).unwrap(), "{}");
     }
 }

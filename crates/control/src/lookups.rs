@@ -28,10 +28,10 @@ use crate::{
 
 /// The fields of a record needed to resolve lookup versions.
 #[derive(Deserialize)]
-struct Marked {
+struct RecordInputs {
     uid: String,
-    #[serde(default)]
-    mark: crate::GenerationInputs,
+    #[serde(rename = "mark", default)]
+    inputs: crate::GenerationInputs,
 }
 
 /// All objects, either before or after a change.
@@ -83,10 +83,10 @@ impl Control {
         let mut versions = Versions::new();
         // Iterate newest first, so that the closest later generation wins.
         for kv in later.kvs.iter().rev() {
-            let record: Marked = serde_json::from_slice(&kv.value)
+            let record: RecordInputs = serde_json::from_slice(&kv.value)
                 .map_err(|source| Error::Damaged { key: kv.key.clone(), source })?;
             if record.uid == object.uid {
-                versions.extend(record.mark.until);
+                versions.extend(record.inputs.until);
             }
         }
         versions.extend(object.inputs.pins.clone());

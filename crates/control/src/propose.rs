@@ -378,7 +378,7 @@ impl Control {
             let Some(inputs) = stored.inputs.updated_in_place(impact, resolved) else {
                 return Ok((result, None));
             };
-            // Update only the mark, without a new generation: either only replicas on previous
+            // Update only the generation inputs, without a new generation: either only replicas on previous
             // generations use the changed lookup, or all replicas already run the resolved image.
             let object = DecryptedObject { inputs, ..stored.clone() };
             let step = self.build_step(index, &object, kv.as_ref(), None, request)?;

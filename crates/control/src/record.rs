@@ -83,8 +83,8 @@ pub(crate) struct StoredRecord {
     pub(crate) home: u64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) by: String,
-    #[serde(default, skip_serializing_if = "GenerationInputs::is_empty")]
-    pub(crate) mark: GenerationInputs,
+    #[serde(rename = "mark", default, skip_serializing_if = "GenerationInputs::is_empty")]
+    pub(crate) inputs: GenerationInputs,
     /// The revision of [`GenerationStart`], if the record has been rewritten since.
     #[serde(default, skip_serializing_if = "is_zero")]
     begun: Revision,
@@ -124,7 +124,7 @@ impl DecryptedObject {
             updated: self.updated,
             home: self.home,
             by: self.updated_by.clone(),
-            mark: self.inputs.clone(),
+            inputs: self.inputs.clone(),
             begun: begun.map_or(0, |begin| begin.revision),
             masked: false,
             definition: to_value(&self.definition),
@@ -151,7 +151,7 @@ impl DecryptedObject {
             updated: record.updated,
             home: record.home,
             updated_by: record.by,
-            inputs: record.mark,
+            inputs: record.inputs,
         })
     }
 }

@@ -160,10 +160,10 @@ fn too_old(node: &NodeView) -> String {
 }
 
 fn decide(program: &ProgramInfo, file: &Binary) -> (Action, String) {
-    if let Some(former) = &program.former {
+    if let Some(previous) = &program.previous_version {
         return (
             Action::Refused,
-            format!("an earlier upgrade from v{former} is not confirmed yet"),
+            format!("an earlier upgrade from v{previous} is not confirmed yet"),
         );
     }
     if program.sha256 == file.sha256 {
@@ -368,7 +368,7 @@ async fn wait(
                         Ok(_) => return Ok(kept),
                         // The trial is over, so an earlier confirmation succeeded and only its response
                         // was lost.
-                        Err(_) if now.program.former.is_none() => return Ok(kept),
+                        Err(_) if now.program.previous_version.is_none() => return Ok(kept),
                         Err(err) => vec![err.to_string()],
                     }
                 }

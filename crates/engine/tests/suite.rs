@@ -97,7 +97,7 @@ async fn a_previously_used_directory_is_not_recreated() {
         spec.mounts = vec![smr_model::Mount {
             source: format!("/srv/{}", f.name("gone")),
             target: "/data".to_owned(),
-            is_known: true,
+            must_exist: true,
             selinux: selinux.to_owned(),
             ..Default::default()
         }];

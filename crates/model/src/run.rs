@@ -178,8 +178,8 @@ pub struct Mount {
     pub read_only: bool,
     /// Whether the source was used before, in which case it must not be recreated if missing. Set
     /// by the node, not by definitions.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_known: bool,
+    #[serde(rename = "is_known", skip_serializing_if = "std::ops::Not::not")]
+    pub must_exist: bool,
     /// SELinux relabeling option, `z` or `Z`; none when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,
@@ -252,7 +252,7 @@ impl EngineSpec {
                 source: original.path.clone(),
                 target: target.clone(),
                 read_only: original.read_only,
-                is_known: true,
+                must_exist: true,
                 selinux: original.selinux.clone(),
             });
         }
@@ -390,7 +390,7 @@ mod tests {
             ]
         );
         assert!(
-            mounted.mounts.iter().all(|it| it.is_known),
+            mounted.mounts.iter().all(|it| it.must_exist),
             "an engine would make what is missing"
         );
     }

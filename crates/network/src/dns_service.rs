@@ -54,7 +54,10 @@ impl DnsService {
             Ok(server) => Arc::new(server),
             Err(error) => {
                 self.context.shared.set_problems("dns", vec![error]);
-                self.context.shared.facts.send_modify(|facts| facts.resolver_pending = false);
+                self.context
+                    .shared
+                    .node_network
+                    .send_modify(|node_network| node_network.resolver_pending = false);
                 self.applied.dns.set_stopped();
                 return;
             }
@@ -200,10 +203,10 @@ impl DnsService {
             search: host.search.clone(),
             fallback: reachable_resolvers(host, || read_resolv_conf(RESOLVED_UPSTREAMS_CONF)),
         });
-        self.context.shared.facts.send_if_modified(|facts| {
-            let changed = facts.resolver_pending || facts.resolver != resolver;
-            facts.resolver_pending = false;
-            facts.resolver = resolver;
+        self.context.shared.node_network.send_if_modified(|node_network| {
+            let changed = node_network.resolver_pending || node_network.resolver != resolver;
+            node_network.resolver_pending = false;
+            node_network.resolver = resolver;
             changed
         });
         self.context.shared.set_dns_addresses(addresses);

@@ -121,9 +121,11 @@ pub(crate) async fn run(context: NetworkContext) {
     // Finds the resolver's sockets on the default bridge: its address by network name, then the
     // sockets on that address.
     let bridge_sockets = |all: &DnsAddresses| -> Vec<SocketAddr> {
-        let facts = context.shared.facts.borrow();
-        let bridge =
-            facts.resolver.as_ref().and_then(|it| it.listen_addresses.get("bridge").copied());
+        let node_network = context.shared.node_network.borrow();
+        let bridge = node_network
+            .resolver
+            .as_ref()
+            .and_then(|it| it.listen_addresses.get("bridge").copied());
         all.sockets.iter().filter(|it| Some(it.ip()) == bridge).copied().collect()
     };
     loop {
@@ -170,11 +172,11 @@ impl smr_agent::Host for HostAccess {
             async { HostFacts::read(&HostNet::new(&self.config.overlay.interface)?).await };
         let mut routes = Vec::new();
         match read_facts.await {
-            Ok(facts) => {
+            Ok(in_use) => {
                 let known: BTreeSet<IpAddr> = landmarks.iter().map(|it| it.address).collect();
-                let own = facts.essential_addresses(except).into_iter();
+                let own = in_use.essential_addresses(except).into_iter();
                 landmarks.extend(own.filter(|it| !known.contains(&it.address)));
-                let others = facts
+                let others = in_use
                     .routes
                     .iter()
                     .filter(|route| except.is_none() || route.interface.as_deref() != except);

@@ -179,12 +179,12 @@ pub(crate) fn publish_subnet(context: &NetworkContext, node_subnet: &NodeSubnet)
         bridge: context.config.overlay.bridge(),
         mtu: node_subnet.mtu,
     };
-    context.shared.facts.send_if_modified(|facts| {
+    context.shared.node_network.send_if_modified(|node_network| {
         let range = BTreeSet::from([node_subnet.network.network.into()]);
-        let known = facts.ranges.get(CLUSTER) == Some(&range);
-        let changed = !known || facts.cluster != cluster;
-        facts.ranges.insert(CLUSTER.to_owned(), range);
-        facts.cluster = cluster;
+        let known = node_network.ranges.get(CLUSTER) == Some(&range);
+        let changed = !known || node_network.cluster != cluster;
+        node_network.ranges.insert(CLUSTER.to_owned(), range);
+        node_network.cluster = cluster;
         changed
     });
 }

@@ -76,8 +76,8 @@ impl Network {
     }
 
     /// Subscribes to the network settings for containers.
-    pub fn facts(&self) -> watch::Receiver<NodeNetwork> {
-        self.shared.facts.subscribe()
+    pub fn node_network(&self) -> watch::Receiver<NodeNetwork> {
+        self.shared.node_network.subscribe()
     }
 
     /// Returns the barrier that withdraws containers from all nodes' DNS and service rules before

@@ -62,7 +62,7 @@ impl IsolatedNetworks {
     }
 
     async fn follow(&mut self) {
-        let mut facts = self.context.shared.facts.subscribe();
+        let mut node_network = self.context.shared.node_network.subscribe();
         let services = keyspace::SERVICE_ADDRESSES.to_owned();
         let ranges = [NETWORK_PREFIX.to_owned(), network_objects(), services];
         let store = self.context.control.store();
@@ -73,7 +73,7 @@ impl IsolatedNetworks {
                 () = changes.changed() => {}
                 Ok(()) = self.asked.changed() => {}
                 Ok(()) = self.there.changed() => {}
-                Ok(()) = facts.changed() => {}
+                Ok(()) = node_network.changed() => {}
                 () = tokio::time::sleep(RETRY_DELAY), if needs_retry => {}
             }
             needs_retry = self.reconcile().await;
@@ -178,12 +178,12 @@ impl IsolatedNetworks {
                 ranges.entry(network).or_default().insert(block);
             }
         }
-        self.context.shared.facts.send_if_modified(|facts| {
-            let cluster = facts.ranges.get(CLUSTER).cloned();
+        self.context.shared.node_network.send_if_modified(|node_network| {
+            let cluster = node_network.ranges.get(CLUSTER).cloned();
             ranges.extend(cluster.map(|range| (CLUSTER.to_owned(), range)));
-            let changed = facts.overlays != overlays || facts.ranges != ranges;
-            facts.overlays = overlays;
-            facts.ranges = ranges;
+            let changed = node_network.overlays != overlays || node_network.ranges != ranges;
+            node_network.overlays = overlays;
+            node_network.ranges = ranges;
             changed
         });
     }
@@ -283,8 +283,8 @@ pub(crate) fn subnets(
     state: &NetworkState,
 ) -> Vec<NetworkSubnet> {
     let networks = control.network().overlay_networks().unwrap_or_default();
-    let facts = shared.facts.borrow();
-    let names: BTreeSet<&String> = networks.keys().chain(facts.overlays.keys()).collect();
+    let node_network = shared.node_network.borrow();
+    let names: BTreeSet<&String> = networks.keys().chain(node_network.overlays.keys()).collect();
     let subnet = |name: &String| {
         let network = networks.get(name);
         let mut status = NetworkSubnet {
@@ -294,7 +294,7 @@ pub(crate) fn subnets(
             internal: network.is_some_and(|it| it.spec.internal),
             ..NetworkSubnet::default()
         };
-        match facts.overlays.get(name) {
+        match node_network.overlays.get(name) {
             Some(ClusterNetwork::Configured { subnet, bridge, mtu }) => {
                 status.subnet.clone_from(subnet);
                 status.bridge.clone_from(bridge);

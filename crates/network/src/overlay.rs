@@ -127,10 +127,10 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
             Ok(node_subnet) => break node_subnet,
             Err(error) => {
                 let text = format!("{error:#}");
-                context.shared.facts.send_if_modified(|facts| {
+                context.shared.node_network.send_if_modified(|node_network| {
                     let missing = ClusterNetwork::Missing(text.clone());
-                    let changed = facts.cluster != missing;
-                    facts.cluster = missing;
+                    let changed = node_network.cluster != missing;
+                    node_network.cluster = missing;
                     changed
                 });
                 context.shared.set_problems("lease", vec![text]);
@@ -486,8 +486,8 @@ impl Mesh {
                 if changed.is_some() {
                     // Hold back new containers: addresses from the previous range would reach
                     // nothing.
-                    self.context.shared.facts.send_modify(|facts| {
-                        facts.cluster = ClusterNetwork::Missing(text.clone());
+                    self.context.shared.node_network.send_modify(|node_network| {
+                        node_network.cluster = ClusterNetwork::Missing(text.clone());
                     });
                 }
                 self.context.shared.set_problems("lease", vec![text]);

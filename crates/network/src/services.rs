@@ -81,7 +81,7 @@ impl Services {
     async fn follow(&mut self, mut rules: ServiceRules) {
         let mut endpoints = Endpoints::new(self.context.control.node_id());
         let mut changes = Reflector::for_cache::<Endpoints>(self.context.control.store());
-        let mut facts = self.context.shared.facts.subscribe();
+        let mut node_network = self.context.shared.node_network.subscribe();
         let mut planner = ServicePlanner::default();
         // Keep the previous process's rules until the full state is loaded.
         changes.update(&mut endpoints).await;
@@ -124,7 +124,7 @@ impl Services {
                 () = changes.update(&mut endpoints) => {}
                 Ok(()) = self.local.changed() => {}
                 Ok(()) = self.networks.changed() => {}
-                Ok(()) = facts.changed() => {}
+                Ok(()) = node_network.changed() => {}
                 () = tokio::time::sleep(RETRY_DELAY), if installed.is_none() => {}
                 disturbed = rules.wait_for_drift() => {
                     if let Err(error) = disturbed {

@@ -34,7 +34,7 @@ pub(crate) enum TunnelDevice {
 /// The state that the network components publish.
 pub struct NetworkShared {
     /// The network settings for containers.
-    pub(crate) facts: watch::Sender<NodeNetwork>,
+    pub(crate) node_network: watch::Sender<NodeNetwork>,
     dns_addresses: watch::Sender<DnsAddresses>,
     routed_addresses: watch::Sender<Arc<BTreeSet<Ipv4Addr>>>,
     transit_path: watch::Sender<Option<TransitPath>>,
@@ -75,7 +75,7 @@ struct State {
 impl NetworkShared {
     pub(crate) fn new(initial: NodeNetwork) -> Self {
         Self {
-            facts: watch::Sender::new(initial),
+            node_network: watch::Sender::new(initial),
             dns_addresses: watch::Sender::default(),
             routed_addresses: watch::Sender::default(),
             transit_path: watch::Sender::default(),
@@ -112,8 +112,8 @@ impl NetworkShared {
     pub(crate) fn set_node_subnet(&self, node_subnet: NodeSubnet) {
         let range = BTreeSet::from([IpNet::from(node_subnet.network.network)]);
         self.state().node_subnet = Some(node_subnet);
-        self.facts.send_if_modified(|facts| {
-            facts.ranges.insert(CLUSTER.to_owned(), range.clone()).as_ref() != Some(&range)
+        self.node_network.send_if_modified(|node_network| {
+            node_network.ranges.insert(CLUSTER.to_owned(), range.clone()).as_ref() != Some(&range)
         });
     }
 
@@ -139,9 +139,9 @@ impl NetworkShared {
 
     /// Publishes the bridges that are missing on the host.
     pub(crate) fn set_lost_bridges(&self, lost: BTreeSet<String>) {
-        self.facts.send_if_modified(|facts| {
-            let changed = facts.lost_bridges != lost;
-            facts.lost_bridges = lost;
+        self.node_network.send_if_modified(|node_network| {
+            let changed = node_network.lost_bridges != lost;
+            node_network.lost_bridges = lost;
             changed
         });
     }

@@ -375,7 +375,7 @@ fn mounts(
             source,
             target: volume.mount_point.clone(),
             read_only: volume.read_only,
-            is_known: false,
+            must_exist: false,
             selinux: volume.selinux.clone(),
         });
     }

@@ -160,7 +160,7 @@ impl VolumeLocations {
                 .filter(is_same_kind)
                 .find(|mount| trimmed_source(mount) == volume.source)
             {
-                mount.is_known = true;
+                mount.must_exist = true;
                 continue;
             }
             let is_free = spec.mounts.iter().all(|mount| mount.target != volume.mount_point)
@@ -170,7 +170,7 @@ impl VolumeLocations {
                     kind: MountKind::Volume,
                     source: volume.source.clone(),
                     target: volume.mount_point.clone(),
-                    is_known: true,
+                    must_exist: true,
                     ..Default::default()
                 });
             }

@@ -38,7 +38,7 @@ pub(crate) struct ReplicaEntry {
     /// The status message for a running container that was disconnected from a network.
     pub(crate) disconnected: Option<String>,
     /// The target for which the files that seed its volumes were last synced.
-    pub(crate) seeded: Option<Arc<RenderedTarget>>,
+    pub(crate) last_seeded_target: Option<Arc<RenderedTarget>>,
 }
 
 pub(crate) struct Rendering {
@@ -64,7 +64,7 @@ impl ReplicaEntry {
             images: BTreeMap::new(),
             stopping: BTreeSet::new(),
             disconnected: None,
-            seeded: None,
+            last_seeded_target: None,
         }
     }
 

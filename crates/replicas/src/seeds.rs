@@ -22,7 +22,8 @@ impl<R: Records> Controller<R> {
         let is_running = entry.replica.main.as_ref().is_some_and(|main| {
             main.state == EngineState::Running && main.spec_hash == target.main_hash
         });
-        let is_done = entry.seeded.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
+        let is_done =
+            entry.last_seeded_target.as_ref().is_some_and(|seeded| Arc::ptr_eq(seeded, target));
         if target.rendered.main.seeds.is_empty()
             || !is_running
             || is_done
@@ -30,7 +31,7 @@ impl<R: Records> Controller<R> {
         {
             return;
         }
-        entry.seeded = Some(Arc::clone(target));
+        entry.last_seeded_target = Some(Arc::clone(target));
         let spec = Box::new(target.rendered.main.clone());
         self.commands.push(Command::SyncSeeds { key: key.clone(), spec });
     }
@@ -46,7 +47,7 @@ impl<R: Records> Controller<R> {
     ) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         match warnings {
-            None => entry.seeded = None,
+            None => entry.last_seeded_target = None,
             Some(warnings) if warnings.is_empty() => {}
             Some(warnings) => {
                 let events = warnings.iter().map(|text| event(key, now, "warning", text)).collect();

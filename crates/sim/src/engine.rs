@@ -226,7 +226,7 @@ impl Engine {
                 for volume in mounts.iter().filter(|it| it.kind == MountKind::Volume) {
                     self.volumes.entry(volume.source.clone()).or_default();
                 }
-                let mounts = mounts.iter().map(|it| Mount { is_known: false, ..it.clone() });
+                let mounts = mounts.iter().map(|it| Mount { must_exist: false, ..it.clone() });
                 let seen = ObservedContainer { mounts: mounts.collect(), ..fresh(&id, hash) };
                 let labels =
                     Labels { node: self.node, replica: key.clone(), generation: *generation };

@@ -138,7 +138,7 @@ impl Program {
                 "the node runs in a container: the upgrade lasts only until the container is recreated from its image"
                     .to_owned()
             }),
-            former: trial.map(|trial| trial.previous_version().to_owned()),
+            previous_version: trial.map(|trial| trial.previous_version().to_owned()),
             undone: self.rollback_reason(),
         })
     }
@@ -170,7 +170,7 @@ impl Program {
             return Err(refused(Code::Conflict, why)
                 .hint("install the new version on that machine the same way as the current one"));
         }
-        if running.former.is_some() || self.is_replaced() {
+        if running.previous_version.is_some() || self.is_replaced() {
             let message = "the node's previous upgrade is not confirmed yet";
             return Err(refused(Code::Conflict, message)
                 .hint("wait until the client that started it confirms it, or the node rolls back automatically"));
@@ -189,7 +189,7 @@ impl Program {
         self.restart.send_replace(true);
         let previous = Some(program_version().to_owned());
         let sha256 = query.sha256.to_ascii_lowercase();
-        Ok(ProgramInfo { version, sha256, former: previous, undone: None, ..running })
+        Ok(ProgramInfo { version, sha256, previous_version: previous, undone: None, ..running })
     }
 
     /// Writes the file, verifies it and returns the version it reports.
@@ -250,7 +250,7 @@ impl Program {
         let previous = binary_file::with_suffix(&self.place, ".before");
         let marker = TrialMarker {
             program: self.place.clone(),
-            former: previous.clone(),
+            previous_version: previous.clone(),
             sha256: query.sha256.to_ascii_lowercase(),
             from: program_version().to_owned(),
             to: version.clone(),
@@ -284,7 +284,7 @@ impl Program {
         })?;
         let mut info = self.info(node).await?;
         if end == TrialEnd::Undo {
-            info.former = Some(trial.previous_version().to_owned());
+            info.previous_version = Some(trial.previous_version().to_owned());
             self.restart.send_replace(true);
         }
         Ok(info)

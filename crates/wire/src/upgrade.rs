@@ -39,8 +39,8 @@ pub struct ProgramInfo {
     pub note: Option<String>,
     /// The version that the node rolls back to unless the current one is confirmed in time; `None`
     /// if no binary is on trial.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub former: Option<String>,
+    #[serde(rename = "former", skip_serializing_if = "Option::is_none")]
+    pub previous_version: Option<String>,
     /// Outcome of the last upgrade, if it was rolled back and there has been none since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undone: Option<String>,

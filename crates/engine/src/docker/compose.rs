@@ -67,7 +67,7 @@ impl DockerEngine {
 /// Returns whether this is the first use of a writable mount, which may hold another container's
 /// data.
 fn is_first_use(mount: &Mount) -> bool {
-    !mount.is_known && !mount.read_only && mount.kind != MountKind::Tmpfs
+    !mount.must_exist && !mount.read_only && mount.kind != MountKind::Tmpfs
 }
 
 /// Returns a conflict if the container and `spec` would write to the same mount.
@@ -117,11 +117,11 @@ mod tests {
 
     #[test]
     fn mounts_written_by_a_compose_container_are_not_shared() {
-        let mount = |kind, source: &str, is_known| Mount {
+        let mount = |kind, source: &str, must_exist| Mount {
             kind,
             source: source.to_owned(),
             target: "/data".to_owned(),
-            is_known,
+            must_exist,
             ..Mount::default()
         };
         let found = |summary: &ContainerSummary, mount: Mount| {

@@ -175,7 +175,7 @@ impl DockerEngine {
                 source: format!("{}/{}/{index}", volume.mountpoint, files::PRIVATE_DIR),
                 target: file.path.clone(),
                 read_only,
-                is_known: true,
+                must_exist: true,
                 ..Mount::default()
             });
         }
@@ -185,7 +185,7 @@ impl DockerEngine {
                 source: format!("{}/{}/{directory}", volume.mountpoint, files::PRIVATE_DIR),
                 target: it.target.clone(),
                 read_only: true,
-                is_known: true,
+                must_exist: true,
                 ..Mount::default()
             });
         }

@@ -57,14 +57,14 @@ pub(super) fn mounts(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
 /// Returns whether a volume may need seeding before the first start.
 pub(super) fn is_seeded(spec: &EngineSpec, mount: &Mount) -> bool {
     mount.kind == MountKind::Volume
-        && !mount.is_known
+        && !mount.must_exist
         && spec.seeds.iter().any(|seed| seed.target == mount.target)
 }
 
 /// Returns whether a mount uses the legacy form, which creates missing directories. That form
 /// cannot express paths with colons.
 fn is_bind(mount: &Mount) -> bool {
-    let is_made = mount.kind == MountKind::Bind && !mount.is_known;
+    let is_made = mount.kind == MountKind::Bind && !mount.must_exist;
     let is_labelled = mount.kind != MountKind::Tmpfs && !mount.selinux.is_empty();
     (is_made || is_labelled)
         && ![&mount.source, &mount.target].into_iter().any(|path| path.contains(':'))
@@ -72,7 +72,8 @@ fn is_bind(mount: &Mount) -> bool {
 
 /// Returns strict mounts for the directories that must exist but that the legacy form would create.
 pub(super) fn required_directories(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
-    let known = |mount: &&Mount| mount.kind == MountKind::Bind && mount.is_known && is_bind(mount);
+    let known =
+        |mount: &&Mount| mount.kind == MountKind::Bind && mount.must_exist && is_bind(mount);
     let plain = |mount: &Mount| Mount { selinux: String::new(), ..mount.clone() };
     let wanted = spec.mounts.iter().filter(known).map(plain).collect();
     mounts(&EngineSpec { mounts: wanted, ..Default::default() })
@@ -100,9 +101,9 @@ pub(super) fn mounted(points: Option<&[MountPoint]>) -> Vec<Mount> {
 mod tests {
     use super::*;
 
-    fn mount(kind: MountKind, source: &str, is_known: bool) -> Mount {
+    fn mount(kind: MountKind, source: &str, must_exist: bool) -> Mount {
         let (source, target) = (source.to_owned(), "/data".to_owned());
-        Mount { kind, source, target, is_known, ..Default::default() }
+        Mount { kind, source, target, must_exist, ..Default::default() }
     }
 
     #[test]

@@ -56,7 +56,7 @@ impl MemoryEngine {
         for mount in spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume) {
             world.volumes.entry(mount.source.clone()).or_default().name = mount.source.clone();
             let seed = spec.seeds.iter().find(|seed| seed.target == mount.target);
-            if let Some(seed) = seed.filter(|_| !mount.is_known)
+            if let Some(seed) = seed.filter(|_| !mount.must_exist)
                 && !world.written.contains(&mount.source)
             {
                 let files = seed.files.iter().map(|it| (it.path.clone(), it.bytes().into_owned()));

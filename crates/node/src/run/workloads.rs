@@ -53,7 +53,7 @@ impl Workloads {
             control: control.clone(),
             engine: Arc::clone(&engine),
             parallelism: config.docker.parallelism,
-            network: network.facts(),
+            network: network.node_network(),
             drain_barrier: Some(network.drain_barrier()),
             route_installer: Some(network.route_installer()),
             host: Some(network.host()),

@@ -125,7 +125,7 @@ fn an_image_volume_passes_to_the_next_container_and_is_removed_with_the_object()
     let outcome = story.good_outcome(&remove);
     story.record_outcome(&remove, outcome);
     let Some(Action::Create { spec, .. }) = story.plan().action else { panic!("it is made anew") };
-    let again = Mount { is_known: true, ..mount(MountKind::Volume, &name) };
+    let again = Mount { must_exist: true, ..mount(MountKind::Volume, &name) };
     assert_eq!(spec.mounts, [again]);
 
     story.replica.busy = None;
