@@ -10,16 +10,14 @@ use smr_model::{
     Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaVolumes,
     RolloutState, VolumeSearch,
 };
-use smr_reconcile::{
-    RolloutInput, RolloutReplica, RolloutStep, generation_of_new, has_named_volumes,
-    pinning_volumes, rollout,
-};
+use smr_reconcile::{has_named_volumes, pinning_volumes};
 use smr_scheduler::{Replica, Request};
 
 use crate::{
     AssignmentBatch, Controller, GroupName, Nodes, UnlocatedReplica, VolumePlacement,
     controller::Scope,
     object::{DesiredState, Object, PreviousGeneration},
+    rollout::{RolloutInput, RolloutReplica, RolloutStep, generation_of_new, rollout},
 };
 
 /// The generations to assign to an object's replicas, and the default for new replicas.

@@ -1,9 +1,13 @@
 //! The leader's placement and rollout controller, free of storage and clock access.
 //!
 //! Start reading at [`Controller`]. It receives every keyspace change, runs the rollout planner
-//! (`smr-reconcile`) and the scheduler (`smr-scheduler`) on the affected objects, and returns the
+//! (`rollout.rs`) and the scheduler (`smr-scheduler`) on the affected objects, and returns the
 //! writes as an [`AssignmentBatch`]. The leader's loop (`smr-leader`, `placement.rs`) and the
 //! simulator drive the same controller.
+//!
+//! Rollouts move assignments from one generation to the next in batches, gated by
+//! readiness. Their only state is a record in the keyspace, so a new leader can continue them.
+//! Changing only the replica count does not start a rollout.
 //!
 //! Not here: reading and writing (`smr-leader`, `smr-control`), node selection (`smr-scheduler`).
 //!
@@ -19,6 +23,7 @@ mod membership;
 mod nodes;
 mod object;
 mod port_conflicts;
+mod rollout;
 mod volumes;
 
 pub use batch::{AssignmentBatch, ObjectTxn};

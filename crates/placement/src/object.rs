@@ -8,14 +8,14 @@ use smr_model::{
     VolumeOrigin, VolumeSearch,
     spec::{ContainersSpec, Probe, UpdatePolicy},
 };
-use smr_reconcile::{
-    RolloutReplicaStatus, data_on, has_named_volumes, is_equivalent_generation, pinning_volumes,
-    shares_volumes,
-};
+use smr_reconcile::{data_on, has_named_volumes, pinning_volumes, shares_volumes};
 use smr_scheduler::{Request, Workload};
 use smr_state::Revision;
 
-use crate::Nodes;
+use crate::{
+    Nodes,
+    rollout::{RolloutReplicaStatus, is_equivalent_generation},
+};
 
 /// The parts of a stored object that placement needs.
 #[derive(Debug, Clone)]

@@ -2,19 +2,15 @@
 //!
 //! Start reading at [`plan`], which compares one replica's desired and observed state and returns
 //! the next status and action. [`render`] turns a definition into container specs, [`dependencies`]
-//! decides whether a replica may start, [`handover`] decides which node runs a replica that moves,
-//! and [`rollout()`] decides how a change reaches the replicas.
+//! decides whether a replica may start, and [`handover`] decides which node runs a replica that
+//! moves. Rollouts are the leader's job (`smr-placement`).
 //!
 //! The crate uses no clock, engine, store or randomness. Time is an argument, and planning twice on
 //! the same state does not produce a second action.
 //!
 //! # How it works
 //!
-//! **Rollouts** ([`rollout()`]) move assignments from one generation to the next in batches, gated
-//! by readiness. Their only state is a record in the keyspace, so a new leader can continue them.
-//! Changing only the replica count does not start a rollout.
-//!
-//! **A generation** (`smr-control`, `mark.rs`) consists of a definition, the objects it looks up,
+//! **A generation** (`smr-control`, `generation_inputs.rs`) consists of a definition, the objects it looks up,
 //! the digests of its images, and the last restart of all replicas.
 //!
 //! **Handover** ([`handover`]): the assigned node runs the replica. With stop-first, it waits
@@ -36,7 +32,6 @@ mod one_off;
 mod plan;
 mod render;
 mod role;
-mod rollout;
 mod spread;
 mod variables;
 mod volume_names;
@@ -58,10 +53,6 @@ pub use plan::{
 };
 pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, render};
 pub use role::Role;
-pub use rollout::{
-    RolloutInput, RolloutReplica, RolloutReplicaStatus, RolloutStep, generation_of_new,
-    is_equivalent_generation, rollout,
-};
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};
 pub use volumes::{

@@ -28,23 +28,23 @@ use judge::{Verdict, judge};
 
 /// The rollout-related state of one `containers` object.
 #[derive(Debug, Clone)]
-pub struct RolloutInput<'a> {
+pub(crate) struct RolloutInput<'a> {
     /// Uid of the object.
-    pub uid: &'a str,
+    pub(crate) uid: &'a str,
     /// Generation of its current definition.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// Its update policy.
-    pub policy: &'a UpdatePolicy,
+    pub(crate) policy: &'a UpdatePolicy,
     /// How long after its change a replica may take to become ready.
-    pub ready_within: Duration,
+    pub(crate) ready_within: Duration,
     /// Earlier generations that differ from the current one at most in the replica count.
-    pub equivalent_generations: &'a BTreeSet<u64>,
+    pub(crate) equivalent_generations: &'a BTreeSet<u64>,
     /// Generations whose definition is still retained.
-    pub retained_generations: &'a BTreeSet<u64>,
+    pub(crate) retained_generations: &'a BTreeSet<u64>,
     /// The stored rollout record, if any.
-    pub record: Option<&'a Rollout>,
+    pub(crate) record: Option<&'a Rollout>,
     /// Desired replicas that have an assignment, by index.
-    pub replicas: &'a BTreeMap<u32, RolloutReplica>,
+    pub(crate) replicas: &'a BTreeMap<u32, RolloutReplica>,
 }
 
 impl RolloutInput<'_> {
@@ -65,43 +65,43 @@ impl RolloutInput<'_> {
 
 /// The rollout-related state of one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RolloutReplica {
+pub(crate) struct RolloutReplica {
     /// The assigned generation.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// When its generation or node was last assigned.
-    pub assigned: Timestamp,
+    pub(crate) assigned: Timestamp,
     /// Whether it has a node, and the node is not down.
-    pub reachable: bool,
+    pub(crate) reachable: bool,
     /// Since when its node and the leader have been up. An outage does not count towards the time to become ready.
-    pub available_since: Timestamp,
+    pub(crate) available_since: Timestamp,
     /// Its status on that node.
-    pub status: Option<RolloutReplicaStatus>,
+    pub(crate) status: Option<RolloutReplicaStatus>,
 }
 
 /// The status fields that a rollout needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RolloutReplicaStatus {
+pub(crate) struct RolloutReplicaStatus {
     /// The generation that the status refers to.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// Lifecycle state.
-    pub state: ReplicaState,
+    pub(crate) state: ReplicaState,
     /// When the state was entered, on the same clock as `now`.
-    pub since: Timestamp,
+    pub(crate) since: Timestamp,
     /// Whether it is ready.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// The failure reason, if any.
-    pub reason: Option<String>,
+    pub(crate) reason: Option<String>,
 }
 
 /// The result of evaluating a rollout.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RolloutStep {
+pub(crate) struct RolloutStep {
     /// The record to store, if it changed.
-    pub record: Option<Rollout>,
+    pub(crate) record: Option<Rollout>,
     /// New generations to assign, by replica index.
-    pub assign: BTreeMap<u32, u64>,
+    pub(crate) assign: BTreeMap<u32, u64>,
     /// When to evaluate again even if nothing else changes.
-    pub wake_at: Option<Timestamp>,
+    pub(crate) wake_at: Option<Timestamp>,
 }
 
 /// Returns the next step of a rollout. The step is empty if no replica is outdated and no rollout
@@ -112,7 +112,7 @@ pub struct RolloutStep {
 /// definition sets a monitor time, until it has been ready for that long. The rollout ends once the
 /// last replica has been monitored for the configured or default time.
 #[must_use]
-pub fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
+pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
     let mut step = RolloutStep::default();
     let Some(record) = record::current(now, input) else {
         for (index, replica) in input.replicas {
@@ -147,7 +147,7 @@ pub fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
 /// Returns the generation for a replica without an assignment. This is the current generation,
 /// unless that is in a canary phase, paused or rolled back.
 #[must_use]
-pub fn generation_of_new(
+pub(crate) fn generation_of_new(
     uid: &str,
     generation: u64,
     policy: &UpdatePolicy,
@@ -174,7 +174,7 @@ pub fn generation_of_new(
 /// Each definition is paired with the last generation at which an input other than the definition
 /// changed: a restart of all replicas, or a looked-up object.
 #[must_use]
-pub fn is_equivalent_generation(one: (&Definition, u64), other: (&Definition, u64)) -> bool {
+pub(crate) fn is_equivalent_generation(one: (&Definition, u64), other: (&Definition, u64)) -> bool {
     one.1 == other.1 && is_scale_only(one.0, other.0)
 }
 
