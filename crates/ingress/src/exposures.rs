@@ -23,6 +23,8 @@ pub(crate) struct ExposedObject {
     pub(crate) created: Revision,
     pub(crate) ports: BTreeMap<HostPort, IngressPort>,
     pub(crate) routes: Vec<Route>,
+    /// The ports of a container that is created from this definition.
+    pub(crate) container_ports: ContainerPorts,
 }
 
 /// The stored status of a replica with ingress ports or routes.
@@ -157,7 +159,13 @@ fn parse_object(kv: &KeyValue) -> Option<ExposedObject> {
     let spec = serde_json::from_slice::<StoredObject>(&kv.value).ok()?.definition.spec;
     let ports: BTreeMap<_, _> = by_host_port(&spec.ports).collect();
     let is_exposed = !ports.is_empty() || !spec.routes.is_empty();
-    is_exposed.then_some(ExposedObject { created: kv.create_revision, ports, routes: spec.routes })
+    let routes = spec.routes.iter().filter(|route| route.uses_replicas());
+    let container_ports = ContainerPorts {
+        published: ports.iter().map(|(host, port)| (*host, port.container)).collect(),
+        routes: routes.filter_map(|it| Some((it.key(), it.container_port(&spec.ports)?))).collect(),
+    };
+    let created = kv.create_revision;
+    is_exposed.then_some(ExposedObject { created, ports, routes: spec.routes, container_ports })
 }
 
 fn parse_replica(kv: &KeyValue) -> Option<ExposedReplica> {

@@ -107,6 +107,15 @@ impl Planner {
             let (serving, local_address) = if *node == self.node {
                 // The agent's view is ahead of the keyspace, and stays current without a quorum.
                 let Some(serving) = local.endpoints.replicas.get(key) else { continue };
+                // The stored ports belong to the stored container. If a rollout changes them, its
+                // successor must wait for its own status.
+                let has_other_ports = || {
+                    let object = exposures.objects.get(&(group.to_owned(), name.to_owned()));
+                    object.is_none_or(|object| object.container_ports != stored.ports)
+                };
+                if *serving != stored.serving && has_other_ports() {
+                    continue;
+                }
                 let Some(address) = default_route_address(serving, local.networks) else {
                     problems.insert(format!(
                         "`containers/{group}/{name}` gets no clients on this node: it is not on a bridge network with an \
@@ -168,9 +177,12 @@ impl Planner {
         let mut forwarded: Vec<_> =
             serving.iter().filter_map(|(replica, _)| local_target(replica)).collect();
         if forwarded.is_empty() {
-            let own =
-                self.draining.keys().filter(|replica| object_of(&replica.key) == as_refs(name));
-            forwarded.extend(own.filter_map(local_target));
+            // A replica gets its stop signal once all nodes know that it left, which can be long
+            // before its drain ends. Nodes that still forward count on those that left last.
+            let own = self.draining.iter().filter(|(it, _)| object_of(&it.key) == as_refs(name));
+            let own = own.filter_map(|(replica, until)| Some((local_target(replica)?, *until)));
+            let last = own.clone().map(|(_, until)| until).max();
+            forwarded.extend(own.filter(|(_, until)| Some(*until) == last).map(|(it, _)| it));
         }
         let v4 = PortTargets {
             entry: slots::fill(&entry.collect::<Vec<_>>(), port.has_affinity),

@@ -130,6 +130,39 @@ fn a_withdrawn_replica_stays_reachable_for_other_nodes_until_the_drain_ends() {
 }
 
 #[test]
+fn forwarded_clients_reach_only_the_replica_that_was_withdrawn_last() {
+    let mut cluster = Cluster::default();
+    cluster.define("web", None);
+    cluster.start("web", 1, 1, 80);
+    cluster.start("web", 2, 1, 80);
+    cluster.plan(1);
+    for index in [2, 1] {
+        cluster.now += Duration::from_millis(100);
+        cluster.local.get_mut(&1).unwrap().replicas.remove(&ReplicaKey::new("shop", "web", index));
+        assert_eq!(cluster.targets(1).forwarded, [container(1, 80)]);
+    }
+}
+
+#[test]
+fn a_new_local_container_waits_for_its_status_only_if_the_ports_change() {
+    let key = ReplicaKey::new("shop", "web", 1);
+    let new = Addresses::from([("bridge".to_owned(), "172.17.0.9".to_owned())]);
+    for (old_port, entry, forwarded) in [
+        (80, vec![PortTarget::Local(container(9, 80))], container(9, 80)),
+        (3000, Vec::new(), container(1, 3000)),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.define("web", None);
+        cluster.start("web", 1, 1, old_port);
+        cluster.plan(1);
+        let local = cluster.local.get_mut(&1).unwrap();
+        local.containers.get_mut(&key).unwrap().push(new.clone());
+        local.replicas.insert(key.clone(), new.clone());
+        assert_eq!(cluster.targets(1), PortTargets { entry, forwarded: vec![forwarded] });
+    }
+}
+
+#[test]
 fn a_shared_port_leads_to_the_local_object_and_elsewhere_to_the_older_one() {
     let mut cluster = Cluster::default();
     cluster.define("web", None);
