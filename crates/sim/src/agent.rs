@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_endpoints::{CLUSTER, Endpoint, Endpoints, LocalEndpoints};
+use smr_ingress::Exposures;
 use smr_model::{ListedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim};
 use smr_reconcile::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, Outcome, Role,
@@ -59,19 +60,31 @@ pub(crate) struct Agent {
     search: Option<(BTreeSet<String>, u64)>,
     pub(crate) reporter: Reporter,
     endpoints: Endpoints,
-    local_endpoints: LocalEndpoints,
+    pub(crate) exposures: Exposures,
+    pub(crate) local_endpoints: LocalEndpoints,
 }
 
 /// Reads the controller's full input and its revision.
 fn read_all(view: &MemoryView) -> (u64, Vec<KeyValue>) {
+    read(view, &PREFIXES)
+}
+
+fn read(view: &MemoryView, prefixes: &[&str]) -> (u64, Vec<KeyValue>) {
     let (mut revision, mut kvs) = (0, Vec::new());
-    for prefix in PREFIXES {
-        let found = smr_state::range(view, &RangeQuery::prefix(prefix));
+    for prefix in prefixes {
+        let found = smr_state::range(view, &RangeQuery::prefix(*prefix));
         let found = found.expect("reading an in-memory map cannot fail");
         revision = found.revision;
         kvs.extend(found.kvs);
     }
     (revision, kvs)
+}
+
+fn read_exposures(view: &MemoryView) -> Exposures {
+    let (revision, kvs) = read(view, Exposures::PREFIXES);
+    let mut exposures = Exposures::default();
+    exposures.replace(revision, &kvs);
+    exposures
 }
 
 impl Agent {
@@ -82,12 +95,14 @@ impl Agent {
         let mut endpoints = Endpoints::new(me);
         endpoints.replace(revision, &kvs);
         let serving = controller.statuses().map(|(key, it)| (key.clone(), it.serving.clone()));
+        let serving = serving.filter(|(_, addresses)| !addresses.is_empty());
         let local_endpoints =
             LocalEndpoints { replicas: serving.collect(), ..LocalEndpoints::default() };
         Self {
             me,
             controller,
             endpoints,
+            exposures: read_exposures(view),
             local_endpoints,
             catch_up_until: Some(now + CATCH_UP_TIMEOUT),
             last_job: 0,
@@ -106,17 +121,24 @@ impl Agent {
         let (revision, kvs) = read_all(view);
         self.controller.load(revision, &kvs, mirror);
         self.endpoints.replace(revision, &kvs);
+        self.exposures = read_exposures(view);
     }
 
     /// Applies keyspace changes.
     pub(crate) fn apply_events(&mut self, revision: u64, events: &[Event], mirror: &Mirror) {
         self.controller.apply_events(revision, events, mirror);
         self.endpoints.apply(revision, events);
+        self.exposures.apply(revision, events);
     }
 
     /// Returns the endpoints that this node sends connections to.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = Endpoint<'_>> {
-        self.endpoints.all(&self.local_endpoints)
+        self.endpoints.all(&self.local_endpoints).filter(|it| it.network == CLUSTER)
+    }
+
+    /// Returns whether the agent has listed the containers since it or the engine last started.
+    pub(crate) fn has_listed(&self, engine: &Engine) -> bool {
+        engine.up && !engine.needs_listing && self.reporter.is_engine_ready()
     }
 
     /// Advances the agent's timers and reconciles.
@@ -154,13 +176,20 @@ impl Agent {
         }
         loop {
             self.controller.reconcile(clock, mirror);
+            for (key, addresses) in self.controller.take_address_changes() {
+                self.local_endpoints.version += 1;
+                self.local_endpoints.containers.insert(key, addresses);
+            }
             let commands = self.controller.take_commands();
             if commands.is_empty() {
-                return;
+                break;
             }
             for command in commands {
                 self.execute(command, clock, cx);
             }
+        }
+        if self.has_listed(engine) && self.catch_up_until.is_none() {
+            engine.bridge.release_unused();
         }
     }
 
@@ -201,12 +230,11 @@ impl Agent {
                 None if cx.bug == Some(Bug::ForgetOwnership) => replica_from_name(&container.name)?,
                 _ => return None,
             };
-            let address = (CLUSTER.to_owned(), container.address.to_string());
             Some(ListedContainer {
                 replica,
                 part: ContainerSlot::classify(Role::Main, &container.name),
                 observed: container.observed.clone(),
-                addresses: container.observed.is_running().then_some(address).into_iter().collect(),
+                addresses: container.addresses(),
                 images: None,
             })
         });
@@ -242,9 +270,12 @@ impl Agent {
                     Some(Bug::ServeUnready) => status.addresses.clone(),
                     _ => status.serving.clone(),
                 });
-                self.local_endpoints
-                    .replicas
-                    .insert(report.key.clone(), serving.unwrap_or_default());
+                let local = &mut self.local_endpoints;
+                local.version += 1;
+                match serving.filter(|addresses| !addresses.is_empty()) {
+                    Some(addresses) => local.replicas.insert(report.key.clone(), addresses),
+                    None => local.replicas.remove(&report.key),
+                };
                 self.reporter.add(report);
             }
             Command::List(delay) => {

@@ -35,11 +35,15 @@ pub enum Bug {
     StopAtOnce,
     /// A node announces a container as soon as it has an address.
     ServeUnready,
+    /// A node stops accepting forwarded clients for a replica before other nodes know that it left.
+    SkipDrain,
+    /// A node confirms a revision to a waiting stop before its ports and routes reflect it.
+    ConfirmEarly,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::SkipSync,
         Self::StaleView,
         Self::NoFence,
@@ -55,5 +59,7 @@ impl Bug {
         Self::HideVolumes,
         Self::StopAtOnce,
         Self::ServeUnready,
+        Self::SkipDrain,
+        Self::ConfirmEarly,
     ];
 }

@@ -35,6 +35,14 @@ pub enum Check {
     StopFirst,
     /// A connection to a service reaches a replica that is ready and not being stopped.
     RoutesOnlyToReady,
+    /// A client of an ingress port or a route reaches only that object's containers, at the port on
+    /// which they listen.
+    IngressReachesObject,
+    /// A client of an ingress port or a route reaches no container that has its stop signal.
+    IngressAvoidsStopping,
+    /// A client that a node sends to a replica is answered, and eventually every node sends clients
+    /// to the ready replicas.
+    IngressAnswers,
     /// Containers carry the label of the node they are on.
     OwnLabels,
     /// Containers that smr does not own are never touched.

@@ -162,6 +162,7 @@ impl World {
             .chain(self.find_surplus(&mirror, &members))
             .next()
             .or_else(|| self.wrong_endpoints(&mirror))
+            .or_else(|| self.wrong_backends(&mirror))
     }
 
     /// Returns the first way in which an object has not reached its desired state.

@@ -67,6 +67,11 @@ impl World {
                 self.checker.fail(Check::RoutesOnlyToReady, message);
             }
         }
+        let notified = informed.iter().filter(|it| it.ingress.is_planning());
+        let notified = notified.map(|it| (it.id, it.boot)).collect();
+        if let Some(node) = self.nodes.get_mut(&stop.node) {
+            node.signal(stop.job.what.containers(), &notified);
+        }
         self.start_job(stop.node, stop.key, stop.job);
     }
 

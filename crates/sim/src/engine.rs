@@ -1,14 +1,27 @@
 //! A simulated container engine whose operations take time, fail, or succeed while reporting
 //! failure.
 
-use std::{collections::BTreeMap, net::IpAddr};
+mod bridge;
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use jiff::Timestamp;
+use smr_endpoints::CLUSTER;
 use smr_model::{EngineState, Mount, MountKind, ReplicaKey};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, Outcome, Role};
 use smr_replicas::{ContainerChange, ContainerEvent};
 
+use self::bridge::Bridge;
 use crate::{random::Random, time::Ms};
+
+/// The name of the network that only the container's own node reaches.
+pub(crate) const BRIDGE: &str = "bridge";
+
+/// The addresses of a running container, by network name.
+pub(crate) type Addresses = BTreeMap<String, String>;
 
 /// The label of definitions with a readiness check, whose containers serve only after it succeeds.
 pub(crate) const READINESS_LABEL: &str = "checked";
@@ -32,6 +45,21 @@ pub(crate) struct Container {
     pub(crate) address: IpAddr,
     /// Whether the container has a readiness check that has not succeeded yet.
     pub(crate) awaits_check: bool,
+    /// Its address on the bridge, while it runs.
+    pub(crate) bridge_address: Option<Ipv4Addr>,
+    /// Whether it has received its stop signal and is still running.
+    pub(crate) is_stopping: bool,
+    /// Whether the engine renamed it but reported a failure.
+    pub(crate) is_renamed_unnoticed: bool,
+}
+
+impl Container {
+    /// Returns its addresses, which are empty unless it runs.
+    pub(crate) fn addresses(&self) -> Addresses {
+        let Some(bridge) = self.bridge_address else { return Addresses::new() };
+        [(CLUSTER.to_owned(), self.address.to_string()), (BRIDGE.to_owned(), bridge.to_string())]
+            .into()
+    }
 }
 
 /// A numbered engine operation.
@@ -116,6 +144,9 @@ pub(crate) struct Engine {
     pub(crate) events: Vec<ContainerEvent>,
     /// Whether the engine has gone down or come back since containers were last listed.
     pub(crate) needs_listing: bool,
+    pub(crate) bridge: Bridge,
+    /// The addresses of containers that died, until the ingress checks take them.
+    pub(crate) died: Vec<Addresses>,
 }
 
 impl Engine {
@@ -132,6 +163,8 @@ impl Engine {
             last_id: 0,
             events: Vec::new(),
             needs_listing: true,
+            bridge: Bridge::default(),
+            died: Vec::new(),
         };
         for name in ["db", "app-zz-1"] {
             let id = engine.next_id();
@@ -145,6 +178,9 @@ impl Engine {
                 observed: seen,
                 address,
                 awaits_check: false,
+                bridge_address: None,
+                is_stopping: false,
+                is_renamed_unnoticed: false,
             };
             engine.containers.insert(id, container);
         }
@@ -194,6 +230,13 @@ impl Engine {
         op: &EngineOp,
         random: &mut Random,
     ) -> Outcome {
+        if let EngineOp::Stop(_) | EngineOp::Remove(_) = op {
+            // The container now either exits or, if the call fails, turns out to have had no signal.
+            let ids = op.containers();
+            for (_, container) in self.containers.iter_mut().filter(|(id, _)| ids.contains(id)) {
+                container.is_stopping = false;
+            }
+        }
         if !self.up {
             return failed(ActionErrorKind::Unavailable, "EngineUnavailable");
         }
@@ -202,6 +245,11 @@ impl Engine {
             return failed(ActionErrorKind::Refused, "EngineFailed");
         }
         let outcome = self.apply(now, key, op);
+        if let EngineOp::Rename { id, .. } = op
+            && let Some(container) = self.containers.get_mut(id)
+        {
+            container.is_renamed_unnoticed |= fails;
+        }
         if fails { failed(ActionErrorKind::Refused, "EngineFailed") } else { outcome }
     }
 
@@ -238,6 +286,9 @@ impl Engine {
                     observed: seen.clone(),
                     address: self.address(),
                     awaits_check: *has_check,
+                    bridge_address: None,
+                    is_stopping: false,
+                    is_renamed_unnoticed: false,
                 };
                 self.containers.insert(id, container);
                 Outcome::Created(seen)
@@ -245,6 +296,7 @@ impl Engine {
             EngineOp::Start(id) => match self.containers.get_mut(id) {
                 None => not_found(),
                 Some(container) => {
+                    self.bridge.connect(container);
                     container.observed.state = EngineState::Running;
                     container.observed.started_at = Some(now);
                     container.observed.finished_at = None;
@@ -301,6 +353,10 @@ impl Engine {
         if let Some(container) = self.containers.get_mut(id)
             && container.observed.is_running()
         {
+            if code != 0 {
+                self.died.push(container.addresses());
+            }
+            self.bridge.disconnect(container);
             container.observed.state = EngineState::Exited;
             container.observed.exit_code = Some(code);
             container.observed.finished_at = Some(now);

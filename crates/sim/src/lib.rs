@@ -4,9 +4,9 @@
 //! Start reading at [`run`], then `world.rs` (events), `node.rs` (a node's components), `faults.rs`
 //! and `user.rs` (inputs), and `invariants.rs` and `checks.rs` (invariants).
 //!
-//! The real code is `smr-state`, `smr-placement`, `smr-replicas`, `smr-membership`, their
-//! dependencies and the keyspace layout. `leader.rs` drives the leader's controllers and `agent.rs`
-//! each node's. `raft.rs` is an exact model that stands in for openraft.
+//! The real code is `smr-state`, `smr-placement`, `smr-replicas`, `smr-membership`,
+//! `smr-ingress`, their dependencies and the keyspace layout. `leader.rs` drives the leader's
+//! controllers and `agent.rs` each node's. `raft.rs` is an exact model that stands in for openraft.
 //!
 //! The same seed produces the same sequence of events.
 
@@ -19,6 +19,7 @@ mod context;
 mod disk;
 mod engine;
 mod faults;
+mod ingress;
 mod invariants;
 mod leader;
 pub mod linearizability;
@@ -42,6 +43,7 @@ use smr_model::keyspace;
 
 pub use bug::Bug;
 pub use check::{Check, Failure};
+pub use ingress::ConnectionCounts;
 pub use scenarios::{lost_link, lost_links, power_cut, stale_read};
 
 pub use options::Options;
@@ -62,6 +64,8 @@ pub struct Report {
     pub acknowledged: u64,
     /// The number of reads and writes checked for linearizability.
     pub operations: usize,
+    /// The connections to ingress ports and routes.
+    pub connections: ConnectionCounts,
     /// A digest of the run: the event count, the log length and the retained trace.
     pub digest: u64,
     /// The first violated invariant, if any.
@@ -90,6 +94,7 @@ fn report(mut world: World) -> Report {
         millis: world.now,
         acknowledged: world.checker.acknowledged,
         operations: world.users.history.len(),
+        connections: world.clients.counts,
         digest: random::fnv(world.events ^ world.checker.committed_count(), trace.as_bytes()),
         failure: world.checker.failure().cloned(),
         story: trace,

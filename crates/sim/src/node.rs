@@ -15,6 +15,7 @@ use crate::{
     context::Context,
     disk::Disk,
     engine::Engine,
+    ingress::Ingress,
     invariants::assigned,
     leader::{Leader, WriteKind},
     log::{LeaderRequest, Message, Payload},
@@ -47,6 +48,7 @@ pub(crate) struct Node {
     pub(crate) agent: Agent,
     pub(crate) leader: Option<Leader>,
     pub(crate) engine: Engine,
+    pub(crate) ingress: Ingress,
     pub(crate) requests: Requests,
     /// The indirect pings in progress: requester, target, request number and deadline.
     probing: Vec<(u64, u64, u64, Ms)>,
@@ -69,6 +71,7 @@ impl Node {
             agent,
             leader: None,
             engine: Engine::new(id),
+            ingress: Ingress::default(),
             requests: Requests::new(1),
             probing: Vec::new(),
         };
@@ -90,6 +93,7 @@ impl Node {
             format!("{what}; {lost} unsynced records are lost")
         });
         self.leader = None;
+        self.ingress.crash(power_loss);
         if power_loss {
             self.engine.up = false;
             self.engine.kill_all(self.clock(cx.now));

@@ -11,6 +11,7 @@ use crate::{
     context::{Context, WorldEffect},
     disk::{Disk, Record},
     engine::{EngineOp, Job},
+    ingress::Clients,
     invariants::InvariantChecker,
     keyspace,
     log::{Entry, Message, Payload},
@@ -57,6 +58,7 @@ pub(crate) struct World {
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) network: Network,
     pub(crate) users: Users,
+    pub(crate) clients: Clients,
     pub(crate) checker: InvariantChecker,
     pub(crate) trace: Trace,
     /// The number of steps remaining (`steps`) and taken (`taken`).
@@ -79,6 +81,7 @@ impl World {
             nodes: BTreeMap::new(),
             network: Network::new(),
             users: Users::default(),
+            clients: Clients::new(options.seed),
             checker: InvariantChecker::default(),
             trace: Trace::new(options.trace),
             steps: options.steps,
@@ -159,6 +162,7 @@ impl World {
         let mut out = Vec::new();
         let mut node = self.nodes.remove(&id)?;
         let result = action(&mut node, &mut self.context(&mut out));
+        node.update_ingress(self.now, self.options.bug);
         let disk = &mut node.raft.disk;
         if node.up && disk.syncing.is_none() && disk.synced() < disk.written() {
             disk.syncing = Some(disk.written());
@@ -218,6 +222,7 @@ impl World {
             Event::Tick(id, boot) => {
                 if self.nodes.get(&id).is_some_and(|node| node.up && node.boot == boot) {
                     self.with_node(id, |node, cx| node.tick(cx));
+                    self.open_connections();
                     let wait = self.random.between(30, 70);
                     self.schedule(wait, Event::Tick(id, boot));
                 }

@@ -37,18 +37,29 @@ fn calm(nodes: u64, steps: u64) -> Options {
     Options { calm: true, ..trouble(nodes, steps) }
 }
 
+/// Asserts that all runs pass, and that clients reached replicas on other nodes in both ways.
+#[track_caller]
+fn hold_with_clients(reports: impl Iterator<Item = Report>) {
+    let (mut by_port, mut by_route, mut draining) = (0, 0, 0);
+    for report in reports {
+        by_port += report.connections.forwarded_by_port;
+        by_route += report.connections.forwarded_by_route;
+        draining += report.connections.served_while_draining;
+        holds(report);
+    }
+    assert!(by_port > 0 && by_route > 0, "{by_port} by port, {by_route} by route");
+    assert!(draining > 0, "no client arrived during a drain");
+}
+
 #[test]
 fn clusters_keep_their_invariants() {
-    for seed in 0..20 {
-        holds(run(Options { seed, steps: 300, ..Options::default() }));
-    }
+    hold_with_clients((0..20).map(|seed| run(Options { seed, steps: 300, ..Options::default() })));
 }
 
 #[test]
 fn clusters_without_faults_reach_the_desired_state() {
-    for seed in 100..106 {
-        holds(run(Options { seed, steps: 200, calm: true, ..Options::default() }));
-    }
+    let options = |seed| Options { seed, steps: 200, calm: true, ..Options::default() };
+    hold_with_clients((100..106).map(options).map(run));
 }
 
 #[test]
@@ -150,4 +161,14 @@ fn stopping_a_container_that_nodes_still_route_to_is_caught() {
 #[test]
 fn routing_to_a_container_before_it_is_ready_is_caught() {
     finds(Bug::ServeUnready, Check::RoutesOnlyToReady, &calm(3, 150), 10);
+}
+
+#[test]
+fn dropping_forwarded_clients_before_the_barrier_is_caught() {
+    finds(Bug::SkipDrain, Check::IngressAnswers, &calm(3, 150), 10);
+}
+
+#[test]
+fn stopping_a_container_before_ports_and_routes_are_updated_is_caught() {
+    finds(Bug::ConfirmEarly, Check::IngressAvoidsStopping, &calm(3, 150), 10);
 }

@@ -45,6 +45,10 @@ impl Reporter {
         self.engine_ready = ready;
     }
 
+    pub(crate) fn is_engine_ready(&self) -> bool {
+        self.engine_ready
+    }
+
     pub(crate) fn list_volumes(&mut self, volumes: NodeVolumes) {
         self.volumes = Some(volumes);
         self.node_dirty = true;

@@ -14,7 +14,7 @@ use smr_state::{CmpOp, Compare, KeyRange, Op, Txn};
 
 use crate::{
     engine::READINESS_LABEL,
-    keyspace,
+    ingress, keyspace,
     mirror::{Object, json},
     node::Node,
     random::Random,
@@ -60,7 +60,11 @@ impl World {
         let name = ["a", "b", "c", "d"][random.below(4) as usize];
         let node = random.between(1, self.nodes.len() as u64);
         match random.below(100) {
-            0..20 => Change::Apply(name, Box::new(spec(random))),
+            0..20 => {
+                let mut spec = spec(random);
+                self.clients.expose_at_random(&mut spec);
+                Change::Apply(name, Box::new(spec))
+            }
             20..35 => Change::Scale(name, random.between(0, 5) as u32),
             35..55 => Change::Image(name, "app", random.between(1, 6)),
             55..58 => Change::Image(name, ["missing", "unready"][random.below(2) as usize], 1),
@@ -291,7 +295,7 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReas
     let definition = Definition {
         prefix: DEFAULT_PREFIX.to_owned(),
         meta: Meta { group: GROUP.to_owned(), name: name.to_owned(), labels, ..Meta::default() },
-        spec: Spec::Containers(Box::new(spec.clone()), None),
+        spec: Spec::Containers(Box::new(ingress::with_own_ports(name, spec)), None),
     };
     if why != StoreReason::Restart && stored.is_some_and(|it| *it.definition == definition) {
         return None;

@@ -1,0 +1,71 @@
+//! The faults that excuse a lost connection. Nothing excuses one that reaches the wrong object.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::{Expected, clients::Connection};
+use crate::{engine::Addresses, time::Ms, world::World};
+
+/// How long all nodes may take to notice, without any other fault, that a container has died or was
+/// withdrawn. It is not `smr_ingress::DRAIN_TIME`, so that shortening that fails the checks.
+const NOTICE_TIME: Ms = 3000;
+
+/// How a container stopped serving.
+#[derive(Debug, Default)]
+pub(super) struct Departure {
+    /// When it exited without being told to.
+    pub(super) died_at: Option<Ms>,
+    /// When its node stopped sending its own clients to it.
+    pub(super) withdrawn_at: Option<Ms>,
+    /// Once it has its signal: the ID and boot number of each node that had confirmed the withdrawal.
+    pub(super) notified: Option<BTreeSet<(u64, u64)>>,
+}
+
+impl World {
+    /// Returns whether a fault explains why a connection was not served.
+    pub(super) fn is_excused(&self, connection: &Connection<'_>) -> bool {
+        let Connection { object, replica, entry, target, address } = *connection;
+        let reached = address.and_then(|address| match address.ip() {
+            IpAddr::V4(address) => target.engine.bridge.last_holders.get(&address),
+            IpAddr::V6(_) => None,
+        });
+        if reached.is_some_and(|it| self.is_departure_excused(connection, it)) {
+            return true;
+        }
+        // Otherwise the target had nothing better only if every container is excused that the
+        // entry node counted on.
+        let mut meant = connection.expected().peekable();
+        // The client's next attempt succeeds once the target has caught up.
+        let is_unknown = |it: &Expected| address.is_none() && target.ingress.revision < it.revision;
+        let is_port_removed = replica.is_none()
+            && target.ingress.revision > entry.ingress.revision
+            && !target.ingress.plan.objects.iter().any(|(_, name)| name == object);
+        is_port_removed
+            || meant.peek().is_some()
+                && meant.all(|it| {
+                    is_unknown(it) || self.is_departure_excused(connection, &it.addresses)
+                })
+    }
+
+    /// Returns whether the entry node could not have known in time that a container left.
+    fn is_departure_excused(&self, connection: &Connection<'_>, container: &Addresses) -> bool {
+        let Connection { entry, target, .. } = *connection;
+        let Some(departure) = target.ingress.departures.get(container) else { return false };
+        let is_recent = |at: Ms| self.now < at + NOTICE_TIME;
+        if departure.died_at.is_some_and(is_recent) {
+            return true;
+        }
+        let is_unnoticed =
+            !target.ingress.is_planning() || !target.up || !target.agent.has_listed(&target.engine);
+        let is_in_transit = entry.id != target.id
+            && (!target.agent.reporter.is_idle() || entry.ingress.revision < self.checker.revision);
+        if !is_unnoticed && !is_in_transit {
+            return false;
+        }
+        // A restart of the target ends its drains, which it keeps only in memory.
+        let is_drain_over = |at: Ms| !is_recent(at) || at <= target.ingress.planning_since;
+        let missed_barrier = |notified: &BTreeSet<_>| !notified.contains(&(entry.id, entry.boot));
+        departure.died_at.is_some()
+            || departure.withdrawn_at.is_some_and(is_drain_over)
+            || departure.notified.as_ref().is_some_and(missed_barrier)
+    }
+}
