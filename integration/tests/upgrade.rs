@@ -256,7 +256,7 @@ fn wait_for(client: &Client, node: &str, sha256: &str, on_trial: bool) -> Progra
     wait("the program", LIMIT, || {
         let found = api::within(client, async |api| api.program(node).await);
         match found {
-            Ok(it) if it.sha256 == sha256 && it.former.is_some() == on_trial => Ok(it),
+            Ok(it) if it.sha256 == sha256 && it.previous_version.is_some() == on_trial => Ok(it),
             other => Err(format!("{other:?}")),
         }
     })

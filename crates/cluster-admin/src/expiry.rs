@@ -19,7 +19,7 @@ const OPS_PER_TXN: usize = 500;
 
 impl ClusterAdmin<'_> {
     /// Deletes certificates, revocations, join tokens and dashboard links that expired more than a
-    /// day before `now`, and returns the number deleted. The leader calls this periodically.
+    /// day before `now`, and returns the number deleted.
     /// Revocations of current members are kept, because an expired certificate can still be used
     /// for renewal.
     pub async fn delete_expired(self, now: Timestamp) -> Result<usize, Error> {

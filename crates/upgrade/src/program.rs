@@ -250,7 +250,7 @@ impl Program {
         let previous = binary_file::with_suffix(&self.place, ".before");
         let marker = TrialMarker {
             program: self.place.clone(),
-            previous_version: previous.clone(),
+            former: previous.clone(),
             sha256: query.sha256.to_ascii_lowercase(),
             from: program_version().to_owned(),
             to: version.clone(),
