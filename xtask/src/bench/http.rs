@@ -39,8 +39,6 @@ struct Proxy {
     address: String,
     http_port: u16,
     https_port: u16,
-    /// The certificate that its clients trust.
-    authority: PathBuf,
 }
 
 /// Runs the benchmark. `rest` holds the seconds per measurement and the number of rounds.
@@ -61,19 +59,21 @@ pub(super) fn http(rest: &[&str]) -> Result<()> {
         cluster[1].apply(&traffic::nginx(&rig, 1, "web", &routes)?)?;
         Ok(cluster)
     })?;
-    let root = cluster[1].file("root.pem", &cluster[1].ok(&["cert", "root"])?)?;
     let (certificate, key) = create_certificate(rig.dir())?;
     let backend = traffic::address(&rig, 1, BACKEND, "bridge")?;
     let haproxy = start_haproxy(&rig, &backend, &certificate)?;
     let caddy = start_caddy(&rig, &backend, &certificate, &key)?;
-    let proxy = |name, pid, http_port, https_port, authority: &Path| {
-        let (address, authority) = (rig[1].address(), authority.to_owned());
-        Proxy { name, pid, address, http_port, https_port, authority }
+    let proxy = |name, pid, http_port, https_port| Proxy {
+        name,
+        pid,
+        address: rig[1].address(),
+        http_port,
+        https_port,
     };
     let proxies = [
-        proxy("smr", cluster[1].pid(), 80, 443, Path::new(&root)),
-        proxy("HAProxy", haproxy.pid(), 8080, 8443, &certificate),
-        proxy("Caddy", caddy.pid(), 9080, 9443, &certificate),
+        proxy("smr", cluster[1].pid(), 80, 443),
+        proxy("HAProxy", haproxy.pid(), 8080, 8443),
+        proxy("Caddy", caddy.pid(), 9080, 9443),
     ];
     for proxy in &proxies {
         proxy.wait_ready(client)?;
@@ -135,8 +135,7 @@ impl Proxy {
         first_response(client, &["--header", &format!("Host: {PLAIN_HOST}"), &self.plain_url()])?;
         let resolve = format!("{TLS_HOST}:{}:{}", self.https_port, self.address);
         let url = format!("https://{TLS_HOST}:{}/", self.https_port);
-        let authority = self.authority.to_string_lossy();
-        first_response(client, &["--cacert", &authority, "--resolve", &resolve, &url]).map(drop)
+        first_response(client, &["--insecure", "--resolve", &resolve, &url]).map(drop)
     }
 
     /// Runs `load` and returns its result with the seconds of CPU time that the proxy used.

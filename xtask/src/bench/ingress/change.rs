@@ -25,7 +25,8 @@ use crate::{
 /// An object can have at most 256 ingress ports, so the ports are divided among several.
 const OBJECTS: u16 = 4;
 const PORTS_PER_OBJECT: u16 = 250;
-const FIRST_PORT: u16 = 10_000;
+/// Above the resolver's port, 10053.
+const FIRST_PORT: u16 = 20_000;
 const REPLICAS: usize = 10;
 
 const CHANGED_PORT: u16 = 8090;
