@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
-use smr_endpoints::LocalEndpoints;
+use smr_endpoints::{ExposedPorts, LocalEndpoints};
 use smr_model::{ReplicaKey, ReplicaStatus};
 use smr_reconcile::{Action, ActionKind};
 use tokio::sync::watch;
@@ -80,6 +80,7 @@ impl EndpointPublisher {
             if !status.serving.is_empty() {
                 endpoints.replicas.insert(key.clone(), status.serving.clone());
             }
+            endpoints.set_exposed(key, ExposedPorts::from_status(status));
             if !status.addresses.is_empty() {
                 endpoints.containers.insert(key.clone(), vec![status.addresses.clone()]);
             }
@@ -98,17 +99,19 @@ impl EndpointPublisher {
         self.sequence += 1;
         let sequence = self.sequence;
         let serving = status.map(|status| &status.serving).filter(|serving| !serving.is_empty());
+        let exposed = status.and_then(ExposedPorts::from_status);
         let mut removed = None;
         self.endpoints.send_if_modified(|endpoints| {
             let before = endpoints.replicas.get(key);
-            if before == serving {
+            if before == serving && endpoints.exposed.get(key) == exposed.as_ref() {
                 return false;
             }
-            removed = before.map(|before| {
+            removed = before.filter(|_| before != serving).map(|before| {
                 before.values().filter_map(|it| it.parse().ok()).collect::<Vec<IpAddr>>()
             });
             let endpoints = Arc::make_mut(endpoints);
             endpoints.version = sequence;
+            endpoints.set_exposed(key, exposed);
             match serving {
                 Some(serving) => endpoints.replicas.insert(key.clone(), serving.clone()),
                 None => endpoints.replicas.remove(key),

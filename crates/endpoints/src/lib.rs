@@ -18,7 +18,7 @@ mod record;
 mod services;
 
 pub use endpoints::{Endpoint, EndpointChanges, Endpoints};
-pub use local::LocalEndpoints;
+pub use local::{ExposedPorts, LocalEndpoints};
 pub use services::{AddressRange, ServiceChanges, Services};
 
 /// The network that spans all nodes.

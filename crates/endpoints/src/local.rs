@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::ReplicaKey;
+use smr_model::{PortMapping, ReplicaKey, ReplicaStatus};
 
 /// The replicas on this node that are serving.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -11,11 +11,40 @@ pub struct LocalEndpoints {
     pub version: u64,
     /// The addresses of each serving replica, by network name.
     pub replicas: BTreeMap<ReplicaKey, BTreeMap<String, String>>,
+    /// The ports of each serving replica that has ingress ports or routes.
+    pub exposed: BTreeMap<ReplicaKey, ExposedPorts>,
     /// The addresses of each container of a replica, ready or not, for identifying DNS clients.
     pub containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
 }
 
+/// The ports at which a serving container accepts clients from outside the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExposedPorts {
+    /// The ports with `mode: ingress`.
+    pub ingress: Vec<PortMapping>,
+    /// The container port of each route, by host and path.
+    pub routes: BTreeMap<String, u16>,
+}
+
+impl ExposedPorts {
+    /// Returns the ports of a status, or `None` if it is not serving or has no such ports.
+    pub fn from_status(status: &ReplicaStatus) -> Option<Self> {
+        let ingress: Vec<_> = status.ports.iter().filter(|it| it.is_ingress()).cloned().collect();
+        let has_ports = !ingress.is_empty() || !status.route_ports.is_empty();
+        (has_ports && !status.serving.is_empty())
+            .then(|| Self { ingress, routes: status.route_ports.clone() })
+    }
+}
+
 impl LocalEndpoints {
+    /// Sets or removes the exposed ports of a replica.
+    pub fn set_exposed(&mut self, key: &ReplicaKey, ports: Option<ExposedPorts>) {
+        match ports {
+            Some(ports) => self.exposed.insert(key.clone(), ports),
+            None => self.exposed.remove(key),
+        };
+    }
+
     /// Returns the replicas whose addresses differ from those in `previous`.
     pub fn changed_since<'o>(&'o self, previous: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
         let pairs = [(previous, self), (self, previous)];

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-use smr_mesh::{HostPort, Transport};
+use smr_mesh::HostPort;
 use smr_model::{
-    Health, IngressPort, Kind, NodeHealth, Protocol, ReplicaKey, ingress_ports, keyspace,
+    Health, IngressPort, Kind, NodeHealth, PortMapping, ReplicaKey, keyspace,
     spec::{Port, Route},
 };
 use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
 
-use crate::replica::{Addresses, ContainerPorts};
+use crate::replica::{Addresses, ContainerPorts, by_host_port};
 
 /// The group and name of a `containers` object.
 pub type ObjectName = (String, String);
@@ -23,8 +23,6 @@ pub(crate) struct ExposedObject {
     pub(crate) created: Revision,
     pub(crate) ports: BTreeMap<HostPort, IngressPort>,
     pub(crate) routes: Vec<Route>,
-    /// The ports of a container that is created from this definition.
-    pub(crate) container_ports: ContainerPorts,
 }
 
 /// The stored status of a replica with ingress ports or routes.
@@ -69,7 +67,7 @@ struct StoredSpec {
 #[serde(rename_all = "camelCase", default)]
 struct StoredStatus {
     serving: Addresses,
-    ports: Vec<Port>,
+    ports: Vec<PortMapping>,
     route_ports: BTreeMap<String, u16>,
 }
 
@@ -159,30 +157,13 @@ fn parse_object(kv: &KeyValue) -> Option<ExposedObject> {
     let spec = serde_json::from_slice::<StoredObject>(&kv.value).ok()?.definition.spec;
     let ports: BTreeMap<_, _> = by_host_port(&spec.ports).collect();
     let is_exposed = !ports.is_empty() || !spec.routes.is_empty();
-    let routes = spec.routes.iter().filter(|route| route.uses_replicas());
-    let container_ports = ContainerPorts {
-        published: ports.iter().map(|(host, port)| (*host, port.container)).collect(),
-        routes: routes.filter_map(|it| Some((it.key(), it.container_port(&spec.ports)?))).collect(),
-    };
     let created = kv.create_revision;
-    is_exposed.then_some(ExposedObject { created, ports, routes: spec.routes, container_ports })
+    is_exposed.then_some(ExposedObject { created, ports, routes: spec.routes })
 }
 
 fn parse_replica(kv: &KeyValue) -> Option<ExposedReplica> {
     let status = serde_json::from_slice::<StoredStatus>(&kv.value).ok()?;
-    let published = by_host_port(&status.ports).map(|(host, port)| (host, port.container));
-    let ports = ContainerPorts { published: published.collect(), routes: status.route_ports };
+    let ports = ContainerPorts::new(&status.ports, status.route_ports);
     (ports != ContainerPorts::default())
         .then_some(ExposedReplica { serving: status.serving, ports })
-}
-
-fn by_host_port(ports: &[Port]) -> impl Iterator<Item = (HostPort, IngressPort)> {
-    ingress_ports(ports).into_iter().filter_map(|port| {
-        let transport = match port.protocol {
-            Protocol::Tcp => Transport::Tcp,
-            Protocol::Udp => Transport::Udp,
-            Protocol::Sctp => return None,
-        };
-        Some((HostPort { transport, number: port.host }, port))
-    })
 }

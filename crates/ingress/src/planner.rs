@@ -13,7 +13,7 @@ use smr_model::{IngressPort, ReplicaKey};
 use crate::{
     exposures::{Exposures, ObjectName},
     plan::{Backend, Plan, PortPlan, RoutePlan},
-    replica::{Addresses, ReadyReplica},
+    replica::{Addresses, ContainerPorts, ReadyReplica},
     slots,
 };
 
@@ -102,42 +102,38 @@ impl Planner {
         problems: &mut BTreeSet<String>,
     ) -> Vec<ReadyReplica> {
         let mut ready = Vec::new();
-        for ((key, node), stored) in &exposures.replicas {
-            let (group, name) = object_of(key);
-            let (serving, local_address) = if *node == self.node {
-                // The agent's view is ahead of the keyspace, and stays current without a quorum.
-                let Some(serving) = local.endpoints.replicas.get(key) else { continue };
-                // The stored ports belong to the stored container. If a rollout changes them, its
-                // successor must wait for its own status.
-                let has_other_ports = || {
-                    let object = exposures.objects.get(&(group.to_owned(), name.to_owned()));
-                    object.is_none_or(|object| object.container_ports != stored.ports)
-                };
-                if *serving != stored.serving && has_other_ports() {
-                    continue;
-                }
-                let Some(address) = default_route_address(serving, local.networks) else {
-                    problems.insert(format!(
-                        "`containers/{group}/{name}` gets no clients on this node: it is not on a bridge network with an \
-                         IPv4 address"
-                    ));
-                    continue;
-                };
-                (serving, Some(address))
-            } else if stored.serving.is_empty() || exposures.down.contains(node) {
+        // The agent's view is ahead of the keyspace, and stays current without a quorum.
+        for (key, exposed) in &local.endpoints.exposed {
+            let Some(serving) = local.endpoints.replicas.get(key) else { continue };
+            let local_address = default_route_address(serving, local.networks);
+            if local_address.is_none() {
+                let (group, name) = object_of(key);
+                problems.insert(format!(
+                    "`containers/{group}/{name}` gets no clients on this node: it is not on a bridge network with an \
+                     IPv4 address"
+                ));
                 continue;
-            } else if local.has_overlay {
-                (&stored.serving, None)
-            } else {
+            }
+            let ports = ContainerPorts::new(&exposed.ingress, exposed.routes.clone());
+            let (key, serving) = (key.clone(), serving.clone());
+            ready.push(ReadyReplica { key, node: self.node, serving, ports, local_address });
+        }
+        for ((key, node), stored) in &exposures.replicas {
+            if *node == self.node || stored.serving.is_empty() || exposures.down.contains(node) {
+                continue;
+            }
+            if !local.has_overlay {
+                let (group, name) = object_of(key);
                 problems.insert(format!(
                     "this node cannot send clients to the replicas of `containers/{group}/{name}` on other nodes: the \
                      overlay is not running"
                 ));
                 continue;
-            };
-            let (key, serving, ports) = (key.clone(), serving.clone(), stored.ports.clone());
-            ready.push(ReadyReplica { key, node: *node, serving, ports, local_address });
+            }
+            let (key, serving, ports) = (key.clone(), stored.serving.clone(), stored.ports.clone());
+            ready.push(ReadyReplica { key, node: *node, serving, ports, local_address: None });
         }
+        ready.sort();
         ready
     }
 

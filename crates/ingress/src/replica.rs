@@ -6,7 +6,7 @@ use std::{
 };
 
 use smr_mesh::{HostPort, NodeNumber, Transit, Transport};
-use smr_model::ReplicaKey;
+use smr_model::{IngressPort, PortMapping, Protocol, ReplicaKey, ingress_ports, spec::Port};
 
 use crate::hash::stable_hash;
 
@@ -19,6 +19,31 @@ pub(crate) struct ContainerPorts {
     pub(crate) published: BTreeMap<HostPort, u16>,
     /// By the route's host name followed by its path.
     pub(crate) routes: BTreeMap<String, u16>,
+}
+
+impl ContainerPorts {
+    /// Returns the ports that a replica's status lists.
+    pub(crate) fn new(mappings: &[PortMapping], routes: BTreeMap<String, u16>) -> Self {
+        let port = |mapping: &PortMapping| {
+            let PortMapping { container, host, mode } = mapping.clone();
+            Port { container, host, mode, ..Port::default() }
+        };
+        let ports: Vec<Port> = mappings.iter().map(port).collect();
+        let published = by_host_port(&ports).map(|(host, port)| (host, port.container));
+        Self { published: published.collect(), routes }
+    }
+}
+
+/// Returns the ingress ports among `ports`, with ranges expanded.
+pub(crate) fn by_host_port(ports: &[Port]) -> impl Iterator<Item = (HostPort, IngressPort)> {
+    ingress_ports(ports).into_iter().filter_map(|port| {
+        let transport = match port.protocol {
+            Protocol::Tcp => Transport::Tcp,
+            Protocol::Udp => Transport::Udp,
+            Protocol::Sctp => return None,
+        };
+        Some((HostPort { transport, number: port.host }, port))
+    })
 }
 
 /// A replica that accepts clients.

@@ -8,7 +8,7 @@ mod taken_ports;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use smr_agent::{HostPorts, Networks};
+use smr_agent::{EngineStatus, HostPorts, Networks};
 use smr_control::Reflector;
 use smr_endpoints::LocalEndpoints;
 use smr_engine::Network;
@@ -32,6 +32,7 @@ const BACKLOG_WAIT: Duration = Duration::from_millis(200);
 pub(crate) struct Ingress {
     pub(crate) context: NetworkContext,
     pub(crate) local: watch::Receiver<Arc<LocalEndpoints>>,
+    pub(crate) engine: watch::Receiver<EngineStatus>,
     pub(crate) networks: watch::Receiver<Networks>,
     /// The ports that Docker binds for local replicas.
     pub(crate) docker_ports: watch::Receiver<HostPorts>,
@@ -69,6 +70,8 @@ impl Ingress {
         changes.update(&mut exposures).await;
         if !exposures.is_empty() {
             let _ = tokio::time::timeout(STARTUP_WAIT, async {
+                // After a reboot, the stored addresses of local replicas are outdated until the engine answers.
+                let _ = self.engine.wait_for(|status| *status != EngineStatus::Unknown).await;
                 let _ = self.networks.wait_for(|networks| !networks.is_empty()).await;
                 let _ = transit
                     .wait_for(|it| it.is_some() || !self.context.config.overlay.enabled)

@@ -150,6 +150,7 @@ impl Network {
             context: context.clone(),
             local: agent.local_endpoints(),
             networks: agent.networks(),
+            engine: agent.engine_status(),
             docker_ports: agent.published_ports(),
             taken_ports,
             applied: self.applied.clone(),

@@ -120,6 +120,7 @@ impl<R: Records> Controller<R> {
                 self.dirty.insert(replica.clone());
             }
         }
+        let listed_ids: BTreeSet<_> = containers.iter().map(|it| &it.observed.id).collect();
         for (key, entry) in &mut self.state.entries {
             let is_gone = |part| !listed.contains(&(key, part));
             if entry.changed_at > listed_at || entry.replica.is_changing() {
@@ -132,7 +133,10 @@ impl<R: Records> Controller<R> {
                 if is_gone(part)
                     && let Some(removed) = entry.replica.container_mut(part).take()
                 {
-                    entry.addresses.remove(&removed.id);
+                    // After a rename that was reported as failed, it is listed in another slot.
+                    if !listed_ids.contains(&removed.id) {
+                        entry.addresses.remove(&removed.id);
+                    }
                     self.dirty.insert(key.clone());
                 }
             }

@@ -6,7 +6,7 @@ mod reporter;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_endpoints::{CLUSTER, Endpoint, Endpoints, LocalEndpoints};
+use smr_endpoints::{CLUSTER, Endpoint, Endpoints, ExposedPorts, LocalEndpoints};
 use smr_ingress::Exposures;
 use smr_model::{ListedVolume, NodeVolumes, ReplicaKey, ReplicaVolumes, VolumeClaim};
 use smr_reconcile::{
@@ -96,8 +96,11 @@ impl Agent {
         endpoints.replace(revision, &kvs);
         let serving = controller.statuses().map(|(key, it)| (key.clone(), it.serving.clone()));
         let serving = serving.filter(|(_, addresses)| !addresses.is_empty());
-        let local_endpoints =
+        let mut local_endpoints =
             LocalEndpoints { replicas: serving.collect(), ..LocalEndpoints::default() };
+        for (key, status) in controller.statuses() {
+            local_endpoints.set_exposed(key, ExposedPorts::from_status(status));
+        }
         Self {
             me,
             controller,
@@ -272,6 +275,10 @@ impl Agent {
                 });
                 let local = &mut self.local_endpoints;
                 local.version += 1;
+                local.set_exposed(
+                    &report.key,
+                    report.status.as_deref().and_then(ExposedPorts::from_status),
+                );
                 match serving.filter(|addresses| !addresses.is_empty()) {
                     Some(addresses) => local.replicas.insert(report.key.clone(), addresses),
                     None => local.replicas.remove(&report.key),

@@ -49,8 +49,6 @@ pub(crate) struct Container {
     pub(crate) bridge_address: Option<Ipv4Addr>,
     /// Whether it has received its stop signal and is still running.
     pub(crate) is_stopping: bool,
-    /// Whether the engine renamed it but reported a failure.
-    pub(crate) is_renamed_unnoticed: bool,
 }
 
 impl Container {
@@ -180,7 +178,6 @@ impl Engine {
                 awaits_check: false,
                 bridge_address: None,
                 is_stopping: false,
-                is_renamed_unnoticed: false,
             };
             engine.containers.insert(id, container);
         }
@@ -245,11 +242,6 @@ impl Engine {
             return failed(ActionErrorKind::Refused, "EngineFailed");
         }
         let outcome = self.apply(now, key, op);
-        if let EngineOp::Rename { id, .. } = op
-            && let Some(container) = self.containers.get_mut(id)
-        {
-            container.is_renamed_unnoticed |= fails;
-        }
         if fails { failed(ActionErrorKind::Refused, "EngineFailed") } else { outcome }
     }
 
@@ -288,7 +280,6 @@ impl Engine {
                     awaits_check: *has_check,
                     bridge_address: None,
                     is_stopping: false,
-                    is_renamed_unnoticed: false,
                 };
                 self.containers.insert(id, container);
                 Outcome::Created(seen)

@@ -7,14 +7,12 @@
 mod clients;
 mod definitions;
 mod excuses;
-mod known_bugs;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use smr_endpoints::CLUSTER;
 use smr_ingress::{LocalState, Plan, Planner};
 use smr_model::ReplicaKey;
 
@@ -61,10 +59,6 @@ pub(crate) struct Ingress {
     serving: BTreeSet<Addresses>,
     /// What happened to the node's containers that no longer serve. Only the checks know this.
     departures: BTreeMap<Addresses, Departure>,
-    /// The cluster addresses of the containers that have stopped serving at least once.
-    interrupted: BTreeSet<String>,
-    /// The node's own containers that have been in a plan.
-    planned: BTreeSet<Addresses>,
 }
 
 impl Ingress {
@@ -87,7 +81,6 @@ impl Node {
     pub(crate) fn update_ingress(&mut self, now: Ms, bug: Option<Bug>) {
         let Self { ingress, agent, engine, .. } = self;
         for addresses in engine.died.drain(..) {
-            ingress.interrupted.extend(addresses.get(CLUSTER).cloned());
             ingress.departures.entry(addresses).or_default().died_at = Some(now);
         }
         // The stored addresses of a node that was down may belong to other containers by now.
@@ -122,9 +115,6 @@ impl Node {
         let planner = ingress.planner.get_or_insert_with(|| Planner::new(self.id));
         ingress.plan = planner.plan(&agent.exposures, &local);
         ingress.planned_at = now;
-        let planned = ingress.plan.local_replicas.values();
-        let planned = planned.filter_map(|it| engine.bridge.last_holders.get(it.ip()));
-        ingress.planned.extend(planned.cloned());
         ingress.local_version = agent.local_endpoints.version;
         if is_changed_locally {
             self.record_withdrawals(now);
@@ -133,11 +123,10 @@ impl Node {
     }
 
     fn record_withdrawals(&mut self, now: Ms) {
-        let Ingress { serving, departures, interrupted, .. } = &mut self.ingress;
+        let Ingress { serving, departures, .. } = &mut self.ingress;
         let current = self.agent.local_endpoints.replicas.values().cloned().collect();
         let before = std::mem::replace(serving, current);
         for addresses in before.difference(serving) {
-            interrupted.extend(addresses.get(CLUSTER).cloned());
             departures.entry(addresses.clone()).or_default().withdrawn_at = Some(now);
         }
         let running = || self.engine.containers.values().filter(|it| !it.is_stopping);

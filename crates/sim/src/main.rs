@@ -53,7 +53,7 @@ fn main() -> ExitCode {
     };
     let started = Instant::now();
     let (mut events, mut millis, mut acknowledged, mut operations) = (0, 0, 0, 0);
-    let (mut served, mut excused, mut known) = (0, 0, 0);
+    let (mut served, mut excused) = (0, 0);
     for (done, seed) in (1..).zip(first..first + seeds) {
         let report = run(Options { seed, ..options.clone() });
         events += report.events;
@@ -62,7 +62,6 @@ fn main() -> ExitCode {
         operations += report.operations;
         served += report.connections.served;
         excused += report.connections.excused;
-        known += report.connections.lost_to_known_bugs;
         if options.trace || report.failure.is_some() {
             println!("{}", report.story);
         }
@@ -78,8 +77,7 @@ fn main() -> ExitCode {
             println!(
                 "{done} of {seeds} seeds passed: {events} events, {:.0} h simulated in \
                  {seconds:.0} s, {acknowledged} acknowledged writes, {operations} linearizable \
-                 reads and writes, {served} connections served, {excused} lost to faults and \
-                 {known} to known bugs",
+                 reads and writes, {served} connections served and {excused} lost to faults",
                 millis as f64 / 3_600_000.0
             );
         }

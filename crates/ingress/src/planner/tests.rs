@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use smr_endpoints::ExposedPorts;
 use smr_mesh::Transit;
 use smr_model::{Kind, ObjectKey, keyspace};
 use smr_state::{Cache as _, Event, EventKind, KeyValue};
@@ -47,6 +48,7 @@ impl Cluster {
         let status = json!({"serving": addresses, "ports": ports, "routePorts": {HOST: port}});
         self.put(keyspace::status(&key, node), &status);
         let local = self.local.entry(node).or_default();
+        local.set_exposed(&key, Some(exposed(port)));
         local.containers.insert(key.clone(), vec![addresses.clone()]);
         local.replicas.insert(key, addresses);
     }
@@ -81,6 +83,12 @@ impl Cluster {
             }
         }
     }
+}
+
+fn exposed(port: u16) -> ExposedPorts {
+    let mapping = json!({"container": port.to_string(), "host": "8080", "mode": "ingress"});
+    let ingress = vec![serde_json::from_value(mapping).unwrap()];
+    ExposedPorts { ingress, routes: [(HOST.to_owned(), port)].into() }
 }
 
 fn container(index: u8, port: u16) -> SocketAddr {
@@ -144,22 +152,15 @@ fn forwarded_clients_reach_only_the_replica_that_was_withdrawn_last() {
 }
 
 #[test]
-fn a_new_local_container_waits_for_its_status_only_if_the_ports_change() {
+fn a_new_local_container_gets_clients_at_its_own_port_before_its_status_is_stored() {
     let key = ReplicaKey::new("shop", "web", 1);
-    let new = Addresses::from([("bridge".to_owned(), "172.17.0.9".to_owned())]);
-    for (old_port, entry, forwarded) in [
-        (80, vec![PortTarget::Local(container(9, 80))], container(9, 80)),
-        (3000, Vec::new(), container(1, 3000)),
-    ] {
-        let mut cluster = Cluster::default();
-        cluster.define("web", None);
-        cluster.start("web", 1, 1, old_port);
-        cluster.plan(1);
-        let local = cluster.local.get_mut(&1).unwrap();
-        local.containers.get_mut(&key).unwrap().push(new.clone());
-        local.replicas.insert(key.clone(), new.clone());
-        assert_eq!(cluster.targets(1), PortTargets { entry, forwarded: vec![forwarded] });
-    }
+    let mut cluster = Cluster::default();
+    cluster.define("web", None);
+    cluster.start("web", 1, 1, 3000);
+    let local = cluster.local.get_mut(&1).unwrap();
+    local.replicas.insert(key.clone(), [("bridge".to_owned(), "172.17.0.9".to_owned())].into());
+    local.set_exposed(&key, Some(exposed(80)));
+    assert_eq!(cluster.targets(1).entry, [PortTarget::Local(container(9, 80))]);
 }
 
 #[test]

@@ -224,9 +224,12 @@ impl Planner<'_> {
         let replica = &mut *self.replica;
         let Some(Ok(target)) = replica.wanted.as_ref().map(|it| &it.target) else { return };
         let serving = replica.serving();
-        let mut containers = [&replica.main, &replica.previous].into_iter().flatten();
-        if containers.any(|it| Some(it.id.as_str()) == serving && it.spec_hash != target.main_hash)
-        {
+        let is_outdated = |it: &ObservedContainer| it.spec_hash != target.main_hash;
+        let main_serves =
+            replica.main.iter().any(|it| Some(it.id.as_str()) == serving && is_outdated(it));
+        // A previous container that is not running now is restarted, as after a reboot.
+        let previous_may_serve = !replica.status.ready && replica.previous.iter().any(is_outdated);
+        if main_serves || previous_may_serve {
             return;
         }
         replica.status.ports.clone_from(&target.rendered.ports);

@@ -41,8 +41,6 @@ pub struct ConnectionCounts {
     pub served_while_draining: u64,
     /// Those that were lost because of a fault.
     pub excused: u64,
-    /// Those that were lost because of a known bug.
-    pub lost_to_known_bugs: u64,
 }
 
 /// All clients.
@@ -87,8 +85,6 @@ enum Outcome {
     },
     /// A fault explains why it was not served.
     Excused,
-    /// It was lost to one of the bugs in `known_bugs.rs`.
-    KnownBug,
 }
 
 impl World {
@@ -114,7 +110,6 @@ impl World {
                         counts.served_while_draining += u64::from(is_draining);
                     }
                     Ok(Outcome::Excused) => counts.excused += 1,
-                    Ok(Outcome::KnownBug) => counts.lost_to_known_bugs += 1,
                     Err(found) => failure = Some(found),
                 }
             }
@@ -185,15 +180,7 @@ impl World {
             Failure { check, message }
         };
         let lost = |check, end: &str| {
-            if self.is_excused(connection) {
-                Ok(Outcome::Excused)
-            } else if target.has_forgotten_addresses(object)
-                || connection.expected().any(|it| target.has_missed_status(it))
-            {
-                Ok(Outcome::KnownBug)
-            } else {
-                Err(fail(check, end))
-            }
+            if self.is_excused(connection) { Ok(Outcome::Excused) } else { Err(fail(check, end)) }
         };
         let Some(address) = address else { return lost(Check::IngressAnswers, "finds no rule") };
         let mut containers = target.engine.containers.values();
@@ -211,9 +198,6 @@ impl World {
             return Err(fail(Check::RoutesOnlyToReady, &end));
         }
         if address.port() != listening_port(&container.image) {
-            if target.has_overwritten_ports(container) {
-                return Ok(Outcome::KnownBug);
-            }
             let end =
                 format!("reaches {id} at {address}, where {} does not listen", container.image);
             return Err(fail(Check::IngressReachesObject, &end));
