@@ -57,6 +57,8 @@ pub struct Config {
     pub packs: Packs,
     /// `[alerts]`
     pub alerts: Alerts,
+    /// `[acme]`
+    pub acme: Acme,
     /// `[certificates]`
     pub certificates: Certificates,
     /// `[store]`
@@ -247,6 +249,13 @@ pub struct Bootstrap {
     pub manifests: Option<PathBuf>,
 }
 
+/// `[acme]`: the node's part in ordering certificates for routes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Acme {
+    /// The program that publishes the TXT records of DNS-01 challenges.
+    pub dns_hook: Option<PathBuf>,
+}
+
 /// `[certificates]`: lifetimes of new certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificates {
@@ -393,6 +402,7 @@ impl Config {
             gitops: Gitops::from_settings(s),
             packs: Packs::from_settings(s),
             alerts: Alerts::from_settings(s),
+            acme: Acme { dns_hook: s.optional_text("acme.dns_hook").map(PathBuf::from) },
             certificates: Certificates {
                 authority: s.duration("certificates.authority"),
                 node: s.duration("certificates.node"),

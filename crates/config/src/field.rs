@@ -548,6 +548,13 @@ pub(crate) const FIELDS: &[Field] = &[
         example: "\"1m\"",
     },
     Field {
+        key: "acme.dns_hook",
+        kind: Kind::Path,
+        default: Default::Unset,
+        doc: "Program that edits DNS records for wildcard certificates. It is run as `PROGRAM present NAME VALUE` and must exit when the TXT record is published, and later as `PROGRAM cleanup NAME VALUE`.",
+        example: "\"/etc/smr/dns-hook\"",
+    },
+    Field {
         key: "certificates.authority",
         kind: Kind::Duration { min: hours(24), max: hours(24 * 36_500) },
         default: Default::Literal("\"3650d\""),

@@ -32,8 +32,8 @@ mod value;
 pub use alerts::Alerts;
 pub use check::overlay_range;
 pub use config::{
-    Api, Bootstrap, Certificates, Cluster, Config, Contexts, DEFAULT_PATH, Data, Docker, LogFormat,
-    LogLevel, Node, NodeRole, Reserved, Store, Telemetry,
+    Acme, Api, Bootstrap, Certificates, Cluster, Config, Contexts, DEFAULT_PATH, Data, Docker,
+    LogFormat, LogLevel, Node, NodeRole, Reserved, Store, Telemetry,
 };
 pub use dashboard::{Dashboard, DashboardFiles};
 pub use error::{ConfigErrors, Problem};

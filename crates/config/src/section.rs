@@ -60,6 +60,11 @@ pub(crate) const SECTIONS: &[Section] = &[
         doc: "Alert receivers and timing. The leader's settings apply, so use the same ones on all voters.",
     },
     Section {
+        key: "acme",
+        doc: "Certificates for routes. The leader's settings apply, so use the same ones on all voters. Choose the CA \
+            with `smrctl acme set`.",
+    },
+    Section {
         key: "certificates",
         doc: "Lifetimes of new certificates. They are renewed after two thirds of their lifetime, without a restart.",
     },

@@ -29,7 +29,7 @@ fn every_error_has_its_message() {
         ("[data]\nquota = 3", "smr.toml:2:1: data.quota: unknown key; [data] accepts dir"),
         (
             "ingress = 1",
-            "smr.toml:1:1: ingress: unknown key; the file accepts alerts, api, bootstrap, certificates, cluster, contexts, dashboard, data, dns, docker, etcd, gitops, node, overlay, packs, store, telemetry",
+            "smr.toml:1:1: ingress: unknown key; the file accepts acme, alerts, api, bootstrap, certificates, cluster, contexts, dashboard, data, dns, docker, etcd, gitops, node, overlay, packs, store, telemetry",
         ),
         (
             "[packs]\nrequire_signature = true",
@@ -187,6 +187,10 @@ fn every_error_has_its_message() {
         (
             "[telemetry]\nallow_remote = \"yes\"",
             "smr.toml:2:16: telemetry.allow_remote: \"yes\" is a string; write true or false, e.g. true",
+        ),
+        (
+            "[acme]\ndns_hook = \"hook\"",
+            "smr.toml:2:12: acme.dns_hook: \"hook\" is not an absolute path; write e.g. \"/etc/smr/dns-hook\"",
         ),
         (
             "[certificates]\nauthority = \"30d\"",

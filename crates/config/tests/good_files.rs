@@ -114,6 +114,9 @@ fetch_timeout = "10m"
 require_signature = true
 trusted_keys = ["/etc/smr/team.pub"]
 
+[acme]
+dns_hook = "/etc/smr/hook"
+
 [certificates]
 authority = "100d"
 node = "1d"
@@ -134,6 +137,7 @@ dir = "/root/contexts"
     assert_eq!(config.store.keep_revisions, 2000);
     assert_eq!(config.dashboard.names, ["smr.example.com"]);
     assert_eq!(config.dashboard.files.as_ref().unwrap().key.to_str(), Some("/etc/smr/web.key"));
+    assert_eq!(config.acme.dns_hook, Some("/etc/smr/hook".into()));
     assert_eq!(config.gitops.fetch_limit, 1 << 30);
     assert_eq!(config.gitops.fetch_timeout, Duration::from_mins(10));
     assert_eq!(config.packs.signed_by, [std::path::PathBuf::from("/etc/smr/team.pub")]);

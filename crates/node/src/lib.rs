@@ -21,6 +21,7 @@ mod probe;
 mod removal;
 mod removal_claims;
 mod repository;
+mod route_certificates;
 mod run;
 mod start_timeout;
 mod telemetry;

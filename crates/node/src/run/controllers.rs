@@ -11,7 +11,7 @@ use smr_leader::Leader;
 use crate::{
     cluster::{self, PeerNetwork},
     probe::Pings,
-    repository,
+    repository, route_certificates,
 };
 
 /// The leader's controllers from other crates. The APIs use them too, so they are created first.
@@ -53,8 +53,13 @@ impl Controllers {
             let alerting = alerting.clone();
             Box::pin(async move { alerting.run(term).await })
         });
+        let certificates = route_certificates::controller(config, control, &peer_network.peers);
         Leader::start(smr_leader::Options {
-            controllers: vec![("gitops", controller), ("alerts", alerts)],
+            controllers: vec![
+                ("gitops", controller),
+                ("alerts", alerts),
+                ("certificates", certificates),
+            ],
             control: control.clone(),
             pings: Arc::new(Pings {
                 peers: peer_network.peers.clone(),
