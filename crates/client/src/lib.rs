@@ -11,6 +11,7 @@ mod error;
 mod exec;
 mod fetch;
 mod forward;
+mod http_routes;
 mod images;
 mod in_process;
 mod names;

@@ -6,6 +6,7 @@ mod cluster;
 mod dashboard;
 mod exec;
 mod gitops;
+mod http_routes;
 mod images;
 mod network;
 mod node;
@@ -52,6 +53,7 @@ pub(crate) fn table() -> Vec<Route> {
         images(),
         cluster(),
         certificates(),
+        http_routes::table(),
         placement(),
         repositories(),
         alerts(),

@@ -13,7 +13,7 @@ const READ: &str = "viewer operator admin node";
 const CHANGE: &str = "operator admin";
 
 /// Method, path and allowed roles of every API route.
-const ROUTES: [(&str, &str, &str); 69] = [
+const ROUTES: [(&str, &str, &str); 74] = [
     ("POST", routes::APPLY, CHANGE),
     ("POST", routes::APPLY_PACKS, CHANGE),
     ("POST", routes::REMOVE, CHANGE),
@@ -60,6 +60,11 @@ const ROUTES: [(&str, &str, &str); 69] = [
     ("GET", "/api/v1/gitops/g/main", READ),
     ("POST", "/api/v1/gitops/g/main/sync", CHANGE),
     ("POST", "/api/v1/gitops/g/main/commits", CHANGE),
+    ("GET", routes::ROUTES, READ),
+    ("POST", "/api/v1/routes/shop.test/renew", CHANGE),
+    ("GET", routes::WEB_ROOT, READ),
+    ("GET", routes::ACME_SETTINGS, "admin"),
+    ("PATCH", routes::ACME_SETTINGS, "admin"),
     ("GET", routes::ALERTS, READ),
     ("POST", routes::ALERTS_TEST, "operator admin node"),
     ("GET", "/api/v1/explain/g/web", READ),

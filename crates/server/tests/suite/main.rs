@@ -4,6 +4,7 @@
 
 mod access;
 mod cluster;
+mod http_routes;
 mod requests;
 mod shut_out;
 mod support;
