@@ -1,5 +1,7 @@
 //! Derives alert conditions from the cluster state. Pure.
 
+mod routes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
@@ -8,7 +10,10 @@ use smr_model::{
     Availability, Health, NodeHealth, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState,
 };
 use smr_reconcile::recovery_period;
-use smr_wire::{AuthorityInfo, CertificateInfo, GitopsState, GitopsStatus, GitopsView, NodeView};
+use smr_wire::{
+    AuthorityInfo, CertificateInfo, GitopsState, GitopsStatus, GitopsView, NodeView,
+    RouteCertificate,
+};
 
 /// The alert threshold for certificates: less than one in this many parts of the lifetime remains.
 /// Renewal starts at a third, so it has been failing for a long time by then.
@@ -30,6 +35,8 @@ pub(crate) struct ClusterView {
     pub(crate) gitops: Vec<GitopsView>,
     pub(crate) certificates: Vec<CertificateInfo>,
     pub(crate) authorities: Vec<AuthorityInfo>,
+    /// The certificates of routes, by host.
+    pub(crate) routes: BTreeMap<String, RouteCertificate>,
 }
 
 /// A current problem.
@@ -73,6 +80,15 @@ impl ClusterView {
         evaluation.conditions.extend(self.rollouts());
         evaluation.conditions.extend(self.certificates(now));
         self.evaluate_replicas(&mut evaluation, active, now);
+        for (host, certificate) in &self.routes {
+            let name = routes::alert_name(host);
+            if let Some(condition) = routes::condition(certificate, now) {
+                evaluation.conditions.insert(name, condition);
+            } else if certificate.not_after.is_none() {
+                // A retry is in progress, and may fail again.
+                evaluation.unsettled.insert(name, None);
+            }
+        }
         for view in &self.gitops {
             // A single failed fetch is not conclusive, however long the server asks to delay the
             // next one.
@@ -154,6 +170,7 @@ impl ClusterView {
             .chain(nodes.flat_map(|name| [format!("node/{name}"), format!("certificate/{name}")]))
             .chain(self.rollouts.keys().map(|(group, name)| rollout_name(group, name)))
             .chain(self.gitops.iter().map(|view| view.key.to_string()))
+            .chain(self.routes.keys().map(|host| routes::alert_name(host)))
             .chain([CA_ALERT.to_owned()]);
         let mut removed = objects.clone();
         while !removed.is_empty()

@@ -61,6 +61,9 @@ impl Alerting {
             keyspace::NODE_SETTINGS,
             keyspace::ROLLOUTS,
             keyspace::GITOPS,
+            keyspace::SITES,
+            // Routes and `certkey` objects.
+            keyspace::OBJECTS,
         ];
         let mut changes = Reflector::new(self.control.store(), ranges.map(KeyRange::prefix));
         let mut driver = loop {
@@ -211,6 +214,7 @@ impl Driver {
         self.view.nodes = control.nodes().await?.items;
         self.view.rollouts = control.rollouts().await?.1;
         self.view.gitops = control.gitops(None).await?.items;
+        self.view.routes = smr_certificates::certificate_statuses(control, now)?;
         let config = &self.alerting.config;
         let timing = Timing { after: config.after, waiting: config.waiting, quiet: config.quiet };
         let receivers: Vec<String> = self.receivers.keys().cloned().collect();
