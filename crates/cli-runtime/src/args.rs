@@ -1,6 +1,7 @@
 //! Command-line argument definitions. Data only, no behaviour.
 #![allow(missing_docs, reason = "doc comments here become help text")]
 
+mod acme;
 mod agent;
 mod alerts;
 mod certificates;
@@ -26,6 +27,7 @@ use clap::{Args, Parser, ValueEnum};
 use clap_complete::ArgValueCompleter;
 use smr_model::{DEFAULT_PREFIX, KeyError, Kind, ObjectRef};
 
+pub use acme::*;
 pub use agent::*;
 pub use alerts::*;
 pub use certificates::*;

@@ -214,6 +214,12 @@ pub enum Error {
         /// Object, node and reason, one line each.
         failed: Vec<String>,
     },
+    /// Hosts of routes cannot get a certificate.
+    #[error("no certificate for {}", count(failed.len(), "host"))]
+    CertificatesFailed {
+        /// Host and reason, one line each.
+        failed: Vec<String>,
+    },
     /// The cluster has no leader.
     #[error("the cluster currently has no leader")]
     NoLeader,
@@ -508,6 +514,9 @@ impl Error {
                 }));
             }
             Self::Usage { hint, .. } => hint,
+            Self::CertificatesFailed { .. } => {
+                "the objects were applied; fix the cause, then `smrctl cert renew HOST` retries at once"
+            }
             Self::Engine(err) if err.class() == smr_engine::ErrorClass::Unavailable => {
                 "start Docker; non-root users must be in its group: run `sudo usermod -aG docker $USER` and log in \
                  again"

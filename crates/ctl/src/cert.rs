@@ -12,13 +12,15 @@ use smr_cli_runtime::{
 };
 use smr_wire::{CertificateInfo, RevokeRequest};
 
-use super::{DONE, Outcome, with_progress_note};
+use super::{DONE, Outcome, routes, with_progress_note};
 
 /// Runs a `cert` subcommand.
 pub(crate) async fn run(settings: &Settings, command: CertCommand) -> Outcome {
     match command {
         CertCommand::Ls(args) => list(settings, &args).await,
         CertCommand::Revoke(args) => revoke(settings, &args).await,
+        CertCommand::Renew(args) => routes::renew(settings, &args.host).await,
+        CertCommand::Root(output) => routes::root(settings, output.output).await,
         CertCommand::RotateCa(args) => rotate::run(settings, &args).await,
     }
 }

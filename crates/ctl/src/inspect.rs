@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey};
+use smr_model::{Kind, ObjectKey, ObjectRef};
 use smr_wire::Object;
 
 use super::{
@@ -23,8 +23,8 @@ use super::{
 
 /// Prints the stored definition. A `gitops` object also gets a `state` block, which is ignored when
 /// the output is applied again.
-pub(crate) async fn get(settings: &Settings, args: GetArgs) -> Outcome {
-    let key = object_key(settings, &args.resource.resource)?;
+pub(crate) async fn get(settings: &Settings, resource: &ObjectRef, args: &GetArgs) -> Outcome {
+    let key = object_key(settings, resource)?;
     let client = settings.client()?;
     let mut object = fetch(&client, &key, args.reveal).await?;
     if key.kind == Kind::Gitops
@@ -39,7 +39,8 @@ pub(crate) async fn get(settings: &Settings, args: GetArgs) -> Outcome {
             _ => {}
         }
     }
-    let printed = print(settings, args.output, &key, &object.definition)?;
+    let printed =
+        print(settings, args.output.unwrap_or(ObjectFormat::Json), &key, &object.definition)?;
     settings.note_stale(&client, None);
     Ok(printed)
 }

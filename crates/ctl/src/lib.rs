@@ -7,6 +7,7 @@
     reason = "a `match` with two short arms is easier to read than `if` and `else`"
 )]
 
+mod acme;
 mod alerts;
 mod apply;
 mod cert;
@@ -34,6 +35,7 @@ mod registry;
 mod remove;
 mod replica;
 mod rollout;
+mod routes;
 mod source;
 mod template;
 mod token;
@@ -46,7 +48,7 @@ mod waiting;
 
 use futures_util::future::Either;
 use smr_cli_runtime::{
-    args::{ClientCommand, ContainersCommand},
+    args::{ClientCommand, ContainersCommand, GetTarget},
     complete,
     error::Error,
     outcome::{DONE, Outcome, block_on, with_progress_note},
@@ -68,6 +70,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Plan(args) => block_on(placement::plan(settings, args)),
         ClientCommand::Rollout(command) => block_on(rollout::run(settings, command)),
         ClientCommand::Cert(command) => block_on(cert::run(settings, command)),
+        ClientCommand::Acme(command) => block_on(acme::run(settings, command)),
         ClientCommand::Schema => explain::schema(settings),
         ClientCommand::Completion(args) => complete::script(settings, args.shell),
         ClientCommand::Apply(args) => block_on(apply::run(settings, args)),
@@ -108,7 +111,10 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::List(args) => {
             block_on(list::run(settings, args.kind, args.selector, args.prefix, args.output.output))
         }
-        ClientCommand::Get(args) => block_on(inspect::get(settings, args)),
+        ClientCommand::Get(args) => match &args.resource {
+            GetTarget::Object(resource) => block_on(inspect::get(settings, resource, &args)),
+            GetTarget::Routes => block_on(routes::list(settings, args.output)),
+        },
         ClientCommand::Inspect(args) => block_on(inspect::inspect(settings, args)),
         ClientCommand::Edit(args) => block_on(edit::run(settings, &args.resource.resource)),
         ClientCommand::Restart(args) => block_on(lifecycle::restart(settings, &args)),

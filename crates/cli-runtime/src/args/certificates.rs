@@ -13,6 +13,10 @@ pub enum CertCommand {
     Ls(CertListArgs),
     /// Revoke a certificate, or all certificates of a node or user
     Revoke(CertRevokeArgs),
+    /// Get a new certificate for the host of a route now, or retry a failed order
+    Renew(CertRenewArgs),
+    /// Print the root certificate of the CA that signs for private host names
+    Root(OutputArg),
     /// Rotate the cluster's certificate authority (CA)
     #[command(
         after_help = "Examples:\n  smrctl cert rotate-ca            # all steps, waiting between them\n  smrctl \
@@ -33,6 +37,14 @@ pub struct CertListArgs {
     pub expiring: Option<Seconds>,
     #[command(flatten)]
     pub output: OutputArg,
+}
+
+/// Arguments of `cert renew`.
+#[derive(Debug, Args)]
+pub struct CertRenewArgs {
+    /// Host name, as shown by `get routes`
+    #[arg(value_name = "HOST")]
+    pub host: String,
 }
 
 /// Arguments of `cert revoke`.

@@ -7,9 +7,10 @@ use clap_complete::ArgValueCompleter;
 use smr_model::{Kind, ObjectRef};
 
 use super::{
-    AlertsArgs, CertCommand, ClusterCommand, ContextArgs, DashboardArgs, GitopsActionArgs,
-    GitopsArgs, GitopsCommitArgs, ImageCommand, NetCommand, NodeArgs, OutputArg, PlanArgs,
-    RegistryCommand, ReplicaArg, ResourceArg, RolloutCommand, TokenCommand, TopArgs, VolumeCommand,
+    AcmeCommand, AlertsArgs, CertCommand, ClusterCommand, ContextArgs, DashboardArgs,
+    GitopsActionArgs, GitopsArgs, GitopsCommitArgs, ImageCommand, NetCommand, NodeArgs, OutputArg,
+    PlanArgs, RegistryCommand, ReplicaArg, ResourceArg, RolloutCommand, TokenCommand, TopArgs,
+    VolumeCommand,
 };
 use crate::{complete, settings::Seconds};
 
@@ -51,7 +52,7 @@ pub enum ClientCommand {
     Containers(ContainersArgs),
     /// List the objects of a kind
     List(ListArgs),
-    /// Show the definition of an object
+    /// Show the definition of an object, or list routes
     Get(GetArgs),
     /// Show details of a replica or object
     #[command(visible_alias = "describe")]
@@ -115,9 +116,12 @@ Examples:
     /// Manage join tokens for new nodes
     #[command(subcommand)]
     Token(TokenCommand),
-    /// List and revoke certificates, or rotate the CA
+    /// List, renew and revoke certificates, or rotate the CA
     #[command(subcommand)]
     Cert(CertCommand),
+    /// Show and change how certificates for routes are ordered
+    #[command(subcommand)]
+    Acme(AcmeCommand),
     /// Open the live dashboard in a browser
     Dashboard(DashboardArgs),
     /// Show the health of the node and its components
@@ -321,14 +325,30 @@ pub struct ListArgs {
 /// Arguments of `get`.
 #[derive(Debug, Args)]
 pub struct GetArgs {
-    #[command(flatten)]
-    pub resource: ResourceArg,
+    /// Resource: KIND/GROUP/NAME, KIND/NAME or PREFIX/VERSION/kind/KIND/GROUP/NAME; or `routes`
+    #[arg(value_name = "RESOURCE", value_parser = get_target,
+          add = ArgValueCompleter::new(complete::resources))]
+    pub resource: GetTarget,
     /// Show confidential values (administrators only)
     #[arg(long)]
     pub reveal: bool,
-    /// Output format
-    #[arg(short, long, alias = "o", value_enum, default_value = "json", value_name = "FORMAT")]
-    pub output: ObjectFormat,
+    /// Output format; defaults to JSON for an object and to a table for `routes`
+    #[arg(short, long, alias = "o", value_enum, value_name = "FORMAT")]
+    pub output: Option<ObjectFormat>,
+}
+
+/// What `get` shows.
+#[derive(Debug, Clone)]
+pub enum GetTarget {
+    Object(ObjectRef),
+    Routes,
+}
+
+fn get_target(text: &str) -> Result<GetTarget, smr_model::KeyError> {
+    match text {
+        "routes" | "route" => Ok(GetTarget::Routes),
+        _ => text.parse().map(GetTarget::Object),
+    }
 }
 
 /// Arguments of `inspect`.

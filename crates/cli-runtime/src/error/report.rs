@@ -48,7 +48,9 @@ impl Error {
             Self::WaitTimeout { missing: lines, .. }
             | Self::CaRotationTimeout { nodes: lines, .. } => lines.clone(),
             Self::NetworkRangeInUse { reasons, .. } => reasons.clone(),
-            Self::ReplicasFailed { failed } | Self::CreationFailed { failed } => failed.clone(),
+            Self::ReplicasFailed { failed }
+            | Self::CreationFailed { failed }
+            | Self::CertificatesFailed { failed } => failed.clone(),
             Self::ContainerExited { log, .. } => log.lines().map(str::to_owned).collect(),
             Self::UpgradeRefused { lines }
             | Self::ExitedBeforeReady { lines, .. }
