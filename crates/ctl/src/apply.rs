@@ -12,7 +12,7 @@ use smr_client::Client;
 use smr_model::{Kind, ObjectKey, PortMapping};
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, FieldChange, PackApply, ReplicaQuery};
 
-use super::{DONE, Outcome, inventory, pack, waiting};
+use super::{DONE, Outcome, inventory, pack, routes, waiting};
 use crate::{
     source::{self, Body, ReadOptions, Source},
     wait_state::ReadinessWait,
@@ -84,6 +84,9 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         for line in published_addresses(&client, &applied, input.body.is_project).await? {
             printer.note(line);
         }
+        let timeout = args.waiting.timeout.0.saturating_sub(started.elapsed());
+        let served = routes::wait_and_print(settings, &client, &applied, timeout).await;
+        served.map_err(|err| waiting::with_total_timeout(err, args.waiting.timeout.0))?;
     }
     Ok(DONE)
 }
