@@ -158,7 +158,10 @@ fn ensure_nft(tag: &str, wanted: &[InputRule]) -> Result<Vec<String>, HostError>
     for family in [Family::Inet, Family::V4] {
         let chains = nft::chains(&mut socket, family).map_err(list_error)?;
         let is_input = |chain: &&ChainInfo| chain.hook.is_some_and(|(hook, _)| hook == INPUT_HOOK);
-        for chain in chains.iter().filter(is_input).filter(|chain| chain.table != FIREWALLD_TABLE) {
+        // The `allow` lists of published ports look like a default-deny firewall, but are none.
+        let skipped = [FIREWALLD_TABLE.to_owned(), crate::ports::table_name(tag)];
+        for chain in chains.iter().filter(is_input).filter(|chain| !skipped.contains(&chain.table))
+        {
             let rules = nft::rules(&mut socket, family, &chain.table, None).map_err(list_error)?;
             let wanted = if denies_by_default(chain, &chains, &rules) { wanted } else { &[] };
             let changes = changes(family, &comment_prefix(tag), chain, &rules, wanted);

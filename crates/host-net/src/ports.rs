@@ -229,7 +229,7 @@ impl PortRules {
     }
 }
 
-fn table_name(tag: &str) -> String {
+pub(crate) fn table_name(tag: &str) -> String {
     format!("{tag}-ports")
 }
 

@@ -137,6 +137,7 @@ fn every_node_answers_with_the_clients_address_behind_firewalls() {
         assert!(ask_tcp(socket_address(&rig, 3, 7002)).is_err(), "the client is not allowed");
     });
     in_network(rig[3].namespace(), || ask_tcp(socket_address(&rig, 1, 7002)).unwrap());
+    assert!(!cluster[1].log().contains("changed in `input`"), "DNS rules went into our own table");
     // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
     cluster[1]
         .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
