@@ -149,9 +149,9 @@ impl Docker {
         }
         let bytes = std::fs::read(tar).with_context(|| format!("read `{}`", tar.display()))?;
         let answer = self.connect().request("POST", &path, Some(("application/x-tar", &bytes)))?;
-        let said = String::from_utf8_lossy(&answer.body);
-        if answer.status >= 300 || said.contains("\"error\"") {
-            bail!("docker refused to import `{image}`: {}", said.trim());
+        let message = String::from_utf8_lossy(&answer.body);
+        if answer.status >= 300 || message.contains("\"error\"") {
+            bail!("docker refused to import `{image}`: {}", message.trim());
         }
         Ok(())
     }
@@ -167,11 +167,11 @@ pub fn call(
     let text = body.map(Value::to_string).unwrap_or_default();
     let body = body.map(|_| ("application/json", text.as_bytes()));
     let answer = connection.request(method, path, body)?;
-    let said = String::from_utf8_lossy(&answer.body);
+    let message = String::from_utf8_lossy(&answer.body);
     if answer.status >= 400 {
-        bail!("{method} {path}: {} {}", answer.status, said.trim());
+        bail!("{method} {path}: {} {}", answer.status, message.trim());
     }
-    Ok(serde_json::from_str(&said).unwrap_or(Value::Null))
+    Ok(serde_json::from_str(&message).unwrap_or(Value::Null))
 }
 
 /// Percent-encodes a query value.

@@ -165,8 +165,8 @@ fn test_name() -> Option<String> {
 fn own_version() -> &'static str {
     static VERSION: OnceLock<String> = OnceLock::new();
     VERSION.get_or_init(|| {
-        let said = run(Command::new("dockerd").arg("--version")).unwrap_or_default();
-        said.strip_prefix("Docker version ").unwrap_or_default().to_owned()
+        let output = run(Command::new("dockerd").arg("--version")).unwrap_or_default();
+        output.strip_prefix("Docker version ").unwrap_or_default().to_owned()
     })
 }
 

@@ -217,9 +217,9 @@ fn with_input(command: &mut Command, input: &str) -> Result<String> {
     child.stdin.take().context("no standard input")?.write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let message = String::from_utf8_lossy(&output.stderr);
         let program = command.get_program().display();
-        bail!("`{program}` ended with {}: {}", output.status, said.trim());
+        bail!("`{program}` ended with {}: {}", output.status, message.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

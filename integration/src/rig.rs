@@ -311,7 +311,7 @@ fn capture(holder: u32, keep: impl Fn(&[u8]) -> bool + Send + 'static) -> Result
     /// `ETH_P_ALL` in network byte order.
     const ALL: u32 = 0x0300;
     let stop = Arc::new(AtomicBool::new(false));
-    let (ended, (told, ready)) = (Arc::clone(&stop), mpsc::channel());
+    let (ended, (reported, ready)) = (Arc::clone(&stop), mpsc::channel());
     let frames = thread::spawn(move || {
         let open = || -> Result<_> {
             let link = fs::File::open(format!("/proc/{holder}/ns/net"))?;
@@ -327,11 +327,11 @@ fn capture(holder: u32, keep: impl Fn(&[u8]) -> bool + Send + 'static) -> Result
         let socket = match open() {
             Ok(socket) => socket,
             Err(error) => {
-                let _ = told.send(Err(error));
+                let _ = reported.send(Err(error));
                 return (frames, seen);
             }
         };
-        let _ = told.send(Ok(()));
+        let _ = reported.send(Ok(()));
         let mut buffer = vec![0; 1 << 16];
         while !ended.load(Ordering::Relaxed) {
             if let Ok((length, _)) =

@@ -132,12 +132,12 @@ impl Vm {
             command.arg(format!("file={path},format={format},if=virtio,read-only={access}"));
         }
         let mut child = command.spawn().with_context(|| format!("cannot run `{PROGRAM}`"))?;
-        let told = || fs::read_to_string(dir.join("qemu")).unwrap_or_default();
+        let reported = || fs::read_to_string(dir.join("qemu")).unwrap_or_default();
         let stream = wait("the machine's serial port", BOOT, || match child.try_wait() {
             Ok(None) => UnixStream::connect(&socket).map_err(|error| error.to_string()),
             ended => Err(format!("it ended: {ended:?}")),
         })
-        .with_context(told)?;
+        .with_context(reported)?;
         let shell = Port::open(stream, BOOT).with_context(|| last_lines(&console));
         match shell {
             Ok(shell) => Ok(Self { child, shell, number: *number, console }),

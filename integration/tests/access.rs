@@ -40,9 +40,9 @@ fn a_client_without_a_certificate_gets_nothing_from_any_route() {
                 .args(["-sk", "--max-time", "10", "-X", method, "-w", "%{http_code}", &url])
                 .output()
                 .unwrap();
-            let said = String::from_utf8_lossy(&answer.stdout);
-            assert!(!answer.status.success(), "{method} {path}: {said}");
-            assert_eq!(said, "000", "{method} {path}: no byte of an answer");
+            let message = String::from_utf8_lossy(&answer.stdout);
+            assert!(!answer.status.success(), "{method} {path}: {message}");
+            assert_eq!(message, "000", "{method} {path}: no byte of an answer");
         }
     }
     let plain = lab.curl(&["http://127.0.0.1:1443/"]);

@@ -86,8 +86,8 @@ fn a_replica_that_cannot_start_sends_one_alert_and_one_resolution() {
     );
     node.reconfigure(|text| format!("{text}{config}")).unwrap();
     node.restart().unwrap();
-    let said = node.ok(&["alerts", "test"]).unwrap();
-    assert!(said.contains("responded with 200 OK"), "{said}");
+    let output = node.ok(&["alerts", "test"]).unwrap();
+    assert!(output.contains("responded with 200 OK"), "{output}");
     assert_eq!(received.recv_timeout(LIMIT).unwrap()["test"], true);
 
     let web = node.file("web.yaml", WEB).unwrap();
@@ -128,8 +128,8 @@ fn a_new_leader_resolves_an_alert_that_the_lost_one_fired() {
     let (_, received) = receiver(&cluster[1], &address);
     let leader = cluster.leader(1).unwrap();
     let other = leader % 3 + 1;
-    let said = cluster[other].ok(&["alerts", "test"]).unwrap();
-    assert!(said.contains("responded with 200 OK"), "the leader is asked: {said}");
+    let output = cluster[other].ok(&["alerts", "test"]).unwrap();
+    assert!(output.contains("responded with 200 OK"), "the leader is asked: {output}");
     let mut messages = vec![received.recv_timeout(LIMIT).unwrap()];
     let web = cluster[other].file("web.yaml", WEB).unwrap();
     cluster[other].ok(&["apply", &web]).unwrap();

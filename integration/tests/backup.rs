@@ -115,11 +115,12 @@ fn a_backup_and_its_passphrase_are_enough_on_another_machine() {
         let arguments = [&["backup", "verify", file, "--config", &config], more].concat();
         smr(&new, &arguments)
     };
-    let told = verify(&file, &[]);
-    let told = String::from_utf8(told.stdout).unwrap();
-    assert!(told.contains("authentic: unknown; the file is complete"), "{told}");
-    let told = String::from_utf8(verify(&file, &["--passphrase-file", &phrase]).stdout).unwrap();
-    assert!(told.contains("authentic: yes"), "{told}");
+    let reported = verify(&file, &[]);
+    let reported = String::from_utf8(reported.stdout).unwrap();
+    assert!(reported.contains("authentic: unknown; the file is complete"), "{reported}");
+    let reported =
+        String::from_utf8(verify(&file, &["--passphrase-file", &phrase]).stdout).unwrap();
+    assert!(reported.contains("authentic: yes"), "{reported}");
 
     let restore = ["backup", "restore", &file, "--config", &config];
     let with = |path: &str| {
@@ -178,10 +179,10 @@ fn without_a_passphrase_the_data_key_completes_the_backup() {
     let file = text(&node.dir().join("one.backup"));
     let created = smr(&node, &["backup", "create", &file]);
     assert!(created.status.success(), "{created:?}");
-    let told = String::from_utf8(created.stderr).unwrap();
-    assert!(told.contains("the backup does not include the data key"), "{told}");
-    let told = succeeds(&node, &["backup", "verify", &file, "--config", &config]);
-    assert!(told.contains("authentic: yes"), "{told}");
+    let reported = String::from_utf8(created.stderr).unwrap();
+    assert!(reported.contains("the backup does not include the data key"), "{reported}");
+    let reported = succeeds(&node, &["backup", "verify", &file, "--config", &config]);
+    assert!(reported.contains("authentic: yes"), "{reported}");
     node.stop().unwrap();
 
     // Without the data key, the backup cannot be authenticated.

@@ -71,10 +71,10 @@ fn replicas_go_where_the_published_examples_put_them() {
     };
     assert_eq!(states(1), states(2));
     // Logs and exec reach replicas on any node.
-    let said = cluster[1]
+    let output = cluster[1]
         .ok(&["exec", "containers/example/example-busybox-5", "-c", "echo from afar"])
         .unwrap();
-    assert_eq!(said.trim(), "from afar");
+    assert_eq!(output.trim(), "from afar");
     // Without `spread`, replicas run on the node that received the apply.
     cluster[2].ok(&["remove", "containers/example/busybox", "--wait"]).unwrap();
     cluster[2].apply(&busybox(2, "")).unwrap();
@@ -114,8 +114,8 @@ fn a_drained_node_is_evacuated_and_a_removed_one_is_refused() {
     cluster[1].ok(&["--context", "own", "ps"]).unwrap();
 
     let outcome = cluster.node(3).restart();
-    let said = format!("{:#}", outcome.unwrap_err());
-    assert!(said.contains("removed from the cluster"), "{said}");
+    let output = format!("{:#}", outcome.unwrap_err());
+    assert!(output.contains("removed from the cluster"), "{output}");
 }
 
 #[test]
@@ -133,10 +133,11 @@ fn a_drain_leaves_a_database_running_where_its_data_are() {
     };
     cluster.wait_running("a database on host 3", "example-", LIMIT, there(3)).unwrap();
 
-    let said = cluster[1].smrctl(&["node", "drain", "n3", "--wait"]).unwrap();
-    assert_eq!(said.code, 0, "{}", said.stderr);
-    let names = said.stderr.contains("example-db-1") && said.stderr.contains("no other node fits");
-    assert!(names, "{}", said.stderr);
+    let output = cluster[1].smrctl(&["node", "drain", "n3", "--wait"]).unwrap();
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    let names =
+        output.stderr.contains("example-db-1") && output.stderr.contains("no other node fits");
+    assert!(names, "{}", output.stderr);
     let left = cluster[3].containers("example-").unwrap();
     assert_eq!(left.len(), 1, "only the database is left: {left:?}");
     cluster.wait_running("the database as before", "example-", LIMIT, there(3)).unwrap();
@@ -165,8 +166,8 @@ fn a_node_that_was_removed_while_it_was_off_drops_its_state() {
     assert_eq!(cluster[3].containers("example-").unwrap().len(), 2, "nobody could tell it");
 
     let outcome = cluster.node(3).restart();
-    let said = format!("{:#}", outcome.unwrap_err());
-    assert!(said.contains("removed from the cluster"), "{said}");
+    let output = format!("{:#}", outcome.unwrap_err());
+    assert!(output.contains("removed from the cluster"), "{output}");
     let log = cluster[3].log();
     assert!(log.contains("its containers were removed and its volumes kept"), "{log}");
     assert_eq!(cluster[3].containers("example-").unwrap(), []);

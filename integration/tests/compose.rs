@@ -44,8 +44,8 @@ fn theirs(program: &Path, dir: &Path) -> Result<Value, String> {
     // Raise `GOGC`: garbage collection dominates such a short run.
     let output = command.env_clear().env("HOME", "/root").env("GOGC", "800").output().unwrap();
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(said.lines().filter(|line| !line.contains("level=warning")).collect());
+        let message = String::from_utf8_lossy(&output.stderr);
+        return Err(message.lines().filter(|line| !line.contains("level=warning")).collect());
     }
     // The output is a valid Compose file, so every `$` is escaped.
     let text = String::from_utf8(output.stdout).unwrap().replace("$$", "$");

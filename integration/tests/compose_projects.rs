@@ -152,8 +152,8 @@ fn resolves(pid: u64, name: &str) -> bool {
         let mut ask = Command::new("nsenter");
         ask.args(["-n", "-t", &pid, "dig", "+short", "+time=2", "+tries=1"]);
         let output = ask.arg(format!("@{server}")).args([name, "A"]).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        said.lines().any(|line| line.parse::<std::net::Ipv4Addr>().is_ok())
+        let message = String::from_utf8_lossy(&output.stdout).into_owned();
+        message.lines().any(|line| line.parse::<std::net::Ipv4Addr>().is_ok())
     })
 }
 
@@ -169,9 +169,9 @@ impl Compose<'_> {
         let socket = format!("unix://{}", self.lab.docker().socket().display());
         command.args(arguments).current_dir(dir).env("DOCKER_HOST", socket).env("API_KEY", "k3y");
         let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
+        let message = String::from_utf8_lossy(&output.stderr);
         if !output.status.success() {
-            return Err(format!("docker compose {arguments:?}: {said}"));
+            return Err(format!("docker compose {arguments:?}: {message}"));
         }
         Ok(String::from_utf8(output.stdout).unwrap())
     }
@@ -321,12 +321,12 @@ fn a_project_is_taken_over_with_its_data_and_handed_back_to_compose() {
 
     // Containers of Compose and smr must never write to the same data concurrently.
     node.ok(&["apply", &path]).unwrap();
-    let said = wait("smr to say who is in its way", LIMIT, || {
+    let message = wait("smr to say who is in its way", LIMIT, || {
         let replica = node.ok(&["inspect", "containers/diary/diary-app-1"]);
         let replica = replica.map_err(|error| format!("{error:#}"))?;
         if replica.contains("docker compose -p diary down") { Ok(()) } else { Err(replica) }
     });
-    said.unwrap_or_else(|error| panic!("{error:#}"));
+    message.unwrap_or_else(|error| panic!("{error:#}"));
     compose.run(&dir, &["down", "--timeout", "1"]).unwrap();
     node.ok(&["apply", &path, "--wait"]).unwrap();
     assert_eq!(run("cat /data/x /pages/x"), "one\none\n");

@@ -94,8 +94,8 @@ fn a_link_signs_in_one_browser_as_long_as_its_user_is_valid() {
     let run = "(function run() { return fetch('/-/exec/' + location.pathname.split('/')[1] + '/shop/shop-web-1', {method: 'POST', \
                headers: {authorization: 'Bearer ' + localStorage.getItem('smr.token')}, \
                body: JSON.stringify({command: ['echo', 'hello']})}).then((it) => it.text(), run); })()";
-    let said = browser.eval(run).unwrap();
-    assert!(said.as_str().unwrap().contains("hello\\n"), "{said}");
+    let message = browser.eval(run).unwrap();
+    assert!(message.as_str().unwrap().contains("hello\\n"), "{message}");
     browser.click("main a", "Logs").unwrap();
     browser.wait_text(".line", "started").unwrap();
 
@@ -117,6 +117,6 @@ fn a_certificate_that_cannot_be_used_keeps_the_node_from_starting() {
     let Err(error) = Node::start(&lab, &format!("{PAGES}{files}")) else {
         panic!("the node has started")
     };
-    let said = format!("{error:#}");
-    assert!(said.contains("cannot read `/none/web.crt` (`dashboard.certificate`)"), "{said}");
+    let message = format!("{error:#}");
+    assert!(message.contains("cannot read `/none/web.crt` (`dashboard.certificate`)"), "{message}");
 }

@@ -33,12 +33,12 @@ fn wait_starts(cluster: &Cluster, host: u32, starts: u32) {
     let what = format!("start {starts} on host {host}");
     wait(&what, LIMIT, || {
         let count = ["exec", "containers/shop/shop-db-1", "-c", "grep -c start /data/starts"];
-        let told = cluster[1].ok(&count).map_err(|error| format!("{error:#}"))?;
+        let reported = cluster[1].ok(&count).map_err(|error| format!("{error:#}"))?;
         let at = cluster[host].containers("shop-db-").map_err(|error| format!("{error:#}"))?;
-        if told.trim() == starts.to_string() && at.len() == 1 {
+        if reported.trim() == starts.to_string() && at.len() == 1 {
             Ok(())
         } else {
-            Err(format!("{} starts; on host {host}: {at:?}", told.trim()))
+            Err(format!("{} starts; on host {host}: {at:?}", reported.trim()))
         }
     })
     .unwrap();

@@ -328,6 +328,6 @@ fn a_replica_goes_where_its_port_is_free() {
     cluster[2].apply(&yaml).unwrap();
     let free = |found: &[(String, u32)]| found.len() == 2 && found.iter().all(|(_, at)| *at != 1);
     cluster.wait_running("both where the port is free", "six-", LIMIT, free).unwrap();
-    let told = cluster[1].ok(&["events", "--past", "--output", "wide"]).unwrap();
-    assert!(told.contains("8080"), "it was tried on the first node: {told}");
+    let reported = cluster[1].ok(&["events", "--past", "--output", "wide"]).unwrap();
+    assert!(reported.contains("8080"), "it was tried on the first node: {reported}");
 }

@@ -137,8 +137,8 @@ fn an_older_copy_of_a_data_directory_is_refused() {
     cluster.node(3).stop().unwrap();
     fs::rename(&own, own.with_extension("new")).unwrap();
     fs::rename(own.with_extension("old"), &own).unwrap();
-    let said = refused(&mut cluster, 3);
-    assert!(said.contains("the data directory of node `3` is a copy"), "{said}");
+    let printed = refused(&mut cluster, 3);
+    assert!(printed.contains("the data directory of node `3` is a copy"), "{printed}");
     cluster[1].ok(&["ps"]).unwrap();
 
     // The correct data directory still works.
@@ -173,8 +173,8 @@ fn a_name_that_is_taken_is_refused_at_join() {
     let config = cluster[2].dir().join("smr.toml");
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, text.replace("name = \"n2\"", "name = \"n1\"")).unwrap();
-    let said = refused(&mut cluster, 2);
-    assert!(said.contains("the name `n1` is already in use by node `1`"), "{said}");
+    let printed = refused(&mut cluster, 2);
+    assert!(printed.contains("the name `n1` is already in use by node `1`"), "{printed}");
     // The failed attempt did not consume the token.
     fs::write(&config, text).unwrap();
     cluster.node(2).restart().unwrap();
@@ -321,8 +321,8 @@ impl OwnDisk {
         let mut command = Command::new("sh");
         command.args(["-c", script]).arg(&self.0).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut frozen = Frozen(command.spawn().unwrap());
-        let said = BufReader::new(frozen.0.stdout.as_mut().unwrap()).lines().next();
-        assert!(said.is_some(), "`{}` cannot be frozen", self.0.display());
+        let printed = BufReader::new(frozen.0.stdout.as_mut().unwrap()).lines().next();
+        assert!(printed.is_some(), "`{}` cannot be frozen", self.0.display());
         frozen
     }
 }
@@ -392,8 +392,8 @@ fn a_clone_on_another_machine_is_refused() {
     // A copy taken while the original runs, as when a machine is cloned. Its start count is one
     // higher.
     copy(&cluster[2].data_dir(), &own);
-    let said = refused(&mut cluster, 3);
-    assert!(said.contains("is a copy: the original runs at"), "{said}");
+    let printed = refused(&mut cluster, 3);
+    assert!(printed.contains("is a copy: the original runs at"), "{printed}");
     cluster.wait_ready_of(&[1, 2], &[1, 2]).unwrap();
     // The original restarted after the copy was taken, so both have the same start count.
     cluster.node(2).stop().unwrap();
@@ -401,8 +401,8 @@ fn a_clone_on_another_machine_is_refused() {
     copy(&cluster[2].data_dir(), &own);
     cluster.node(2).restart().unwrap();
     cluster.wait_ready_of(&[1, 2], &[1, 2]).unwrap();
-    let said = refused(&mut cluster, 3);
-    assert!(said.contains("the data directory of node `2` is a copy"), "{said}");
+    let printed = refused(&mut cluster, 3);
+    assert!(printed.contains("the data directory of node `2` is a copy"), "{printed}");
     cluster.wait_ready_of(&[1, 2], &[1, 2]).unwrap();
     cluster[2].apply(&large("still", 10)).unwrap();
 }
@@ -428,8 +428,8 @@ fn an_older_copy_of_a_data_directory_cannot_elect_a_leader() {
         if applied.code == 0 { Err("it was applied".to_owned()) } else { Ok(()) }
     })
     .unwrap();
-    let said = refused(&mut cluster, 3);
-    assert!(said.contains("the data directory of node `3` is a copy"), "{said}");
+    let printed = refused(&mut cluster, 3);
+    assert!(printed.contains("the data directory of node `3` is a copy"), "{printed}");
     let path = cluster[2].file("lost.yaml", &large("lost", 10)).unwrap();
     assert_ne!(cluster[2].smrctl(&["apply", &path]).unwrap().code, 0);
     cluster.node(1).restart().unwrap();
@@ -458,9 +458,9 @@ fn a_moved_node_is_found_and_a_waiting_node_reports_why() {
     cluster.node(3).spawn().unwrap();
     wait("it to say what it waits for", LIMIT, || {
         let log = cluster[3].log().split_off(before);
-        let said =
+        let printed =
             log.contains("no contact with a cluster leader") && log.contains("node `1` at `");
-        if said { Ok(()) } else { Err(log) }
+        if printed { Ok(()) } else { Err(log) }
     })
     .unwrap();
     for number in 1..=2 {
@@ -487,6 +487,6 @@ fn a_node_removed_before_its_first_start_is_notified() {
     .unwrap();
     cluster[1].ok(&["node", "rm", "n2", "--force"]).unwrap();
     wait_ended(&mut cluster, 2);
-    let said = cluster[2].log();
-    assert!(said.contains("was removed from the cluster by"), "{said}");
+    let printed = cluster[2].log();
+    assert!(printed.contains("was removed from the cluster by"), "{printed}");
 }

@@ -59,16 +59,17 @@ fn wait_running(node: &Node<'_>, lab: &Lab, wanted: &[(&str, &str)]) {
     let running = || -> Result<(), String> {
         let mut found = Vec::new();
         for container in node.containers("example-").map_err(|error| format!("{error:#}"))? {
-            let said = lab.docker().exec(&container.id, &["sh", "-c", "echo $SAY"]);
-            let said = said.map(|said| said.output.trim().to_owned()).unwrap_or_default();
-            found.push((container.name, said));
+            let message = lab.docker().exec(&container.id, &["sh", "-c", "echo $SAY"]);
+            let message =
+                message.map(|message| message.output.trim().to_owned()).unwrap_or_default();
+            found.push((container.name, message));
         }
         found.sort();
         let is_same = found.len() == wanted.len()
             && found
                 .iter()
                 .zip(wanted)
-                .all(|((name, said), (wanted, word))| name == wanted && said == word);
+                .all(|((name, message), (wanted, word))| name == wanted && message == word);
         if is_same { Ok(()) } else { Err(format!("{found:?}")) }
     };
     let running = wait(&format!("{wanted:?} to run"), LIMIT, running);
@@ -97,17 +98,19 @@ fn a_repository_is_applied_on_manual_sync() {
             "kind: httpauth\nmeta: {{group: examples, name: login}}\nspec: {{username: {}, password: {}}}\n---\n",
             LOGIN.0, LOGIN.1
         );
-        let said = apply(node, &(login + &gitops("plain-manual", &server.http(repository), more)));
-        assert!(said.contains("object proposed for apply: gitops"), "{said}");
+        let message =
+            apply(node, &(login + &gitops("plain-manual", &server.http(repository), more)));
+        assert!(message.contains("object proposed for apply: gitops"), "{message}");
         wait_state(node, "plain-manual", "drifted");
         let table = node.ok(&["ps", "gitops"]).unwrap();
         let row = table.lines().last().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(row, "gitops/examples/plain-manual main Never synced false drifted");
         assert!(node.containers("example-").unwrap().is_empty());
 
-        let said = node.ok(&["gitops", "sync", "gitops/examples/plain-manual", "--wait"]).unwrap();
+        let message =
+            node.ok(&["gitops", "sync", "gitops/examples/plain-manual", "--wait"]).unwrap();
         assert_eq!(
-            said.trim(),
+            message.trim(),
             "proposed for action: simplecontainer.io/v1/event/gitops/examples/plain-manual"
         );
         wait_running(node, lab, &[("example-busybox-1", "one")]);
@@ -160,11 +163,19 @@ fn a_repository_is_kept_applied() {
         wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
 
         // Objects that a user changes or removes are restored.
-        let said =
+        let message =
             node.smrctl(&["apply", &node.file("a.yaml", &busybox("a", "me")).unwrap()]).unwrap();
-        assert!(said.stderr.contains("is managed by `gitops/examples/auto`"), "{}", said.stderr);
-        let said = node.smrctl(&["remove", "containers/example/b"]).unwrap();
-        assert!(said.stderr.contains("will be recreated by the next sync"), "{}", said.stderr);
+        assert!(
+            message.stderr.contains("is managed by `gitops/examples/auto`"),
+            "{}",
+            message.stderr
+        );
+        let message = node.smrctl(&["remove", "containers/example/b"]).unwrap();
+        assert!(
+            message.stderr.contains("will be recreated by the next sync"),
+            "{}",
+            message.stderr
+        );
         wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
 
         // An error in one file changes nothing and is reported with its location.
@@ -219,12 +230,12 @@ fn a_definition_is_changed_in_its_source_repository() {
         apply(node, &gitops("local", &address, "  directoryPath: deploy\n  automaticSync: true\n"));
         wait_running(node, lab, &[("example-a-1", "one"), ("example-b-1", "one")]);
         let patch = "spec: {envs: [SAY=two], replicas: 2}";
-        let said = node
+        let message = node
             .ok(&["gitops", "commit", "gitops/examples/local", "containers/example/b", patch])
             .unwrap();
         assert!(
-            said.starts_with("deploy/all.yaml: containers/example/b is committed as "),
-            "{said}"
+            message.starts_with("deploy/all.yaml: containers/example/b is committed as "),
+            "{message}"
         );
         let (head, tail) = text.split_at(text.rfind("  envs").unwrap());
         let tail = tail.replace("'SAY=one'", "'SAY=two'") + "  replicas: 2\n";
@@ -336,9 +347,9 @@ fn a_pack_travels_through_a_registry() {
     std::fs::create_dir_all(&dir).unwrap();
     let smrctl = |arguments: &[&str]| {
         let done = node.program("smrctl").current_dir(&dir).args(arguments).output().unwrap();
-        let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-        assert!(done.status.success(), "{arguments:?}: {said}");
-        said
+        let message = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+        assert!(done.status.success(), "{arguments:?}: {message}");
+        message
     };
     assert_eq!(smrctl(&["pack", "init", "shop"]), "pack created\n");
     let file = dir.join("shop/definitions/web.yaml");
@@ -346,10 +357,10 @@ fn a_pack_travels_through_a_registry() {
     let packed = Command::new("tar").current_dir(&dir).args(["czf", "shop.tgz", "shop"]).status();
     assert!(packed.unwrap().success());
     std::fs::write(dir.join("word"), "from a file\n").unwrap();
-    let said = smrctl(&["template", "shop.tgz", "--set-file", "say=word"]);
-    assert!(said.contains("SAY=from a file"), "{said}");
-    let said = smrctl(&["pack", "push", "localhost:5000/team/shop"]);
-    assert!(said.contains("pack pushed successfully"), "{said}");
+    let message = smrctl(&["template", "shop.tgz", "--set-file", "say=word"]);
+    assert!(message.contains("SAY=from a file"), "{message}");
+    let message = smrctl(&["pack", "push", "localhost:5000/team/shop"]);
+    assert!(message.contains("pack pushed successfully"), "{message}");
     assert!(smrctl(&["pack", "ls", "localhost:5000/team/shop"]).contains("0.0.1"));
     smrctl(&["apply", "oci://localhost:5000/team/shop:0.0.1", "--set", "say=hello"]);
     wait_running(&node, &lab, &[("example-web-1", "hello")]);
@@ -358,8 +369,8 @@ fn a_pack_travels_through_a_registry() {
 /// Runs a command in `dir` and returns whether it succeeded, and its combined output.
 fn run(command: &mut Command, dir: &std::path::Path) -> (bool, String) {
     let done = command.current_dir(dir).output().unwrap();
-    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-    (done.status.success(), said)
+    let message = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    (done.status.success(), message)
 }
 
 #[test]
@@ -374,8 +385,8 @@ fn a_cluster_that_requires_signatures_rejects_other_packs() {
         "openssl ecparam -name prime256v1 -genkey -noout -out other.key",
     ] {
         let words: Vec<&str> = line.split(' ').collect();
-        let (is_done, said) = run(Command::new(words[0]).args(&words[1..]), &dir);
-        assert!(is_done, "{line}: {said}");
+        let (is_done, message) = run(Command::new(words[0]).args(&words[1..]), &dir);
+        assert!(is_done, "{line}: {message}");
     }
     let config = format!(
         "[packs]\nrequire_signature = true\ntrusted_keys = [\"{}\"]\n",
@@ -391,8 +402,8 @@ fn a_cluster_that_requires_signatures_rejects_other_packs() {
     );
     let mut shell = lab.command("sh");
     shell.args(["-c", &login]).env("HOME", node.dir().join("home"));
-    let (is_done, said) = run(&mut shell, &dir);
-    assert!(is_done, "{said}");
+    let (is_done, message) = run(&mut shell, &dir);
+    assert!(is_done, "{message}");
     assert!(smrctl(&["pack", "init", "shop"]).0);
     let file = dir.join("shop/definitions/web.yaml");
     std::fs::write(&file, busybox("web", "{{ .say }}")).unwrap();
@@ -401,17 +412,17 @@ fn a_cluster_that_requires_signatures_rejects_other_packs() {
     let take = ["apply", "oci://localhost:5000/team/shop:0.0.1", "--set", "say=you"];
     let push = ["pack", "push", "localhost:5000/team/shop"];
     assert!(smrctl(&push).0);
-    let (is_done, said) = smrctl(&take);
-    assert!(!is_done && said.contains("is not signed, but node"), "{said}");
+    let (is_done, message) = smrctl(&take);
+    assert!(!is_done && message.contains("is not signed, but node"), "{message}");
     let other = [&push[..], &["--sign", "other.key"]].concat();
     assert!(smrctl(&other).0);
-    let (is_done, said) = smrctl(&take);
-    assert!(!is_done && said.contains("is signed only with untrusted keys"), "{said}");
+    let (is_done, message) = smrctl(&take);
+    assert!(!is_done && message.contains("is signed only with untrusted keys"), "{message}");
     assert!(node.containers("example-").unwrap().is_empty());
     let ours = [&push[..], &["--sign", "team.key"]].concat();
     assert!(smrctl(&ours).0);
-    let (is_done, said) = smrctl(&take);
-    assert!(is_done && said.contains("object proposed for apply: containers"), "{said}");
+    let (is_done, message) = smrctl(&take);
+    assert!(is_done && message.contains("object proposed for apply: containers"), "{message}");
     wait_running(&node, &lab, &[("example-web-1", "you")]);
     assert!(smrctl(&["remove", "containers/example/web"]).0);
 
@@ -456,9 +467,9 @@ fn legacy_commands_behave_the_same() {
         let first = repository.commit("First", &files).unwrap();
         let address = format!("file://{}", repository.bare().display());
         let smr = |arguments: &[&str]| {
-            let (is_done, said) = run(node.program("smr").args(arguments), node.dir());
-            assert!(is_done, "{arguments:?}: {said}");
-            said
+            let (is_done, message) = run(node.program("smr").args(arguments), node.dir());
+            assert!(is_done, "{arguments:?}: {message}");
+            message
         };
         let rows = |text: &str| -> Vec<String> {
             let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -514,8 +525,8 @@ fn legacy_commands_behave_the_same() {
         // The printed output can be applied again.
         let printed = node.file("printed.json", &text).unwrap();
         assert!(smr(&["apply", &printed]).contains("object applied: gitops"));
-        let said = smr(&["remove", &path]);
-        assert!(said.contains("object removed: gitops"), "{said}");
+        let message = smr(&["remove", &path]);
+        assert!(message.contains("object removed: gitops"), "{message}");
         wait_running(node, lab, &[]);
     });
 }
@@ -541,9 +552,9 @@ fn another_leader_finishes_what_one_has_begun() {
     cluster[1].apply(&gitops("app", &address, "  automaticSync: true\n")).unwrap();
     let synced = |by: &Client, commit: &str| {
         let found = wait(&format!("{commit} to be synced"), LIMIT, || {
-            let said =
+            let message =
                 by.ok(&["gitops", "--output", "json"]).map_err(|error| format!("{error:#}"))?;
-            let view: Value = serde_json::from_str(&said).map_err(|error| error.to_string())?;
+            let view: Value = serde_json::from_str(&message).map_err(|error| error.to_string())?;
             let status = &view[0]["status"];
             let is_done = status["state"] == "insync" && status["synced"]["commit"]["id"] == commit;
             if is_done { Ok(()) } else { Err(status.to_string()) }

@@ -185,15 +185,19 @@ fn secrets_of_repositories_are_shown_nowhere() {
     let pushed =
         shell.args(["-c", &login]).env("HOME", node.dir().join("home")).current_dir(&packs);
     let pushed = pushed.output().unwrap();
-    let said = String::from_utf8_lossy(&[pushed.stdout, pushed.stderr].concat()).into_owned();
-    assert!(pushed.status.success(), "{said}");
-    secrets.check("pack push", &said);
+    let message = String::from_utf8_lossy(&[pushed.stdout, pushed.stderr].concat()).into_owned();
+    assert!(pushed.status.success(), "{message}");
+    secrets.check("pack push", &message);
 
     let state = |name: &str, wanted: &str| {
         let resource = format!("gitops/shop/{name}");
         let found = wait(&format!("{name} to be {wanted}"), LIMIT, || {
-            let said = node.ok(&["get", &resource]).map_err(|error| format!("{error:#}"))?;
-            if said.contains(&format!("\"state\": \"{wanted}\"")) { Ok(()) } else { Err(said) }
+            let message = node.ok(&["get", &resource]).map_err(|error| format!("{error:#}"))?;
+            if message.contains(&format!("\"state\": \"{wanted}\"")) {
+                Ok(())
+            } else {
+                Err(message)
+            }
         });
         found.unwrap_or_else(|error| panic!("{error:#}\nnode log:\n{}", node.log()));
     };
@@ -218,8 +222,8 @@ fn secrets_of_repositories_are_shown_nowhere() {
 
     // A commit contains only the changed lines, and no decrypted data.
     let patch = "spec: {data: {k: two}}";
-    let said = node.ok(&["gitops", "commit", "gitops/shop/http", "configuration/shop/b", patch]);
-    secrets.check("gitops commit", &said.unwrap());
+    let message = node.ok(&["gitops", "commit", "gitops/shop/http", "configuration/shop/b", patch]);
+    secrets.check("gitops commit", &message.unwrap());
     http.git(&["fetch", "-q"]).unwrap();
     let commit = http.git(&["show", "origin/main"]).unwrap();
     assert!(commit.contains("+    k: two"), "{commit}");
@@ -233,15 +237,16 @@ fn secrets_of_repositories_are_shown_nowhere() {
     ssh.commit("Wrong", &[("x.yaml", &sops_encrypt(&wrong, &[(&number, "spec:replicas:")]))])
         .unwrap();
     state("ssh", "definitions_invalid");
-    let told = node.ok(&["gitops", "--output", "json"]).unwrap();
-    assert!(told.contains("spec.replicas"), "{told}");
+    let reported = node.ok(&["gitops", "--output", "json"]).unwrap();
+    assert!(reported.contains("spec.replicas"), "{reported}");
 
     for (token, answer) in [("nobody", "not signed"), (&hook, "refreshed")] {
         let header = format!("X-Gitlab-Token: {token}");
         let body = format!("{{\"repository\":{{\"clone_url\":\"{}\"}}}}", server.http(&http));
-        let said = lab.curl(&["-s", "-d", &body, "-H", &header, "http://127.0.0.1:9444/"]).unwrap();
-        assert!(said.contains(answer), "{said}");
-        secrets.check("the answer to a webhook", &said);
+        let message =
+            lab.curl(&["-s", "-d", &body, "-H", &header, "http://127.0.0.1:9444/"]).unwrap();
+        assert!(message.contains(answer), "{message}");
+        secrets.check("the answer to a webhook", &message);
     }
     show_all(&lab, &node, &secrets);
 }
@@ -264,16 +269,16 @@ fn show_all(lab: &Lab, node: &Node<'_>, secrets: &Secrets) {
         for name in ["http", "ssh", "wrong", "token", "pack"] {
             let resource = format!("gitops/shop/{name}");
             for command in ["definitions", "diff", "history"] {
-                let said =
+                let message =
                     node.smrctl(&["gitops", command, &resource, "--output", format]).unwrap();
-                assert_eq!(said.code, 0, "{}", said.stderr);
+                assert_eq!(message.code, 0, "{}", message.stderr);
                 let place = format!("gitops {command} {resource} --output {format}");
-                secrets.check(&place, &(said.stdout + &said.stderr));
+                secrets.check(&place, &(message.stdout + &message.stderr));
             }
             if format != "wide" {
                 for command in ["get", "inspect"] {
-                    let said = node.ok(&[command, &resource, "--output", format]).unwrap();
-                    secrets.check(&format!("{command} {resource} --output {format}"), &said);
+                    let message = node.ok(&[command, &resource, "--output", format]).unwrap();
+                    secrets.check(&format!("{command} {resource} --output {format}"), &message);
                 }
             }
         }

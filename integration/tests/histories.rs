@@ -132,8 +132,8 @@ fn no_counter_is_reset_by_any_history() {
         for (index, (container, host)) in (0..AT_ONCE).zip(&ended) {
             let volume = format!("h{round}c{index}");
             assert_eq!(having(&rig, &volume), [*host], "seed {round}: nothing began elsewhere");
-            let told = rig[*host].docker().exec(container, &["cat", "/data/starts"]).unwrap();
-            assert!(told.output.lines().count() > 1, "seed {round}: {container}: {told:?}");
+            let reported = rig[*host].docker().exec(container, &["cat", "/data/starts"]).unwrap();
+            assert!(reported.output.lines().count() > 1, "seed {round}: {container}: {reported:?}");
         }
         let path = cluster[1].file("all.yaml", &last).unwrap();
         cluster[1].ok(&["remove", &path, "--wait"]).unwrap();
@@ -152,10 +152,11 @@ fn database(version: u32) -> String {
 fn insert(rig: &Rig, home: u32) -> Result<u32, String> {
     let query = "PGPASSWORD=x psql -h 127.0.0.1 -U postgres -Atqc 'create table if not exists t (i serial); insert into t default values; select count(*) from t'";
     let docker = rig[home].docker();
-    let told = docker.exec("shop-db-1", &["sh", "-c", query]).map_err(|it| format!("{it:#}"))?;
+    let reported =
+        docker.exec("shop-db-1", &["sh", "-c", query]).map_err(|it| format!("{it:#}"))?;
     // A notice may come before the number.
-    let last = told.output.lines().last().unwrap_or_default();
-    last.trim().parse().map_err(|_| told.output)
+    let last = reported.output.lines().last().unwrap_or_default();
+    last.trim().parse().map_err(|_| reported.output)
 }
 
 #[test]

@@ -39,8 +39,8 @@ fn definition(name: &str, image: &str, nodes: &str, more: &str) -> String {
 
 /// Returns the `/version` of a container's image.
 fn version(docker: &Docker, container: &str) -> String {
-    let said = docker.exec(container, &["cat", "/version"]);
-    said.map(|said| said.output.trim().to_owned()).unwrap_or_default()
+    let printed = docker.exec(container, &["cat", "/version"]);
+    printed.map(|printed| printed.output.trim().to_owned()).unwrap_or_default()
 }
 
 /// Runs `smrctl` with a line of input.
@@ -74,8 +74,8 @@ fn an_image_that_one_node_has_runs_on_another() {
     make(rig[1].docker(), stray, "second");
     cluster[1].apply(&definition("web", "web:dev", "1, 2, 3", "")).unwrap();
     assert_eq!(version(rig[3].docker(), "copy-web-3"), "first");
-    let said = cluster[1].ok(&["ps", "--output", "json"]).unwrap();
-    assert!(said.contains("differs between nodes"), "{said}");
+    let printed = cluster[1].ok(&["ps", "--output", "json"]).unwrap();
+    assert!(printed.contains("differs between nodes"), "{printed}");
 }
 
 #[test]
@@ -89,25 +89,25 @@ fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
         let mut command = cluster[1].program("smrctl");
         command.env("DOCKER_HOST", format!("unix://{}", own.socket().display()));
         let done = command.args(["image", "push", "web:dev"]).output().unwrap();
-        let said = format!(
+        let printed = format!(
             "{}{}",
             String::from_utf8_lossy(&done.stdout),
             String::from_utf8_lossy(&done.stderr)
         );
-        assert!(done.status.success(), "{said}");
+        assert!(done.status.success(), "{printed}");
         own.call("DELETE", "/images/web:dev?force=true", None).unwrap();
-        said
+        printed
     };
-    let said = push("first");
-    assert!(said.contains("sending 1 of 2 layers"), "busybox is there already: {said}");
+    let printed = push("first");
+    assert!(printed.contains("sending 1 of 2 layers"), "busybox is there already: {printed}");
     cluster[2].apply(&definition("web", "web:dev", "1, 2", "")).unwrap();
     let versions = || {
         [(1, "copy-web-1"), (2, "copy-web-2")].map(|(host, name)| version(rig[host].docker(), name))
     };
     assert_eq!(versions(), ["first", "first"]);
 
-    let said = push("second");
-    assert!(said.contains("smrctl restart containers/copy/web"), "{said}");
+    let printed = push("second");
+    assert!(printed.contains("smrctl restart containers/copy/web"), "{printed}");
     assert_eq!(versions(), ["first", "first"], "nothing is rolled out by itself");
     cluster[1].ok(&["restart", "containers/copy/web"]).unwrap();
     wait("the second image on both nodes", LIMIT, || match versions() {

@@ -21,16 +21,16 @@ const IN_CONTAINER: &str = "docker exec --interactive smr /smrctl";
 fn answers(machine: &Machine, commands: &str, smrctl: &str) {
     machine.release();
     machine.ok(&page::commands("Say hello"));
-    let said = machine.ok(commands);
-    assert!(said.ends_with("hello\n"), "{said}");
+    let output = machine.ok(commands);
+    assert!(output.ends_with("hello\n"), "{output}");
     // The example uses the same port.
     machine.ok(&format!("{smrctl} remove containers/hello/web --wait"));
     let example = std::fs::canonicalize(EXAMPLE).unwrap();
-    let said = machine.ok(&format!(
+    let output = machine.ok(&format!(
         "{smrctl} apply - --wait < {}; curl --silent http://127.0.0.1:8080",
         example.display()
     ));
-    assert!(said.contains("Hello from hello-web-1 on node "), "{said}");
+    assert!(output.contains("Hello from hello-web-1 on node "), "{output}");
 }
 
 #[test]
@@ -54,8 +54,8 @@ fn smrmgr_installs_starts_and_leaves_nothing() {
     let before = machine.state();
     let (install, uninstall) = page::with_removal("With smrmgr", "sudo smrmgr uninstall");
     answers(&machine, &install, "smrctl");
-    let said = machine.ok(&uninstall);
-    assert!(said.contains("was completely removed"), "{said}");
+    let output = machine.ok(&uninstall);
+    assert!(output.contains("was completely removed"), "{output}");
     assert_eq!(machine.state(), before);
 }
 
@@ -65,8 +65,8 @@ fn a_container_is_a_whole_node() {
     let before = machine.state();
     let (install, uninstall) = page::with_removal("In a container", "docker stop smr");
     answers(&machine, &install, IN_CONTAINER);
-    let said = machine.ok("docker exec smr /smrctl net status");
-    assert!(said.contains("subnet:    10."), "{said}");
+    let output = machine.ok("docker exec smr /smrctl net status");
+    assert!(output.contains("subnet:    10."), "{output}");
     machine.ok(&uninstall);
     assert_eq!(machine.state(), before);
 }
@@ -75,11 +75,11 @@ fn a_container_is_a_whole_node() {
 fn a_container_with_published_ports_is_reachable_on_them() {
     let Some(machine) = Machine::require() else { return };
     answers(&machine, &page::commands("In a container with published ports"), IN_CONTAINER);
-    let said = machine.run("docker exec smr /smrctl net status");
-    assert!(said.stderr.contains("without host networking"), "{said:?}");
-    let said = machine
+    let output = machine.run("docker exec smr /smrctl net status");
+    assert!(output.stderr.contains("without host networking"), "{output:?}");
+    let output = machine
         .ok("ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:2379 endpoint status --write-out fields");
-    assert!(said.contains("\"Version\""), "{said}");
+    assert!(output.contains("\"Version\""), "{output}");
     // Orphaned processes are reaped, and a signal stops the node gracefully.
     machine.ok("docker cp $(command -v busybox) smr:/busybox
                 docker exec smr /busybox sh -c '/busybox sleep 0.1 & /busybox true'");
@@ -96,8 +96,8 @@ fn a_container_with_published_ports_is_reachable_on_them() {
     machine.ok(
         "docker start smr && docker exec smr /smr agent events --wait cluster_started --timeout 1m",
     );
-    let said = machine.ok("docker exec smr /smrctl ps");
-    assert!(said.contains("node-1") && said.contains("running"), "{said}");
+    let output = machine.ok("docker exec smr /smrctl ps");
+    assert!(output.contains("node-1") && output.contains("running"), "{output}");
 }
 
 #[test]

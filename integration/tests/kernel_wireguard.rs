@@ -52,8 +52,8 @@ fn etcdctl(rig: &Rig, line: &[&str], input: &str) -> String {
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "etcdctl {line:?}: {printed}{told}");
+    let reported = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "etcdctl {line:?}: {printed}{reported}");
     printed
 }
 
@@ -177,13 +177,13 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
     let key = vm.sh("wg show smr0 public-key").unwrap();
     let known = status(cluster, 1)["peers"].to_string();
     assert!(known.contains(key.trim()), "{known}");
-    let told = vm.sh("smrctl net status -o json").unwrap();
-    let told: Value = serde_json::from_str(&told).unwrap();
-    assert_eq!(told["backend"], "wireguard-kernel");
-    assert_eq!((told["carries"].clone(), told["mtu"].clone()), (json!(true), json!(1420)));
-    assert_eq!(told["publicKey"], key.trim());
-    let alive = told["peers"].as_array().unwrap().iter().filter(|peer| peer["alive"] == true);
-    assert_eq!(alive.count(), 2, "{told}");
+    let reported = vm.sh("smrctl net status -o json").unwrap();
+    let reported: Value = serde_json::from_str(&reported).unwrap();
+    assert_eq!(reported["backend"], "wireguard-kernel");
+    assert_eq!((reported["carries"].clone(), reported["mtu"].clone()), (json!(true), json!(1420)));
+    assert_eq!(reported["publicKey"], key.trim());
+    let alive = reported["peers"].as_array().unwrap().iter().filter(|peer| peer["alive"] == true);
+    assert_eq!(alive.count(), 2, "{reported}");
 
     // A change of the plan does not disturb the sessions of other peers.
     let (_, stranger) = self::key();
@@ -205,8 +205,8 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
 
     // A purge leaves nothing. It ends by reporting that there is no engine to remove the bridge
     // from.
-    let told = vm.sh("smr stop --purge --config /etc/smr.toml || true").unwrap();
-    assert!(told.contains("the engine is not responding"), "{told}");
+    let reported = vm.sh("smr stop --purge --config /etc/smr.toml || true").unwrap();
+    assert!(reported.contains("the engine is not responding"), "{reported}");
     let left = vm.sh("ip link; ip route show table all; ip addr; nft list ruleset").unwrap();
     assert!(!left.contains("smr0") && !left.contains("10.10."), "{left}");
 }

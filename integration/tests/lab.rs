@@ -9,8 +9,8 @@ fn a_lab_runs_containers_and_survives_a_killed_engine() {
         .docker()
         .run("one", "busybox:latest", &["sh", "-c", "trap exit TERM; sleep 600 & wait"])
         .unwrap();
-    let said = lab.docker().exec(&id, &["echo", "hello"]).unwrap();
-    assert_eq!((said.code, said.output.trim()), (0, "hello"));
+    let message = lab.docker().exec(&id, &["echo", "hello"]).unwrap();
+    assert_eq!((message.code, message.output.trim()), (0, "hello"));
     assert_eq!(lab.docker().exec(&id, &["sh", "-c", "exit 7"]).unwrap().code, 7);
 
     lab.kill_dockerd().unwrap();

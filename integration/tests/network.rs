@@ -122,8 +122,9 @@ fn containers_of_all_hosts_reach_each_other_by_name_over_encrypted_links() {
     let frames = capture.end();
     assert!(frames.iter().any(|frame| udp_port(frame) == Some(51820)), "WireGuard was used");
     let has = |frame: &[u8], text: &str| frame.windows(text.len()).any(|it| it == text.as_bytes());
-    let told = frames.iter().filter(|frame| has(frame, MARKER) || has(frame, "over-udp")).count();
-    assert_eq!(told, 0, "frames with plain text among {}", frames.len());
+    let reported =
+        frames.iter().filter(|frame| has(frame, MARKER) || has(frame, "over-udp")).count();
+    assert_eq!(reported, 0, "frames with plain text among {}", frames.len());
     let inner = frames.iter().filter(|frame| address_in(frame, [10, 10])).count();
     assert_eq!(inner, 0, "frames with addresses of containers among {}", frames.len());
 

@@ -60,9 +60,9 @@ fn check(text: &str) -> Result<String, String> {
     fs::write(&file, text).unwrap();
     let output =
         Command::new(smr_binary().unwrap()).args(["config", "check"]).arg(&file).output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8(said).unwrap();
-    if output.status.success() { Ok(said) } else { Err(said) }
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8(printed).unwrap();
+    if output.status.success() { Ok(printed) } else { Err(printed) }
 }
 
 #[test]
@@ -129,22 +129,22 @@ fn valid_configurations_give_a_unit_firewall_rules_and_an_accepted_file() {
         remove_shared(&mut outcome["unit"]);
         assert_golden(&format!("{name}.json"), &format!("{outcome:#}\n"));
         assert_golden(&format!("{name}.toml"), file.as_str().unwrap());
-        check(file.as_str().unwrap()).unwrap_or_else(|said| panic!("{name}: {said}"));
+        check(file.as_str().unwrap()).unwrap_or_else(|printed| panic!("{name}: {printed}"));
     }
 }
 
 #[test]
 fn errors_are_reported_with_a_remedy() {
     let Some(nix) = Nix::require() else { return };
-    let mut told = String::new();
+    let mut reported = String::new();
     for (name, outcome) in nix.evaluate("mistakes").unwrap().as_object().unwrap() {
         let failed = outcome["failed"].as_array().unwrap_or_else(|| panic!("{name} is accepted"));
-        let _ = writeln!(told, "### {name}");
+        let _ = writeln!(reported, "### {name}");
         for message in failed {
-            let _ = writeln!(told, "{}\n", message.as_str().unwrap());
+            let _ = writeln!(reported, "{}\n", message.as_str().unwrap());
         }
     }
-    assert_golden("mistakes.txt", &told);
+    assert_golden("mistakes.txt", &reported);
 }
 
 #[test]
@@ -154,8 +154,8 @@ fn a_wrong_type_is_refused_and_an_unknown_key_is_caught_by_the_binary() {
     assert!(error.contains("`services.smr.settings.overlay.backend' is not of type"), "{error}");
 
     let outcome = nix.evaluate("wrongKey").unwrap();
-    let said = check(outcome["smr.toml"].as_str().unwrap()).unwrap_err();
-    assert!(said.contains("api.lisen") && said.contains("listen"), "{said}");
+    let printed = check(outcome["smr.toml"].as_str().unwrap()).unwrap_err();
+    assert!(printed.contains("api.lisen") && printed.contains("listen"), "{printed}");
     assert!(outcome["check"].as_str().unwrap().contains("/bin/smr config check "), "{outcome:#}");
 }
 
@@ -201,7 +201,7 @@ fn the_flake_has_its_outputs_and_its_test_machines_are_valid_configurations() {
             for (name, machine) in machines {
                 let file = machine["smr.toml"].as_str();
                 let file = file.unwrap_or_else(|| panic!("{test}.{name}: {machine:#}"));
-                check(file).unwrap_or_else(|said| panic!("{test}.{name}: {said}"));
+                check(file).unwrap_or_else(|printed| panic!("{test}.{name}: {printed}"));
             }
         }
     }

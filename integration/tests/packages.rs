@@ -24,7 +24,7 @@ fn xtask(arguments: &[&str]) -> String {
 /// Runs a command that must succeed, and returns its stdout.
 fn output(command: &mut Command) -> String {
     let output = command.output().unwrap();
-    let said = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
-    assert!(output.status.success(), "{command:?}: {}{}", said[0], said[1]);
-    said[0].clone()
+    let message = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    assert!(output.status.success(), "{command:?}: {}{}", message[0], message[1]);
+    message[0].clone()
 }

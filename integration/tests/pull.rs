@@ -26,9 +26,9 @@ fn definition(name: &str, image: &str, extra: &[&str]) -> String {
 /// Applies without waiting for anything.
 fn apply(node: &Node<'_>, yaml: &str) -> String {
     let path = node.file("apply.yaml", yaml).unwrap();
-    let said = node.ok(&["apply", &path]).unwrap();
+    let printed = node.ok(&["apply", &path]).unwrap();
     fs::remove_file(path).unwrap();
-    said
+    printed
 }
 
 /// Waits until the status of the first replica of `name` satisfies `wanted`, and returns it.
@@ -60,8 +60,8 @@ fn failed(status: &Value, code: &str, words: &str) -> bool {
 
 /// Returns the `/version` of a container's image.
 fn version(lab: &Lab, container: &str) -> String {
-    let said = lab.docker().exec(container, &["cat", "/version"]).unwrap();
-    said.output.trim().to_owned()
+    let printed = lab.docker().exec(container, &["cat", "/version"]).unwrap();
+    printed.output.trim().to_owned()
 }
 
 #[test]

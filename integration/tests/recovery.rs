@@ -227,9 +227,12 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
 
     cluster.node(2).stop().unwrap();
     damage(&cluster[2]);
-    let said = refuses_to_start(cluster, 2);
-    assert!(said.contains("is corrupt at offset") && said.contains("smrctl node rm n2"), "{said}");
-    assert!(!said.contains("backup"), "{said}");
+    let message = refuses_to_start(cluster, 2);
+    assert!(
+        message.contains("is corrupt at offset") && message.contains("smrctl node rm n2"),
+        "{message}"
+    );
+    assert!(!message.contains("backup"), "{message}");
     let record = cluster[2].data_dir().join("node.json");
     let before = fs::read(&record).unwrap();
     let refused = restore(&cluster[2], file, phrase, &["--force"]);
@@ -238,8 +241,11 @@ fn a_damaged_member_harms_nobody(cluster: &mut Cluster<'_>, file: &str, phrase: 
     assert!(text.contains("so quorum is not lost") && text.contains("smrctl node rm n2"), "{text}");
     assert_eq!(fs::read(&record).unwrap(), before, "nothing was changed");
     fs::write(&record, "{").unwrap();
-    let said = refuses_to_start(cluster, 2);
-    assert!(said.contains("node.json` is damaged") && !said.contains("restore it"), "{said}");
+    let message = refuses_to_start(cluster, 2);
+    assert!(
+        message.contains("node.json` is damaged") && !message.contains("restore it"),
+        "{message}"
+    );
 
     // An older version restores it anyway, with its original key and ID.
     let (data, aside) = (cluster[2].data_dir(), cluster[2].dir().join("aside"));

@@ -83,13 +83,13 @@ fn compare(node: &ReleasedDataNode) {
     let mut stored: Answers = serde_json::from_value(known["stored"].clone()).unwrap();
     stored.retain(|question, _| question != MORTAL || !node.is_late());
     let present: Shapes = serde_json::from_value(known["present"].clone()).unwrap();
-    let told = wait("what the released program said", opened::LIMIT, || {
+    let reported = wait("what the released program said", opened::LIMIT, || {
         let (now_stored, now_present) = ask(node);
         let mut lacks = answers::different(&stored, &now_stored);
         lacks.extend(answers::absent(&present, &now_present));
         if lacks.is_empty() { Ok(()) } else { Err(text(&lacks)) }
     });
-    told.unwrap_or_else(|error| panic!("{error:#}\n{}", node.log()));
+    reported.unwrap_or_else(|error| panic!("{error:#}\n{}", node.log()));
 }
 
 fn text(lacks: &[MissingValue]) -> String {
@@ -137,8 +137,8 @@ fn a_released_backup_is_restored_with_everything_in_it() {
         let paths = (backup.display(), passphrase.display());
         format!("backup {what} {} --passphrase-file {}", paths.0, paths.1)
     };
-    let told = node.run("smr", &arguments("verify"));
-    assert!(told.contains("authentic: yes"), "{told}");
+    let reported = node.run("smr", &arguments("verify"));
+    assert!(reported.contains("authentic: yes"), "{reported}");
     node.run("smr", &arguments("restore"));
     node.start();
     compare(&node);

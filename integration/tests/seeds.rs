@@ -132,8 +132,8 @@ fn the_published_join_instructions_work_verbatim() {
     };
     let mut watching = [watch(one), watch(two)];
     two.ok("smrctl ps");
-    let said = one.ok("smr agent restart");
-    assert!(said.contains("controls batch applied"), "{said}");
+    let message = one.ok("smr agent restart");
+    assert!(message.contains("controls batch applied"), "{message}");
     for event in &mut watching {
         let seen = wait("drain_success to be seen", LIMIT, || match event.try_wait() {
             Ok(Some(status)) => Ok(status),

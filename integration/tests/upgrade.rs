@@ -158,9 +158,9 @@ fn an_upgrade_of_all_nodes_under_load_disturbs_no_container() {
         cluster[3].apply(&SIX.replace("3600", "3601").replace("six", "seven")).unwrap();
         cluster.wait_ready().unwrap();
 
-        let said = cluster[2].smrctl(&["upgrade", &next, "--output", "json"]).unwrap();
-        assert_eq!(said.code, 0, "{}{}", said.stdout, said.stderr);
-        let report: Value = serde_json::from_str(&said.stdout).unwrap();
+        let message = cluster[2].smrctl(&["upgrade", &next, "--output", "json"]).unwrap();
+        assert_eq!(message.code, 0, "{}{}", message.stdout, message.stderr);
+        let report: Value = serde_json::from_str(&message.stdout).unwrap();
         let actions: Vec<&Value> =
             report["nodes"].as_array().unwrap().iter().map(|it| &it["action"]).collect();
         assert_eq!(actions, ["upgraded", "upgraded", "unchanged"], "{report}");
@@ -202,36 +202,40 @@ fn a_version_that_does_not_start_is_rolled_back_and_the_upgrade_stops() {
     let cluster = with_six(&rig);
     let (before, begun, old) = (untouched(&cluster), SystemTime::now(), versions(&cluster));
     let program = text(&forgetful(cluster[1].dir()));
-    let said = cluster[1].smrctl(&["upgrade", &program]).unwrap();
-    assert_eq!(said.code, 1, "{}{}", said.stdout, said.stderr);
+    let message = cluster[1].smrctl(&["upgrade", &program]).unwrap();
+    assert_eq!(message.code, 1, "{}{}", message.stdout, message.stderr);
     assert!(
-        said.stderr.contains("rolled back to the previous binary; unchanged: "),
+        message.stderr.contains("rolled back to the previous binary; unchanged: "),
         "{}",
-        said.stderr
+        message.stderr
     );
     cluster.wait_ready().unwrap();
     assert_eq!(versions(&cluster), old);
     assert_eq!(untouched(&cluster), before);
     let events = engine_events(&rig, begun);
     assert!(events.is_empty(), "{events:?}");
-    let told = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
-    assert!(told.contains("upgrade_failed"), "{told}");
+    let reported = cluster[3].ok(&["events", "--past", "--output", "wide"]).unwrap();
+    assert!(reported.contains("upgrade_failed"), "{reported}");
 
     // A binary for another architecture is also rejected without any change.
     let mut other = fs::read(smr_binary().unwrap()).unwrap();
     other[18] ^= 0xff;
     let path = cluster[1].dir().join("other");
     fs::write(&path, other).unwrap();
-    let said = cluster[1].smrctl(&["upgrade", &text(&path)]).unwrap();
+    let message = cluster[1].smrctl(&["upgrade", &text(&path)]).unwrap();
     assert!(
-        said.code == 1 && said.stderr.contains("not built for this machine"),
+        message.code == 1 && message.stderr.contains("not built for this machine"),
         "{}",
-        said.stderr
+        message.stderr
     );
-    let said = cluster[1].smrctl(&["upgrade", "/etc/hostname"]).unwrap();
-    assert!(said.code == 1 && said.stderr.contains("not a Linux binary"), "{}", said.stderr);
-    let said = cluster[1].smrctl(&["upgrade", "--image", "smr:2"]).unwrap();
-    assert!(said.code == 2 && said.stderr.contains("smr agent drain"), "{}", said.stderr);
+    let message = cluster[1].smrctl(&["upgrade", "/etc/hostname"]).unwrap();
+    assert!(
+        message.code == 1 && message.stderr.contains("not a Linux binary"),
+        "{}",
+        message.stderr
+    );
+    let message = cluster[1].smrctl(&["upgrade", "--image", "smr:2"]).unwrap();
+    assert!(message.code == 2 && message.stderr.contains("smr agent drain"), "{}", message.stderr);
     assert_eq!(untouched(&cluster), before);
 }
 

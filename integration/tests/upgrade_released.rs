@@ -150,19 +150,19 @@ fn a_single_node_of_the_release_is_upgraded_in_place() {
     })
     .unwrap();
     node.ok(&["events", "--wait", "running", "--resource", "containers/old/old-db-1"]).unwrap();
-    let (kept, said, counted) = (on(&lab), told(&node), metrics(&lab));
+    let (kept, message, counted) = (on(&lab), told(&node), metrics(&lab));
 
     // Upgrade as a package does: stop, replace the binary, start.
     node.stop().unwrap();
     node.install_private_binary(&smr_binary().unwrap()).unwrap();
     node.restart().unwrap();
     node.apply(OBJECTS).unwrap();
-    assert_eq!(told(&node), said);
+    assert_eq!(told(&node), message);
     assert_eq!(on(&lab), kept);
     wait_metrics(&lab, &counted);
     // A recreated container finds its data.
     node.apply(&OBJECTS.replace("64MiB", "65MiB")).unwrap();
-    assert_eq!(told(&node).1, said.1);
+    assert_eq!(told(&node).1, message.1);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node() {
     cluster.wait_voters(3).unwrap();
     cluster[1].apply(OBJECTS).unwrap();
     let hosts = || rig.hosts().iter().map(|host| on(host)).collect::<Vec<_>>();
-    let (kept, said, counted) = (hosts(), told(&cluster[1]), metrics(&rig[1]));
+    let (kept, message, counted) = (hosts(), told(&cluster[1]), metrics(&rig[1]));
 
     let new = smr_binary().unwrap();
     let new = new.to_str().unwrap();
@@ -195,7 +195,7 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node() {
     for number in 1..=3 {
         cluster[number].apply(&extra.replace("NAME", &format!("by-{number}"))).unwrap();
         cluster[number].ok(&["remove", &format!("configuration/mixed/by-{number}")]).unwrap();
-        assert_eq!(told(&cluster[number]), said, "at node {number}");
+        assert_eq!(told(&cluster[number]), message, "at node {number}");
     }
     assert_eq!(hosts(), kept);
     cluster[2].ok(&["upgrade", new]).unwrap();
@@ -203,7 +203,7 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node() {
 
     assert_eq!(hosts(), kept);
     for number in 1..=3 {
-        assert_eq!(told(&cluster[number]), said, "at node {number}");
+        assert_eq!(told(&cluster[number]), message, "at node {number}");
     }
     wait_metrics(&rig[1], &counted);
     // A restart does not revert to the release.

@@ -52,8 +52,8 @@ fn holds(sections: &[&str]) {
     for section in sections {
         lines.push_str(&page::commands(section));
     }
-    let said = machine.sh(&format!("cd /srv; set -e\n{lines}")).unwrap();
-    assert!(said.ends_with("hello\n"), "{said}");
+    let message = machine.sh(&format!("cd /srv; set -e\n{lines}")).unwrap();
+    assert!(message.ends_with("hello\n"), "{message}");
 }
 
 #[test]
@@ -82,9 +82,9 @@ fn cargo_installs_a_program_that_runs_a_node() {
     assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
     let program = folder.path().join("bin/smr").display().to_string();
     machine.ok(&page::commands("Say hello"));
-    let said = machine.ok(&format!(
+    let message = machine.ok(&format!(
         "cp {program} smrmgr; ./smrmgr install; smrmgr start
          smrctl apply hello.yaml --wait; curl --silent http://127.0.0.1:8080"
     ));
-    assert!(said.ends_with("hello\n"), "{said}");
+    assert!(message.ends_with("hello\n"), "{message}");
 }

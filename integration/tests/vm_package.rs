@@ -63,19 +63,19 @@ fn purge(machine: &mut SystemContainer) {
     let volume = machine.sh("docker volume ls -q").unwrap();
     assert_ne!(machine.sh(STATE).unwrap(), before);
 
-    let said = machine.sh("DEBIAN_FRONTEND=noninteractive apt-get -y purge smr").unwrap();
+    let output = machine.sh("DEBIAN_FRONTEND=noninteractive apt-get -y purge smr").unwrap();
     let after = machine.sh(STATE).unwrap();
     let only = |one: &str, other: &str| {
         let lines = one.lines().filter(|line| !other.lines().any(|it| it == *line));
         lines.collect::<Vec<_>>().join("\n")
     };
     let (left, gone) = (only(&after, &before), only(&before, &after));
-    assert!(left.is_empty() && gone.is_empty(), "left:\n{left}\ngone:\n{gone}\n{said}");
+    assert!(left.is_empty() && gone.is_empty(), "left:\n{left}\ngone:\n{gone}\n{output}");
 
     // Volumes belong to the user: they are kept, and their names are printed.
     assert_eq!(machine.sh("docker volume ls -q").unwrap(), volume);
     for name in volume.split_whitespace() {
-        assert!(said.contains(name), "{name}: {said}");
+        assert!(output.contains(name), "{name}: {output}");
     }
     assert!(!volume.is_empty());
 }

@@ -131,9 +131,9 @@ fn the_overlay_and_an_upgrade_work_with_the_privileges_of_the_unit(release: Rele
 
     let process = show(&mut machine, "MainPID");
     let version = machine.sh("/root/smr-next version --client").unwrap();
-    let said = machine.sh("smrctl upgrade /root/smr-next").unwrap();
-    assert_eq!(machine.sh("smr version --client").unwrap(), version, "{said}");
-    assert_eq!(show(&mut machine, "MainPID"), process, "{said}");
+    let output = machine.sh("smrctl upgrade /root/smr-next").unwrap();
+    assert_eq!(machine.sh("smr version --client").unwrap(), version, "{output}");
+    assert_eq!(show(&mut machine, "MainPID"), process, "{output}");
     assert_eq!(show(&mut machine, "SubState"), "running");
     assert_eq!(machine.sh(container).unwrap(), before);
 

@@ -80,16 +80,16 @@ fn a_replica_goes_to_its_volume_regardless_of_who_created_it() {
 
     // The replica waits for an external volume to appear.
     apply(&rig, &cluster, 1, "outer", &project("db", "{external: true, name: kept}"));
-    let told = wait("the volume to be missed", LIMIT, || {
-        let told =
+    let reported = wait("the volume to be missed", LIMIT, || {
+        let reported =
             cluster[1].ok(&["explain", "containers/outer/db"]).map_err(|it| format!("{it:#}"))?;
-        if told.contains("external volume `kept` not found on any node") {
+        if reported.contains("external volume `kept` not found on any node") {
             Ok(())
         } else {
-            Err(told)
+            Err(reported)
         }
     });
-    told.unwrap_or_else(|error| panic!("{error:#}"));
+    reported.unwrap_or_else(|error| panic!("{error:#}"));
     leave_volume(&rig, 2, "kept", &json!({}));
     wait_starts(&rig, &cluster, "outer-db-1", 2, 2);
 
@@ -98,13 +98,13 @@ fn a_replica_goes_to_its_volume_regardless_of_who_created_it() {
         leave_volume(&rig, host, "twice_data", &labels("twice"));
     }
     apply(&rig, &cluster, 3, "twice", &project("db", "{}"));
-    let told = wait("both to be named", LIMIT, || {
-        let told =
+    let reported = wait("both to be named", LIMIT, || {
+        let reported =
             cluster[1].ok(&["explain", "containers/twice/db"]).map_err(|it| format!("{it:#}"))?;
-        let is_told = told.contains("several nodes have a volume `twice_data`: n1, n2");
-        if is_told { Ok(()) } else { Err(told) }
+        let is_told = reported.contains("several nodes have a volume `twice_data`: n1, n2");
+        if is_told { Ok(()) } else { Err(reported) }
     });
-    told.unwrap_or_else(|error| panic!("{error:#}"));
+    reported.unwrap_or_else(|error| panic!("{error:#}"));
     let refused = cluster[1].smrctl(&["volume", "place", "twice_data", "n3"]).unwrap();
     assert!(
         refused.stderr.contains("a node that has a volume `twice_data`: n1, n2"),

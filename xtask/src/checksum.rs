@@ -10,8 +10,8 @@ use crate::run::output;
 /// build.
 pub(crate) fn sha256(file: &Path) -> Result<String> {
     // Read from stdin, because a backslash in the file name changes the output format.
-    let said = output(Command::new("sh").args(["-c", "exec sha256sum <\"$0\""]).arg(file))?;
-    let sum = said.split_whitespace().next().context("`sha256sum` answers nothing")?;
+    let message = output(Command::new("sh").args(["-c", "exec sha256sum <\"$0\""]).arg(file))?;
+    let sum = message.split_whitespace().next().context("`sha256sum` answers nothing")?;
     Ok(sum.to_owned())
 }
 

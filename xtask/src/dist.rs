@@ -35,11 +35,11 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
         None => target()?.join("dist"),
     };
     let version = version();
-    let said = program.run(NAMES[0], &["--version"])?;
+    let output = program.run(NAMES[0], &["--version"])?;
     ensure!(
-        said.trim().ends_with(&format!(" {version}")),
+        output.trim().ends_with(&format!(" {version}")),
         "the program says that it is `{}`, and the release is {version}; SMR_BUILD_VERSION names another",
-        said.trim()
+        output.trim()
     );
     clear(&folder)?;
     let name = format!("smr-{version}-linux-{}", program.machine.oci);

@@ -103,13 +103,13 @@ fn inspect(bytes: &[u8]) -> Result<(&'static TargetArchitecture, bool)> {
 
 /// Returns a binary's shared libraries and loader as resolved on this machine.
 fn libraries(file: &Path) -> Result<Vec<PathBuf>> {
-    let said = output(Command::new("ldd").arg(file)).with_context(|| {
+    let message = output(Command::new("ldd").arg(file)).with_context(|| {
         format!("`{}` needs libraries that are not on this machine", file.display())
     })?;
-    if let Some(missing) = said.lines().find(|line| line.contains("not found")) {
+    if let Some(missing) = message.lines().find(|line| line.contains("not found")) {
         bail!("`{}` lacks a library: {}", file.display(), missing.trim());
     }
-    Ok(said
+    Ok(message
         .lines()
         .filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')))
         .map(PathBuf::from)

@@ -51,8 +51,8 @@ fn component(package: &Package) -> Value {
 
 /// Returns the component for this machine's C library, which a static binary contains.
 fn c_library() -> Result<Value> {
-    let said = output(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
-    let version = said.trim().trim_start_matches("glibc ");
+    let message = output(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
+    let version = message.trim().trim_start_matches("glibc ");
     let url = format!("pkg:generic/glibc@{version}");
     Ok(json!({
         "type": "library",

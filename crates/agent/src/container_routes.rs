@@ -287,7 +287,7 @@ mod tests {
     struct Recorder {
         made: Mutex<Vec<RequiredRoute>>,
         refuses: std::sync::atomic::AtomicBool,
-        told: Mutex<Vec<String>>,
+        reported: Mutex<Vec<String>>,
     }
 
     #[async_trait::async_trait]
@@ -302,7 +302,7 @@ mod tests {
         }
 
         fn set_problems(&self, problems: Vec<String>) {
-            *self.told.lock().unwrap() = problems;
+            *self.reported.lock().unwrap() = problems;
         }
     }
 
@@ -318,12 +318,15 @@ mod tests {
 
         recorder.refuses.store(true, std::sync::atomic::Ordering::Relaxed);
         inside.started(&one).await;
-        let told = recorder.told.lock().unwrap().join("");
-        assert!(told.contains("shop-web-1") && told.contains("not permitted"), "{told}");
+        let reported = recorder.reported.lock().unwrap().join("");
+        assert!(
+            reported.contains("shop-web-1") && reported.contains("not permitted"),
+            "{reported}"
+        );
         assert_eq!(made(), 0);
         recorder.refuses.store(false, std::sync::atomic::Ordering::Relaxed);
         inside.started(&one).await;
-        assert_eq!((made(), recorder.told.lock().unwrap().len()), (1, 0));
+        assert_eq!((made(), recorder.reported.lock().unwrap().len()), (1, 0));
         inside.started(&one).await;
         assert_eq!(made(), 1, "it is there");
         let again = Container { pid: Some(8), ..one.clone() };
@@ -343,13 +346,13 @@ mod tests {
         let installer: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
         let inside = Arc::new(ContainerRoutes::new(Some(installer), network));
         inside.started(&container(&[BRIDGE, CLUSTER])).await;
-        assert_eq!(recorder.told.lock().unwrap().len(), 1);
+        assert_eq!(recorder.reported.lock().unwrap().len(), 1);
         inside.check_all(&[]);
-        assert!(recorder.told.lock().unwrap().is_empty());
+        assert!(recorder.reported.lock().unwrap().is_empty());
         inside.started(&container(&[BRIDGE, CLUSTER])).await;
-        assert_eq!(recorder.told.lock().unwrap().len(), 1);
+        assert_eq!(recorder.reported.lock().unwrap().len(), 1);
         // It is on one network only now, and needs no route.
         inside.check_all(&[container(&[BRIDGE])]);
-        assert!(recorder.told.lock().unwrap().is_empty());
+        assert!(recorder.reported.lock().unwrap().is_empty());
     }
 }

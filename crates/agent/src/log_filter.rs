@@ -187,8 +187,8 @@ mod tests {
                 (error.code, error.parameter.unwrap().name.as_str()),
                 (Code::BadRequest, "find")
             );
-            let said = error.hint.unwrap();
-            assert!(said.starts_with(hint), "{find}: {said}");
+            let output = error.hint.unwrap();
+            assert!(output.starts_with(hint), "{find}: {output}");
         }
     }
 }

@@ -308,9 +308,9 @@ mod tests {
         assert_eq!(options(search.clone()), ["ndots:1"]);
         let dns = EngineSpec { dns: list("192.0.2.1"), ..EngineSpec::default() };
         assert_eq!(options(dns), ["ndots:1"]);
-        let mut said = search;
-        said.options.dns_options = list("ndots:0");
-        assert_eq!(options(said), ["ndots:0"]);
+        let mut output = search;
+        output.options.dns_options = list("ndots:0");
+        assert_eq!(options(output), ["ndots:0"]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::{
 };
 
 use jiff::{SignedDuration, Timestamp};
-use smr_wire::{Alert, Told, ToldState};
+use smr_wire::{Alert, LastNotification, NotificationState};
 
 use crate::condition::{Condition, Evaluation};
 
@@ -22,8 +22,11 @@ const UNNOTIFIED_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 /// The delays before an alert fires and resolves.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timing {
+    /// How long a problem must last before its alert fires (`alerts.after`).
     pub(crate) after: Duration,
+    /// The same for a replica that is pending (`alerts.waiting`).
     pub(crate) waiting: Duration,
+    /// How long an object must be healthy before its alert resolves (`alerts.quiet`).
     pub(crate) quiet: Duration,
 }
 
@@ -60,12 +63,12 @@ pub(crate) enum Delivery {
 impl Notifications {
     /// Returns the time of the oldest notification, or `None` if there is none.
     pub(crate) fn since(&self) -> Option<Timestamp> {
-        self.fired.iter().chain(&self.resolved).map(|alert| alert.noted).min()
+        self.fired.iter().chain(&self.resolved).map(|alert| alert.changed_at).min()
     }
 }
 
 impl AlertState {
-    /// Restores the book from the stored alerts.
+    /// Restores the state from the stored alerts.
     pub(crate) fn open(stored: Vec<Alert>) -> Self {
         let alerts = stored.into_iter().map(|alert| (alert.object.clone(), alert)).collect();
         Self { alerts, ..Self::default() }
@@ -113,7 +116,7 @@ impl AlertState {
                 continue;
             }
             self.healthy_since.remove(object);
-            (alert.ended, alert.noted) = (Some(since), now);
+            (alert.ended, alert.changed_at) = (Some(since), now);
             self.changed.insert(object.clone());
         }
         wake.extend(self.remove_expired(receivers, now));
@@ -130,13 +133,19 @@ impl AlertState {
     pub(crate) fn pending_for(&self, receiver: &str) -> Notifications {
         let mut pending = Notifications::default();
         for alert in self.alerts.values() {
-            match (alert.ended, alert.told.get(receiver).map(|told| told.state)) {
+            match (
+                alert.ended,
+                alert.last_notifications.get(receiver).map(|notification| notification.state),
+            ) {
                 // The problem has cleared; report it only if it returns before the alert resolves.
                 (None, _) if self.healthy_since.contains_key(&alert.object) => {}
-                (None, None | Some(ToldState::Sending | ToldState::End)) => {
+                (
+                    None,
+                    None | Some(NotificationState::Sending | NotificationState::ResolvedSent),
+                ) => {
                     pending.fired.push(alert.clone());
                 }
-                (Some(_), Some(ToldState::Sending | ToldState::Begin)) => {
+                (Some(_), Some(NotificationState::Sending | NotificationState::FiringSent)) => {
                     pending.resolved.push(alert.clone());
                 }
                 _ => {}
@@ -148,7 +157,7 @@ impl AlertState {
     /// Records that a message is about to be sent. This must be persisted before sending.
     pub(crate) fn mark_sending(&mut self, receiver: &str, batch: &Notifications, now: Timestamp) {
         for alert in batch.fired.iter().chain(&batch.resolved) {
-            self.set_notified(receiver, &alert.object, Some(ToldState::Sending), now);
+            self.set_notified(receiver, &alert.object, Some(NotificationState::Sending), now);
         }
     }
 
@@ -160,14 +169,17 @@ impl AlertState {
         delivery: Delivery,
         now: Timestamp,
     ) {
-        let begun = batch.fired.iter().map(|alert| (alert, ToldState::Begin));
-        for (alert, told) in begun.chain(batch.resolved.iter().map(|alert| (alert, ToldState::End)))
+        let begun = batch.fired.iter().map(|alert| (alert, NotificationState::FiringSent));
+        for (alert, notification) in
+            begun.chain(batch.resolved.iter().map(|alert| (alert, NotificationState::ResolvedSent)))
         {
             let state = match delivery {
-                Delivery::Accepted => Some(told),
+                Delivery::Accepted => Some(notification),
                 // Restore the previous state: an earlier message may have arrived.
-                Delivery::Refused => alert.told.get(receiver).map(|told| told.state),
-                Delivery::Unknown => Some(ToldState::Sending),
+                Delivery::Refused => {
+                    alert.last_notifications.get(receiver).map(|notification| notification.state)
+                }
+                Delivery::Unknown => Some(NotificationState::Sending),
             };
             self.set_notified(receiver, &alert.object, state, now);
         }
@@ -193,13 +205,13 @@ impl AlertState {
             since: condition.since.min(now),
             ended: None,
             removed: false,
-            noted: now,
+            changed_at: now,
             times: 1,
-            told: BTreeMap::new(),
+            last_notifications: BTreeMap::new(),
         };
         if let Some(previous) = self.alerts.remove(object) {
             // A receiver that has not seen the resolution need not be notified of the alert again.
-            alert.told = previous.told;
+            alert.last_notifications = previous.last_notifications;
             alert.times = previous.times.saturating_add(1);
         }
         update_alert(&mut alert, condition);
@@ -211,13 +223,15 @@ impl AlertState {
         &mut self,
         receiver: &str,
         object: &str,
-        state: Option<ToldState>,
+        state: Option<NotificationState>,
         time: Timestamp,
     ) {
         let Some(alert) = self.alerts.get_mut(object) else { return };
         match state {
-            Some(state) => alert.told.insert(receiver.to_owned(), Told { state, time }),
-            None => alert.told.remove(receiver),
+            Some(state) => alert
+                .last_notifications
+                .insert(receiver.to_owned(), LastNotification { state, time }),
+            None => alert.last_notifications.remove(receiver),
         };
         self.changed.insert(object.to_owned());
     }
@@ -230,10 +244,13 @@ impl AlertState {
                 return true;
             }
             let is_unnotified = |receiver| {
-                alert.told.get(receiver).is_some_and(|told| told.state != ToldState::End)
+                alert.last_notifications.get(receiver).is_some_and(|notification| {
+                    notification.state != NotificationState::ResolvedSent
+                })
             };
             let all_notified = !receivers.iter().any(is_unnotified);
-            let end = alert.noted + if all_notified { FLAP_WINDOW } else { UNNOTIFIED_RETENTION };
+            let end =
+                alert.changed_at + if all_notified { FLAP_WINDOW } else { UNNOTIFIED_RETENTION };
             if end > now {
                 next = Some(next.map_or(end, |next: Timestamp| next.min(end)));
                 return true;

@@ -10,7 +10,7 @@ use smr_wire::{
 
 use crate::{
     record,
-    sites::{Sites, Source},
+    sites::{HostCache, Source},
     web_authority::StoredAuthority,
 };
 
@@ -19,10 +19,10 @@ pub fn certificate_statuses(
     control: &Control,
     now: Timestamp,
 ) -> Result<BTreeMap<String, RouteCertificate>, Error> {
-    Ok(statuses(&Sites::read(control)?, now))
+    Ok(statuses(&HostCache::read(control)?, now))
 }
 
-fn statuses(sites: &Sites, now: Timestamp) -> BTreeMap<String, RouteCertificate> {
+fn statuses(sites: &HostCache, now: Timestamp) -> BTreeMap<String, RouteCertificate> {
     let wanted = sites.wanted().into_iter();
     wanted
         .map(|(host, (source, _))| (host.to_owned(), sites.status(host, &source, now).view))
@@ -32,7 +32,7 @@ fn statuses(sites: &Sites, now: Timestamp) -> BTreeMap<String, RouteCertificate>
 /// Lists all routes with their replicas and certificates.
 pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList, Error> {
     control.barrier().await?;
-    let sites = Sites::read(control)?;
+    let sites = HostCache::read(control)?;
     let (certificates, local) = (statuses(&sites, now), control.with_stale_reads(true));
     let mut items = Vec::new();
     for (object, routes) in &sites.routes {
@@ -59,7 +59,7 @@ pub async fn list_routes(control: &Control, now: Timestamp) -> Result<RouteList,
 pub async fn request_renewal(control: &Control, host: &str) -> Result<RouteRenewal, ApiError> {
     control.linearizable().await?;
     let host = host.to_ascii_lowercase();
-    let source = Sites::read(control)?.wanted().remove(host.as_str()).map(|(source, _)| source);
+    let source = HostCache::read(control)?.wanted().remove(host.as_str()).map(|(source, _)| source);
     match source {
         None => {
             let error =

@@ -21,7 +21,7 @@ use crate::{
     plan::{Inputs, Timers, plan},
     settings::Settings,
     site::Issuer,
-    sites::{Sites, Source},
+    sites::{HostCache, Source},
 };
 
 /// The maximum number of jobs that wait for the CA or DNS, and separately of other jobs.
@@ -75,7 +75,7 @@ impl Controller {
     /// Runs as the leader of `term`, until the future is dropped.
     pub async fn run(&self, term: u64) {
         let control = &self.0.control;
-        let mut changes = Reflector::for_cache::<Sites>(control.store());
+        let mut changes = Reflector::for_cache::<HostCache>(control.store());
         let mut settings =
             Reflector::new(control.store(), [KeyRange::key(keyspace::ACME_SETTINGS)]);
         let mut driver = Driver {
@@ -85,7 +85,7 @@ impl Controller {
                 accounts: Accounts::default(),
                 admission: Mutex::default(),
             }),
-            sites: Sites::new(control),
+            sites: HostCache::new(control),
             jobs: JoinSet::new(),
             running: HashMap::new(),
             timers: BTreeMap::new(),
@@ -113,7 +113,7 @@ impl Controller {
 /// The controller's state during one leader term.
 struct Driver {
     term: Arc<Term>,
-    sites: Sites,
+    sites: HostCache,
     /// The jobs, each of which returns its timers and the revision of its last write.
     jobs: JoinSet<(Timers, Revision)>,
     /// The host of each job, and whether the job is remote.

@@ -22,7 +22,7 @@ use crate::{
     plan::{Step, Timers},
     record::{self, Encrypted},
     settings::Settings,
-    site::{Certificate, Site},
+    site::{Certificate, HostRecord},
     web_authority,
 };
 
@@ -68,7 +68,7 @@ pub(crate) struct Job {
     /// The object that events are reported for.
     pub(crate) object: Option<ObjectKey>,
     /// The record as it is stored, and its revision.
-    pub(crate) site: Site,
+    pub(crate) site: HostRecord,
     pub(crate) revision: Revision,
     pub(crate) timers: Timers,
 }
@@ -111,7 +111,7 @@ impl Job {
 
     /// Replaces the record, in one transaction with `ops`. Removes the TXT record of a DNS-01
     /// challenge that has ended.
-    async fn save(&mut self, site: Site, ops: Vec<Op>) -> Result<(), Error> {
+    async fn save(&mut self, site: HostRecord, ops: Vec<Op>) -> Result<(), Error> {
         let key = self.key();
         let mut txn = record::if_unchanged(&key, self.revision).then(record::put(&key, &site));
         txn.then.extend(ops);
@@ -167,7 +167,7 @@ impl Job {
             return Err(Failure::Local(message));
         }
         let jitter = RandomState::new().hash_one(&self.host) as u16;
-        let mut site = Site {
+        let mut site = HostRecord {
             certificate: Some(Certificate {
                 issuer: self.site.issuer.clone(),
                 chain,
@@ -237,7 +237,11 @@ impl Job {
     }
 
     /// Stores the record with a problem and an event, unless that is the stored state already.
-    async fn report(&mut self, mut site: Site, problem: CertificateProblem) -> Result<(), Error> {
+    async fn report(
+        &mut self,
+        mut site: HostRecord,
+        problem: CertificateProblem,
+    ) -> Result<(), Error> {
         let message = format!("{}: {}", self.host, problem.message);
         site.problem = Some(problem);
         if site == self.site {

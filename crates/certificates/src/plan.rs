@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use smr_acme::Progress;
 use smr_state::Revision;
 
-use crate::site::{Issuer, Site};
+use crate::site::{HostRecord, Issuer};
 
 /// How long the record of a removed route is kept, so that applying the route again orders nothing.
 /// It must exceed the week for which the CA's rate limits count the record's attempts.
@@ -35,7 +35,7 @@ pub(crate) struct Timers {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Replace the record, and delete the renewal request.
-    Store(Box<Site>),
+    Store(Box<HostRecord>),
     /// Delete the record and the renewal request.
     Delete,
     /// Get a certificate from the web CA.
@@ -54,7 +54,11 @@ impl Step {
 }
 
 /// Returns the next step and when it is due.
-pub(crate) fn plan(stored: Option<&Site>, inputs: &Inputs, now: Timestamp) -> (Step, Timestamp) {
+pub(crate) fn plan(
+    stored: Option<&HostRecord>,
+    inputs: &Inputs,
+    now: Timestamp,
+) -> (Step, Timestamp) {
     let Some(issuer) = &inputs.issuer else { return plan_unused(stored, inputs, now) };
     let site = match stored {
         Some(site)
@@ -85,7 +89,12 @@ pub(crate) fn plan(stored: Option<&Site>, inputs: &Inputs, now: Timestamp) -> (S
 }
 
 /// Returns the record after a change that makes an immediate attempt worthwhile.
-fn restart(stored: Option<&Site>, issuer: &Issuer, inputs: &Inputs, now: Timestamp) -> Site {
+fn restart(
+    stored: Option<&HostRecord>,
+    issuer: &Issuer,
+    inputs: &Inputs,
+    now: Timestamp,
+) -> HostRecord {
     let mut site = stored.cloned().unwrap_or_default();
     if site.issuer != *issuer {
         site.progress.change_server(now);
@@ -99,7 +108,7 @@ fn restart(stored: Option<&Site>, issuer: &Issuer, inputs: &Inputs, now: Timesta
         (Some(next), Some(problem)) => problem.next_try = Some(next),
         _ => site.problem = None,
     }
-    Site {
+    HostRecord {
         issuer: issuer.clone(),
         settings_revision: inputs.settings_revision,
         is_renewal_requested: site.is_renewal_requested || inputs.has_request,
@@ -109,16 +118,20 @@ fn restart(stored: Option<&Site>, issuer: &Issuer, inputs: &Inputs, now: Timesta
     }
 }
 
-fn plan_unused(stored: Option<&Site>, inputs: &Inputs, now: Timestamp) -> (Step, Timestamp) {
-    let has_value = |site: &&Site| {
+fn plan_unused(stored: Option<&HostRecord>, inputs: &Inputs, now: Timestamp) -> (Step, Timestamp) {
+    let has_value = |site: &&HostRecord| {
         site.certificate.is_some() || site.order.is_some() || site.progress != Progress::default()
     };
     let Some(site) = stored.filter(has_value) else { return (Step::Delete, now) };
     if let Some(since) = site.unused_since.filter(|_| !inputs.has_request) {
         return (Step::Delete, since.checked_add(KEEP_UNUSED).unwrap_or(Timestamp::MAX));
     }
-    let mut site =
-        Site { order: None, is_renewal_requested: false, unused_since: Some(now), ..site.clone() };
+    let mut site = HostRecord {
+        order: None,
+        is_renewal_requested: false,
+        unused_since: Some(now),
+        ..site.clone()
+    };
     site.progress.abandon(now);
     (Step::Store(Box::new(site)), now)
 }

@@ -9,7 +9,7 @@ use smr_wire::Secret;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{controller::sleep_until, sites::Sites};
+use crate::{controller::sleep_until, sites::HostCache};
 
 /// A certificate chain with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,8 +51,8 @@ pub fn watch_served(control: Control, stop: CancellationToken) -> watch::Receive
 }
 
 async fn follow(control: &Control, sender: &watch::Sender<Arc<Served>>) {
-    let mut sites = Sites::new(control);
-    let mut changes = Reflector::for_cache::<Sites>(control.store());
+    let mut sites = HostCache::new(control);
+    let mut changes = Reflector::for_cache::<HostCache>(control.store());
     changes.update(&mut sites).await;
     let mut changes_at = None;
     loop {
@@ -70,7 +70,7 @@ async fn follow(control: &Control, sender: &watch::Sender<Arc<Served>>) {
 }
 
 /// Returns what to serve at `now`, and when that changes without a write.
-fn collect(sites: &Sites, now: Timestamp) -> (Served, Option<Timestamp>) {
+fn collect(sites: &HostCache, now: Timestamp) -> (Served, Option<Timestamp>) {
     let mut served = Served { revision: sites.revision, ..Served::default() };
     let mut changes_at = None;
     for (host, (source, _)) in sites.wanted() {

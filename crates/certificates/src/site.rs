@@ -11,7 +11,7 @@ use crate::record::Encrypted;
 /// The value under `keyspace::site`. It is one record, so that every change is atomic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Site {
+pub(crate) struct HostRecord {
     pub(crate) certificate: Option<Certificate>,
     pub(crate) order: Option<StoredOrder>,
     pub(crate) problem: Option<CertificateProblem>,
@@ -66,7 +66,7 @@ pub(crate) struct StoredOrder {
     pub(crate) alpn_certificate: Option<String>,
 }
 
-impl Site {
+impl HostRecord {
     /// Returns the challenge that the nodes or the DNS hook currently answer.
     pub(crate) fn challenge(&self) -> Option<&Challenge> {
         self.order.as_ref()?.challenge.as_ref()

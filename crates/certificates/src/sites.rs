@@ -15,7 +15,7 @@ use smr_pki::HostCertificate;
 use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
 use smr_wire::Secret;
 
-use crate::{Pem, record, site::Site};
+use crate::{Pem, record, site::HostRecord};
 
 /// Where a host's certificate should come from. If its routes disagree, the greatest value wins.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,9 +29,9 @@ pub(crate) enum Source {
 pub(crate) type Wanted<'a> = BTreeMap<&'a str, (Source, &'a ObjectKey)>;
 
 /// A decoded site record.
-pub(crate) struct LoadedSite {
+pub(crate) struct LoadedHostRecord {
     pub(crate) revision: Revision,
-    pub(crate) site: Site,
+    pub(crate) site: HostRecord,
     /// The certificate with its decrypted key.
     pub(crate) pem: Option<Pem>,
     /// The response to a TLS-ALPN-01 challenge.
@@ -45,20 +45,20 @@ struct Certkey {
 }
 
 /// The part of the keyspace that determines certificates.
-pub(crate) struct Sites {
+pub(crate) struct HostCache {
     control: Control,
     pub(crate) revision: Revision,
     /// Whether anything relevant changed since this was last reset.
     pub(crate) has_changed: bool,
     pub(crate) routes: BTreeMap<ObjectKey, Vec<Route>>,
     /// The records by host, or why they cannot be read.
-    pub(crate) records: BTreeMap<String, Result<LoadedSite, String>>,
+    pub(crate) records: BTreeMap<String, Result<LoadedHostRecord, String>>,
     /// The hosts with a pending renewal request.
     pub(crate) requests: BTreeSet<String>,
     certkeys: BTreeMap<ObjectKey, Certkey>,
 }
 
-impl Sites {
+impl HostCache {
     pub(crate) fn new(control: &Control) -> Self {
         Self {
             control: control.clone(),
@@ -158,14 +158,14 @@ impl Sites {
         }
     }
 
-    fn load_site(&self, kv: &KeyValue) -> Result<LoadedSite, Error> {
-        let site: Site = record::decode(kv)?;
+    fn load_site(&self, kv: &KeyValue) -> Result<LoadedHostRecord, Error> {
+        let site: HostRecord = record::decode(kv)?;
         let pem = |chain: &String, key: &record::Encrypted| {
             key.decrypt(&self.control, &kv.key).map(|key| Pem { chain: chain.clone(), key })
         };
         let alpn =
             site.order.as_ref().and_then(|it| Some(pem(it.alpn_certificate.as_ref()?, &it.key)));
-        Ok(LoadedSite {
+        Ok(LoadedHostRecord {
             revision: kv.mod_revision,
             pem: site.certificate.as_ref().map(|it| pem(&it.chain, &it.key)).transpose()?,
             alpn: alpn.transpose()?,
@@ -186,7 +186,7 @@ impl Sites {
     }
 }
 
-impl Cache for Sites {
+impl Cache for HostCache {
     const PREFIXES: &'static [&'static str] =
         &[keyspace::OBJECTS, keyspace::SITE_RENEWALS, keyspace::SITES];
 

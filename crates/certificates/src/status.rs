@@ -7,7 +7,7 @@ use smr_wire::{CertificateProblem, CertificateProblemCode, CertificateSource, Ro
 use crate::{
     Pem,
     site::Issuer,
-    sites::{Sites, Source},
+    sites::{HostCache, Source},
 };
 
 /// The state of one host's certificate.
@@ -20,7 +20,7 @@ pub(crate) struct HostStatus<'a> {
     pub(crate) changes_at: Option<Timestamp>,
 }
 
-impl Sites {
+impl HostCache {
     pub(crate) fn status(&self, host: &str, source: &Source, now: Timestamp) -> HostStatus<'_> {
         let empty = |source| HostStatus {
             pem: None,

@@ -61,10 +61,10 @@ impl ClusterAdmin<'_> {
             let subject = subject(request, &member)?;
             let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
             let mut txn = Txn { compares, ..Txn::new() };
-            if let Some((mut token, seen)) = token {
+            if let Some((mut token, token_revision)) = token {
                 token.check_uses_left(member.id)?;
                 let path = keyspace::token(&token.id);
-                txn = txn.when(unchanged(path.as_str(), seen));
+                txn = txn.when(unchanged(path.as_str(), token_revision));
                 if !token.joined.contains(&member.id) {
                     token.joined.push(member.id);
                     txn = txn.then(Op::put(path, encode(&token)));

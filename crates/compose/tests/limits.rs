@@ -93,9 +93,9 @@ fn recursive_includes_are_bounded() {
         };
         (0..count).map(|number| (name(number), text(number))).collect()
     };
-    let said = "the project's Compose files exceed the limit of 1000 files; ";
+    let output = "the project's Compose files exceed the limit of 1000 files; ";
     let (errors, _) = read(project(18, 2));
-    assert!(errors.len() == 1 && errors[0].contains(said), "{errors:?}");
+    assert!(errors.len() == 1 && errors[0].contains(output), "{errors:?}");
     assert!(errors[0].contains(".yaml:1:"), "{errors:?}");
     refused(
         project(28, 1),
@@ -112,8 +112,8 @@ fn nested_text_expansion_is_bounded() {
         .collect::<Vec<String>>()
         .concat();
     let env = format!("V0=0123456789\n{env}");
-    let said = "the expanded project exceeds 256 MiB here; ";
-    refused(files([("compose.yaml", web), (".env", env)]), &format!(".env:13:1: {said}"));
+    let output = "the expanded project exceeds 256 MiB here; ";
+    refused(files([("compose.yaml", web), (".env", env)]), &format!(".env:13:1: {output}"));
     let nested = format!(
         "services: {{web: {{image: '{}{}'}}}}\n",
         "${A:-".repeat(50_000),

@@ -46,12 +46,12 @@ fn definitions(name: &str, target: ConvertOptions) -> (String, String) {
     let (project, mut report) = load(&paths, &options, &files);
     let made = convert(&project, target, &files, &mut report);
     let issues = report.issues.iter().map(|issue| format!("{}: {issue}\n", issue.severity));
-    let said = issues.chain(report.notes.iter().map(|note| format!("note: {note}\n"))).collect();
+    let output = issues.chain(report.notes.iter().map(|note| format!("note: {note}\n"))).collect();
     let text = |lines: &[smr_compose::Line]| {
         lines.iter().map(|line| format!("{}\n", line.text)).collect::<Vec<String>>().concat()
     };
     let documents: Vec<String> = made.iter().map(|it| text(&it.lines)).collect();
-    (documents.join("---\n"), said)
+    (documents.join("---\n"), output)
 }
 
 #[test]
@@ -63,29 +63,29 @@ fn every_project_becomes_valid_definitions() {
     names.sort();
     assert!(names.len() >= 40, "{} projects", names.len());
     for name in names {
-        let (text, said) = definitions(
+        let (text, output) = definitions(
             &name,
             ConvertOptions { local: false, comments: true, is_standalone: false },
         );
-        assert!(!said.contains("error: "), "{name}: {said}");
+        assert!(!output.contains("error: "), "{name}: {output}");
         let parsed = parse(&text, &SourceName::new(&name));
         let errors: Vec<String> = parsed.errors().map(ToString::to_string).collect();
         assert!(errors.is_empty(), "{errors:#?}\n{text}");
-        let said: Vec<String> = said.lines().map(|line| format!("# {line}\n")).collect();
-        let said = said.concat();
+        let output: Vec<String> = output.lines().map(|line| format!("# {line}\n")).collect();
+        let output = output.concat();
         insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
-            insta::assert_snapshot!(name, format!("{said}{text}"));
+            insta::assert_snapshot!(name, format!("{output}{text}"));
         });
     }
 }
 
 #[test]
 fn directories_are_bind_mounted_when_the_node_is_local() {
-    let (text, said) =
+    let (text, output) =
         definitions("chat", ConvertOptions { local: true, comments: false, is_standalone: false });
     assert!(text.contains("{type: bind, hostPath: data, mountPoint: /data}"), "{text}");
     assert!(!text.contains("placement:"), "{text}");
-    assert!(said.contains("because its directories are there"), "{said}");
+    assert!(output.contains("because its directories are there"), "{output}");
 }
 
 #[test]
@@ -157,15 +157,15 @@ fn owner_only_files_stay_private() {
         assert!(!after.contains("the key"), "{text}");
         assert!(text.contains("{owner: 1000, group: 100, permissions: 0600}"), "{text}");
     };
-    let (text, said) = mounted("./private.json:/etc/key.json", false);
-    assert_eq!(said, "");
+    let (text, output) = mounted("./private.json:/etc/key.json", false);
+    assert_eq!(output, "");
     is_in_a_secret(&text);
-    let (text, said) = mounted("./certs:/certs:ro", false);
-    assert_eq!(said, "");
+    let (text, output) = mounted("./certs:/certs:ro", false);
+    assert_eq!(output, "");
     is_in_a_secret(&text);
     assert!(text.contains("mountPoint: /certs/private.key"), "{text}");
-    let (_, said) = mounted("./certs:/certs", false);
-    assert!(said.contains("`certs/private.key` is private"), "{said}");
+    let (_, output) = mounted("./certs:/certs", false);
+    assert!(output.contains("`certs/private.key` is private"), "{output}");
     // With a local node, the container writes to the original file.
     let (text, _) = mounted("./private.json:/acme.json", true);
     assert!(
@@ -198,25 +198,25 @@ fn a_directory_written_by_another_service_is_not_copied() {
     // If the directory is not on a node, both services share one volume.
     let text =
         text.replace(", './private.json:/acme.json'", "").replace(", './private.json:/key:ro'", "");
-    let (made, said) = project(&text, false);
+    let (made, output) = project(&text, false);
     assert_eq!(made.matches("name: app-uploads").count(), 3, "the volume and both mounts: {made}");
     let seeded = "mountPoint: /www\n      readOnly: true\n      seed: uploads\n";
     assert!(made.contains(seeded), "{made}");
-    assert!(said.contains("`./uploads/new` is a copy"), "{said}");
+    assert!(output.contains("`./uploads/new` is a copy"), "{output}");
     assert!(made.contains("affinity: [containers/shop/app]"), "{made}");
 }
 
 #[test]
 fn a_missing_directory_is_created() {
-    let (text, said) = mounted("./music:/music:ro", true);
+    let (text, output) = mounted("./music:/music:ro", true);
     assert!(
         text.contains("{type: bind, hostPath: music, mountPoint: /music, readOnly: true}"),
         "{text}"
     );
-    assert_eq!(said, "");
-    let (text, said) = mounted("./music:/music:ro", false);
+    assert_eq!(output, "");
+    let (text, output) = mounted("./music:/music:ro", false);
     assert!(text.contains("type: volume") && text.contains("readOnly: true"), "{text}");
-    assert_eq!(said, "");
+    assert_eq!(output, "");
 }
 
 #[test]

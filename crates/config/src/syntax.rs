@@ -62,20 +62,25 @@ mod tests {
 
     #[test]
     fn a_syntax_error_suggests_the_corrected_line() {
-        let told =
+        let reported =
             |line: &str| common_syntax_error(line).map(|(at, message)| format!("{at}: {message}"));
         let write = |text: &str| Some(format!("strings must be quoted; write {text}"));
-        let said = |line: &str| common_syntax_error(line).map(|(_, message)| message);
-        assert_eq!(said("name = node-1"), write("name = \"node-1\""));
-        assert_eq!(said("timeout=30s # short"), write("timeout = \"30s\""));
-        assert_eq!(said("name = “node-1”"), write("name = \"node-1\""));
-        assert_eq!(said("ips = [10.0.0.1, \"::1\"]"), write("ips = [\"10.0.0.1\", \"::1\"]"));
-        assert_eq!(told("dir = /var").unwrap(), "6: strings must be quoted; write dir = \"/var\"");
+        let output = |line: &str| common_syntax_error(line).map(|(_, message)| message);
+        assert_eq!(output("name = node-1"), write("name = \"node-1\""));
+        assert_eq!(output("timeout=30s # short"), write("timeout = \"30s\""));
+        assert_eq!(output("name = “node-1”"), write("name = \"node-1\""));
+        assert_eq!(output("ips = [10.0.0.1, \"::1\"]"), write("ips = [\"10.0.0.1\", \"::1\"]"));
+        assert_eq!(
+            reported("dir = /var").unwrap(),
+            "6: strings must be quoted; write dir = \"/var\""
+        );
         assert!(
-            told("name\u{a0}= \"a\"").unwrap().starts_with("4: the invisible character U+00A0 ")
+            reported("name\u{a0}= \"a\"")
+                .unwrap()
+                .starts_with("4: the invisible character U+00A0 ")
         );
         for line in ["name = \"a", "name =", "[api", "cpu = 1", "on = true", "x = [1", "# a = b"] {
-            assert_eq!(told(line), None, "{line}");
+            assert_eq!(reported(line), None, "{line}");
         }
     }
 }

@@ -7,7 +7,7 @@ use smr_cli_runtime::{
     output::{CellColour, Table, age},
     settings::Settings,
 };
-use smr_wire::{Alert, AlertAnswer, ToldState};
+use smr_wire::{Alert, AlertAnswer, NotificationState};
 
 use super::{DONE, Outcome};
 
@@ -71,7 +71,10 @@ fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
     }
     let mut table = Table::new(header);
     for alert in alerts {
-        let notified = alert.told.iter().filter(|(_, told)| told.state == ToldState::Begin);
+        let notified = alert
+            .last_notifications
+            .iter()
+            .filter(|(_, notification)| notification.state == NotificationState::FiringSent);
         let notified: Vec<&str> = notified.map(|(receiver, _)| receiver.as_str()).collect();
         let dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
         let mut cells = vec![

@@ -148,12 +148,13 @@ impl ReadinessWait {
         } else if previous.is_none_or(|it| !it.ready || it.container_id != replica.container_id) {
             self.ready_since.insert(id.clone(), Instant::now());
         }
-        let told = self.reported.entry(id).or_default();
-        if told.generation != replica.generation {
-            *told = ReportedStates { generation: replica.generation, ..ReportedStates::default() };
+        let messages = self.reported.entry(id).or_default();
+        if messages.generation != replica.generation {
+            *messages =
+                ReportedStates { generation: replica.generation, ..ReportedStates::default() };
         }
         let code = replica.reason.as_ref().map(|reason| reason.code.clone()).unwrap_or_default();
-        told.states.insert((replica.state.as_str(), code)).then_some(replica)
+        messages.states.insert((replica.state.as_str(), code)).then_some(replica)
     }
 
     fn wanted(&self, replica: &ReplicaStatus) -> Option<&ObjectTarget> {

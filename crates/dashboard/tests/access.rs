@@ -78,8 +78,8 @@ impl Rig {
     async fn sign_in(&self, code: &str) -> Result<String, Value> {
         let answer =
             self.ask(Method::POST, "/-/sign-in", &[], &json!({"code": code}).to_string()).await;
-        let said: Value = serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap();
-        said["token"].as_str().map(|token| format!("Bearer {token}")).ok_or(said)
+        let output: Value = serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap();
+        output["token"].as_str().map(|token| format!("Bearer {token}")).ok_or(output)
     }
 }
 
@@ -159,9 +159,9 @@ async fn a_repeated_request_is_executed_once() {
     assert_eq!((restart("a", Some(epoch)).await, made()), (first, 1));
     restart("b", None).await;
     assert_eq!(made(), 2, "another change");
-    let (status, said) = restart("c", Some("that of a former dashboard")).await;
-    assert_eq!((status, made()), (504, 2), "{said}");
-    assert!(said.contains("has restarted") && said.contains("outcome_unknown"), "{said}");
+    let (status, output) = restart("c", Some("that of a former dashboard")).await;
+    assert_eq!((status, made()), (504, 2), "{output}");
+    assert!(output.contains("has restarted") && output.contains("outcome_unknown"), "{output}");
 }
 
 #[tokio::test]
@@ -287,11 +287,10 @@ async fn told(cluster: Played) {
         || !items.iter().any(|item| item[0] == "link" && item[2]["synced"] == true)
     {
         let Message::Text(text) = socket.next().await.unwrap().unwrap() else { continue };
-        let mut said: Value = serde_json::from_str(&text).unwrap();
-        if let Some(new) = said["changes"]["items"].as_array_mut() {
+        let mut output: Value = serde_json::from_str(&text).unwrap();
+        if let Some(new) = output["changes"]["items"].as_array_mut() {
             items.append(new);
-            place =
-                json!({"epoch": said["changes"]["epoch"], "version": said["changes"]["version"]});
+            place = json!({"epoch": output["changes"]["epoch"], "version": output["changes"]["version"]});
         }
     }
     assert_eq!(replicas(&items), 16, "each once");
@@ -306,10 +305,10 @@ async fn told(cluster: Played) {
     let mut later = Vec::new();
     while replicas(&later) == 0 {
         let Message::Text(text) = socket.next().await.unwrap().unwrap() else { continue };
-        let mut said: Value = serde_json::from_str(&text).unwrap();
-        if let Some(new) = said["changes"]["items"].as_array_mut() {
+        let mut output: Value = serde_json::from_str(&text).unwrap();
+        if let Some(new) = output["changes"]["items"].as_array_mut() {
             later.append(new);
-            assert_eq!(said["changes"]["reset"], false);
+            assert_eq!(output["changes"]["reset"], false);
         }
     }
     assert_eq!((replicas(&later), &later.last().unwrap()[2]["restarts"]), (1, &json!(1)));
@@ -320,10 +319,10 @@ async fn told(cluster: Played) {
     let (mut lines, mut done) = (Vec::new(), false);
     while !done {
         let Message::Text(text) = socket.next().await.unwrap().unwrap() else { continue };
-        let said: Value = serde_json::from_str(&text).unwrap();
-        if said["logs"]["id"] == 7 {
-            lines.extend(said["logs"]["lines"].as_array().unwrap().clone());
-            done = said["logs"]["done"] == true;
+        let output: Value = serde_json::from_str(&text).unwrap();
+        if output["logs"]["id"] == 7 {
+            lines.extend(output["logs"]["lines"].as_array().unwrap().clone());
+            done = output["logs"]["done"] == true;
         }
     }
     assert_eq!(lines.len(), 6);

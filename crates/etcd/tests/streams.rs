@@ -100,9 +100,9 @@ async fn progress_is_sent_after_all_earlier_events() {
     // Only a watch that requested progress notifications gets them.
     let quiet = stream.create(|request| request.progress_notify = true).await;
     for _ in 0..2 {
-        let told = stream.next().await;
-        assert_eq!((told.watch_id, told.events.len()), (quiet.watch_id, 0));
-        assert_eq!(told.header.unwrap().revision, store.revision() as i64);
+        let reported = stream.next().await;
+        assert_eq!((reported.watch_id, reported.events.len()), (quiet.watch_id, 0));
+        assert_eq!(reported.header.unwrap().revision, store.revision() as i64);
     }
     etcd.stop().await;
 }
@@ -118,13 +118,13 @@ async fn large_revisions_are_fragmented_on_request() {
         txn.then(smr_store::Op::put(format!("/coreos.com/network/{n}"), vec![b'x'; 500_000]))
     });
     store.txn(txn).await.unwrap();
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for _ in 0..3 {
         let answer = stream.next().await;
-        told.push((answer.watch_id, answer.fragment, answer.events.len()));
+        reported.push((answer.watch_id, answer.fragment, answer.events.len()));
     }
-    told.sort_unstable_by_key(|(id, last, _)| (*id, !last));
-    assert_eq!(told, [(whole, false, 4), (pieces, true, 3), (pieces, false, 1)]);
+    reported.sort_unstable_by_key(|(id, last, _)| (*id, !last));
+    assert_eq!(reported, [(whole, false, 4), (pieces, true, 3), (pieces, false, 1)]);
     etcd.stop().await;
 }
 
@@ -150,9 +150,9 @@ async fn watches_are_named_cancelled_and_refused() {
     assert!(cancelled.canceled && cancelled.watch_id == 7);
     assert_eq!(stream.create(|request| request.watch_id = 7).await.watch_id, 7);
     store.put("/coreos.com/network/a", "1").await.unwrap();
-    let mut told = [stream.next().await.watch_id, stream.next().await.watch_id];
-    told.sort_unstable();
-    assert_eq!(told, [0, 7]);
+    let mut reported = [stream.next().await.watch_id, stream.next().await.watch_id];
+    reported.sort_unstable();
+    assert_eq!(reported, [0, 7]);
     etcd.stop().await;
 }
 

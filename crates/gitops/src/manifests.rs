@@ -277,23 +277,23 @@ mod tests {
         write("d.yaml.txt", b"a: 1");
         write("._b.yaml", b"\0\x05\xff");
         write("variables.yaml", b"a: 1");
-        let mut said = LogDeduplicator::default();
-        let files = read(dir.path(), &mut said).unwrap();
+        let mut output = LogDeduplicator::default();
+        let files = read(dir.path(), &mut output).unwrap();
         let names =
             files.iter().map(|(path, text)| (path.strip_prefix(dir.path()).unwrap(), &**text));
         assert_eq!(
             names.collect::<Vec<_>>(),
             [(Path::new("b.YML"), "a: 1"), (Path::new("more/c.json"), "{}")]
         );
-        let told: Vec<_> =
-            said.current.iter().map(|said| said.rsplit('/').next().unwrap()).collect();
+        let reported: Vec<_> =
+            output.current.iter().map(|output| output.rsplit('/').next().unwrap()).collect();
         assert_eq!(
-            told,
+            reported,
             [
                 "a.yaml manifest skipped: line 1, column 11 is not UTF-8; save the file as UTF-8",
                 "d.yaml.txt skipped: the file name does not end in `.yaml`, `.yml` or `.json`; rename it",
             ]
         );
-        assert!(read(&dir.path().join("none"), &mut said).is_err());
+        assert!(read(&dir.path().join("none"), &mut output).is_err());
     }
 }

@@ -44,7 +44,7 @@ pub struct KernelWireGuard {
     name: String,
     family: u16,
     socket: Netlink,
-    told: BTreeMap<PublicKey, Peer>,
+    applied_peers: BTreeMap<PublicKey, Peer>,
     heard: BTreeMap<PublicKey, LastSeen>,
 }
 
@@ -130,7 +130,7 @@ impl HostNet {
             name: name.to_owned(),
             family,
             socket: open()?,
-            told: BTreeMap::new(),
+            applied_peers: BTreeMap::new(),
             heard: BTreeMap::new(),
         })
     }
@@ -147,12 +147,12 @@ impl KernelWireGuard {
     /// Updates the peers to match the plan.
     pub fn apply(&mut self, plan: &Plan) -> Result<(), HostError> {
         let current = self.status()?;
-        let changes = changes(&current, plan, &self.told);
+        let changes = changes(&current, plan, &self.applied_peers);
         for chunk in changes.chunks(PEERS_PER_MESSAGE) {
             let peers = chunk.iter().map(encode_change).collect();
             self.set(vec![WireguardAttribute::Peers(peers)], "set peers")?;
         }
-        self.told = plan.peers.clone();
+        self.applied_peers = plan.peers.clone();
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl KernelWireGuard {
         for peer in &mut peers {
             let first = LastSeen { at: now, rx: peer.rx_bytes, tx: peer.tx_bytes };
             let last_seen = self.heard.entry(peer.key).or_insert(first);
-            peer.alive = alive(last_seen, peer, self.told.get(&peer.key), now);
+            peer.alive = alive(last_seen, peer, self.applied_peers.get(&peer.key), now);
         }
         Ok(peers)
     }
@@ -452,21 +452,25 @@ mod tests {
                 .collect(),
             ..Plan::default()
         };
-        let told: BTreeMap<_, _> =
+        let applied_peers: BTreeMap<_, _> =
             [(PublicKey([1; 32]), one.clone()), (PublicKey([2; 32]), two.clone())].into();
         let roamed =
             KernelPeerStatus { endpoint: Some("9.9.9.9:9".parse().unwrap()), ..status(1, &one) };
         assert_eq!(
-            changes(&[roamed.clone(), status(2, &two)], &plan(&[(1, &one), (2, &two)]), &told),
+            changes(
+                &[roamed.clone(), status(2, &two)],
+                &plan(&[(1, &one), (2, &two)]),
+                &applied_peers
+            ),
             []
         );
         assert_eq!(
-            changes(&[roamed.clone(), status(2, &two)], &plan(&[(1, &one)]), &told),
+            changes(&[roamed.clone(), status(2, &two)], &plan(&[(1, &one)]), &applied_peers),
             [Change::Remove(PublicKey([2; 32]))]
         );
         let more = peer("1.1.1.1:1", &["10.10.1.0/24", "10.10.2.0/24"]);
         assert_eq!(
-            changes(&[roamed], &plan(&[(1, &more)]), &told),
+            changes(&[roamed], &plan(&[(1, &more)]), &applied_peers),
             [Change::Set(PublicKey([1; 32]), more, false, false)]
         );
         // Another process configured the peer, so its preshared key is unknown.

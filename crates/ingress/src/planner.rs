@@ -68,7 +68,7 @@ impl Planner {
             for (host, port) in &object.ports {
                 if owners.owner(*host, self.node) == Some(name) {
                     let serving = replicas.clone().filter(|replica| {
-                        // That node leads the port to another object.
+                        // That node forwards the port to another object.
                         owners.owner(*host, replica.node) == Some(name)
                     });
                     plan.ports.insert(*host, self.plan_port(name, *host, port, serving, local));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_membership::{Check, CheckResult, FailureDetector, ProbeResult, Request, Step};
+use smr_membership::{Check, CheckResult, FailureDetector, PingResult, Request, Step};
 use smr_model::{DownCause, Health, NodeHealth};
 use smr_placement::Nodes;
 use smr_store::Error;
@@ -185,14 +185,14 @@ async fn run_check(term: &Term, check: Check) -> CheckResult {
         }
         Check::IndirectPing { via, target } => {
             match timeout(settings.probe_timeout, pings.probe(via, target)).await {
-                Ok(Ok(true)) => CheckResult::Probed(ProbeResult::Reached),
-                Ok(Ok(false)) => CheckResult::Probed(ProbeResult::Unreachable),
+                Ok(Ok(true)) => CheckResult::Probed(PingResult::Reached),
+                Ok(Ok(false)) => CheckResult::Probed(PingResult::Unreachable),
                 Ok(Err(_)) | Err(_) => CheckResult::None,
             }
         }
         Check::Reach(node) => match timeout(settings.probe_timeout, pings.reach(node)).await {
-            Ok(true) => CheckResult::Probed(ProbeResult::Reached),
-            Ok(false) | Err(_) => CheckResult::Probed(ProbeResult::Unreachable),
+            Ok(true) => CheckResult::Probed(PingResult::Reached),
+            Ok(false) | Err(_) => CheckResult::Probed(PingResult::Unreachable),
         },
     }
 }

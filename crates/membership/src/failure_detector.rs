@@ -11,7 +11,7 @@ use std::{
 use smr_model::{DownCause, Health};
 
 use crate::{
-    Action, Observations, ProbeResult, Settings, decide,
+    Action, Observations, PingResult, Settings, decide,
     handoff::{self, Handoff},
     leader_candidates, responsive_nodes,
 };
@@ -61,7 +61,7 @@ pub enum CheckResult {
         disk_stalled: Duration,
     },
     /// The result of any other check.
-    Probed(ProbeResult),
+    Probed(PingResult),
     /// No response in time.
     None,
 }
@@ -206,7 +206,7 @@ impl FailureDetector {
             }
             Some(Purpose::Handoff(purpose)) => {
                 if let Some(handoff) = &mut self.handoff {
-                    let is_reached = answer.result() == ProbeResult::Reached;
+                    let is_reached = answer.result() == PingResult::Reached;
                     handoff.record_response(purpose, is_reached, &mut self.requests, &mut steps);
                 }
             }
@@ -233,7 +233,7 @@ impl FailureDetector {
         let mut steps = Vec::new();
         for action in decide(now, settings, &self.observations) {
             steps.push(match action {
-                Action::ProbeVia { target, via } => {
+                Action::PingVia { target, via } => {
                     if let Some(observation) = self.observations.nodes.get_mut(&target) {
                         observation.record_indirect_ping(now, via);
                     }
@@ -295,11 +295,11 @@ impl FailureDetector {
 }
 
 impl CheckResult {
-    fn result(self) -> ProbeResult {
+    fn result(self) -> PingResult {
         match self {
             Self::Probed(result) => result,
-            Self::Pong { .. } => ProbeResult::Reached,
-            Self::None => ProbeResult::NoAnswer,
+            Self::Pong { .. } => PingResult::Reached,
+            Self::None => PingResult::NoAnswer,
         }
     }
 }

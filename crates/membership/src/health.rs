@@ -40,7 +40,7 @@ pub struct Observation {
     /// How long its disk has been stalled, as last reported; zero if it is not.
     pub disk_stalled: Duration,
     /// Indirect pings of this node, by the id of the intermediary.
-    pub probes: BTreeMap<u64, IndirectPing>,
+    pub indirect_pings: BTreeMap<u64, IndirectPing>,
 }
 
 impl Observation {
@@ -49,7 +49,7 @@ impl Observation {
         if answered {
             self.last_pong = Some(now);
             self.consecutive_pongs = self.consecutive_pongs.saturating_add(1);
-            self.probes.clear();
+            self.indirect_pings.clear();
         } else {
             self.consecutive_pongs = 0;
         }
@@ -57,14 +57,14 @@ impl Observation {
 
     /// Records that an indirect ping through `via` was sent.
     pub fn record_indirect_ping(&mut self, now: Duration, via: u64) {
-        self.probes.insert(via, IndirectPing { at: now, result: None });
+        self.indirect_pings.insert(via, IndirectPing { at: now, result: None });
     }
 
     /// Records the result of an indirect ping through `via`.
-    pub fn record_result(&mut self, now: Duration, via: u64, result: ProbeResult) {
+    pub fn record_result(&mut self, now: Duration, via: u64, result: PingResult) {
         // Ignore stale responses to requests that were dropped.
-        if let Some(probe) = self.probes.get_mut(&via) {
-            *probe = IndirectPing { at: now, result: Some(result) };
+        if let Some(indirect_ping) = self.indirect_pings.get_mut(&via) {
+            *indirect_ping = IndirectPing { at: now, result: Some(result) };
         }
     }
 }
@@ -75,12 +75,12 @@ pub struct IndirectPing {
     /// Time of the request, or of the response once there is one.
     pub at: Duration,
     /// The result; `None` while in flight.
-    pub result: Option<ProbeResult>,
+    pub result: Option<PingResult>,
 }
 
 /// The result of an indirect ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProbeResult {
+pub enum PingResult {
     /// The intermediary reached the node.
     Reached,
     /// The intermediary could not reach the node either.
@@ -93,7 +93,7 @@ pub enum ProbeResult {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Send an indirect ping.
-    ProbeVia {
+    PingVia {
         /// The unresponsive node.
         target: u64,
         /// The intermediary.
@@ -207,9 +207,9 @@ pub fn leader_candidates(
         .filter(|(node, it)| **node != observations.me && view.silence(it) >= settings.down_after);
     let mut candidates: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     for (node, it) in unresponsive {
-        let reached = it.probes.iter().filter(|(_, probe)| {
-            let is_fresh = now.saturating_sub(probe.at) < settings.down_after;
-            is_fresh && probe.result == Some(ProbeResult::Reached)
+        let reached = it.indirect_pings.iter().filter(|(_, indirect_ping)| {
+            let is_fresh = now.saturating_sub(indirect_ping.at) < settings.down_after;
+            is_fresh && indirect_ping.result == Some(PingResult::Reached)
         });
         for (via, _) in reached {
             candidates.entry(*via).or_default().insert(*node);
@@ -285,19 +285,19 @@ impl HealthEvaluator<'_> {
         }
         let mut confirmed_by = None;
         let mut sent = 0;
-        for (&via, probe) in &observation.probes {
-            if self.now.saturating_sub(probe.at) >= self.settings.down_after {
+        for (&via, indirect_ping) in &observation.indirect_pings {
+            if self.now.saturating_sub(indirect_ping.at) >= self.settings.down_after {
                 continue;
             }
-            match probe.result {
+            match indirect_ping.result {
                 // The node is alive. This counts like a direct response until it becomes stale.
-                Some(ProbeResult::Reached) => return,
-                Some(ProbeResult::Unreachable) => {
+                Some(PingResult::Reached) => return,
+                Some(PingResult::Unreachable) => {
                     confirmed_by = Some(via);
                     sent += 1;
                 }
                 None => sent += 1,
-                Some(ProbeResult::NoAnswer) => {}
+                Some(PingResult::NoAnswer) => {}
             }
         }
         if silence >= self.settings.down_after
@@ -310,12 +310,12 @@ impl HealthEvaluator<'_> {
             actions.push(Action::Down { node, cause: DownCause::Silence, message });
             return;
         }
-        let wanted = self.settings.probes.max(1);
+        let wanted = self.settings.indirect_pings.max(1);
         for via in others.into_iter().filter(|via| self.is_probe_due(observation, *via)) {
             if sent >= wanted {
                 break;
             }
-            actions.push(Action::ProbeVia { target: node, via });
+            actions.push(Action::PingVia { target: node, via });
             sent += 1;
         }
     }
@@ -346,9 +346,9 @@ impl HealthEvaluator<'_> {
     /// Returns whether a new indirect ping through `via` is due, because the previous one is
     /// absent, stale or was inconclusive.
     fn is_probe_due(&self, observation: &Observation, via: u64) -> bool {
-        observation.probes.get(&via).is_none_or(|probe| {
-            let age = self.now.saturating_sub(probe.at);
-            let inconclusive = probe.result == Some(ProbeResult::NoAnswer);
+        observation.indirect_pings.get(&via).is_none_or(|indirect_ping| {
+            let age = self.now.saturating_sub(indirect_ping.at);
+            let inconclusive = indirect_ping.result == Some(PingResult::NoAnswer);
             age >= self.settings.down_after || (inconclusive && age >= self.settings.down_after / 5)
         })
     }

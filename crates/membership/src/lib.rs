@@ -45,7 +45,7 @@ mod voters;
 
 pub use failure_detector::{Check, CheckResult, FailureDetector, MemberState, Request, Step};
 pub use health::{
-    Action, IndirectPing, Observation, Observations, ProbeResult, decide, leader_candidates,
+    Action, IndirectPing, Observation, Observations, PingResult, decide, leader_candidates,
     responsive_nodes,
 };
 pub use settings::Settings;

@@ -13,7 +13,7 @@ pub struct Settings {
     /// Without an engine it can neither run replicas nor report on them.
     pub engine_down_after: Duration,
     /// Number of nodes asked to ping an unresponsive node indirectly.
-    pub probes: usize,
+    pub indirect_pings: usize,
     /// Maximum number of voters. An even number is rounded down.
     pub voters: usize,
     /// How long a voter must be down before another node gets its vote.
@@ -26,7 +26,7 @@ impl Default for Settings {
             down_after: Duration::from_secs(5),
             ready_pings: 3,
             engine_down_after: Duration::from_secs(30),
-            probes: 2,
+            indirect_pings: 2,
             voters: 5,
             replace_dead_voter_after: Duration::from_secs(300),
         }

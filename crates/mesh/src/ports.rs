@@ -109,7 +109,7 @@ pub struct PortRouting {
     pub ports: BTreeMap<HostPort, PortForwarding>,
     /// The `ports` that another program uses on this node. Only clients that other nodes forward are
     /// translated.
-    pub yielded: BTreeSet<HostPort>,
+    pub used_by_others: BTreeSet<HostPort>,
     /// Ports whose socket is about to close for a restart. New connections are dropped for 10 s, so
     /// that clients retransmit instead of being refused.
     pub paused: BTreeSet<HostPort>,

@@ -212,13 +212,13 @@ mod tests {
             (key(1), Some(key(2))),
             "accepted before anybody knows"
         );
-        let mut said = Vec::new();
+        let mut output = Vec::new();
         while let Step::Announce(next) = step(&keys, &lease, false, &HEARD) {
-            said.push((next.in_use, next.next, next.previous));
+            output.push((next.in_use, next.next, next.previous));
             lease = next;
         }
         assert_eq!(
-            said,
+            output,
             [(key(1), Some(key(2)), None), (key(2), None, Some(key(1))), (key(2), None, None)]
         );
         assert_eq!(keys.device_keys(&lease), (key(2), None));

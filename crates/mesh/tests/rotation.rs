@@ -107,14 +107,14 @@ impl World {
     fn check(&self) {
         let disk: BTreeSet<PublicKey> =
             std::iter::once(self.keys.first).chain(self.keys.second).collect();
-        let told = |lease: &AnnouncedKeys| -> BTreeSet<PublicKey> {
+        let reported = |lease: &AnnouncedKeys| -> BTreeSet<PublicKey> {
             std::iter::once(lease.in_use).chain(lease.next).chain(lease.previous).collect()
         };
-        assert!(told(&self.lease.0).is_subset(&disk), "what is announced is on disk");
+        assert!(reported(&self.lease.0).is_subset(&disk), "what is announced is on disk");
         let Some((current, other)) = self.device else { return };
         let accepted: BTreeSet<PublicKey> = std::iter::once(current).chain(other).collect();
         assert!(accepted.contains(&self.heard.0.in_use), "what the other one sends by is accepted");
-        assert!(told(&self.heard.0).contains(&current), "what the node sends by is accepted");
+        assert!(reported(&self.heard.0).contains(&current), "what the node sends by is accepted");
     }
 }
 

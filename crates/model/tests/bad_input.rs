@@ -34,7 +34,7 @@ fn every_error_gives_its_pinned_message() {
         std::fs::write("tests/bad_input.txt", &pinned).unwrap();
         return;
     }
-    for (pinned, said) in CASES.split("\n========").zip(pinned.split("\n========")) {
-        assert_eq!(said.trim_end(), pinned.trim_end());
+    for (pinned, output) in CASES.split("\n========").zip(pinned.split("\n========")) {
+        assert_eq!(output.trim_end(), pinned.trim_end());
     }
 }

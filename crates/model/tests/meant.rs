@@ -111,22 +111,23 @@ fn stored_modes_are_not_reinterpreted() {
     });
     let read = |value: &serde_json::Value| {
         let parsed = parse_value(value, &SourceName::new("patch"));
-        let said = parsed.issues.iter().map(|i| format!("{}: {i}", i.severity)).collect::<Vec<_>>();
-        (parsed.documents.into_iter().next().expect("a definition").definition, said)
+        let output =
+            parsed.issues.iter().map(|i| format!("{}: {i}", i.severity)).collect::<Vec<_>>();
+        (parsed.documents.into_iter().next().expect("a definition").definition, output)
     };
-    let (definition, said) = read(&value);
+    let (definition, output) = read(&value);
     assert!(canonical_json(&definition).contains("\"permissions\":400"));
     assert_eq!(
-        said,
+        output,
         [
             "warning: patch: spec.envs[1]: `A` is set twice, first in `envs[0]`; remove one of the two"
         ]
     );
     value["spec"]["resources"][0]["permissions"]["permissions"] = 644.into();
-    let (definition, said) = read(&value);
+    let (definition, output) = read(&value);
     assert!(canonical_json(&definition).contains("\"permissions\":644"));
     let expected = "644 is the mode 01204; for 0644 write 420, or \"0644\" in quotes";
-    assert!(said.iter().any(|said| said.ends_with(expected)), "{said:?}");
+    assert!(output.iter().any(|output| output.ends_with(expected)), "{output:?}");
 }
 
 #[test]
@@ -173,7 +174,7 @@ fn cr_line_endings_are_accepted() {
 
 #[test]
 fn invisible_characters_are_reported() {
-    let said = |data: &str| {
+    let output = |data: &str| {
         let text = format!("kind: secret\nmeta: {{group: a, name: b}}\nspec:\n  data:\n{data}\n");
         let parsed = read(&text);
         let issues: Vec<String> = parsed
@@ -196,13 +197,13 @@ fn invisible_characters_are_reported() {
         ("\u{a0}\u{a0} a: hunter2", "error 5:1 a no-break space precedes this key; indent"),
         ("    a\u{a0}: hunter2", "error 5:5 a no-break space is between this key and its `:`"),
     ] {
-        let said = said(data);
-        assert!(said.contains(expected), "{data:?}: {said}");
+        let output = output(data);
+        assert!(output.contains(expected), "{data:?}: {output}");
     }
     // No warning for explicit escapes, multi-line file contents or characters inside a value.
     for data in ["    a: \"x\\u00a0\"", "    a: |\n      x\u{a0}\n      y", "    a: 10\u{a0}000 #5"]
     {
-        assert_eq!(said(data), "", "{data:?}");
+        assert_eq!(output(data), "", "{data:?}");
     }
 }
 

@@ -253,8 +253,8 @@ mod tests {
     #[test]
     fn containers_get_resolvers_that_they_reach() {
         let behind = || HostResolver::parse("nameserver 192.0.2.53");
-        let told = |text: &str| reachable_resolvers(&HostResolver::parse(text), behind);
-        assert_eq!(told("nameserver 198.51.100.1"), [IpAddr::from([198, 51, 100, 1])]);
-        assert_eq!(told("nameserver 127.0.0.53"), [IpAddr::from([192, 0, 2, 53])]);
+        let reported = |text: &str| reachable_resolvers(&HostResolver::parse(text), behind);
+        assert_eq!(reported("nameserver 198.51.100.1"), [IpAddr::from([198, 51, 100, 1])]);
+        assert_eq!(reported("nameserver 127.0.0.53"), [IpAddr::from([192, 0, 2, 53])]);
     }
 }

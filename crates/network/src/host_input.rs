@@ -104,7 +104,7 @@ mod tests {
         let host = smr_config::Host { hostname: "n1".to_owned(), home: "/root".into() };
         let mut config = Config::parse("", "smr.toml", &host).unwrap();
         let resolver = ["172.18.0.1:10053", "172.19.0.1:10053"].map(|it| it.parse().unwrap());
-        let told = |config: &Config, resolver: &[SocketAddr]| {
+        let reported = |config: &Config, resolver: &[SocketAddr]| {
             let resolver = resolver.iter().copied().collect();
             let all = required_rules(config, &resolver, &networks);
             all.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -112,9 +112,9 @@ mod tests {
         let names =
             ["172.18.0.0/16 to 172.18.0.1 udp 10053", "172.18.0.0/16 to 172.18.0.1 tcp 10053"];
         let etcd = ["172.18.0.0/16 to 172.18.0.1 tcp 2379"];
-        assert_eq!(told(&config, &resolver), [&names[..], &etcd].concat());
-        assert_eq!(told(&config, &[]), etcd);
+        assert_eq!(reported(&config, &resolver), [&names[..], &etcd].concat());
+        assert_eq!(reported(&config, &[]), etcd);
         config.etcd.containers = false;
-        assert_eq!(told(&config, &resolver), names);
+        assert_eq!(reported(&config, &resolver), names);
     }
 }

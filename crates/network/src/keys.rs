@@ -204,10 +204,10 @@ mod tests {
     fn an_invalid_key_is_reported_and_never_shown() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(KEY_FILE), "hunter2\n").unwrap();
-        let told = Keys::load(dir.path()).err().unwrap().to_string();
+        let reported = Keys::load(dir.path()).err().unwrap().to_string();
         assert!(
-            told.contains("does not contain a WireGuard key") && !told.contains("hunter2"),
-            "{told}"
+            reported.contains("does not contain a WireGuard key") && !reported.contains("hunter2"),
+            "{reported}"
         );
         fs::remove_file(dir.path().join(KEY_FILE)).unwrap();
         fs::write(dir.path().join(NEXT_KEY_FILE), "hunter2\n").unwrap();

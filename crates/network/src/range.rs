@@ -191,19 +191,19 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_ranges_are_explained() {
-        let said = |cidr: &str, subnet_len| {
+        let output = |cidr: &str, subnet_len| {
             let range = NetworkRange { cidr: cidr.to_owned(), subnet_len };
             parse_range(&range).unwrap_err().message
         };
         assert_eq!(
-            said("10.20.0.0", None),
+            output("10.20.0.0", None),
             "the range \"10.20.0.0\" is not a network with its prefix length; write e.g. \"10.10.0.0/16\""
         );
         assert_eq!(
-            said("8.8.0.0/16", None),
+            output("8.8.0.0/16", None),
             "the range \"8.8.0.0/16\" is not a private range; use a range within 10.0.0.0/8, \
              172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, e.g. \"10.10.0.0/16\""
         );
-        assert_eq!(said("10.20.0.0/16", Some(30)), "invalid subnet length 30; expected 16 to 29");
+        assert_eq!(output("10.20.0.0/16", Some(30)), "invalid subnet length 30; expected 16 to 29");
     }
 }

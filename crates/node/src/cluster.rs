@@ -260,8 +260,8 @@ pub(crate) async fn wait_for_state(store: &Store, peers: &Peers) -> anyhow::Resu
         tokio::select! {
             _ = tokio::time::timeout(WAIT_LOG_INTERVAL, changes.changed()) => {}
             // Accept a claim without verifying it: there is no local state to check it against.
-            said = removals.wait_for(|said| !said.is_empty()) => {
-                if let Some(removal) = said.ok().and_then(|said| said.values().next().cloned()) {
+            output = removals.wait_for(|output| !output.is_empty()) => {
+                if let Some(removal) = output.ok().and_then(|output| output.values().next().cloned()) {
                     bail!(StopReason::from_claim(removal));
                 }
             }

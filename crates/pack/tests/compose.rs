@@ -167,7 +167,7 @@ fn no_field_of_an_untrusted_project_escapes_its_directory() {
             Err(refused) => refused.to_string(),
         };
         let is_said = ["outside the project directory", "neither a file nor a directory"];
-        assert!(is_said.iter().any(|said| refused.contains(said)), "{project}\n{refused}");
+        assert!(is_said.iter().any(|output| refused.contains(output)), "{project}\n{refused}");
         assert!(!refused.contains("this-machine"), "{project}\n{refused}");
     }
 }

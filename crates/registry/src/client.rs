@@ -337,8 +337,8 @@ mod tests {
 
     #[test]
     fn a_rejection_includes_the_message_of_the_registry() {
-        let said = error_message(br#"{"errors":[{"code":"DENIED","message":"not\n yours"},{}]}"#);
-        assert_eq!(said, "not yours");
+        let output = error_message(br#"{"errors":[{"code":"DENIED","message":"not\n yours"},{}]}"#);
+        assert_eq!(output, "not yours");
         assert_eq!(error_message(b"<html>"), "");
         assert_eq!(
             error_message(

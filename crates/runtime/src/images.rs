@@ -309,11 +309,11 @@ mod tests {
             ("n3".to_owned(), None),
         ];
         let list = stored(nodes, &BTreeMap::new());
-        let told = list
+        let reported = list
             .items
             .iter()
             .map(|it| format!("{} {} {}", it.image, it.digest, it.nodes.join("+")));
-        assert_eq!(told.collect::<Vec<_>>(), ["db:1 b n1", "db:1 c n2", "web:dev a n1+n2"]);
+        assert_eq!(reported.collect::<Vec<_>>(), ["db:1 b n1", "db:1 c n2", "web:dev a n1+n2"]);
         assert_eq!(list.silent, ["n3"]);
     }
 
@@ -321,8 +321,8 @@ mod tests {
     fn pushing_an_image_for_another_architecture_is_reported() {
         assert_eq!(arch_warning("web:dev", "amd64", "x86_64"), None);
         assert_eq!(arch_warning("web:dev", "", "x86_64"), None);
-        let told = arch_warning("web:dev", "arm64", "x86_64").unwrap();
-        assert!(told.contains("--platform linux/amd64"), "{told}");
+        let reported = arch_warning("web:dev", "arm64", "x86_64").unwrap();
+        assert!(reported.contains("--platform linux/amd64"), "{reported}");
     }
 
     #[test]

@@ -34,19 +34,22 @@ pub struct Alert {
     pub removed: bool,
     /// Time the leader recorded that it fired or resolved.
     #[schemars(with = "String")]
-    pub noted: Timestamp,
+    #[serde(rename = "noted")]
+    pub changed_at: Timestamp,
     /// Number of times it fired recently.
     pub times: u32,
     /// The last notification for each receiver.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub told: BTreeMap<String, Told>,
+    #[serde(rename = "told")]
+    pub last_notifications: BTreeMap<String, LastNotification>,
 }
 
 /// The last notification of an alert to one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Told {
+#[schemars(rename = "Told")]
+pub struct LastNotification {
     /// State of the notification.
-    pub state: ToldState,
+    pub state: NotificationState,
     /// Time of the notification.
     #[schemars(with = "String")]
     pub time: Timestamp,
@@ -55,13 +58,16 @@ pub struct Told {
 /// The notification state of an alert for one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum ToldState {
+#[schemars(rename = "ToldState")]
+pub enum NotificationState {
     /// A notification is in progress, or its delivery is unconfirmed.
     Sending,
     /// Notified that the alert fired.
-    Begin,
+    #[serde(rename = "begin")]
+    FiringSent,
     /// Notified that the alert resolved.
-    End,
+    #[serde(rename = "end")]
+    ResolvedSent,
 }
 
 /// Status of an alert receiver.

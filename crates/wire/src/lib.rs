@@ -25,7 +25,9 @@ mod upgrade;
 mod usage;
 mod volumes;
 
-pub use alerts::{Alert, AlertAnswer, AlertList, AlertReceiver, AlertTest, Told, ToldState};
+pub use alerts::{
+    Alert, AlertAnswer, AlertList, AlertReceiver, AlertTest, LastNotification, NotificationState,
+};
 pub use certificates::{
     AuthoritiesInfo, AuthorityInfo, CertificateAnswer, CertificateInfo, CertificateList,
     CertificateRequest, RevokeRequest, RevokeResponse, RotateAction, RotateRequest, RotationState,

@@ -81,13 +81,13 @@ impl Members {
         let (peers, _) = own_peers(dir, CLIENTS)?;
         let mut all = Self { children, members, peers };
         let founder = all.children[0].stdout.take().context("the founder's output")?;
-        let said = tokio::task::spawn_blocking(move || {
+        let output = tokio::task::spawn_blocking(move || {
             let mut line = String::new();
             BufReader::new(founder).read_line(&mut line).map(|_| line)
         });
-        let said =
-            tokio::time::timeout(START, said).await.context("members form no cluster")???;
-        ensure!(said.trim() == READY, "the founder ended or said `{}`", said.trim());
+        let output =
+            tokio::time::timeout(START, output).await.context("members form no cluster")???;
+        ensure!(output.trim() == READY, "the founder ended or said `{}`", output.trim());
         Ok(all)
     }
 

@@ -15,10 +15,10 @@ use crate::{
 /// The timeout for a no-quorum error on a busy machine.
 const SOON: Duration = Duration::from_secs(20);
 
-fn try_all(told: &mut MessageSnapshot, node: &Node<'_>, cases: &[(&str, &[&str])]) {
+fn try_all(reported: &mut MessageSnapshot, node: &Node<'_>, cases: &[(&str, &[&str])]) {
     for (name, arguments) in cases {
         let output = node.program("smrctl").args(*arguments).output().unwrap();
-        told.take(node, name, &format!("smrctl {}", arguments.join(" ")), "", &output);
+        reported.take(node, name, &format!("smrctl {}", arguments.join(" ")), "", &output);
     }
 }
 
@@ -65,15 +65,15 @@ fn errors_for_required_down_cloned_or_removed_members() {
     cluster.wait_ready().unwrap();
     cluster.wait_voters(3).unwrap();
     cluster[1].apply(GOOD).unwrap();
-    let mut told = MessageSnapshot::new("members.txt");
+    let mut reported = MessageSnapshot::new("members.txt");
 
     // ---- all members are up
     let before = objects(&cluster[1]);
     let again = Attempt { token: Some(&token), ip: "10.77.0.2", ..ATTEMPT };
     let output = Joiner::new(&rig[2], &cluster[2]).join(&again);
-    told.take(&cluster[2], "token: used up", "smr start", "", &output);
+    reported.take(&cluster[2], "token: used up", "smr start", "", &output);
     try_all(
-        &mut told,
+        &mut reported,
         &cluster[1],
         &[
             ("node: removal of one that is ready", &["node", "rm", "n2"]),
@@ -92,7 +92,7 @@ fn errors_for_required_down_cloned_or_removed_members() {
     };
     wait_health(&cluster, "down");
     try_all(
-        &mut told,
+        &mut reported,
         &cluster[1],
         &[("cluster: the lead to one that is down", &["cluster", "transfer", "n2"])],
     );
@@ -124,13 +124,13 @@ fn errors_for_required_down_cloned_or_removed_members() {
         ("no majority: revoke", &["cert", "revoke", "n2"]),
         ("no majority: removal", &["node", "rm", "n2", "--force"]),
     ];
-    try_all(&mut told, &cluster[1], alone);
+    try_all(&mut reported, &cluster[1], alone);
     let each = begun.elapsed() / u32::try_from(alone.len()).unwrap();
     assert!(each < SOON, "a refusal takes {each:?}");
     let attempt =
         Attempt { token: Some(&fresh), name: "n4", ip: "10.77.0.1", patience: "10s", ..ATTEMPT };
     let output = Joiner::new(&rig[1], &cluster[1]).join(&attempt);
-    told.take(&cluster[1], "no majority: join", "smr start", "", &output);
+    reported.take(&cluster[1], "no majority: join", "smr start", "", &output);
     assert_eq!(objects(&cluster[1]), before, "nothing was changed");
 
     // ---- a stale copy of the data directory
@@ -149,10 +149,16 @@ fn errors_for_required_down_cloned_or_removed_members() {
         command.env("HOME", cluster[2].dir().join("home")).env("NO_COLOR", "1");
         command.output().unwrap()
     };
-    told.take(&cluster[2], "a copy of a data directory", "smr start", "", &start(&cluster));
+    reported.take(&cluster[2], "a copy of a data directory", "smr start", "", &start(&cluster));
     copied(&original, &cluster[2].data_dir());
     fs::remove_file(cluster[2].data_dir().join("node.json")).unwrap();
-    told.take(&cluster[2], "a joined node without its record", "smr start", "", &start(&cluster));
+    reported.take(
+        &cluster[2],
+        "a joined node without its record",
+        "smr start",
+        "",
+        &start(&cluster),
+    );
     copied(&original, &cluster[2].data_dir());
     cluster.node(2).restart().unwrap();
     cluster.wait_ready().unwrap();
@@ -162,7 +168,7 @@ fn errors_for_required_down_cloned_or_removed_members() {
     cluster.wait_voters(1).unwrap();
     wait_lead(&cluster);
     try_all(
-        &mut told,
+        &mut reported,
         &cluster[1],
         &[("cluster: the lead to one without a vote", &["cluster", "transfer", "n2"])],
     );
@@ -171,6 +177,6 @@ fn errors_for_required_down_cloned_or_removed_members() {
 
     // ---- a member that was removed
     cluster[1].ok(&["node", "rm", "n2"]).unwrap();
-    told.take(&cluster[2], "a member that was removed", "smr start", "", &start(&cluster));
-    told.pinned();
+    reported.take(&cluster[2], "a member that was removed", "smr start", "", &start(&cluster));
+    reported.pinned();
 }

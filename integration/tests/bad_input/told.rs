@@ -49,15 +49,19 @@ impl MessageSnapshot {
     /// Compares the messages with the snapshot; `SMR_REGENERATE=1` rewrites it.
     #[track_caller]
     pub(crate) fn pinned(&self) {
-        let (path, told) = (&self.path, &self.text);
+        let (path, reported) = (&self.path, &self.text);
         if std::env::var_os("SMR_REGENERATE").is_some() {
-            fs::write(path, told).unwrap();
+            fs::write(path, reported).unwrap();
         }
         let expected = fs::read_to_string(path).unwrap_or_default();
-        for (got, want) in told.split("### ").zip(expected.split("### ")) {
+        for (got, want) in reported.split("### ").zip(expected.split("### ")) {
             assert_eq!(got, want, "`SMR_REGENERATE=1` pins the new message");
         }
-        assert_eq!(told.len(), expected.len(), "cases were added or removed; `SMR_REGENERATE=1`");
+        assert_eq!(
+            reported.len(),
+            expected.len(),
+            "cases were added or removed; `SMR_REGENERATE=1`"
+        );
     }
 }
 

@@ -61,7 +61,7 @@ fn jobs_run_once_and_external_networks_are_found() {
              deploy: {{placement: {{constraints: ['node.name==n{host}']}}}}}}\n  \
              loader: {{{SLEEPER}, network_mode: 'service:tunnel', depends_on: [tunnel]}}\n"
         );
-        let said = apply(&name, &text);
+        let message = apply(&name, &text);
         let (loader, tunnel) = (format!("{name}-loader-1"), format!("{name}-tunnel-1"));
         let expected = [(loader.clone(), host), (tunnel.clone(), host)];
         assert_eq!(cluster.running(&name).unwrap(), expected);
@@ -72,7 +72,7 @@ fn jobs_run_once_and_external_networks_are_found() {
         assert_eq!(namespace(&loader), namespace(&tunnel));
         // Node names do not resolve, so the port is shown with the address of its host.
         let address = format!("tunnel: http://{}:8080", rig[host].address());
-        assert!(said.lines().any(|line| line == address), "{said}");
+        assert!(message.lines().any(|line| line == address), "{message}");
     }
 
     let (_, host) = cluster.running("jobs-web-1").unwrap().remove(0);

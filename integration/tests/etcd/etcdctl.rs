@@ -27,8 +27,8 @@ fn text(output: &Output) -> String {
 /// Runs `etcdctl`, which must succeed, and returns its stdout.
 async fn etcdctl(address: SocketAddr, arguments: &[&str]) -> String {
     let output = run(command(address, arguments)).await;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{arguments:?}: {said}");
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{arguments:?}: {message}");
     text(&output)
 }
 
@@ -107,8 +107,8 @@ async fn other_users_of_the_host_read_and_change_nothing() {
         &["compact", &revision.to_string()],
     ] {
         let output = as_nobody(refused).await;
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("etcdserver: permission denied"), "{refused:?}: {output:?}");
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(message.contains("etcdserver: permission denied"), "{refused:?}: {output:?}");
     }
     assert_eq!(ours.store.revision(), revision);
     ours.stop().await;
@@ -147,8 +147,8 @@ async fn watches_report_past_and_live_events() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut expect = async |wanted: &[&str]| {
         for line in wanted {
-            let told = timeout(Duration::from_secs(10), lines.next_line()).await.unwrap();
-            assert_eq!(told.unwrap().unwrap(), *line);
+            let reported = timeout(Duration::from_secs(10), lines.next_line()).await.unwrap();
+            assert_eq!(reported.unwrap().unwrap(), *line);
         }
     };
     expect(&["PUT", A, "old"]).await;
@@ -206,9 +206,9 @@ async fn members_and_status_are_reported() {
     assert!(refused.contains("root user does not exist"), "{refused}");
     for unsupported in [&["defrag"][..], &["member", "remove", "1"], &["alarm", "disarm"]] {
         let output = run(command(at, unsupported)).await;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
         let fine = unsupported[0] == "alarm" && output.status.success();
-        assert!(fine || said.contains("nimplemented"), "{unsupported:?}: {said}");
+        assert!(fine || message.contains("nimplemented"), "{unsupported:?}: {message}");
     }
     ours.stop().await;
 }

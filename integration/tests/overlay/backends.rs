@@ -20,8 +20,8 @@ struct Plain {
 
 fn run(rig: &Rig, host: u32, line: &str) -> String {
     let output = rig[host].command("sh").args(["-c", line]).output().unwrap();
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{line}: {told}");
+    let reported = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{line}: {reported}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -67,8 +67,8 @@ fn check(backend: &Plain) {
     let seen: Vec<_> = capture.end().iter().filter_map(|frame| outer(frame)).collect();
     assert!(!seen.is_empty(), "the switch reads along");
     assert!(seen.iter().all(|it| *it == backend.outer), "{seen:?}");
-    let told = cluster[2].ok(&["net", "status"]).unwrap();
-    assert!(told.contains(&format!("{name}, NOT ENCRYPTED")), "{told}");
+    let reported = cluster[2].ok(&["net", "status"]).unwrap();
+    assert!(reported.contains(&format!("{name}, NOT ENCRYPTED")), "{reported}");
     assert!(cluster[2].log().contains("does not encrypt"));
     let known = status(&cluster, 2);
     assert_eq!(known["problems"], Value::Array(vec![]), "{known}");
@@ -176,8 +176,8 @@ fn an_unusable_backend_is_explained_once() {
             text.ends_with("containers on this node cannot reach containers on other nodes"),
             "{text}"
         );
-        let told = cluster[2].ok(&["net", "status"]).unwrap();
-        assert!(told.contains("wireguard-kernel, not forwarding packets"), "{told}");
+        let reported = cluster[2].ok(&["net", "status"]).unwrap();
+        assert!(reported.contains("wireguard-kernel, not forwarding packets"), "{reported}");
     }
     // Switch to the other backend, keeping the key and subnet.
     start_with(&mut cluster, "wireguard");

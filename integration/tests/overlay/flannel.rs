@@ -35,8 +35,8 @@ fn a_flannel_peer_with_another_wireguard_exchanges_pings_with_containers() {
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "etcdctl {line:?}: {printed}{told}");
+        let reported = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "etcdctl {line:?}: {printed}{reported}");
         printed
     };
     let there = |program: &str, line: &str| {
@@ -44,8 +44,8 @@ fn a_flannel_peer_with_another_wireguard_exchanges_pings_with_containers() {
         command.arg(format!("--net=/proc/{stranger}/ns/net")).arg("--").arg(program);
         let output = command.args(line.split_whitespace()).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{program} {line}: {printed}{told}");
+        let reported = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{program} {line}: {printed}{reported}");
         printed
     };
 

@@ -36,11 +36,11 @@ struct Lines {
 impl Lines {
     fn start(from: u32, to: u32, at: Ipv4Addr) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (told, ready) = mpsc::channel();
+        let (reported, ready) = mpsc::channel();
         let (arrived, arrivals) = mpsc::channel();
         let sink = inside(to, move || {
             let listener = TcpListener::bind(("0.0.0.0", PORT)).unwrap();
-            told.send(()).unwrap();
+            reported.send(()).unwrap();
             let (stream, _) = listener.accept().unwrap();
             for (number, line) in BufReader::new(stream).lines().enumerate() {
                 assert_eq!(line.unwrap(), number.to_string(), "nothing is lost");
@@ -136,8 +136,8 @@ fn keys_rotate_during_an_open_stream() {
     // All at once.
     let (before, begun) = (keys(&cluster), Instant::now());
     lines.pause();
-    let told = cluster[1].ok(&["net", "rotate-key", "--all"]).unwrap();
-    assert_eq!(told.lines().count(), 3, "{told}");
+    let reported = cluster[1].ok(&["net", "rotate-key", "--all"]).unwrap();
+    assert_eq!(reported.lines().count(), 3, "{reported}");
     for host in 1..=3 {
         wait_changed(&cluster, host, &before[&host]);
     }

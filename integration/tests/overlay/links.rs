@@ -175,9 +175,9 @@ fn a_host_that_the_leader_cannot_reach_keeps_working() {
     let is_second = |node: u32| {
         let own = format!("shop-web-{node}");
         wait(&format!("the change on host {node}"), LIMIT, || {
-            let said = rig[node].docker().exec(&own, &["sh", "-c", "echo $SAY"]);
-            let said = said.map_err(|error| format!("{error:#}"))?.output;
-            if said.trim() == "second" { Ok(()) } else { Err(said) }
+            let message = rig[node].docker().exec(&own, &["sh", "-c", "echo $SAY"]);
+            let message = message.map_err(|error| format!("{error:#}"))?.output;
+            if message.trim() == "second" { Ok(()) } else { Err(message) }
         })
         .unwrap();
     };

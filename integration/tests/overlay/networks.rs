@@ -223,8 +223,8 @@ fn user_defined_networks_span_hosts_and_are_isolated() {
             .all(|subnet| subnet.starts_with("10.10.19") || subnet.starts_with("10.10.20")),
         "{front:?}"
     );
-    let told = cluster[1].ok(&["net", "status"]).unwrap();
-    assert!(told.contains("smr0-back") && told.contains(&back["n1"]), "{told}");
+    let reported = cluster[1].ok(&["net", "status"]).unwrap();
+    assert!(reported.contains("smr0-back") && reported.contains(&back["n1"]), "{reported}");
 
     // Outbound connectivity and the MTU are the same as on `cluster`.
     let (host, name) =
@@ -318,8 +318,8 @@ fn invalid_networks_are_explained() {
         (", options: {vxlanid: '7'}", "driver `overlay` has no option `vxlanid`"),
         (", options: {encrypted: 'false'}", "determined by `overlay.backend`"),
     ] {
-        let told = refused(spec);
-        assert!(told.contains(why), "{spec}: {told}");
+        let reported = refused(spec);
+        assert!(reported.contains(why), "{spec}: {reported}");
     }
 
     // The pool fits one node but two need it: the second reports the reason.

@@ -75,9 +75,9 @@ fn the_range_changes_only_when_it_is_unused() {
     ip(&rig, 3, "link del elsewhere");
 
     // With no conflicts: dry run, confirmation, change.
-    let said = set(&cluster, &["--dry-run"]);
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.stdout.contains("nodes that get a new subnet: n1, n2, n3"), "{said:?}");
+    let message = set(&cluster, &["--dry-run"]);
+    assert_eq!(message.code, 0, "{message:?}");
+    assert!(message.stdout.contains("nodes that get a new subnet: n1, n2, n3"), "{message:?}");
     let asked = set(&cluster, &[]);
     assert_eq!(asked.code, 2, "nobody is there to say yes: {asked:?}");
     assert_eq!(status(&cluster, 1)["cidr"], "10.10.0.0/16");

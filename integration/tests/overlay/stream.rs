@@ -23,11 +23,11 @@ fn an_open_stream_survives_restarts_of_either_node() {
     let Some(rig) = Rig::require(3) else { return };
     let mut cluster = form(&rig);
     let (to, stop) = (address(&rig, 2, "shop-web-2"), Arc::new(AtomicBool::new(false)));
-    let (told, ready) = mpsc::channel();
+    let (reported, ready) = mpsc::channel();
     let (arrived, arrivals) = mpsc::channel();
     let sink = inside(pid(&rig, 2, "shop-web-2"), move || {
         let listener = TcpListener::bind(("0.0.0.0", PORT)).unwrap();
-        told.send(()).unwrap();
+        reported.send(()).unwrap();
         let (stream, _) = listener.accept().unwrap();
         for (number, line) in BufReader::new(stream).lines().enumerate() {
             assert_eq!(line.unwrap(), number.to_string(), "nothing is lost");

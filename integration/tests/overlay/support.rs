@@ -252,7 +252,8 @@ fn echo(number: u16) -> Vec<u8> {
 /// Returns the sequence number if `packet` is a reply from `from` to one of our requests.
 fn echoed(packet: &[u8], from: Ipv4Addr) -> Option<u16> {
     let header = usize::from(packet.first()? & 0x0f) * 4;
-    let told = packet.get(header..header + 8)?;
-    let is_ours = told[0] == 0 && told[4..6] == [0x73, 0x6d] && packet[12..16] == from.octets();
-    is_ours.then(|| u16::from_be_bytes([told[6], told[7]]))
+    let reported = packet.get(header..header + 8)?;
+    let is_ours =
+        reported[0] == 0 && reported[4..6] == [0x73, 0x6d] && packet[12..16] == from.octets();
+    is_ours.then(|| u16::from_be_bytes([reported[6], reported[7]]))
 }

@@ -94,11 +94,11 @@ fn by_tcp(rig: &Rig, by: u32, name: &str, file: &str, bytes: usize, wanted: &str
 fn by_udp(from: u32, at: u32, to: Ipv4Addr, bytes: Vec<u8>) -> (Vec<u8>, usize, Duration) {
     const PORT: u16 = 7100;
     let (total, chunks) = (bytes.len(), bytes.len().div_ceil(CHUNK));
-    let (told, ready) = std::sync::mpsc::channel();
+    let (reported, ready) = std::sync::mpsc::channel();
     let receiver = crate::support::inside(at, move || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        told.send(()).unwrap();
+        reported.send(()).unwrap();
         let mut whole = vec![0; total];
         let mut have = vec![false; chunks];
         let mut missing = chunks;

@@ -34,8 +34,8 @@ fn wg(rig: &Rig, cluster: &Cluster<'_>, host: u32, arguments: &[&str]) -> Result
     let mut command = rig[host].command("nsenter");
     let output = command.args([&mounts, "--", "wg"]).args(arguments).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(printed) } else { Err(format!("{printed}{said}")) }
+    let message = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() { Ok(printed) } else { Err(format!("{printed}{message}")) }
 }
 
 #[test]

@@ -39,8 +39,8 @@ fn the_binary_is_installed_where_the_unit_allows_replacing_it() {
     let writes = unit.lines().find(|line| line.starts_with("ReadWritePaths=")).unwrap();
     assert!(writes.contains("/usr/lib/smr"), "{writes}");
     for name in ["smr", "smrctl", "smrmgr"] {
-        let said = output(Command::new(tree.join("usr/bin").join(name)).arg("--version"));
-        assert!(said.starts_with(name), "{said}");
+        let message = output(Command::new(tree.join("usr/bin").join(name)).arg("--version"));
+        assert!(message.starts_with(name), "{message}");
     }
 
     assert_eq!(read("DEBIAN/conffiles"), "/etc/smr/smr.toml\n");

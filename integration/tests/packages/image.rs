@@ -46,9 +46,9 @@ fn an_engine_loads_it_and_runs_a_node_that_becomes_healthy() {
     assert_eq!(docker.image_label("smr:dev", title).as_deref(), Some("smr"));
     let image = docker.call("GET", "/images/smr:dev/json", None).unwrap();
     let version = image["Config"]["Labels"]["org.opencontainers.image.version"].as_str().unwrap();
-    let said =
+    let message =
         output(lab.docker_cli().args(["run", "--rm", &format!("smr:{version}"), "--version"]));
-    assert!(said.contains(version), "{said}");
+    assert!(message.contains(version), "{message}");
 
     let socket = docker.socket().display();
     let binds = [format!("{socket}:/var/run/docker.sock"), "smr:/var/lib/smr".to_owned()];

@@ -20,8 +20,8 @@ fn a_release_is_complete_and_its_checksums_match() {
     let archive = names.iter().find(|name| name.ends_with(".tar.gz")).unwrap();
     output(Command::new("tar").args(["-xzf", archive]).current_dir(&out));
     let unpacked = out.join(archive.strip_suffix(".tar.gz").unwrap());
-    let said = output(Command::new(unpacked.join("smrctl")).arg("--version"));
-    assert!(said.starts_with("smrctl "), "{said}");
+    let message = output(Command::new(unpacked.join("smrctl")).arg("--version"));
+    assert!(message.starts_with("smrctl "), "{message}");
     for path in ["smr.service", "man/smr.1", "completions/smrctl.bash", "LICENSE"] {
         assert!(unpacked.join(path).exists(), "no `{path}`");
     }

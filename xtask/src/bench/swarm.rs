@@ -40,7 +40,7 @@ impl<'rig> Swarm<'rig> {
             wait("the swarm to be left", LIMIT, || {
                 let left = host.docker().call("POST", "/swarm/leave?force=1", None);
                 match left.map_err(|error| format!("{error:#}")) {
-                    Err(said) if !said.contains("not part of a swarm") => Err(said),
+                    Err(message) if !message.contains("not part of a swarm") => Err(message),
                     _ => Ok(()),
                 }
             })?;

@@ -36,8 +36,8 @@ fn control(program: &Binary, version: &str, size: &str) -> Result<String> {
     let depends = if program.is_static() {
         String::new()
     } else {
-        let said = output(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
-        let c_library = said.trim().trim_start_matches("glibc ");
+        let message = output(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
+        let c_library = message.trim().trim_start_matches("glibc ");
         format!("Depends: libc6 (>= {c_library}), libgcc-s1\n")
     };
     // The engine is only recommended: it may be installed another way, and the node waits for it.

@@ -432,9 +432,9 @@ mod tests {
         queue.record_listing(5, Some(Vec::new()), start);
         assert_eq!(names(&queue.take_due(start)), ["list 6"]);
         queue.record_listing(6, Some(Vec::new()), start);
-        let told = queue.inventory();
-        assert_eq!(told.state_of(&volume("data").0, 6).0, MadeState::Ready);
-        assert_eq!(told.state_of(&volume("slow").0, 6).0, MadeState::Making);
+        let reported = queue.inventory();
+        assert_eq!(reported.state_of(&volume("data").0, 6).0, MadeState::Ready);
+        assert_eq!(reported.state_of(&volume("slow").0, 6).0, MadeState::Making);
         queue.record_outcome(&volume("slow").0, outcome(MadeState::Failed), start);
         assert_eq!(queue.inventory().state_of(&volume("slow").0, 6), (MadeState::Failed, "why"));
         assert_eq!(queue.next_due(), Some(start + MIN_RETRY_DELAY));

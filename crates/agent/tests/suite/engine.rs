@@ -24,10 +24,10 @@ async fn after_an_outage_each_dead_replica_is_restarted_once() {
     let before = node.ids();
     node.engine.set_reachable(false);
     node.engine_is(down).await;
-    let told = |s: &smr_model::ReplicaStatus| {
+    let reported = |s: &smr_model::ReplicaStatus| {
         s.reason.as_ref().is_some_and(|r| r.code == "EngineUnavailable")
     };
-    node.until("all say why nothing is known", |all| all.values().all(told)).await;
+    node.until("all say why nothing is known", |all| all.values().all(reported)).await;
     for name in before.keys() {
         node.engine.kill(name, 137);
     }
@@ -39,7 +39,7 @@ async fn after_an_outage_each_dead_replica_is_restarted_once() {
     })
     .await;
     let statuses =
-        node.until("twenty run again", |all| all_run(all) && !all.values().any(told)).await;
+        node.until("twenty run again", |all| all_run(all) && !all.values().any(reported)).await;
     assert_eq!(node.engine.names().len(), 20);
     assert!(statuses.values().all(|s| s.quick_deaths == 0), "the engine died, not they");
 }

@@ -106,7 +106,7 @@ async fn infrastructure_of_unreadable_objects_is_kept() {
     // The agent checks existing networks and volumes before it creates one.
     node.apply(&(VOLUME.replace("data", "other") + &containers("api", "1", 1, ""))).await;
     // `job` can be read; the volume it mounts cannot.
-    let told = |all: &crate::support::Statuses| {
+    let reported = |all: &crate::support::Statuses| {
         let is_told = |name: &str| {
             let reason = all.get(name).and_then(|status| status.reason.as_ref());
             reason.is_some_and(|reason| reason.code == "UnreadableObject")
@@ -115,7 +115,7 @@ async fn infrastructure_of_unreadable_objects_is_kept() {
             && is_told("shop-job-1")
             && all.get("shop-api-1").is_some_and(|api| api.state == ReplicaState::Running)
     };
-    node.until("two say why they stay as they are, the third runs", told).await;
+    node.until("two say why they stay as they are, the third runs", reported).await;
     // The agent removes obsolete volumes after it has created the desired ones.
     node.remove(Kind::Volume, "shop", "other").await;
     let gone = async {

@@ -43,8 +43,10 @@ async fn a_creation_failure_and_its_resolution_are_reported() {
     node.engine.fail(Operation::EnsureNetwork, 2, ErrorClass::Refused);
     node.apply(&(NETWORK.to_owned() + VOLUME)).await;
     let revision = node.control.revision();
-    until(&node, "failed", |told| told.state_of(&front(), revision).0 == MadeState::Failed).await;
-    until(&node, "ready", |told| told.state_of(&front(), revision).0 == MadeState::Ready).await;
+    until(&node, "failed", |reported| reported.state_of(&front(), revision).0 == MadeState::Failed)
+        .await;
+    until(&node, "ready", |reported| reported.state_of(&front(), revision).0 == MadeState::Ready)
+        .await;
     let query = smr_wire::EventQuery { resource: Some(front().to_string()), ..Default::default() };
     let events = node.control.events(&query).await.unwrap().items.into_iter();
     let kinds: Vec<String> = events.map(|event| event.kind).collect();
@@ -56,7 +58,7 @@ async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone
     let node = Node::start().await;
     let data = ObjectKey::new(Kind::Volume, "shop", "data");
     node.apply(VOLUME).await;
-    until(&node, "unused", |told| told.state_of(&data, 0).0 == MadeState::Unused).await;
+    until(&node, "unused", |reported| reported.state_of(&data, 0).0 == MadeState::Unused).await;
     assert_eq!(node.engine.list_volumes().await.unwrap(), [], "nobody here uses it");
     let uses = "volumes: [{name: data, type: volume, mountPoint: /data}]";
     node.apply(&containers("web", "1", 1, uses)).await;
@@ -64,18 +66,20 @@ async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone
     node.remove(Kind::Containers, "shop", "web").await;
     node.until("no replica is left", |all| all.is_empty()).await;
     node.apply(&VOLUME.replace("local", "local, driver_opts: {size: 1g}")).await;
-    let told =
-        until(&node, "differs", |told| told.state_of(&data, 0).0 == MadeState::Differs).await;
+    let reported =
+        until(&node, "differs", |reported| reported.state_of(&data, 0).0 == MadeState::Differs)
+            .await;
     assert!(
-        told.state_of(&data, 0)
+        reported
+            .state_of(&data, 0)
             .1
             .contains("option `size` differs; an existing volume cannot be changed"),
-        "{told:?}"
+        "{reported:?}"
     );
     node.engine.fail(Operation::RemoveVolume, 2, ErrorClass::Conflict);
     node.remove(Kind::Volume, "shop", "data").await;
     let revision = node.control.revision();
-    until(&node, "gone", |told| told.leftover_reason(&data, revision).is_none()).await;
+    until(&node, "gone", |reported| reported.leftover_reason(&data, revision).is_none()).await;
     assert_eq!(node.engine.list_volumes().await.unwrap(), []);
 }
 
@@ -106,9 +110,14 @@ async fn a_network_that_would_disconnect_the_host_is_never_created() {
             NETWORK.to_owned()
         };
         node.apply(&text).await;
-        let told =
-            until(&node, "refused", |told| told.state_of(&front(), 0).0 == MadeState::Failed).await;
-        assert!(told.state_of(&front(), 0).1.contains("is where the nodes are"), "{told:?}");
+        let reported = until(&node, "refused", |reported| {
+            reported.state_of(&front(), 0).0 == MadeState::Failed
+        })
+        .await;
+        assert!(
+            reported.state_of(&front(), 0).1.contains("is where the nodes are"),
+            "{reported:?}"
+        );
         assert_eq!(node.engine.list_networks().await.unwrap(), []);
     }
 }

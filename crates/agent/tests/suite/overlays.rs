@@ -26,11 +26,11 @@ fn set(node: &Node, back: ClusterNetwork) {
 }
 
 async fn until_told(node: &Node, why: &str) {
-    let told = |all: &Statuses| {
+    let reported = |all: &Statuses| {
         let reason = all.get("shop-web-1").and_then(|status| status.reason.as_ref());
         reason.is_some_and(|reason| reason.message.contains(why))
     };
-    node.until(why, told).await;
+    node.until(why, reported).await;
 }
 
 #[tokio::test]

@@ -12,15 +12,15 @@ use crate::support::{DEADLINE, Node, containers};
 async fn until(node: &Node, what: &str, wanted: impl Fn(&NodeVolumes) -> bool) -> NodeVolumes {
     let mut changes =
         node.control.store().watch(KeyRange::prefix(keyspace::VOLUMES), None).unwrap();
-    let told = || node.control.node_volumes().unwrap().remove(&1).unwrap_or_default();
+    let reported = || node.control.node_volumes().unwrap().remove(&1).unwrap_or_default();
     let met = async {
-        while !wanted(&told()) {
+        while !wanted(&reported()) {
             changes.next().await.unwrap().unwrap();
         }
-        told()
+        reported()
     };
     let met = tokio::time::timeout(DEADLINE, met).await;
-    met.unwrap_or_else(|_| panic!("{what}: {:?}", told()))
+    met.unwrap_or_else(|_| panic!("{what}: {:?}", reported()))
 }
 
 /// Simulates the leader's volume search for an unassigned replica.
@@ -44,7 +44,7 @@ async fn search(node: &Node, volumes: &[&str]) -> u64 {
 #[tokio::test]
 async fn a_volume_search_is_answered_from_the_current_engine_state() {
     let node = Node::start().await;
-    until(&node, "a first list", |told| told.revision > 0).await;
+    until(&node, "a first list", |reported| reported.revision > 0).await;
     for name in ["empty", "other", "stuck"] {
         node.engine.add_foreign_volume(name);
     }
@@ -53,8 +53,8 @@ async fn a_volume_search_is_answered_from_the_current_engine_state() {
     node.until_running(&["shop-web-1"]).await;
 
     let asked = search(&node, &["empty", "full", "none"]).await;
-    let told = until(&node, "an answer", |told| told.revision > asked).await;
-    let has_data = |name: &str| told.volumes.get(name).map(|it| it.has_data);
+    let reported = until(&node, "an answer", |reported| reported.revision > asked).await;
+    let has_data = |name: &str| reported.volumes.get(name).map(|it| it.has_data);
     assert_eq!(has_data("empty"), Some(Some(false)));
     assert_eq!(has_data("full"), Some(Some(true)));
     assert_eq!(has_data("other"), Some(None), "nobody asked");
@@ -63,6 +63,6 @@ async fn a_volume_search_is_answered_from_the_current_engine_state() {
     // If the check fails, the volume is reported as having data.
     node.engine.fail(Operation::VolumeIsEmpty, 1, ErrorClass::Refused);
     let asked = search(&node, &["stuck"]).await;
-    let told = until(&node, "another answer", |told| told.revision > asked).await;
-    assert_eq!(told.volumes["stuck"].has_data, Some(true));
+    let reported = until(&node, "another answer", |reported| reported.revision > asked).await;
+    assert_eq!(reported.volumes["stuck"].has_data, Some(true));
 }

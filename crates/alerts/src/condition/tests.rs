@@ -183,16 +183,16 @@ fn at(second: i64) -> Timestamp {
 fn messages(cluster: impl Fn(i64) -> ClusterView) -> Vec<String> {
     let [after, waiting, quiet] = [10, 60, 60].map(std::time::Duration::from_secs);
     let timing = Timing { after, waiting, quiet };
-    let (mut book, mut sent) = (AlertState::default(), Vec::new());
+    let (mut alert_state, mut sent) = (AlertState::default(), Vec::new());
     for second in 0..1200 {
-        book.evaluate(
-            &cluster(second).evaluate(&book.active(), at(second)),
+        alert_state.evaluate(
+            &cluster(second).evaluate(&alert_state.active(), at(second)),
             &[],
             &timing,
             at(second),
         );
-        let news = book.pending_for("ops");
-        book.record_delivery("ops", &news, Delivery::Accepted, at(second));
+        let news = alert_state.pending_for("ops");
+        alert_state.record_delivery("ops", &news, Delivery::Accepted, at(second));
         sent.extend(news.fired.iter().map(|it| format!("{second} begun {}", it.object)));
         sent.extend(news.resolved.iter().map(|it| format!("{second} ended {}", it.object)));
     }

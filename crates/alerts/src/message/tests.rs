@@ -15,9 +15,9 @@ pub(crate) fn alert(index: usize) -> Alert {
         since: time("2026-12-21T21:04:11Z"),
         ended: None,
         removed: false,
-        noted: time("2026-12-21T21:04:21Z"),
+        changed_at: time("2026-12-21T21:04:21Z"),
         times: 1,
-        told: BTreeMap::new(),
+        last_notifications: BTreeMap::new(),
     }
 }
 

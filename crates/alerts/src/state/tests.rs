@@ -31,25 +31,26 @@ fn evaluation(objects: &[&str]) -> Evaluation {
 }
 
 struct Story {
-    book: AlertState,
+    alert_state: AlertState,
     receivers: Vec<String>,
 }
 
 impl Story {
     fn new() -> Self {
-        Self { book: AlertState::default(), receivers: vec!["ops".to_owned()] }
+        Self { alert_state: AlertState::default(), receivers: vec!["ops".to_owned()] }
     }
 
     fn look(&mut self, second: i64, objects: &[&str]) -> Option<i64> {
-        let wake = self.book.evaluate(&evaluation(objects), &self.receivers, &TIMING, at(second));
+        let wake =
+            self.alert_state.evaluate(&evaluation(objects), &self.receivers, &TIMING, at(second));
         wake.map(|wake| wake.as_second() - at(0).as_second())
     }
 
     /// Sends the pending notifications to `ops`. Returns the numbers of fired and resolved alerts.
     fn send(&mut self, second: i64) -> (usize, usize) {
-        let news = self.book.pending_for("ops");
-        self.book.mark_sending("ops", &news, at(second));
-        self.book.record_delivery("ops", &news, Delivery::Accepted, at(second));
+        let news = self.alert_state.pending_for("ops");
+        self.alert_state.mark_sending("ops", &news, at(second));
+        self.alert_state.record_delivery("ops", &news, Delivery::Accepted, at(second));
         (news.fired.len(), news.resolved.len())
     }
 }
@@ -69,7 +70,7 @@ fn an_alert_is_sent_once_when_it_fires_and_once_when_it_resolves() {
     assert_eq!(it.send(265), (0, 1));
     assert_eq!(it.send(300), (0, 0));
     it.look(260 + 3600, &[]);
-    assert_eq!(it.book.unsaved_changes(), [("a", None)], "and forgotten");
+    assert_eq!(it.alert_state.unsaved_changes(), [("a", None)], "and forgotten");
 }
 
 #[test]
@@ -79,14 +80,14 @@ fn brief_conditions_never_fire_and_waiting_ones_get_more_time() {
     it.look(9, &[]);
     it.look(20, &["a"]);
     it.look(29, &[]);
-    assert!(it.book.unsaved_changes().is_empty());
+    assert!(it.alert_state.unsaved_changes().is_empty());
     let waits =
         Evaluation { conditions: [("w".to_owned(), wrong(true))].into(), ..Evaluation::default() };
-    let mut follow = |second| it.book.evaluate(&waits, &[], &TIMING, at(second));
+    let mut follow = |second| it.alert_state.evaluate(&waits, &[], &TIMING, at(second));
     follow(40);
     assert_eq!(follow(99), Some(at(100)));
     follow(100);
-    assert_eq!(it.book.pending_for("ops").fired.len(), 1);
+    assert_eq!(it.alert_state.pending_for("ops").fired.len(), 1);
 }
 
 #[test]
@@ -108,13 +109,13 @@ fn a_rejected_message_is_retried_and_only_fired_alerts_resolve() {
     let mut it = Story::new();
     it.look(0, &["a"]);
     it.look(10, &["a"]);
-    let news = it.book.pending_for("ops");
-    it.book.mark_sending("ops", &news, at(10));
-    it.book.record_delivery("ops", &news, Delivery::Refused, at(11));
-    assert_eq!(it.book.pending_for("ops").fired.len(), 1);
+    let news = it.alert_state.pending_for("ops");
+    it.alert_state.mark_sending("ops", &news, at(10));
+    it.alert_state.record_delivery("ops", &news, Delivery::Refused, at(11));
+    assert_eq!(it.alert_state.pending_for("ops").fired.len(), 1);
     it.look(20, &[]);
     it.look(80, &[]);
-    assert_eq!(it.book.pending_for("ops"), Notifications::default(), "nobody knows of it");
+    assert_eq!(it.alert_state.pending_for("ops"), Notifications::default(), "nobody knows of it");
 }
 
 #[test]
@@ -187,20 +188,20 @@ proptest! {
                 Step::Send(became, arrived) => arrives = Some((Some(became), arrived)),
                 Step::Die(arrived) => arrives = Some((None, arrived)),
             }
-            let mut save = |book: &mut AlertState| {
-                for (object, alert) in book.unsaved_changes() {
+            let mut save = |alert_state: &mut AlertState| {
+                for (object, alert) in alert_state.unsaved_changes() {
                     match alert {
                         Some(alert) => drop(stored.insert(object.to_owned(), alert.clone())),
                         None => drop(stored.remove(object)),
                     }
                 }
-                book.mark_saved();
+                alert_state.mark_saved();
             };
-            save(&mut it.book);
+            save(&mut it.alert_state);
             if let Some((became, arrived)) = arrives {
-                let news = it.book.pending_for("ops");
-                it.book.mark_sending("ops", &news, at(now));
-                save(&mut it.book);
+                let news = it.alert_state.pending_for("ops");
+                it.alert_state.mark_sending("ops", &news, at(now));
+                save(&mut it.alert_state);
                 if arrived {
                     let begun = news.fired.iter().map(|alert| (&alert.object, true));
                     for (object, on) in begun.chain(news.resolved.iter().map(|it| (&it.object, false))) {
@@ -211,10 +212,10 @@ proptest! {
                 }
                 match became {
                     Some(became) => {
-                        it.book.record_delivery("ops", &news, became, at(now));
-                        save(&mut it.book);
+                        it.alert_state.record_delivery("ops", &news, became, at(now));
+                        save(&mut it.alert_state);
                     }
-                    None => it.book = AlertState::open(stored.values().cloned().collect()),
+                    None => it.alert_state = AlertState::open(stored.values().cloned().collect()),
                 }
                 if became.is_none_or(|became| became == Delivery::Unknown) {
                     excused += news.fired.len() + news.resolved.len();

@@ -66,12 +66,12 @@ async fn a_rejection_is_reported_without_url_or_token() {
          e = {{ type = \"slack\", url = \"http://{closed}/hunter2\" }}\n"
     ));
     let answers = alerting.test().await.answers;
-    let said: Vec<&str> = answers.iter().map(|it| it.message.as_str()).collect();
-    assert_eq!(said[0], "responded with 404 Not Found");
-    assert_eq!(said[1], "responded with 404 Not Found: no_service");
-    assert!(said[2].starts_with("cannot read `/nowhere/url`: No such file"), "{}", said[2]);
-    assert_eq!(said[3], "`url` of `secret/ops/none` not found");
-    assert!(!said[4].contains("hunter2") && !said[4].is_empty(), "{}", said[4]);
+    let output: Vec<&str> = answers.iter().map(|it| it.message.as_str()).collect();
+    assert_eq!(output[0], "responded with 404 Not Found");
+    assert_eq!(output[1], "responded with 404 Not Found: no_service");
+    assert!(output[2].starts_with("cannot read `/nowhere/url`: No such file"), "{}", output[2]);
+    assert_eq!(output[3], "`url` of `secret/ops/none` not found");
+    assert!(!output[4].contains("hunter2") && !output[4].is_empty(), "{}", output[4]);
     assert!(answers.iter().all(|it| !it.ok));
 }
 
@@ -123,8 +123,8 @@ async fn a_mail_server_rejection_includes_the_reason() {
         "[alerts.receivers.ops]\ntype = \"mail\"\nurl = \"smtp://{address}\"\n\
          from = \"smr@example.com\"\nto = \"nobody@example.com\"\n"
     ));
-    let said = &alerting.test().await.answers[0];
-    assert_eq!((said.ok, said.message.as_str()), (false, "responded with 550 no such user"));
+    let output = &alerting.test().await.answers[0];
+    assert_eq!((output.ok, output.message.as_str()), (false, "responded with 550 no such user"));
 }
 
 fn mail_receiver(address: std::net::SocketAddr, user: &str) -> String {

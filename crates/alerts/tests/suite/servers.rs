@@ -140,8 +140,9 @@ async fn plain_part(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
     let mut line = String::new();
     while stream.read_line(&mut line).await.unwrap() > 0 {
         let is_last = line.starts_with("STARTTLS");
-        let said: &[u8] = if is_last { b"220 go on\r\n" } else { b"250-mail\r\n250 STARTTLS\r\n" };
-        stream.write_all(said).await.unwrap();
+        let output: &[u8] =
+            if is_last { b"220 go on\r\n" } else { b"250-mail\r\n250 STARTTLS\r\n" };
+        stream.write_all(output).await.unwrap();
         if is_last {
             return;
         }
@@ -165,7 +166,7 @@ async fn session(
         if stream.read_line(&mut all).await.unwrap_or(0) == 0 {
             return;
         }
-        let said: &[u8] = match all[start..].trim_end() {
+        let output: &[u8] = match all[start..].trim_end() {
             "." if is_text => {
                 sender.send(all.clone()).unwrap();
                 is_text = false;
@@ -186,7 +187,7 @@ async fn session(
             "QUIT" => b"221 bye\r\n",
             _ => b"250 fine\r\n",
         };
-        if stream.write_all(said).await.is_err() {
+        if stream.write_all(output).await.is_err() {
             return;
         }
     }

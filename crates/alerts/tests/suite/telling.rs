@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use smr_alerts::Alerting;
 use smr_control::Report;
 use smr_model::{Reason, ReplicaKey, ReplicaState, ReplicaStatus};
-use smr_wire::ToldState;
+use smr_wire::NotificationState;
 use tokio::task::JoinHandle;
 
 use crate::servers::{Node, answer, web};
@@ -32,14 +32,15 @@ fn lead(node: &Node, alerting: &Alerting) -> JoinHandle<()> {
     tokio::spawn(async move { alerting.run(term).await })
 }
 
-async fn told(node: &Node, receiver: &str, state: ToldState) {
+async fn wait_for_notification(node: &Node, receiver: &str, state: NotificationState) {
     let range = smr_state::KeyRange::prefix(smr_control::keyspace::ALERTS);
     let mut changes = smr_control::Reflector::new(node.control.store(), [range]);
     loop {
         changes.changed().await;
         let items = node.control.stored_alerts().unwrap().items;
-        let is_told =
-            |it: &smr_wire::Alert| it.told.get(receiver).is_some_and(|it| it.state == state);
+        let is_told = |it: &smr_wire::Alert| {
+            it.last_notifications.get(receiver).is_some_and(|it| it.state == state)
+        };
         if !items.is_empty() && items.iter().all(is_told) {
             return;
         }
@@ -59,7 +60,7 @@ async fn a_new_leader_does_not_refire_an_alert_and_still_resolves_it() {
     let begun = received.next().await;
     assert!(begun.contains("\"title\":\"30 alerts\""), "all at once: {begun}");
     assert!(begun.contains("exit code 137, six times in a row"));
-    told(&node, "ops", ToldState::Begin).await;
+    wait_for_notification(&node, "ops", NotificationState::FiringSent).await;
     assert_eq!(node.control.alerts().await.unwrap().items.len(), 30);
     first.abort();
 
@@ -67,7 +68,7 @@ async fn a_new_leader_does_not_refire_an_alert_and_still_resolves_it() {
     report(&node, 30, ReplicaState::Running).await;
     let ended = received.next().await;
     assert!(ended.contains("\"title\":\"30 alerts resolved\""), "{ended}");
-    told(&node, "ops", ToldState::End).await;
+    wait_for_notification(&node, "ops", NotificationState::ResolvedSent).await;
     let list = node.control.alerts().await.unwrap();
     assert!(list.items.is_empty() && received.is_empty());
     assert!(!format!("{list:?}").contains("hunter2"));
@@ -94,10 +95,10 @@ async fn a_failing_receiver_is_named_and_retried_without_blocking_others() {
     let mut first = [received.next().await, received.next().await];
     first.sort();
     assert!(first[0].starts_with("POST /bad") && first[1].starts_with("POST /good"));
-    told(&node, "good", ToldState::Begin).await;
+    wait_for_notification(&node, "good", NotificationState::FiringSent).await;
     works.store(true, Ordering::SeqCst);
     assert!(received.next().await.starts_with("POST /bad"), "again, and only there");
-    told(&node, "bad", ToldState::Begin).await;
+    wait_for_notification(&node, "bad", NotificationState::FiringSent).await;
     leader.abort();
 }
 
@@ -112,7 +113,7 @@ async fn an_alert_resolves_as_soon_as_its_replica_is_removed() {
     report(&node, 1, ReplicaState::Backoff).await;
     let first = lead(&node, &alerting);
     received.next().await;
-    told(&node, "ops", ToldState::Begin).await;
+    wait_for_notification(&node, "ops", NotificationState::FiringSent).await;
     // A new leader does not wait for `quiet` before its first message.
     first.abort();
     let second = lead(&node, &alerting);

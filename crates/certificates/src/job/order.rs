@@ -13,7 +13,7 @@ use super::{Failure, Job};
 use crate::{
     dns_hook,
     record::{self, Encrypted},
-    site::{Site, StoredOrder},
+    site::{HostRecord, StoredOrder},
 };
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -97,7 +97,7 @@ impl Job {
             order.validate(challenge.kind).await?;
         }
         if is_staging {
-            let mut site = Site { order: None, ..self.site.clone() };
+            let mut site = HostRecord { order: None, ..self.site.clone() };
             site.progress.finish(&self.host, Outcome::StagingPassed, true, Timestamp::now());
             return Ok(self.save(site, Vec::new()).await?);
         }
@@ -143,7 +143,7 @@ impl Job {
         // The prerequisites are met. A previous failure stays until this attempt ends, so that its
         // alert does not flap.
         site.problem.take_if(|problem| problem.next_try.is_none());
-        self.save(Site { order: Some(stored.clone()), ..site }, Vec::new()).await?;
+        self.save(HostRecord { order: Some(stored.clone()), ..site }, Vec::new()).await?;
         Ok(Some((order, stored)))
     }
 
@@ -154,7 +154,7 @@ impl Job {
         let records = self.control().store().list(keyspace::SITES)?.kvs;
         let mut attempts = Vec::new();
         for kv in &records {
-            let Ok(other) = record::decode::<Site>(kv) else { continue };
+            let Ok(other) = record::decode::<HostRecord>(kv) else { continue };
             let host = &kv.key[keyspace::SITES.len()..];
             attempts.extend(other.progress.attempts().iter().map(|attempt| (host, *attempt)));
         }
@@ -184,7 +184,7 @@ impl Job {
             let certificate = is_alpn.then(|| key.alpn_challenge(&self.host, &challenge.response));
             order.alpn_certificate = certificate.transpose()?;
             order.challenge = Some(challenge.clone());
-            self.save(Site { order: Some(order), ..self.site.clone() }, Vec::new()).await?;
+            self.save(HostRecord { order: Some(order), ..self.site.clone() }, Vec::new()).await?;
         }
         let options = &self.term.options;
         if challenge.kind == ChallengeKind::Dns {

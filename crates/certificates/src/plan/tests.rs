@@ -18,7 +18,7 @@ fn inputs() -> Inputs {
     Inputs { issuer: Some(acme("a")), settings_revision: 0, has_request: false, timers }
 }
 
-fn issued() -> Site {
+fn issued() -> HostRecord {
     let renewal = Renewal {
         not_before: day(0),
         not_after: day(90),
@@ -33,11 +33,11 @@ fn issued() -> Site {
         renewal,
         renewal_id: Some("a.b".to_owned()),
     };
-    Site { certificate: Some(certificate), issuer: acme("a"), ..Site::default() }
+    HostRecord { certificate: Some(certificate), issuer: acme("a"), ..HostRecord::default() }
 }
 
 /// Applies the `Store` step that must be planned, and returns the record and the step after it.
-fn stored(site: &Site, inputs: &Inputs, now: Timestamp) -> (Site, (Step, Timestamp)) {
+fn stored(site: &HostRecord, inputs: &Inputs, now: Timestamp) -> (HostRecord, (Step, Timestamp)) {
     let (Step::Store(site), _) = plan(Some(site), inputs, now) else { panic!("nothing is stored") };
     let next = plan(Some(&site), &Inputs { has_request: false, ..inputs.clone() }, now);
     (*site, next)
@@ -57,12 +57,12 @@ fn a_removed_route_keeps_its_certificate_for_a_month() {
     let (unused, next) = stored(&issued(), &removed, day(1));
     assert_eq!(next, (Step::Delete, day(31)));
     assert_eq!(stored(&unused, &inputs(), day(2)), (issued(), (Step::Order, day(60))));
-    assert_eq!(plan(Some(&Site::default()), &removed, day(1)), (Step::Delete, day(1)));
+    assert_eq!(plan(Some(&HostRecord::default()), &removed, day(1)), (Step::Delete, day(1)));
 }
 
 #[test]
 fn settings_and_requests_end_the_backoff_but_applying_again_does_not() {
-    let mut failed = Site { issuer: acme("a"), ..Site::default() };
+    let mut failed = HostRecord { issuer: acme("a"), ..HostRecord::default() };
     failed.progress.finish("a.example.com", Outcome::NotOrdered, false, day(1));
     let paused = (Step::Order, day(1) + SignedDuration::from_mins(1));
     assert_eq!(plan(Some(&failed), &inputs(), day(1)), paused);

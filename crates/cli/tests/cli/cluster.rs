@@ -200,8 +200,8 @@ fn a_waiting_apply_reports_what_stopped_its_rollout() {
     let ran = place.run(&["smrctl", "apply", "web.yaml", "--wait"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (1, "object proposed for apply: containers\n"));
     assert!(ran.stderr.starts_with("containers/shop/web: changed\n"), "{ran:?}");
-    let told = "error: the rollout of `containers/shop/web` is paused: 1 replica failed\n";
-    assert!(ran.stderr.contains(told), "{ran:?}");
+    let reported = "error: the rollout of `containers/shop/web` is paused: 1 replica failed\n";
+    assert!(ran.stderr.contains(reported), "{ran:?}");
 }
 
 #[test]
@@ -301,8 +301,9 @@ fn rotating_stops_before_users_are_locked_out() {
     });
     let ran = place.run(&["smrctl", "cert", "rotate-ca"]);
     assert_eq!(ran.code, 1, "{ran:?}");
-    let told = "error: certificates from the old CA are still in use by me\nhint: issue them new";
-    assert!(ran.stderr.contains(told), "{ran:?}");
+    let reported =
+        "error: certificates from the old CA are still in use by me\nhint: issue them new";
+    assert!(ran.stderr.contains(reported), "{ran:?}");
     let posts = fake.lines().iter().filter(|line| line.starts_with("POST")).count();
     assert_eq!(posts, 2, "begun and switched, not finished");
 }

@@ -82,8 +82,8 @@ fn candidate_definition_files_are_loaded_or_reported() {
     let plain = values(&template(&place, &["plain"]));
     assert_eq!(plain, ["h", "\"1\"", "a", "\"1\"", "b", "\"1\""]);
     assert_eq!(values(&template(&place, &["pack"])), ["a", "\"1\"", "b", "\"1\""]);
-    let told = [template(&place, &["plain"]).stderr, template(&place, &["pack"]).stderr];
-    insta::assert_snapshot!(told.join("\n"));
+    let reported = [template(&place, &["plain"]).stderr, template(&place, &["pack"]).stderr];
+    insta::assert_snapshot!(reported.join("\n"));
 }
 
 #[test]
@@ -126,9 +126,9 @@ fn pack_errors_have_the_file_position_and_no_values() {
         &["smrctl", "template", "secret"],
         &["smrctl", "template", "broken"],
     ];
-    let told = place.transcript(commands);
-    assert!(!told.contains("hunter2"), "{told}");
-    insta::assert_snapshot!(told);
+    let reported = place.transcript(commands);
+    assert!(!reported.contains("hunter2"), "{reported}");
+    insta::assert_snapshot!(reported);
 }
 
 #[test]

@@ -19,8 +19,8 @@ fn a_login_with_a_short_lived_token_says_when_it_expires() {
         assert_eq!(ran.stdout, format!("registry.test: all nodes pull as `{user}`\n"));
         ran.stderr
     };
-    let said = login("AWS");
-    assert!(said.contains("this Amazon ECR token expires within 12 hours"), "{said}");
-    let said = login("kim");
-    assert!(!said.contains("token expires"), "{said}");
+    let output = login("AWS");
+    assert!(output.contains("this Amazon ECR token expires within 12 hours"), "{output}");
+    let output = login("kim");
+    assert!(!output.contains("token expires"), "{output}");
 }

@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn node_changes_are_sent_immediately_and_placement_changes_on_the_next_poll() {
         let status = "/smr/status/containers/g/n/1/7";
-        for (key, version, drains, told) in [
+        for (key, version, drains, reported) in [
             ("/smr/node-settings/7", 3, false, Urgency::Immediate),
             ("/smr/health/7", 3, false, Urgency::Immediate),
             ("/smr/replica/g/n/1", 3, false, Urgency::NextPoll),
@@ -135,7 +135,11 @@ mod tests {
             (status, 2, true, Urgency::NextPoll),
             ("/smr/event/7/1", 1, true, Urgency::Never),
         ] {
-            assert_eq!(urgency(&written(key, version), drains), told, "{key} {version} {drains}");
+            assert_eq!(
+                urgency(&written(key, version), drains),
+                reported,
+                "{key} {version} {drains}"
+            );
         }
     }
 }

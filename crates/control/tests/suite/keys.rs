@@ -62,21 +62,21 @@ async fn an_announcement_waits_for_nodes_that_have_not_applied_it() {
 #[tokio::test]
 async fn applied_keys_are_published_only_during_a_rotation() {
     let it = network().await;
-    let said = || it.store().get("/smr/mesh-keys/1").unwrap().map(|kv| kv.value);
+    let output = || it.store().get("/smr/mesh-keys/1").unwrap().map(|kv| kv.value);
     it.network().put_keys_applied(it.revision()).await.unwrap();
-    assert_eq!(said(), None, "nobody changes a key");
+    assert_eq!(output(), None, "nobody changes a key");
     let changing = AnnouncedKeys { in_use: key(2), next: Some(key(12)), previous: None };
     let path = SubnetKey::parse("10.10.2.0-24").unwrap().key();
     let before = it.revision();
     put(&it, &path, lease(2).with_keys(&changing).to_json()).await;
     it.network().put_keys_applied(before).await.unwrap();
-    assert_eq!(said(), None, "that is not applied yet");
+    assert_eq!(output(), None, "that is not applied yet");
     let revision = it.revision();
     it.network().put_keys_applied(revision).await.unwrap();
     let text = format!("{{\"revision\":{revision}}}");
-    assert_eq!(said(), Some(text.clone().into_bytes()));
+    assert_eq!(output(), Some(text.clone().into_bytes()));
     it.network().put_keys_applied(it.revision()).await.unwrap();
-    assert_eq!(said(), Some(text.into_bytes()), "once");
+    assert_eq!(output(), Some(text.into_bytes()), "once");
 }
 
 #[tokio::test]

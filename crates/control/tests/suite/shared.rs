@@ -180,8 +180,8 @@ async fn a_change_at_another_node_moves_an_object_only_on_request() {
     assert_eq!(home().await, 1);
     let applied = second.apply(&web("2"), "t.yaml", false, &kim()).await.unwrap();
     assert_eq!(home().await, 1);
-    let said = applied.warnings.iter().any(|it| it.message.contains("stays on node `n1`"));
-    assert!(said, "{:?}", applied.warnings);
+    let output = applied.warnings.iter().any(|it| it.message.contains("stays on node `n1`"));
+    assert!(output, "{:?}", applied.warnings);
 
     // `here` moves the object even if nothing else changes.
     let site = ApplyOptions { here: true, ..ApplyOptions::default() };
@@ -302,7 +302,7 @@ async fn a_watch_follows_the_assigned_node_of_a_moving_replica() {
     it.store().delete(&keyspace::status(&replica(1), 2)).await.unwrap();
     let query =
         WatchQuery { from: Some(from), what: Some("replicas".to_owned()), ..WatchQuery::default() };
-    let told: Vec<(WatchKind, u64, String)> = changes(&it, &query, 5)
+    let reported: Vec<(WatchKind, u64, String)> = changes(&it, &query, 5)
         .await
         .into_iter()
         .map(|event| {
@@ -314,7 +314,7 @@ async fn a_watch_follows_the_assigned_node_of_a_moving_replica() {
         .collect();
     let put = |at: u64, text: &str| (WatchKind::Put, at, text.to_owned());
     assert_eq!(
-        told,
+        reported,
         [
             put(0, "n1 running"),
             put(1, "node-2 created"),
@@ -326,10 +326,10 @@ async fn a_watch_follows_the_assigned_node_of_a_moving_replica() {
 
     // Resuming from a later revision gives the same events.
     let later = WatchQuery { from: Some(from + 3), ..query };
-    let told = changes(&it, &later, 3).await;
-    assert_eq!(told[0].revision, from + 3);
-    assert_eq!(told[0].replica.as_ref().unwrap().node, "n2");
-    assert_eq!(told[2].kind, WatchKind::Delete);
+    let reported = changes(&it, &later, 3).await;
+    assert_eq!(reported[0].revision, from + 3);
+    assert_eq!(reported[0].replica.as_ref().unwrap().node, "n2");
+    assert_eq!(reported[2].kind, WatchKind::Delete);
 }
 
 #[tokio::test]

@@ -180,7 +180,7 @@ fn only_changes_of_awaited_objects_are_reported() {
 #[test]
 fn a_retried_failure_is_reported_once() {
     let mut ready = after([]);
-    let mut told = 0;
+    let mut reported = 0;
     for attempt in 1..=3 {
         for (state, code) in [
             (ReplicaState::Start, ""),
@@ -191,10 +191,10 @@ fn a_retried_failure_is_reported_once() {
             status.restarts = attempt;
             status.reason = (!code.is_empty())
                 .then(|| Reason::new(code, format!("attempt {attempt} at 10:00:0{attempt}")));
-            told += usize::from(ready.observe(replica(status)).is_some());
+            reported += usize::from(ready.observe(replica(status)).is_some());
         }
     }
-    assert_eq!(told, 3);
+    assert_eq!(reported, 3);
     ready.restart();
     assert!(ready.observe(replica(status(1, 2, ReplicaState::Start))).is_none());
     let mut other = status(1, 2, ReplicaState::DaemonFailure);

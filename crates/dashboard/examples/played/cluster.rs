@@ -394,7 +394,7 @@ impl Cluster for Played {
         _: &str,
         command: Vec<String>,
     ) -> Result<Stream<RunOutput>, ApiError> {
-        let said = LogChunk { stderr: false, data: command.join(" ").into() };
-        Ok(stream::iter([Ok(RunOutput::Chunk(said)), Ok(RunOutput::Exit(0))]).boxed())
+        let output = LogChunk { stderr: false, data: command.join(" ").into() };
+        Ok(stream::iter([Ok(RunOutput::Chunk(output)), Ok(RunOutput::Exit(0))]).boxed())
     }
 }

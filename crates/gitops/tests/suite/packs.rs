@@ -47,9 +47,9 @@ fn object(registry: &Registry, revision: &str, more: &str) -> String {
 #[track_caller]
 fn check(registry: &Registry, status: &GitopsStatus, expected: &str) {
     let reason = status.reason.as_ref();
-    let said = reason.map(|it| format!("{}: {}", it.code, it.message)).unwrap_or_default();
+    let output = reason.map(|it| format!("{}: {}", it.code, it.message)).unwrap_or_default();
     let state = if expected.is_empty() { GitopsState::InSync } else { GitopsState::GitInvalid };
-    assert_eq!((said.replace(&registry.name, "HOST").as_str(), status.state), (expected, state));
+    assert_eq!((output.replace(&registry.name, "HOST").as_str(), status.state), (expected, state));
 }
 
 #[tokio::test(flavor = "multi_thread")]

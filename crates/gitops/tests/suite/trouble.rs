@@ -205,7 +205,7 @@ async fn definition_errors_are_reported() {
     let bomb = format!("{a}x0: &x0 [x]\n{}", (1..10).map(level).collect::<String>())
         .replace("name: a", "name: b");
     let lines = "kind: configuration\n".repeat(2);
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     for files in [
         vec![("b.yaml", "kind: nothing\nmeta: {group: g, name: b}\n")],
         vec![("b.yaml", lines.as_str())],
@@ -229,13 +229,13 @@ async fn definition_errors_are_reported() {
         repository.commit("Wrong", &files).unwrap();
         let status = it.refresh("app").await;
         assert_eq!(status.state, GitopsState::DefinitionsInvalid, "{files:?}");
-        said.push(message(&it, &status));
+        output.push(message(&it, &status));
         assert_eq!(it.values().await, before, "a commit with a mistake changed something");
         let without: Vec<(&str, &str)> = files.iter().map(|(name, _)| (*name, "")).collect();
         repository.commit("Right", &without).unwrap();
         case.check(&it.refresh("app").await, GitopsState::InSync, "");
     }
-    assert_eq!(said, SAID);
+    assert_eq!(output, SAID);
 
     symlink("/etc/hostname", repository.work().join("b.yaml")).unwrap();
     repository.commit("Link", &[]).unwrap();

@@ -50,7 +50,8 @@ impl<'a> PortPlan<'a> {
                 self.has_transit_v6.then(|| (target.port_address_v6(entry), port.number).into())
             }
         };
-        let targets = self.targets(port, is_v4).filter(|_| !self.routing.yielded.contains(&port));
+        let targets =
+            self.targets(port, is_v4).filter(|_| !self.routing.used_by_others.contains(&port));
         let slots = targets.into_iter().flat_map(|it| &it.entry).map(slot);
         // The relay socket reaches every replica for IPv6 clients, so it is better than some slots.
         if is_v4 {

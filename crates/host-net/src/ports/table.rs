@@ -2,7 +2,7 @@
 //!
 //! - `prerouting` and `output` look up the port of a new connection: in the map `entry` for clients
 //!   of this node, and in `forwarded` for clients that another node sent here. Each port has a chain
-//!   per map that picks a slot. The map `replicas` serves the proxies of other nodes.
+//!   per map that picks a slot, which is one entry in its list of targets. The map `replicas` serves the proxies of other nodes.
 //! - `postrouting` keeps the address of external clients and replaces all others, whose replies
 //!   would not return through this host.
 //! - `transit` lets only other nodes use transit addresses, and passes relayed packets untouched.
@@ -230,7 +230,7 @@ fn add_ports(table: &mut Ruleset, plan: &PortPlan<'_>) {
             table.chains.insert(chain.clone(), rules);
             forwarded.insert(port_key(port), Value::Chain(chain));
         }
-        if plan.routing.yielded.contains(&port) {
+        if plan.routing.used_by_others.contains(&port) {
             continue;
         }
         let name = forwarding.name.as_str();

@@ -172,7 +172,7 @@ fn a_shared_port_leads_to_the_local_object_and_elsewhere_to_the_older_one() {
     cluster.start("admin", 2, 2, 80);
     let reached = [1, 2, 3].map(|node| cluster.connect(node, 0));
     assert_eq!(reached, [container(1, 80), container(2, 80), container(1, 80)]);
-    // Node 1 leads the port to `web`, so it must not get clients of `admin`.
+    // Node 1 forwards the port to `web`, so it must not get clients of `admin`.
     cluster.start("admin", 3, 1, 80);
     assert_eq!(cluster.targets(2).entry, [PortTarget::Local(container(2, 80))]);
 }

@@ -22,8 +22,8 @@ async fn replicas_of_a_lost_node_run_elsewhere() {
     })
     .await;
     assert!(it.health(3).unwrap().message.contains("node 2 cannot reach it either"));
-    let told = it.events("assigned").await;
-    assert!(told.len() == 1 && told[0].ends_with("because node-3 is down"), "{told:?}");
+    let reported = it.events("assigned").await;
+    assert!(reported.len() == 1 && reported[0].ends_with("because node-3 is down"), "{reported:?}");
     assert_eq!(it.events("node_down").await.len(), 1);
 
     it.net.revive(3);
@@ -135,10 +135,10 @@ async fn a_drained_node_is_reported_once_when_it_is_empty() {
 /// Waits until the drain event has been emitted `times` times.
 async fn until_told(it: &Fixture, times: usize) {
     let mut watch = it.control.store().watch(KeyRange::prefix(keyspace::EVENTS), None).unwrap();
-    let told = async {
+    let reported = async {
         while it.events("drain_success").await.len() < times {
             watch.next().await.unwrap().unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), told).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), reported).await.unwrap();
 }

@@ -101,10 +101,10 @@ async fn a_drained_node_is_evacuated() {
         nodes.len() == 3 && !nodes.contains(&2) && !nodes.contains(&0)
     })
     .await;
-    let told = it.events("assigned").await;
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].starts_with("moved from node-2 to node-"), "{told:?}");
-    assert!(told[0].ends_with("because node-2 is drained"), "{told:?}");
+    let reported = it.events("assigned").await;
+    assert_eq!(reported.len(), 1, "{reported:?}");
+    assert!(reported[0].starts_with("moved from node-2 to node-"), "{reported:?}");
+    assert!(reported[0].ends_with("because node-2 is drained"), "{reported:?}");
 }
 
 #[tokio::test]
@@ -136,9 +136,9 @@ async fn a_joining_node_gets_its_share_if_rebalancing_is_enabled() {
     it.until("it is placed", || count(1) == 3 && count(2) == 3).await;
     admit(&it.control, 3).await;
     it.until("all have the same", || [count(1), count(2), count(3)] == [2, 2, 2]).await;
-    let told = it.events("assigned").await;
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert!(told[0].ends_with("to rebalance the load"), "{told:?}");
+    let reported = it.events("assigned").await;
+    assert_eq!(reported.len(), 2, "{reported:?}");
+    assert!(reported[0].ends_with("to rebalance the load"), "{reported:?}");
 }
 
 #[tokio::test]

@@ -67,8 +67,8 @@ async fn with_an_older_member_nothing_is_rejected_and_no_addresses_are_assigned(
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
     let text = containers("web", "1", 1, VIP);
     let answer = it.control.apply(&text, "t.yaml", false, &kim).await.unwrap();
-    let said = answer.warnings.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("");
-    assert!(said.contains("once node `node-2` is upgraded"), "{said}");
+    let output = answer.warnings.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("");
+    assert!(output.contains("once node `node-2` is upgraded"), "{output}");
     assert_eq!(addresses(&it.control, "web"), None);
     admit(&it.control, 2).await;
     it.until("it has an address", || on_bridge(&it.control, "web").is_some()).await;

@@ -46,7 +46,7 @@ impl World {
 
     fn answer(&self, question: Check) -> CheckResult {
         let probed = |is_reached| {
-            let result = if is_reached { ProbeResult::Reached } else { ProbeResult::Unreachable };
+            let result = if is_reached { PingResult::Reached } else { PingResult::Unreachable };
             CheckResult::Probed(result)
         };
         match question {

@@ -54,14 +54,14 @@ impl Story {
             let mut asked = false;
             for action in actions {
                 match &action {
-                    Action::ProbeVia { target, via } => {
+                    Action::PingVia { target, via } => {
                         asked = true;
                         let result = if self.dead.contains(via) {
-                            ProbeResult::NoAnswer
+                            PingResult::NoAnswer
                         } else if self.dead.contains(target) {
-                            ProbeResult::Unreachable
+                            PingResult::Unreachable
                         } else {
-                            ProbeResult::Reached
+                            PingResult::Reached
                         };
                         let it = self.seen.nodes.get_mut(target).unwrap();
                         it.record_indirect_ping(self.now, *via);
@@ -218,7 +218,7 @@ fn a_probe_in_progress_is_not_repeated() {
     for id in [2, 3] {
         it.seen.nodes.get_mut(&id).unwrap().record_ping(it.now, true);
     }
-    let ask = |via| Action::ProbeVia { target: 4, via };
+    let ask = |via| Action::PingVia { target: 4, via };
     assert_eq!(decide(it.now, &it.settings, &it.seen), [ask(2), ask(3)]);
     let silent = it.seen.nodes.get_mut(&4).unwrap();
     silent.record_indirect_ping(it.now, 2);

@@ -137,14 +137,14 @@ fn a_node_behind_nat_is_reached_at_its_observed_endpoint() {
 #[test]
 fn a_minority_observation_does_not_override_the_leased_endpoint() {
     let mut net = Net::new(5);
-    let (odd, said) = ("192.168.0.9:51820", "10.77.0.2:51820");
+    let (odd, output) = ("192.168.0.9:51820", "10.77.0.2:51820");
     let sees = |unreachable: &[u64]| LinkReport {
         endpoints: [(2, odd.parse().unwrap())].into(),
         unreachable: unreachable.iter().copied().collect(),
     };
     let endpoint = |net: &Net| net.plan(1).peers[&key(2)].endpoint.unwrap().to_string();
     net.reports.insert(3, sees(&[]));
-    assert_eq!(endpoint(&net), said, "two others reach it where its lease says");
+    assert_eq!(endpoint(&net), output, "two others reach it where its lease says");
     net.cut(4, &[2]);
     assert_eq!(endpoint(&net), odd, "as many see it there as reach it here");
     net.reports.insert(4, LinkReport::default());

@@ -153,8 +153,8 @@ mod tests {
             assert_eq!(read(text).unwrap_err(), expected, "{text}");
         }
         for text in ["a: hunter2\nb: Shop: main\n", "a: hunter2\nb: 1\nb: 2\n", "a: [hunter2\n"] {
-            let told = read(text).unwrap_err();
-            assert!(told.starts_with("v.yaml:") && !told.contains("hunter2"), "{told}");
+            let reported = read(text).unwrap_err();
+            assert!(reported.starts_with("v.yaml:") && !reported.contains("hunter2"), "{reported}");
         }
         assert!(!format!("{:?}", read("a: hunter2\nb: [hunter2]\n")).contains("hunter2"));
     }

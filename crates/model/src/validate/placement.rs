@@ -248,7 +248,7 @@ mod tests {
         assert!(problems.0.is_empty(), "{:?}", problems.0);
         spec.placement = Some(Placement { constraints: list(100_000), ..Placement::default() });
         all(&spec, "spec", &mut problems);
-        let told: Vec<String> = problems.0.iter().map(ToString::to_string).collect();
-        assert_eq!(told, ["spec.placement.constraints: has 100000 entries; at most 64"]);
+        let reported: Vec<String> = problems.0.iter().map(ToString::to_string).collect();
+        assert_eq!(reported, ["spec.placement.constraints: has 100000 entries; at most 64"]);
     }
 }

@@ -66,7 +66,7 @@ impl PublishedPorts {
             };
             if port_plan.proxy_protocol.is_none() {
                 routing.ports.insert(port, port_plan.forwarding.clone());
-                routing.yielded.extend((served_by != PortServer::Kernel).then_some(port));
+                routing.used_by_others.extend((served_by != PortServer::Kernel).then_some(port));
             }
             let (object, ready) =
                 (port_plan.forwarding.name.clone(), Some(port_plan.backends.len()));

@@ -34,14 +34,14 @@ fn wireguard_go(space: &Space, key: &PrivateKey, other: &Node) -> Go {
     let mut command = space.command("wireguard-go");
     command.args(["-f", name]).env("WG_PROCESS_FOREGROUND", "1").env("LOG_LEVEL", "verbose");
     let mut process = Killed(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-    let mut said = BufReader::new(process.0.stdout.take().unwrap());
+    let mut message = BufReader::new(process.0.stdout.take().unwrap());
     let mut line = String::new();
     while !line.contains("UAPI listener started") {
         line.clear();
-        assert_ne!(said.read_line(&mut line).unwrap(), 0, "wireguard-go did not start");
+        assert_ne!(message.read_line(&mut line).unwrap(), 0, "wireguard-go did not start");
     }
     // Drain the remaining output, so that the process does not block.
-    std::thread::spawn(move || io::copy(&mut said, &mut io::sink()));
+    std::thread::spawn(move || io::copy(&mut message, &mut io::sink()));
     let socket = PathBuf::from(SOCKETS).join(format!("{name}.sock"));
     let configuration = std::env::temp_dir().join(format!("{name}.conf"));
     let text = format!(
@@ -108,8 +108,8 @@ fn wg_shows_the_device_and_may_not_change_it() {
     assert_eq!(dump.lines().count(), 2, "{dump}");
     let refused = wg(&["set", name, "listen-port", "1234"]);
     assert!(!refused.status.success());
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(said.contains("Operation not permitted"), "{said}");
+    let message = String::from_utf8(refused.stderr).unwrap();
+    assert!(message.contains("Operation not permitted"), "{message}");
     assert!(lab.a.ping("10.88.2.1"));
     a.device.stop();
     assert!(!socket.exists());

@@ -68,11 +68,11 @@ async fn an_inbound_call_counts_as_contact() {
 async fn a_shutdown_waits_for_requests_in_progress() {
     let cluster = Cluster::new();
     let (asked, go) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (told, wait) = (asked.clone(), go.clone());
+    let (reported, wait) = (asked.clone(), go.clone());
     let node = cluster.node_with(Plan::new(2), move |_, rpc| {
-        let (told, wait) = (told.clone(), wait.clone());
+        let (reported, wait) = (reported.clone(), wait.clone());
         Box::pin(async move {
-            told.notify_one();
+            reported.notify_one();
             wait.notified().await;
             Ok(rpc.body)
         })
@@ -91,9 +91,9 @@ async fn a_shutdown_waits_for_requests_in_progress() {
 async fn requests_that_outlast_the_grace_period_are_aborted() {
     let cluster = Cluster::new();
     let asked = Arc::new(Notify::new());
-    let told = asked.clone();
+    let reported = asked.clone();
     let node = cluster.node_with(Plan::new(2), move |_, _| {
-        told.notify_one();
+        reported.notify_one();
         Box::pin(std::future::pending())
     });
     let (peers, address) = (cluster.peers(1), node.address());
@@ -107,12 +107,12 @@ async fn requests_that_outlast_the_grace_period_are_aborted() {
 async fn connections_of_one_node_can_be_closed() {
     let cluster = Cluster::new();
     let asked = Arc::new(Notify::new());
-    let told = asked.clone();
+    let reported = asked.clone();
     let node = cluster.node_with(Plan::new(2), move |_, rpc| {
-        let told = told.clone();
+        let reported = reported.clone();
         Box::pin(async move {
             if rpc.kind == RpcKind::Propose {
-                told.notify_one();
+                reported.notify_one();
                 std::future::pending::<()>().await;
             }
             Ok(rpc.body)

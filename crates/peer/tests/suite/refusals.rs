@@ -202,9 +202,9 @@ async fn a_certificate_that_is_revoked_is_refused_on_an_open_connection() {
     knock(&peers, &node).await.unwrap();
     *node.service.membership.lock().unwrap() = Membership::Revoked("ask for another".to_owned());
     check(&knock(&peers, &node).await.unwrap_err(), Refusal::Revoked, "ask for another");
-    let told = peers.removals().borrow()[&2].clone();
-    assert_eq!((told.claimant, told.refusal), (2, Refusal::Revoked));
-    assert!(told.text.ends_with("as revoked: ask for another"), "{}", told.text);
+    let reported = peers.removals().borrow()[&2].clone();
+    assert_eq!((reported.claimant, reported.refusal), (2, Refusal::Revoked));
+    assert!(reported.text.ends_with("as revoked: ask for another"), "{}", reported.text);
 }
 
 #[tokio::test]
@@ -218,8 +218,11 @@ async fn a_removed_node_learns_that_it_has_to_stop() {
     let error = knock(&peers, &node).await.unwrap_err();
     assert!(matches!(error, PeerError::Removed { target: 2, .. }));
     assert_eq!(error.to_string(), format!("node `2` reports that this node must stop: {text}"));
-    let told = removals.wait_for(|said| !said.is_empty()).await.unwrap()[&2].clone();
-    assert_eq!((told.claimant, told.refusal, told.text.as_str()), (2, Refusal::Removed, text));
+    let reported = removals.wait_for(|output| !output.is_empty()).await.unwrap()[&2].clone();
+    assert_eq!(
+        (reported.claimant, reported.refusal, reported.text.as_str()),
+        (2, Refusal::Removed, text)
+    );
 
     // A member that answers again has withdrawn its claim.
     *node.service.membership.lock().unwrap() = Membership::Member;
@@ -237,8 +240,8 @@ async fn a_clone_learns_that_it_has_to_stop_and_the_original_continues() {
     knock(&original, &node).await.unwrap();
     let error = knock(&copy, &node).await.unwrap_err();
     assert_eq!(error.to_string(), "node `2` reports that this node must stop: epoch 4");
-    let told = copy.removals().borrow()[&2].clone();
-    assert_eq!((told.claimant, told.refusal), (2, Refusal::Copy));
+    let reported = copy.removals().borrow()[&2].clone();
+    assert_eq!((reported.claimant, reported.refusal), (2, Refusal::Copy));
     knock(&original, &node).await.unwrap();
     assert!(original.removals().borrow().is_empty());
 }
@@ -259,8 +262,11 @@ async fn a_node_is_registered_by_another_or_rejected_with_a_reason() {
     assert_eq!(error.to_string(), "the request failed on node `2`: there is no leader");
     assert!(peers.removals().borrow().is_empty());
     register("taken").await.unwrap_err();
-    let told = peers.removals().borrow()[&2].clone();
-    assert_eq!((told.refusal, told.text.as_str()), (Refusal::Copy, "the original of 1 runs"));
+    let reported = peers.removals().borrow()[&2].clone();
+    assert_eq!(
+        (reported.refusal, reported.text.as_str()),
+        (Refusal::Copy, "the original of 1 runs")
+    );
 }
 
 #[tokio::test]

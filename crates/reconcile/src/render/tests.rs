@@ -280,9 +280,9 @@ fn files_have_owner_and_mode_and_may_be_raw() {
             permissions: {owner: 5, group: 6, permissions: 256}}",
     ) + "kind: resource\nmeta: {group: shop, name: files}\nspec: {data: {k: '(( .index ))'}}\n";
     let files = world(&text).render().main.files;
-    let told: Vec<_> =
+    let reported: Vec<_> =
         files.iter().map(|f| (f.path.as_str(), f.content.as_str(), f.uid, f.gid, f.mode)).collect();
-    assert_eq!(told, [("/a", "1", 0, 0, 0o644), ("/b", "(( .index ))", 5, 6, 0o400)]);
+    assert_eq!(reported, [("/a", "1", 0, 0, 0o644), ("/b", "(( .index ))", 5, 6, 0o400)]);
 }
 
 #[test]
@@ -322,12 +322,12 @@ fn networks_give_names_and_are_needed_when_they_are_objects() {
     ) + "kind: network\nmeta: {group: shop, name: front}\nspec: {driver: bridge}\n";
     let world = world(&text);
     let rendered = world.render();
-    let told: Vec<_> =
+    let reported: Vec<_> =
         rendered.main.networks.iter().map(|n| (n.network.as_str(), n.aliases.clone())).collect();
     let aliases = |network: &str| {
         vec![format!("{network}.shop-web-1.private"), format!("{network}.shop.web.private")]
     };
-    assert_eq!(told, [("front", aliases("front")), ("theirs", aliases("theirs"))]);
+    assert_eq!(reported, [("front", aliases("front")), ("theirs", aliases("theirs"))]);
     assert_eq!(rendered.needs.len(), 1);
     // A network without an object is tracked too, so that creating the object triggers a new
     // rendering.

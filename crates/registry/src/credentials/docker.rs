@@ -100,12 +100,12 @@ mod tests {
     }"#;
 
     fn found(config: &str, registry: &str) -> Vec<String> {
-        let told = |source| match source {
+        let reported = |source| match source {
             Source::Entry(it) => format!("{} {}", it.username, it.password.expose_secret()),
             Source::IdentityToken => "identity token".to_owned(),
             Source::Helper { name, server } => format!("ask {name} for {server}"),
         };
-        sources(config, registry).unwrap().into_iter().map(told).collect()
+        sources(config, registry).unwrap().into_iter().map(reported).collect()
     }
 
     #[test]

@@ -93,15 +93,15 @@ impl Registry {
             .spawn()
             .unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut said = String::new();
+        let mut message = String::new();
         let name = loop {
             let line = log.next_line().await.unwrap();
-            let line = line.unwrap_or_else(|| panic!("the registry ended:\n{said}"));
+            let line = line.unwrap_or_else(|| panic!("the registry ended:\n{message}"));
             if let Some((_, rest)) = line.split_once("listening on ") {
                 break rest.split(['"', ' ', ',']).next().unwrap().to_owned();
             }
-            said.push_str(&line);
-            said.push('\n');
+            message.push_str(&line);
+            message.push('\n');
         };
         // Drain the log, or the process blocks once the pipe is full.
         tokio::spawn(async move { while let Ok(Some(_)) = log.next_line().await {} });

@@ -80,14 +80,14 @@ mod tests {
     #[test]
     fn usage_can_be_scoped_to_one_workload() {
         let scope = Scope::parse(Some("shop/web")).unwrap();
-        let mut told = list();
-        scope.narrow(&mut told);
-        let names: Vec<&str> = told.replicas.iter().map(|it| it.replica.as_str()).collect();
+        let mut reported = list();
+        scope.narrow(&mut reported);
+        let names: Vec<&str> = reported.replicas.iter().map(|it| it.replica.as_str()).collect();
         assert_eq!(names, ["containers/shop/shop-web-1"]);
         assert!(scope.includes(&ReplicaKey::new("shop", "web", 1)));
         assert!(!Scope::Nodes.includes(&ReplicaKey::new("shop", "web", 1)));
-        Scope::Nodes.narrow(&mut told);
-        assert!(told.replicas.is_empty());
+        Scope::Nodes.narrow(&mut reported);
+        assert!(reported.replicas.is_empty());
     }
 
     #[test]

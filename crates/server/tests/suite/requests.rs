@@ -199,7 +199,7 @@ async fn everything_can_be_watched_at_once() {
     let path = "/api/v1/watch?what=replicas,objects,nodes,rollouts&names=true";
     let response = viewer.get(lab.url(path)).send().await.unwrap();
     let (mut watch, mut watched) = (response.bytes_stream(), Vec::new());
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     loop {
         let Some(StreamItem::Watch(event)) = next_line(&mut watch, &mut watched).await else {
             panic!()
@@ -208,10 +208,10 @@ async fn everything_can_be_watched_at_once() {
             break;
         }
         let has_definition = event.object.is_some_and(|object| !object.definition.is_null());
-        told.push((event.what.unwrap(), has_definition));
+        reported.push((event.what.unwrap(), has_definition));
     }
-    assert!(told.contains(&(Watched::Objects, false)), "{told:?}");
-    assert!(told.iter().all(|(_, has_definition)| !has_definition), "{told:?}");
+    assert!(reported.contains(&(Watched::Objects, false)), "{reported:?}");
+    assert!(reported.iter().all(|(_, has_definition)| !has_definition), "{reported:?}");
 }
 
 #[tokio::test]

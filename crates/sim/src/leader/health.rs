@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
-use smr_membership::{Change, Check, CheckResult, ProbeResult, Request, Settings, Step, voters};
+use smr_membership::{Change, Check, CheckResult, PingResult, Request, Settings, Step, voters};
 use smr_model::{Health, NodeHealth, ReplicaState};
 use smr_placement::{RaftMembers, Removal, garbage};
 use smr_state::{Command, MemoryView};
@@ -129,7 +129,7 @@ impl Leader {
                 if cx.bug == Some(Bug::AnyRival)
                     && (target == self.me || self.responsive.contains(&target)) =>
             {
-                result = CheckResult::Probed(ProbeResult::Reached);
+                result = CheckResult::Probed(PingResult::Reached);
             }
             Check::IndirectPing { .. } | Check::Reach(_) => {}
         }
@@ -158,7 +158,7 @@ impl Leader {
 
     /// Handles the result of an indirect ping.
     pub(crate) fn on_probe_result(&mut self, id: u64, reached: bool, cx: &mut Context<'_>) {
-        let result = if reached { ProbeResult::Reached } else { ProbeResult::Unreachable };
+        let result = if reached { PingResult::Reached } else { PingResult::Unreachable };
         self.on_check_result(id, CheckResult::Probed(result), cx);
     }
 

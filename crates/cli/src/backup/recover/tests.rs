@@ -73,8 +73,8 @@ fn recovery_is_refused_while_the_cluster_can_still_reach_quorum() {
 fn the_verdict_reports_possible_data_loss_and_better_candidates() {
     let five = survey(&[1, 2, 3, 4, 5], 90);
     let asked = [runs(2, "c", 95), silent(3), silent(4), silent(5)];
-    let told = verdict(&five, &asked);
-    let text = told.lines.join("\n");
+    let reported = verdict(&five, &asked);
+    let text = reported.lines.join("\n");
     assert!(text.contains("5 voters, quorum 3; 1 responding besides this node."), "{text}");
     assert!(
         text.contains("known candidate: n2, which has entry 95; this node's log ends at 90."),
@@ -82,7 +82,7 @@ fn the_verdict_reports_possible_data_loss_and_better_candidates() {
     );
     assert!(text.contains("if 3, 4, 5 had them"), "{text}");
     assert!(text.contains("2 entries after entry 88"), "{text}");
-    assert!(told.refusal.unwrap().starts_with("n2 is more up to date than this node"));
+    assert!(reported.refusal.unwrap().starts_with("n2 is more up to date than this node"));
 }
 
 #[test]

@@ -111,12 +111,12 @@ fn apart(written: &[u8]) -> Vec<Vec<u8>> {
 }
 
 fn all(mut pieces: Segments<'_>) -> Vec<Vec<u8>> {
-    let said = pieces.remaining();
+    let output = pieces.remaining();
     let mut all = Vec::new();
     while let Some(piece) = pieces.next_segment() {
         all.push(piece.to_vec());
     }
-    assert_eq!((all.len(), pieces.remaining()), (said, 0));
+    assert_eq!((all.len(), pieces.remaining()), (output, 0));
     all
 }
 
