@@ -126,6 +126,8 @@ impl HostCache {
             self.has_changed |= self.requests.insert(host.to_owned());
         } else if let Some(key) = keyspace::parse_object(&kv.key) {
             match key.kind {
+                // No node runs such objects, and their routes are not checked.
+                _ if key.prefix != smr_model::DEFAULT_PREFIX => {}
                 Kind::Containers => self.put_routes(key, kv),
                 Kind::Certkey => {
                     self.certkeys

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use smr_mesh::HostPort;
 use smr_model::{
-    Health, IngressPort, Kind, NodeHealth, PortMapping, ReplicaKey, keyspace,
+    DEFAULT_PREFIX, Health, IngressPort, Kind, NodeHealth, PortMapping, ReplicaKey, keyspace,
     spec::{Port, Route},
 };
 use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
@@ -22,7 +22,8 @@ pub(crate) struct ExposedObject {
     /// nodes that run neither.
     pub(crate) created: Revision,
     pub(crate) ports: BTreeMap<HostPort, IngressPort>,
-    pub(crate) routes: Vec<Route>,
+    /// Each route with its container port.
+    pub(crate) routes: Vec<(Route, Option<u16>)>,
 }
 
 /// The stored status of a replica with ingress ports or routes.
@@ -126,6 +127,8 @@ impl Exposures {
             self.is_changed |= replace(&mut self.replicas, id, kv.and_then(parse_replica));
         } else if let Some(object) = keyspace::parse_object(key) {
             self.is_changed |= match object.kind {
+                // Such objects are only stored: no node runs them, and their routes are not checked.
+                _ if object.prefix != DEFAULT_PREFIX => false,
                 Kind::Containers => {
                     let name = (object.group, object.name);
                     replace(&mut self.objects, name, kv.and_then(parse_object))
@@ -157,8 +160,12 @@ fn parse_object(kv: &KeyValue) -> Option<ExposedObject> {
     let spec = serde_json::from_slice::<StoredObject>(&kv.value).ok()?.definition.spec;
     let ports: BTreeMap<_, _> = by_host_port(&spec.ports).collect();
     let is_exposed = !ports.is_empty() || !spec.routes.is_empty();
-    let created = kv.create_revision;
-    is_exposed.then_some(ExposedObject { created, ports, routes: spec.routes })
+    let routes = spec.routes.iter().map(|route| (route.clone(), route.container_port(&spec.ports)));
+    is_exposed.then(|| ExposedObject {
+        created: kv.create_revision,
+        ports,
+        routes: routes.collect(),
+    })
 }
 
 fn parse_replica(kv: &KeyValue) -> Option<ExposedReplica> {

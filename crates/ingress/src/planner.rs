@@ -74,11 +74,11 @@ impl Planner {
                     plan.ports.insert(*host, self.plan_port(name, *host, port, serving, local));
                 }
             }
-            for route in &object.routes {
-                let id = format!("{}{}", route.host, route.path);
-                let serving = replicas
-                    .clone()
-                    .filter_map(|replica| Some((replica, *replica.ports.routes.get(&id)?)));
+            for (route, port) in &object.routes {
+                let id = route.key();
+                let serving = replicas.clone().filter(|_| route.uses_replicas());
+                let serving =
+                    serving.filter_map(|replica| Some((replica, replica.route_port(&id, *port)?)));
                 let backends = backends(&prefer_reachable(serving.collect(), local));
                 plan.routes.push(RoutePlan {
                     object: name.clone(),

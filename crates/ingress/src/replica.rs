@@ -86,6 +86,15 @@ impl ReadyReplica {
         SocketAddrV4::new(address, (hash % u64::from(u16::MAX)) as u16 + 1)
     }
 
+    /// Returns the container port for a route, given its port in the current definition.
+    ///
+    /// A route can be newer than the replica, as when a rollout also renames the host. The replica
+    /// then serves it if it already gets clients on that port.
+    pub(crate) fn route_port(&self, route: &str, defined: Option<u16>) -> Option<u16> {
+        let is_served = |port: &u16| self.container_ports().contains(&(Transport::Tcp, *port));
+        self.ports.routes.get(route).copied().or_else(|| defined.filter(is_served))
+    }
+
     /// Returns the container ports that clients use.
     pub(crate) fn container_ports(&self) -> BTreeSet<(Transport, u16)> {
         let published = self.ports.published.iter().map(|(host, port)| (host.transport, *port));

@@ -1,6 +1,7 @@
 //! Applies the plan of `smr-ingress` on this node: kernel rules and relays for published ports
 //! ([`ports`]), and the HTTP proxy for routes ([`http`]).
 
+mod bind_attempts;
 mod http;
 mod ports;
 mod proxy_routes;

@@ -164,6 +164,30 @@ fn a_new_local_container_gets_clients_at_its_own_port_before_its_status_is_store
 }
 
 #[test]
+fn a_new_route_uses_older_replicas_that_listen_on_its_port() {
+    let mut cluster = Cluster::default();
+    cluster.start("web", 1, 1, 80);
+    cluster.start("web", 2, 1, 3000);
+    let key = keyspace::object(&ObjectKey::new(Kind::Containers, "shop", "web"));
+    cluster.put(key, &json!({"definition": {"spec": {"routes": [{"host": "new.example.com"}]}}}));
+    let backends = cluster.plan(1).routes.remove(0).backends;
+    assert_eq!(backends.iter().map(|it| it.address).collect::<Vec<_>>(), [container(1, 80)]);
+}
+
+#[test]
+fn objects_under_another_prefix_are_ignored() {
+    let mut cluster = Cluster::default();
+    cluster.define("web", None);
+    let before = cluster.plan(1);
+    let other = ObjectKey {
+        prefix: "a.io/v1".to_owned(),
+        ..ObjectKey::new(Kind::Containers, "shop", "web")
+    };
+    cluster.put(keyspace::object(&other), &json!({"definition": {"spec": {}}}));
+    assert_eq!(cluster.plan(1), before);
+}
+
+#[test]
 fn a_shared_port_leads_to_the_local_object_and_elsewhere_to_the_older_one() {
     let mut cluster = Cluster::default();
     cluster.define("web", None);

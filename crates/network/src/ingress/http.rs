@@ -18,7 +18,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     Status,
-    ports::{bind_failure, is_docker_port},
+    bind_attempts::BindAttempts,
+    ports::is_docker_port,
     proxy_routes::{CertificateCache, proxy_routes},
 };
 use crate::{NetworkContext, overlay::error_chain};
@@ -37,8 +38,7 @@ pub(super) struct HttpServer {
     configured: BTreeMap<HostPort, (Vec<SocketAddr>, bool)>,
     /// The open ports. Dropping a guard closes the port gracefully.
     listening: BTreeMap<HostPort, DropGuard>,
-    /// The reason for each port that could not be bound.
-    bind_failures: BTreeMap<HostPort, String>,
+    attempts: BindAttempts,
     servers: JoinSet<()>,
     certificates: CertificateCache,
     /// The time and the result of the last firewall check.
@@ -70,7 +70,7 @@ impl HttpServer {
             proxy: Proxy::new(options),
             configured,
             listening: BTreeMap::new(),
-            bind_failures: BTreeMap::new(),
+            attempts: BindAttempts::default(),
             servers: JoinSet::new(),
             certificates: CertificateCache::default(),
             firewall_problems: None,
@@ -93,7 +93,7 @@ impl HttpServer {
         let mut status = Status::default();
         if plan.routes.is_empty() {
             self.listening.clear();
-            self.bind_failures.clear();
+            self.attempts.retain(|_| false);
             self.firewall_problems = None;
             return status;
         }
@@ -126,14 +126,12 @@ impl HttpServer {
             return Ok(());
         }
         let (addresses, is_tls) = &self.configured[&port];
-        let sockets = smr_listener::bind(addresses).map_err(|error| {
-            let reason = self.bind_failures.entry(port).or_insert_with(|| match &error {
-                smr_listener::Error::InUse { source, .. } => bind_failure(port, source),
-                error => error_chain(error),
-            });
-            reason.clone()
+        let sockets = self.attempts.bind(port, || {
+            smr_listener::bind(addresses).map_err(|error| match error {
+                smr_listener::Error::InUse { source, .. } => source,
+                error => std::io::Error::other(error_chain(&error)),
+            })
         })?;
-        self.bind_failures.remove(&port);
         let (plain, tls) = if *is_tls { (Vec::new(), sockets) } else { (sockets, Vec::new()) };
         let (proxy, shutdown) = (self.proxy.clone(), CancellationToken::new());
         self.listening.insert(port, shutdown.clone().drop_guard());

@@ -5,30 +5,24 @@
 //! socket also keeps other programs from taking the port, and serves the clients that the kernel
 //! cannot forward.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    io,
-};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use smr_agent::HostPorts;
 use smr_host_net::{HostError, PortRules};
 use smr_ingress::{Plan, PortPlan};
-use smr_listener::PortHolder;
 use smr_mesh::{HostPort, NodeNumber, PortRouting, Transport};
 use smr_model::spec::ProxyProtocol;
 use smr_proxy::{Relay, RelayConfig};
 use smr_wire::{NetworkPort, PortServer};
 
-use super::{RETRY_DELAY, Status, taken_ports::with_protocol};
+use super::{RETRY_DELAY, Status, bind_attempts::BindAttempts, taken_ports::with_protocol};
 use crate::{NetworkContext, overlay::error_chain};
 
 /// The relay sockets and kernel rules of the published ports.
 pub(super) struct PublishedPorts {
     rules: Result<PortRules, HostError>,
     relays: BTreeMap<HostPort, Relay>,
-    /// The reason for each port that could not be bound. It is kept between attempts, because
-    /// finding the other program reads the descriptors of every process.
-    bind_failures: BTreeMap<HostPort, String>,
+    attempts: BindAttempts,
     /// The last plan for the kernel.
     routing: PortRouting,
     /// The dead nodes whose connections have been reset.
@@ -40,7 +34,7 @@ impl PublishedPorts {
         Self {
             rules: PortRules::new(&context.config.overlay.interface),
             relays: BTreeMap::new(),
-            bind_failures: BTreeMap::new(),
+            attempts: BindAttempts::default(),
             routing: PortRouting::default(),
             dead: BTreeSet::new(),
         }
@@ -57,7 +51,7 @@ impl PublishedPorts {
         let is_wanted =
             |port: &HostPort| plan.ports.contains_key(port) && !is_docker_port(*port, docker_ports);
         self.relays.retain(|port, _| is_wanted(port));
-        self.bind_failures.retain(|port, _| is_wanted(port));
+        self.attempts.retain(is_wanted);
         for (&port, port_plan) in &plan.ports {
             let served_by = if is_wanted(&port) {
                 self.bind(port, port_plan, &mut status)
@@ -97,22 +91,19 @@ impl PublishedPorts {
         };
         let relay = match self.relays.entry(port) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => match Relay::bind(transport, port.number) {
-                Ok(relay) => entry.insert(relay),
-                Err(error) => {
-                    let reason = self
-                        .bind_failures
-                        .entry(port)
-                        .or_insert_with(|| bind_failure(port, &error));
-                    let object = &plan.forwarding.name;
-                    status.add_temporary_problem(format!(
+            Entry::Vacant(entry) => {
+                match self.attempts.bind(port, || Relay::bind(transport, port.number)) {
+                    Ok(relay) => entry.insert(relay),
+                    Err(reason) => {
+                        let object = &plan.forwarding.name;
+                        status.add_temporary_problem(format!(
                         "{reason}, so `containers/{object}` is published only on the other nodes"
                     ));
-                    return PortServer::Nothing;
+                        return PortServer::Nothing;
+                    }
                 }
-            },
+            }
         };
-        self.bind_failures.remove(&port);
         relay.set(RelayConfig {
             backends: plan.backends.iter().map(|backend| backend.address).collect(),
             allow: plan.forwarding.allow.clone(),
@@ -171,21 +162,4 @@ impl PublishedPorts {
 /// Returns whether Docker binds the port for a local replica.
 pub(super) fn is_docker_port(port: HostPort, docker_ports: &HostPorts) -> bool {
     docker_ports.contains(&with_protocol(port))
-}
-
-/// Says why a port cannot be bound, with the program that has it.
-pub(super) fn bind_failure(port: HostPort, error: &io::Error) -> String {
-    if error.kind() != io::ErrorKind::AddrInUse {
-        return format!("port {port} cannot be opened on this node ({error})");
-    }
-    let holder = match port.transport {
-        Transport::Tcp => PortHolder::find_tcp(port.number),
-        Transport::Udp => PortHolder::find_any(port.number),
-    };
-    match holder {
-        Some(PortHolder { name, pid }) => {
-            format!("port {port} is used by `{name}` (PID {pid}) on this node")
-        }
-        None => format!("port {port} is used by another program on this node"),
-    }
 }

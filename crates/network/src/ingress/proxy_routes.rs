@@ -78,7 +78,8 @@ impl CertificateCache {
         let mut known = std::mem::take(&mut self.parsed);
         for (host, stored) in &served.hosts {
             let unchanged = known.remove(host).filter(|(source, _)| source == stored);
-            let entry = unchanged.unwrap_or_else(|| (stored.clone(), parse_certificate(stored)));
+            let entry =
+                unchanged.unwrap_or_else(|| (stored.clone(), parse_certificate(host, stored)));
             self.parsed.insert(host.clone(), entry);
         }
         let certificates =
@@ -92,12 +93,16 @@ impl CertificateCache {
     }
 }
 
-fn parse_certificate(stored: &Result<Pem, String>) -> Certificate {
+fn parse_certificate(host: &str, stored: &Result<Pem, String>) -> Certificate {
     match stored.as_ref().map(|pem| certified_key(&pem.chain, pem.key.expose())) {
-        Ok(Ok(key)) => Certificate::Ready(key),
-        Ok(Err(error)) => Certificate::Pending(error_chain(&error)),
-        Err(reason) => Certificate::Pending(reason.clone()),
+        Ok(Ok(key)) => return Certificate::Ready(key),
+        Ok(Err(error)) => {
+            tracing::warn!(host, error = %error_chain(&error), "cannot use a certificate")
+        }
+        Err(_) => {}
     }
+    // Anyone can read this text, and the real reason may name nodes, files or a private CA.
+    Certificate::Pending("`smrctl get routes` shows why.".to_owned())
 }
 
 #[cfg(test)]
