@@ -95,5 +95,5 @@ fn a_certificate_survives_the_loss_of_the_leader_and_is_renewed() {
     let refused = cluster[1].apply(&web(BLOCKED)).unwrap_err().to_string();
     assert!(refused.contains(BLOCKED) && refused.contains("forbidden by policy"), "{refused}");
     let page = curl(client, &rig, 2, &[&format!("http://{BLOCKED}/")]).unwrap();
-    assert!(page.contains("forbidden by policy"), "{page}");
+    assert!(page.contains("has no certificate yet") && !page.contains("policy"), "{page}");
 }

@@ -55,8 +55,9 @@ fn every_node_serves_a_host_name_over_https() {
     let container = rig[2].container_pid("shop-web-1").unwrap();
     // Without a route, ports 80 and 443 are free for other programs.
     let foreign = in_network(rig[3].namespace(), || TcpListener::bind("0.0.0.0:443").unwrap());
-    let applied = cluster[1].apply(&format!("{SHOP}{ROUTES}")).unwrap();
-    assert!(applied.contains("https://shop.test"), "{applied}");
+    let file = cluster[1].file("routes.yaml", &format!("{SHOP}{ROUTES}")).unwrap();
+    let applied = cluster[1].smrctl(&["apply", &file, "--wait"]).unwrap();
+    assert!(applied.code == 0 && applied.stderr.contains("https://shop.test"), "{applied:?}");
     assert_eq!(rig[2].container_pid("shop-web-1").unwrap(), container, "a route restarts nothing");
     wait_for_net_status(&cluster, 3, "443/tcp is used by");
     drop(foreign);
@@ -99,8 +100,8 @@ fn a_websocket_stays_open_while_other_replicas_are_replaced() {
     let Some((rig, client)) = rig_with_client() else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let chat = |nodes: &[u32]| idle_containers("chat", nodes, "routes: [chat.test]");
-    cluster[1].apply(&chat(&[2])).unwrap();
-    let pid = rig[2].container_pid("shop-chat-1").unwrap();
+    cluster[1].apply(&chat(&[1])).unwrap();
+    let pid = rig[1].container_pid("shop-chat-1").unwrap();
     let server = in_network(pid, || TcpListener::bind("0.0.0.0:80").unwrap());
     thread::spawn(move || {
         let (stream, _) = server.accept().unwrap();
@@ -112,10 +113,10 @@ fn a_websocket_stays_open_while_other_replicas_are_replaced() {
         io::copy(&mut reader, &mut &stream)
     });
     let root = export_root(&cluster);
-    wait_for_text("308", || curl(client, &rig, 1, &["-w", "%{http_code}", "http://chat.test/"]));
+    wait_for_text("308", || curl(client, &rig, 3, &["-w", "%{http_code}", "http://chat.test/"]));
     let mut tls = Command::new("timeout");
     tls.args(["300", "openssl", "s_client", "-quiet", "-verify_return_error", "-CAfile", &root]);
-    tls.args(["-servername", "chat.test", "-connect", &format!("{}:443", rig[1].address())]);
+    tls.args(["-servername", "chat.test", "-connect", &format!("{}:443", rig[3].address())]);
     let mut tls =
         in_network(client, || tls.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let mut input = tls.stdin.take().unwrap();
@@ -125,11 +126,12 @@ fn a_websocket_stays_open_while_other_replicas_are_replaced() {
     input.write_all(upgrade.as_bytes()).unwrap();
     assert!(lines.next().unwrap().contains(" 101 "));
     lines.find(String::is_empty).unwrap();
-    for nodes in [&[2, 1, 3][..], &[2, 3], &[2]] {
+    for nodes in [&[1, 2, 3][..], &[1, 3], &[1]] {
         cluster[1].apply(&chat(nodes)).unwrap();
         cluster
             .wait_running("the replicas", "shop-chat-", LIMIT, |it| it.len() == nodes.len())
             .unwrap();
+        assert_eq!(rig[1].container_pid("shop-chat-1").unwrap(), pid, "the first replica stays");
         writeln!(input, "{nodes:?}").unwrap();
         assert_eq!(lines.next().unwrap(), format!("{nodes:?}"));
     }
