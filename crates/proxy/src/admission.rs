@@ -77,15 +77,22 @@ impl Admission {
         Some(Permit { connections: Arc::clone(&self.connections), client })
     }
 
-    /// Counts a request until `end_request`. Returns the status to reject it with if it exceeds a
-    /// limit.
+    /// Counts a request until `end_request`, or returns the status to reject it with.
+    ///
+    /// A rejected request is not counted. Otherwise one client could reach the total limit by not
+    /// reading its rejections.
     pub(crate) fn begin_request(&self, permit: &Permit) -> Option<StatusCode> {
-        let total = self.requests.fetch_add(1, Relaxed);
-        let own = permit.client.as_ref().map(|(_, requests)| requests.fetch_add(1, Relaxed));
-        if own.is_some_and(|own| own >= self.max_per_client) {
+        if let Some((_, requests)) = &permit.client
+            && requests.fetch_add(1, Relaxed) >= self.max_per_client
+        {
+            requests.fetch_sub(1, Relaxed);
             return Some(StatusCode::TOO_MANY_REQUESTS);
         }
-        (total >= self.max_total).then_some(StatusCode::SERVICE_UNAVAILABLE)
+        if self.requests.fetch_add(1, Relaxed) >= self.max_total {
+            self.end_request(permit);
+            return Some(StatusCode::SERVICE_UNAVAILABLE);
+        }
+        None
     }
 
     pub(crate) fn end_request(&self, permit: &Permit) {

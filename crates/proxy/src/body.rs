@@ -12,7 +12,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{exchange::Exchange, upstream::Lease};
+use crate::{backlog::Chunk, exchange::Exchange, upstream::Lease};
 
 /// The progress of a request body, which decides who is to blame for a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,24 +139,24 @@ impl ResponseBody {
 }
 
 impl Body for ResponseBody {
-    type Data = Bytes;
+    type Data = Chunk;
     type Error = hyper::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Chunk>, hyper::Error>>> {
         let frame = match &mut self.content {
             Content::Local(bytes) if bytes.is_empty() => None,
             Content::Local(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
             Content::Forwarded(body, _) => ready!(Pin::new(body).poll_frame(context)),
         };
-        match frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)) {
-            Some(Ok(Some(data))) => self.exchange.count_bytes(data.len()),
-            Some(Ok(None)) | None => self.has_ended = true,
-            Some(Err(_)) => {}
-        }
-        Poll::Ready(frame)
+        self.has_ended |= match &frame {
+            Some(Ok(frame)) => frame.is_trailers(),
+            Some(Err(_)) => false,
+            None => true,
+        };
+        Poll::Ready(frame).map_ok(|frame| frame.map_data(|data| self.exchange.queue(data)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     activity::{Activity, Observed},
     admission::Permit,
+    backlog::Backlog,
     handler,
     proxy::Shared,
     tls,
@@ -60,6 +61,7 @@ pub(crate) struct Client {
     pub(crate) server_name: Option<String>,
     pub(crate) permit: Permit,
     pub(crate) activity: Arc<Activity>,
+    pub(crate) backlog: Arc<Backlog>,
     is_draining: AtomicBool,
     tunnel: Mutex<Option<Tunnel>>,
 }
@@ -139,6 +141,7 @@ impl Accepted {
             server_name,
             permit,
             activity: Arc::new(Activity::new(Instant::now())),
+            backlog: Arc::default(),
             is_draining: AtomicBool::new(false),
             tunnel: Mutex::new(None),
         });
@@ -170,7 +173,8 @@ impl Accepted {
     }
 }
 
-/// Runs an HTTP connection, and closes it gracefully when it times out or at shutdown.
+/// Runs an HTTP connection, and closes it gracefully when it times out or at shutdown. A client
+/// that accepts no data is disconnected at once, because its responses would never end.
 async fn drive<C: Future<Output = hyper::Result<()>>>(
     mut connection: Pin<&mut C>,
     close: fn(Pin<&mut C>),
@@ -180,7 +184,7 @@ async fn drive<C: Future<Output = hyper::Result<()>>>(
 ) {
     let limits = &client.shared.options.limits;
     // Requests do not move the timer. It fires at least once in the shortest timeout instead.
-    let interval = limits.header_timeout.min(limits.idle_timeout);
+    let interval = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
     let mut timer = pin!(sleep_until(Instant::now() + interval));
     let mut shutdown = pin!(shutdown.cancelled());
     let mut is_closing = false;
@@ -202,6 +206,12 @@ async fn drive<C: Future<Output = hyper::Result<()>>>(
             }
             () = &mut timer => {
                 let now = Instant::now();
+                let stalled_since = client.backlog.stalled_since();
+                let send_deadline = stalled_since.map(|since| since + limits.send_timeout);
+                if send_deadline.is_some_and(|deadline| deadline <= now) {
+                    tracing::debug!(client = %client.address, "a client accepts no data");
+                    return;
+                }
                 let deadline = client.activity.deadline(limits);
                 let has_timed_out = deadline.is_some_and(|deadline| deadline <= now);
                 if is_closing && has_timed_out {
@@ -211,7 +221,7 @@ async fn drive<C: Future<Output = hyper::Result<()>>>(
                     is_closing = true;
                     close(connection.as_mut());
                 }
-                let next = now + interval;
+                let next = send_deadline.unwrap_or(now + interval).min(now + interval);
                 let deadline = deadline.filter(|_| !is_closing).unwrap_or(next);
                 timer.as_mut().reset(deadline.min(next));
             }

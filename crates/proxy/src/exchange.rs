@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::{StatusCode, request::Parts};
 use tokio::time::Instant;
 
-use crate::{AccessLog, connection::Client, table::Entry, telemetry::LogRecord};
+use crate::{AccessLog, backlog::Chunk, connection::Client, table::Entry, telemetry::LogRecord};
 
 /// The status that is recorded when the client leaves before the response, as in nginx.
 const CLIENT_CLOSED: u16 = 499;
@@ -54,10 +55,12 @@ impl Exchange {
         }
     }
 
-    pub(crate) fn count_bytes(&mut self, count: usize) {
+    /// Counts a part of the response body, and adds it to the backlog of the connection.
+    pub(crate) fn queue(&mut self, data: Bytes) -> Chunk {
         if let Some(log) = &mut self.log {
-            log.bytes += count as u64;
+            log.bytes += data.len() as u64;
         }
+        Chunk::new(data, &self.client.backlog)
     }
 
     /// Updates the metrics when the response begins, because a stream may never end.
@@ -83,7 +86,9 @@ impl Drop for Exchange {
             let object = self.route.as_ref().map(|route| route.object.as_str());
             log.write(shared.options.access_log, status, object, now - self.started);
         }
-        shared.admission.end_request(&self.client.permit);
+        if self.overload.is_none() {
+            shared.admission.end_request(&self.client.permit);
+        }
         self.client.activity.end_request(now);
     }
 }

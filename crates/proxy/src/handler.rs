@@ -67,9 +67,6 @@ fn reject(status: StatusCode, message: &str) -> Decision {
 
 async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decision {
     let shared = &client.shared;
-    if let Some(status) = exchange.overload() {
-        return reject(status, "Too many requests are in progress. Try again later.");
-    }
     if head.method == Method::CONNECT || headers::has_unknown_coding(&head.headers) {
         return reject(StatusCode::NOT_IMPLEMENTED, "The method or encoding is not supported.");
     }
@@ -85,6 +82,10 @@ async fn decide(client: &Client, head: &Parts, exchange: &mut Exchange) -> Decis
         && let Some(answer) = Box::pin(shared.challenges.key_authorization(token)).await
     {
         return Decision::Respond(page::local(StatusCode::OK, "text/plain", answer));
+    }
+    // Challenges come first, so that certificates are renewed under overload too.
+    if let Some(status) = exchange.overload() {
+        return reject(status, "Too many requests are in progress. Try again later.");
     }
     let route = match shared.table.load().find(&host, head.uri.path()) {
         Ok(Some(route)) if route.uses_tls || client.server_name.is_none() => route,

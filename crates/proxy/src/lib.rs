@@ -35,6 +35,7 @@ mod activity;
 mod admission;
 mod atomic_instant;
 mod auth;
+mod backlog;
 mod balance;
 mod body;
 mod challenge;

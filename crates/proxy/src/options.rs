@@ -56,6 +56,8 @@ pub struct Limits {
     pub header_timeout: Duration,
     /// How long a client connection stays open without a request.
     pub idle_timeout: Duration,
+    /// How long a client may accept none of the response data that waits for it.
+    pub send_timeout: Duration,
     /// The time to connect to a backend before another one is tried.
     pub connect_timeout: Duration,
     /// How long a request waits for a backend that accepts connections.
@@ -77,6 +79,7 @@ impl Default for Limits {
             header_timeout: Duration::from_secs(10),
             // Longer than the 60 seconds of common load balancers, so that they close first.
             idle_timeout: Duration::from_secs(75),
+            send_timeout: Duration::from_secs(60),
             // Long enough for one retransmitted SYN.
             connect_timeout: Duration::from_secs(2),
             backend_wait: Duration::from_secs(10),

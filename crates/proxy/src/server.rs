@@ -14,7 +14,8 @@ use crate::{connection::Accepted, proxy::Shared, tunnel, upstream::MAX_IDLE};
 /// How often unused connections to backends are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A client that accepts no data for this long is disconnected.
+/// The kernel disconnects a client that accepts no data for this long. Unlike
+/// `Limits::send_timeout`, this also covers upgraded connections.
 const SEND_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The tasks of one call to `serve`.

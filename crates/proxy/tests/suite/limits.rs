@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use http::Request;
-use hyper::body::Frame;
-use smr_proxy::Route;
+use hyper::{body::Frame, client::conn::http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use smr_proxy::{Challenges, Route};
 use tokio::{io::AsyncWriteExt as _, net::TcpSocket};
 
 use crate::{
@@ -175,4 +176,97 @@ async fn http2_streams_count_against_the_limit_of_a_client() {
     write(&mut backend, OK).await;
     read(soon(held).await.unwrap()).await.assert(200, "ok");
     ask_http2(&mut sender, Request::get("http://other.test/")).await.assert(404, "No route");
+}
+
+/// Returns an HTTP/2 client whose flow-control window admits no response data.
+async fn with_closed_window(running: &Running) -> http2::SendRequest<Body> {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 2], 0).into()).unwrap();
+    let stream = TokioIo::new(socket.connect(running.http).await.unwrap());
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let (sender, driver) = builder.initial_stream_window_size(0).handshake(stream).await.unwrap();
+    tokio::spawn(driver);
+    sender
+}
+
+#[tokio::test]
+async fn rejected_requests_do_not_count_against_other_clients() {
+    let running = start_with(Vec::new(), |it| {
+        it.limits.max_connections = 2;
+        it.limits.max_connections_per_client = 1;
+    })
+    .await;
+    let mut sender = with_closed_window(&running).await;
+    let mut unread = Vec::new();
+    for status in [404, 429, 429] {
+        let request = Request::get("http://shop.test/").body(full("")).unwrap();
+        let response = soon(sender.send_request(request)).await.unwrap();
+        assert_eq!(response.status(), status);
+        unread.push(response);
+    }
+    running.ask(get("shop.test", "/")).await.assert(404, "No route");
+}
+
+#[tokio::test]
+async fn a_challenge_is_answered_at_the_total_limit_of_requests() {
+    let running = start_with(Vec::new(), |it| it.limits.max_connections = 1).await;
+    let http = [("token".into(), "answer".into())].into();
+    running.proxy.set_challenges(Challenges { http, ..Challenges::default() });
+    let mut sender = with_closed_window(&running).await;
+    let mut unread = Vec::new();
+    for (path, status) in [("/", 404), ("/", 503), ("/.well-known/acme-challenge/token", 200)] {
+        let request = Request::get(format!("http://shop.test{path}")).body(full("")).unwrap();
+        let response = soon(sender.send_request(request)).await.unwrap();
+        assert_eq!(response.status(), status);
+        unread.push(response);
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_accepts_no_data_is_disconnected() {
+    let (listener, address) = listen().await;
+    let routes = vec![route("shop.test", &[address])];
+    let running = start_with(routes, |it| it.limits.send_timeout = SHORT).await;
+    let head = "HTTP/1.1 200 OK\r\ncontent-length: 1000000000000\r\n\r\nstart";
+
+    let mut sender = with_closed_window(&running).await;
+    let _unread = sender.send_request(Request::get("http://shop.test/").body(full("")).unwrap());
+    let mut backend = accept(&listener).await;
+    read_head(&mut backend).await;
+    write(&mut backend, head).await;
+    assert_eq!(read_rest(&mut backend).await, "");
+
+    let _client = running.raw(GET).await;
+    let mut backend = accept(&listener).await;
+    read_head(&mut backend).await;
+    write(&mut backend, head).await;
+    let data = vec![0; 1 << 16];
+    soon(async { while backend.write_all(&data).await.is_ok() {} }).await;
+}
+
+#[tokio::test]
+async fn a_stream_with_a_silent_backend_outlasts_the_send_timeout() {
+    let (listener, address) = listen().await;
+    let running = start(vec![route("shop.test", &[address])]).await;
+    let head = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nearly";
+    let mut client = running.raw(GET).await;
+    let mut first = accept(&listener).await;
+    let mut sender = running.http2().await;
+    let sent = sender.send_request(Request::get("http://shop.test/").body(full("")).unwrap());
+    let mut second = accept(&listener).await;
+    for backend in [&mut first, &mut second] {
+        read_head(backend).await;
+        write(backend, head).await;
+    }
+    read_until(&mut client, "early").await;
+    let mut response = soon(sent).await.unwrap();
+    soon(http_body_util::BodyExt::frame(response.body_mut())).await.unwrap().unwrap();
+    for _ in 0..3 {
+        skip(100).await;
+    }
+    for backend in [&mut first, &mut second] {
+        write(backend, "late").await;
+    }
+    read_until(&mut client, "late").await;
+    read(response).await.assert(200, "late");
 }
