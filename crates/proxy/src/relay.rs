@@ -1,14 +1,13 @@
 //! Forwards a published port in the process, for clients whose packets the kernel cannot translate:
 //! those on loopback, IPv6 clients of IPv4 containers, and all if the PROXY protocol is used.
 
+mod budget;
 mod proxy_protocol;
 mod tcp;
 mod udp;
 
 use std::{
-    fmt,
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-    io,
+    fmt, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{
         Arc, LazyLock,
@@ -18,22 +17,26 @@ use std::{
 
 use ipnet::IpNet;
 use nix::errno::Errno;
+use ring::digest::{Context, SHA256};
 use socket2::{Domain, Socket, Type};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use proxy_protocol::ProxyProtocol;
 
-use crate::options::descriptor_limit;
+use self::budget::Budget;
+use crate::{Backend, options::descriptor_limit};
 
 /// The limit on TCP connections, and separately on UDP sessions, of all relays together. It keeps
 /// clients from using up the file descriptors of the node.
-fn new_budget() -> Semaphore {
-    Semaphore::new((descriptor_limit() / 10).min(65_536))
+fn max_total() -> usize {
+    (descriptor_limit() / 10).min(65_536)
 }
 
-static TCP_CONNECTIONS: LazyLock<Semaphore> = LazyLock::new(new_budget);
-static UDP_SESSIONS: LazyLock<Semaphore> = LazyLock::new(new_budget);
+static TCP_CONNECTIONS: LazyLock<Arc<Budget>> =
+    LazyLock::new(|| Budget::new(max_total(), max_total() / 4));
+static UDP_SESSIONS: LazyLock<Arc<Budget>> =
+    LazyLock::new(|| Budget::new(max_total(), max_total().min(udp::MAX_SESSIONS) / 4));
 
 /// The transport protocol of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,10 +51,10 @@ pub enum Transport {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RelayConfig {
     /// The ready replicas. While there is none, connections wait and datagrams are dropped.
-    pub backends: Vec<SocketAddr>,
+    pub backends: Vec<Backend>,
     /// The networks that may connect; all when empty. Loopback is not exempt.
     pub allow: Vec<IpNet>,
-    /// Sends all connections from one address to the same backend.
+    /// Sends all connections from one address to the same backend, on every node.
     pub has_affinity: bool,
     /// The header that begins each TCP connection. It does not apply to UDP.
     pub proxy_protocol: Option<ProxyProtocol>,
@@ -65,17 +68,28 @@ impl RelayConfig {
     /// Returns the backend for a client, other than those that `failed`. Without affinity, backends
     /// take turns.
     fn choose(&self, client: IpAddr, turn: usize, failed: &[SocketAddr]) -> Option<SocketAddr> {
-        let mut candidates = self.backends.iter().copied().filter(|it| !failed.contains(it));
-        if self.has_affinity {
+        let mut candidates = self.backends.iter().filter(|it| !failed.contains(&it.address));
+        let chosen = if self.has_affinity {
             // Rendezvous hashing: removing a backend moves only its own clients.
-            return candidates.max_by_key(|backend| {
-                let mut hasher = DefaultHasher::new();
-                (client, backend).hash(&mut hasher);
-                hasher.finish()
-            });
-        }
-        candidates.nth(turn.checked_rem(candidates.clone().count())?)
+            candidates.max_by_key(|backend| affinity_score(client, backend))
+        } else {
+            candidates.nth(turn.checked_rem(candidates.clone().count())?)
+        };
+        chosen.map(|backend| backend.address)
     }
+}
+
+/// All nodes and versions must compute the same score. So the hash is fixed, and covers the ID of
+/// the backend, whose address differs between nodes and changes when it is recreated.
+fn affinity_score(client: IpAddr, backend: &Backend) -> u64 {
+    let client = match client {
+        IpAddr::V4(client) => client.to_ipv6_mapped(),
+        IpAddr::V6(client) => client,
+    };
+    let mut hash = Context::new(&SHA256);
+    hash.update(&client.octets());
+    hash.update(backend.id.as_bytes());
+    hash.finish().as_ref()[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
 /// The state that the sockets of a relay share.
@@ -195,6 +209,20 @@ mod tests {
 
     use super::*;
 
+    fn with_affinity(ip: [u8; 4]) -> RelayConfig {
+        let backend = |port| Backend { address: (ip, port).into(), id: format!("web-{port}") };
+        let backends = (1..=5).map(backend).collect();
+        RelayConfig { backends, has_affinity: true, ..RelayConfig::default() }
+    }
+
+    #[test]
+    fn affinity_is_the_same_on_all_nodes_and_in_all_versions() {
+        for config in [[127, 0, 0, 1], [127, 0, 0, 2]].map(with_affinity) {
+            let choose = |last| config.choose([192, 0, 2, last].into(), 0, &[]).unwrap().port();
+            assert_eq!((1..=8).map(choose).collect::<Vec<_>>(), [3, 5, 1, 3, 3, 4, 1, 4]);
+        }
+    }
+
     proptest! {
         #[test]
         fn with_affinity_only_the_clients_of_a_removed_backend_move(
@@ -202,10 +230,9 @@ mod tests {
             removed in 0..5_usize,
             turn: usize,
         ) {
-            let backends = (1..=5).map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
-            let mut config = RelayConfig { backends, has_affinity: true, ..RelayConfig::default() };
+            let mut config = with_affinity([127, 0, 0, 1]);
             let before = config.choose(client, 0, &[]);
-            let removed = config.backends.swap_remove(removed);
+            let removed = config.backends.swap_remove(removed).address;
             prop_assert_eq!(config.choose(client, turn, &[]) == before, before != Some(removed));
         }
     }

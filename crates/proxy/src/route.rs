@@ -69,7 +69,8 @@ pub enum Target {
 pub struct Backend {
     /// Where this node reaches the replica.
     pub address: SocketAddr,
-    /// The replica's name, for sticky cookies and the access log. It is the same on every node.
+    /// The replica's name, for sticky cookies, affinity and the access log. It is the same on every
+    /// node.
     pub id: String,
 }
 

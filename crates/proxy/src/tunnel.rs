@@ -17,12 +17,18 @@ use bytes::{Buf as _, Bytes};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Instant, sleep},
+};
 
 use crate::upstream::Load;
 
 /// The size of a TLS record.
 const CHUNK_SIZE: usize = 16 * 1024;
+
+/// How long a client may be idle after the backend has closed its side.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Tunnels and streams have no idle timeout, so only keepalive probes detect a lost peer.
 pub(crate) fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
@@ -54,17 +60,31 @@ impl Tunnel {
 }
 
 /// Copies in both directions until both have ended or one fails. The end of one direction is passed
-/// on as a half-close.
-pub(crate) async fn join<A, B>(a: &mut A, b: &mut B) -> io::Result<()>
+/// on as a half-close. After the backend's end, an idle client cannot keep the connection open.
+pub(crate) async fn join<C, B>(client: &mut C, backend: &mut B) -> io::Result<()>
 where
-    A: AsyncRead + AsyncWrite + Unpin,
+    C: AsyncRead + AsyncWrite + Unpin,
     B: AsyncRead + AsyncWrite + Unpin,
 {
     let (mut forward, mut backward) = (Direction::default(), Direction::default());
+    let mut idle_timer = None;
     poll_fn(|context| {
-        let forward = forward.poll_copy(context, a, b)?;
-        ready!(backward.poll_copy(context, b, a))?;
-        forward.map(Ok)
+        let mut has_progressed = false;
+        let sent = forward.poll_copy(context, client, backend, &mut has_progressed)?;
+        ready!(backward.poll_copy(context, backend, client, &mut has_progressed))?;
+        if sent.is_ready() {
+            return Poll::Ready(Ok(()));
+        }
+        let timer = idle_timer.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSED_TIMEOUT)));
+        if has_progressed {
+            timer.as_mut().reset(Instant::now() + HALF_CLOSED_TIMEOUT);
+        }
+        ready!(timer.as_mut().poll(context));
+        // An error resets the connection, which discards what a slow client has not received yet.
+        Poll::Ready(match forward {
+            Direction::Writing(_) => Err(io::ErrorKind::TimedOut.into()),
+            _ => Ok(()),
+        })
     })
     .await
 }
@@ -87,6 +107,7 @@ impl Direction {
         context: &mut Context<'_>,
         reader: &mut (impl AsyncRead + Unpin),
         writer: &mut (impl AsyncWrite + Unpin),
+        has_progressed: &mut bool,
     ) -> Poll<io::Result<()>> {
         let mut storage = [MaybeUninit::uninit(); CHUNK_SIZE];
         let mut writer = Pin::new(writer);
@@ -123,6 +144,27 @@ impl Direction {
                 }
                 Self::Closed => return Poll::Ready(Ok(())),
             }
+            *has_progressed = true;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_the_end_of_the_backend_only_an_active_client_stays_connected() {
+        let ((mut client, mut front), (mut backend, mut back)) = (duplex(8), duplex(8));
+        let joined = tokio::spawn(async move { join(&mut front, &mut back).await });
+        backend.shutdown().await.unwrap();
+        for byte in 0..3 {
+            sleep(HALF_CLOSED_TIMEOUT * 2 / 3).await;
+            client.write_u8(byte).await.unwrap();
+            assert_eq!(backend.read_u8().await.unwrap(), byte);
+        }
+        tokio::time::timeout(HALF_CLOSED_TIMEOUT * 2, joined).await.unwrap().unwrap().unwrap();
     }
 }

@@ -105,7 +105,14 @@ impl PublishedPorts {
             }
         };
         relay.set(RelayConfig {
-            backends: plan.backends.iter().map(|backend| backend.address).collect(),
+            backends: plan
+                .backends
+                .iter()
+                .map(|backend| smr_proxy::Backend {
+                    address: backend.address,
+                    id: backend.replica.generated_name(),
+                })
+                .collect(),
             allow: plan.forwarding.allow.clone(),
             has_affinity: plan.forwarding.has_affinity,
             proxy_protocol: plan.proxy_protocol.map(|version| match version {

@@ -10,7 +10,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Balancer, TCP_CONNECTIONS};
+use super::{Balancer, Budget, TCP_CONNECTIONS};
 use crate::tunnel;
 
 const BACKLOG: i32 = 1024;
@@ -31,6 +31,7 @@ pub(super) struct Listener {
     /// Absent once the relay is dropped.
     socket: Mutex<Option<TcpListener>>,
     balancer: Arc<Balancer>,
+    budget: Arc<Budget>,
 }
 
 impl Listener {
@@ -39,7 +40,8 @@ impl Listener {
         socket.set_tcp_nodelay(true)?;
         tunnel::enable_keepalive(&socket)?;
         socket.listen(BACKLOG)?;
-        Ok(Self { socket: Mutex::new(Some(TcpListener::from_std(socket.into())?)), balancer })
+        let socket = Mutex::new(Some(TcpListener::from_std(socket.into())?));
+        Ok(Self { socket, balancer, budget: Arc::clone(&TCP_CONNECTIONS) })
     }
 
     pub(super) fn close(&self) {
@@ -66,7 +68,7 @@ impl Listener {
 
     fn admit(&self, mut stream: TcpStream, client: SocketAddr) {
         let is_allowed = self.balancer.config.borrow().allows(client.ip());
-        let Some(permit) = TCP_CONNECTIONS.try_acquire().ok().filter(|_| is_allowed) else {
+        let Some(permit) = self.budget.acquire(client.ip()).ok().filter(|_| is_allowed) else {
             return reset(&stream);
         };
         let balancer = Arc::clone(&self.balancer);
@@ -122,4 +124,35 @@ async fn connect(balancer: &Balancer, client: SocketAddr) -> io::Result<TcpStrea
 fn reset(stream: &TcpStream) {
     // If this fails, the stream is closed normally.
     let _ = socket2::SockRef::from(stream).set_linger(Some(Duration::ZERO));
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+    use crate::{Backend, RelayConfig};
+
+    #[tokio::test]
+    async fn a_client_at_its_limit_is_reset_and_others_are_served() {
+        let backend = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let balancer = Arc::new(Balancer::default());
+        let backends = vec![Backend { address: backend.local_addr().unwrap(), id: "web".into() }];
+        balancer.config.send_replace(RelayConfig { backends, ..RelayConfig::default() });
+        let listener = Listener { socket: Mutex::new(None), balancer, budget: Budget::new(9, 1) };
+        let entry = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut open = Vec::new();
+        for (last, is_served) in [(1, true), (1, false), (2, true)] {
+            let mut client = TcpStream::connect(entry.local_addr().unwrap()).await.unwrap();
+            // Loopback is exempt, so the connection is attributed to another address.
+            listener.admit(entry.accept().await.unwrap().0, ([192, 0, 2, last], 1).into());
+            tokio::select! {
+                accepted = backend.accept() => {
+                    assert!(is_served);
+                    open.push((client, accepted));
+                }
+                read = client.read_u8() => assert!(!is_served && read.is_err()),
+            }
+        }
+    }
 }

@@ -27,19 +27,21 @@ use socket2::{Domain, SockRef, Socket, Type};
 use tokio::{
     io::Interest,
     net::UdpSocket,
-    sync::SemaphorePermit,
     time::{Instant, timeout_at},
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Balancer, UDP_SESSIONS};
+use super::{
+    Balancer, UDP_SESSIONS,
+    budget::{Budget, Exhausted, Permit},
+};
 use crate::atomic_instant::AtomicInstant;
 
 /// A session ends after this time without a datagram in either direction.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The maximum number of sessions on one socket.
-const MAX_SESSIONS: usize = 4096;
+pub(super) const MAX_SESSIONS: usize = 4096;
 
 thread_local! {
     /// Holds the largest datagram. It belongs to the thread, so that idle ports need no buffer.
@@ -57,7 +59,7 @@ struct Session {
     backend: SocketAddr,
     link: Arc<Link>,
     _replies: AbortOnDropHandle<()>,
-    _permit: SemaphorePermit<'static>,
+    _permit: Permit,
 }
 
 /// The socket of a session, connected to its backend.
@@ -72,6 +74,7 @@ pub(super) struct Listener {
     sessions: Mutex<HashMap<Flow, Session>>,
     max_sessions: usize,
     balancer: Arc<Balancer>,
+    budget: Arc<Budget>,
 }
 
 impl Listener {
@@ -82,7 +85,13 @@ impl Listener {
             setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?;
         }
         let socket = RwLock::new(Some(UdpSocket::from_std(socket.into())?));
-        Ok(Self { socket, sessions: Mutex::default(), max_sessions: MAX_SESSIONS, balancer })
+        Ok(Self {
+            socket,
+            sessions: Mutex::default(),
+            max_sessions: MAX_SESSIONS,
+            balancer,
+            budget: Arc::clone(&UDP_SESSIONS),
+        })
     }
 
     pub(super) fn close(&self) {
@@ -95,7 +104,8 @@ impl Listener {
         let mut sessions = self.sessions.lock();
         let config = self.balancer.config.borrow();
         sessions.retain(|flow, session| {
-            config.backends.contains(&session.backend) && config.allows(flow.client.ip())
+            config.backends.iter().any(|backend| backend.address == session.backend)
+                && config.allows(flow.client.ip())
         });
     }
 
@@ -138,10 +148,7 @@ impl Listener {
             other.or_else(|| config.choose(client, turn, &[])).filter(|_| config.allows(client))
         };
         let Some(backend) = backend else { return };
-        if sessions.len() >= self.max_sessions || UDP_SESSIONS.available_permits() == 0 {
-            end_oldest(&mut sessions);
-        }
-        let Ok(permit) = UDP_SESSIONS.try_acquire() else { return };
+        let Some(permit) = self.make_room(&mut sessions, flow.client.ip()) else { return };
         match Link::connect(backend).and_then(|link| link.send(datagram).map(|()| Arc::new(link))) {
             Ok(link) => {
                 let replies =
@@ -152,6 +159,24 @@ impl Listener {
             }
             Err(error) => tracing::debug!(%backend, %error, "cannot relay a datagram"),
         }
+    }
+
+    /// Returns the permit for a new session. A client at its limit displaces only its own sessions.
+    fn make_room(&self, sessions: &mut HashMap<Flow, Session>, client: IpAddr) -> Option<Permit> {
+        match self.budget.acquire(client) {
+            Ok(permit) => {
+                if sessions.len() >= self.max_sessions {
+                    end_oldest(sessions, |_| true);
+                }
+                return Some(permit);
+            }
+            Err(Exhausted::Client) => {
+                let key = smr_listener::limit_key(client);
+                end_oldest(sessions, |flow| smr_listener::limit_key(flow.client.ip()) == key);
+            }
+            Err(Exhausted::Total) => end_oldest(sessions, |_| true),
+        }
+        self.budget.acquire(client).ok()
     }
 
     /// Sends the backend's datagrams to the client until the session expires.
@@ -202,11 +227,13 @@ fn is_unreachable(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable)
 }
 
-/// Ends the least recently used eighth of the sessions. DNS clients use a new port for each query,
-/// so refusing new sessions would lock them out; a batch avoids a scan for each datagram.
-fn end_oldest(sessions: &mut HashMap<Flow, Session>) {
+/// Ends the least recently used eighth of the selected sessions. DNS clients use a new port for
+/// each query, so refusing new sessions would lock them out; a batch avoids a scan for each
+/// datagram.
+fn end_oldest(sessions: &mut HashMap<Flow, Session>, is_selected: impl Fn(&Flow) -> bool) {
+    let selected = sessions.iter().filter(|(flow, _)| is_selected(flow));
     let mut by_age: Vec<_> =
-        sessions.iter().map(|(flow, session)| (session.link.last_used.get(), *flow)).collect();
+        selected.map(|(flow, session)| (session.link.last_used.get(), *flow)).collect();
     by_age.sort_unstable_by_key(|(last_used, _)| *last_used);
     for (_, flow) in &by_age[..by_age.len().div_ceil(8)] {
         sessions.remove(flow);
@@ -258,17 +285,36 @@ fn reply(socket: &UdpSocket, flow: Flow, datagram: &[u8]) -> nix::Result<usize> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::RelayConfig;
+    use crate::{Backend, RelayConfig};
+
+    fn listener(backend: &UdpSocket) -> Listener {
+        let balancer = Arc::new(Balancer::default());
+        let backends = vec![Backend { address: backend.local_addr().unwrap(), id: "dns".into() }];
+        balancer.config.send_replace(RelayConfig { backends, ..RelayConfig::default() });
+        let socket = Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None).unwrap();
+        Listener::new(socket, false, balancer).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_at_its_limit_displaces_only_its_own_sessions() {
+        let backend = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let listener = Arc::new(Listener { budget: Budget::new(3, 2), ..listener(&backend) });
+        // The backend never replies, so nothing is sent to these clients.
+        for (last, port) in [(1, 1), (2, 2), (2, 3), (2, 4), (2, 5)] {
+            let client = ([192, 0, 2, last], port).into();
+            listener.forward(Flow { client, local: Ipv4Addr::LOCALHOST.into() }, b"query");
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        let mut ports: Vec<_> =
+            listener.sessions.lock().keys().map(|it| it.client.port()).collect();
+        ports.sort_unstable();
+        assert_eq!(ports, [1, 4, 5]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_full_table_makes_room_by_ending_the_oldest_sessions() {
         let backend = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let balancer = Arc::new(Balancer::default());
-        let backends = vec![backend.local_addr().unwrap()];
-        balancer.config.send_replace(RelayConfig { backends, ..RelayConfig::default() });
-        let socket = Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None).unwrap();
-        let listener = Listener::new(socket, false, balancer).unwrap();
-        let listener = Arc::new(Listener { max_sessions: 16, ..listener });
+        let listener = Arc::new(Listener { max_sessions: 16, ..listener(&backend) });
         let local = IpAddr::from(Ipv4Addr::LOCALHOST);
         for port in (1..=16).chain([1, 17]) {
             listener.forward(Flow { client: (local, port).into(), local }, b"query");

@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
-use smr_proxy::{ProxyProtocol, Relay, RelayConfig, Transport};
+use smr_proxy::{Backend, ProxyProtocol, Relay, RelayConfig, Transport};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpSocket, TcpStream, UdpSocket},
@@ -11,7 +11,9 @@ use tokio::{
 use crate::{limits::skip, support::*};
 
 fn to(backends: &[SocketAddr]) -> RelayConfig {
-    RelayConfig { backends: backends.to_vec(), ..RelayConfig::default() }
+    let backend =
+        |address: &SocketAddr| Backend { address: *address, id: format!("web-{address}") };
+    RelayConfig { backends: backends.iter().map(backend).collect(), ..RelayConfig::default() }
 }
 
 fn bind(transport: Transport, config: RelayConfig) -> Relay {
