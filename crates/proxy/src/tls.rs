@@ -1,8 +1,8 @@
 //! Certificates by host name, and the TLS handshake with visitors.
 
-use std::{collections::HashMap, io, sync::Arc};
+use std::{collections::HashMap, io, net::IpAddr, sync::Arc};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::{
     ServerConfig,
     crypto::ring::{Ticketer, default_provider, sign::any_supported_type},
@@ -80,6 +80,8 @@ pub(crate) struct CertificateStore {
     /// The settings of all handshakes, without a certificate.
     template: ServerConfig,
     hosts: ArcSwap<HostMap<Certificate>>,
+    /// The host that is an IP address and has a certificate, if there is exactly one.
+    only_address: ArcSwapOption<String>,
 }
 
 impl CertificateStore {
@@ -97,15 +99,31 @@ impl CertificateStore {
             Ok(ticketer) => template.ticketer = ticketer,
             Err(error) => tracing::warn!(%error, "TLS sessions cannot be resumed"),
         }
-        Self { template, hosts: ArcSwap::default() }
+        Self { template, hosts: ArcSwap::default(), only_address: ArcSwapOption::empty() }
     }
 
     pub(crate) fn set(&self, certificates: HashMap<String, Certificate>) {
         let mut hosts = HostMap::default();
+        let mut addresses = Vec::new();
         for (pattern, certificate) in certificates {
-            hosts.insert(host::canonical(&pattern), certificate);
+            let host = host::canonical(&pattern);
+            if matches!(certificate, Certificate::Ready(_)) && host.parse::<IpAddr>().is_ok() {
+                addresses.push(host.clone());
+            }
+            hosts.insert(host, certificate);
         }
         self.hosts.store(Arc::new(hosts));
+        self.only_address.store(addresses.pop().filter(|_| addresses.is_empty()).map(Arc::new));
+    }
+
+    /// Returns the host for a client that sent no name. Behind 1:1 NAT, the `local` address is not
+    /// the one that the client used, so the only address with a certificate takes its place.
+    fn host_without_name(&self, local: IpAddr) -> String {
+        let local = local.to_canonical().to_string();
+        match self.only_address.load().as_deref() {
+            Some(only) if self.hosts.load().get(&local).is_none() => only.clone(),
+            _ => local,
+        }
     }
 
     /// Returns the certificate for `host`. A host with a pending certificate does not fall back to
@@ -154,7 +172,7 @@ pub(crate) async fn accept(
     let name = match name {
         Some(name) => name,
         // Clients send no name when they connect to an IP address.
-        None => handshake.io.local_addr()?.ip().to_canonical().to_string(),
+        None => shared.certificates.host_without_name(handshake.io.local_addr()?.ip()),
     };
     if is_challenge {
         let mut config = shared.certificates.config(shared.challenges.certificate(&name).await);

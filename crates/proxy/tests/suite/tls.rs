@@ -159,6 +159,24 @@ async fn a_handshake_uses_the_certificate_of_its_name_or_fails() {
 }
 
 #[tokio::test]
+async fn behind_nat_a_client_without_a_name_gets_the_only_address_certificate() {
+    let running = start(vec![secure(route("127.0.0.2", &[echo("web").await]))]).await;
+    let (key, client) = (issue("127.0.0.2"), client(&TLS13, "http/1.1"));
+    let public = ready("127.0.0.2", &key);
+    running.proxy.set_certificates([public.clone(), ready("a.test", &issue("a.test"))].into());
+    let stream = connect(&running, &client, "127.0.0.2").await.unwrap();
+    assert!(presents(&stream, &key));
+    assert_eq!(send_http1(stream, get("127.0.0.2", "/"), full("")).await.status(), 200);
+    assert!(connect(&running, &client, "other.test").await.is_err());
+
+    let pending = ("127.0.0.1".into(), Certificate::Pending("ordered".into()));
+    for other in [ready("127.0.0.3", &key), pending] {
+        running.proxy.set_certificates([public.clone(), other].into());
+        assert!(connect(&running, &client, "127.0.0.2").await.is_err());
+    }
+}
+
+#[tokio::test]
 async fn a_connection_serves_only_the_hosts_of_its_certificate() {
     let backend = [echo("web").await];
     let mut routes =
