@@ -20,10 +20,11 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{net::TcpStream, sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{Backend, atomic_instant::AtomicInstant, body::RequestBody, external, tunnel};
+use crate::{Backend, atomic_instant::AtomicInstant, body::RequestBody, external};
 
 /// How long a backend gets no requests after a failed connection attempt.
 pub(crate) const SET_ASIDE: Duration = Duration::from_secs(1);
@@ -37,6 +38,11 @@ const MAX_IDLE_CONNECTIONS: usize = 512;
 /// Requests per HTTP/2 connection: the smallest limit that RFC 9113 recommends to servers. Further
 /// requests get another connection, so that they do not queue behind long streams.
 const MAX_STREAMS: usize = 100;
+
+/// A node that loses power does not close its connections. They fail once data or keepalive probes
+/// have been unacknowledged for this long. Linux also applies it to a receive window that stays
+/// full.
+const PEER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The identity of a backend.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -173,7 +179,10 @@ impl Upstream {
             Endpoint::External(address) => external::connect(address, &self.lookups).await?,
         };
         stream.set_nodelay(true)?;
-        tunnel::enable_keepalive(&stream)?;
+        let socket = SockRef::from(&stream);
+        let keepalive = TcpKeepalive::new().with_time(PEER_TIMEOUT / 2);
+        socket.set_tcp_keepalive(&keepalive.with_interval(PEER_TIMEOUT / 10))?;
+        socket.set_tcp_user_timeout(Some(PEER_TIMEOUT))?;
         Ok(TokioIo::new(stream))
     }
 
@@ -300,5 +309,20 @@ impl Lease {
     /// Keeps only the load, after the connection was upgraded.
     pub(crate) fn into_load(self) -> Load {
         self.load
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_idle_connection_is_probed_before_its_peer_times_out() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let backend = Backend { address: listener.local_addr().unwrap(), id: "web".into() };
+        let stream = Upstream::new(Endpoint::Replica(backend)).open_socket().await.unwrap();
+        let socket = SockRef::from(stream.inner());
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(PEER_TIMEOUT));
+        assert!(socket.keepalive().unwrap() && socket.tcp_keepalive_time().unwrap() < PEER_TIMEOUT);
     }
 }
