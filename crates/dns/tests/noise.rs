@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use support::{ask, output, question, serve};
+use support::{ask, question, serve, summarize};
 use tokio::time::timeout;
 
 const WEB: &str = "cluster.shop-web-1.private.";
@@ -67,7 +67,7 @@ async fn random_bytes_cause_no_crash_or_memory_growth() {
 async fn insist(server: SocketAddr) {
     for _ in 0..20 {
         if let Ok(answer) = timeout(Duration::from_secs(1), ask(server, WEB)).await {
-            assert_eq!(output(&answer).1.len(), 1);
+            assert_eq!(summarize(&answer).1.len(), 1);
             return;
         }
     }

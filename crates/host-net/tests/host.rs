@@ -171,7 +171,7 @@ fn flushed_rules_are_recreated() {
         let (sender, receiver) = watch::channel(Some(plan()));
         let keeper = {
             let host = host.clone();
-            tokio::spawn(async move { host.maintain(receiver, lab::reported).await })
+            tokio::spawn(async move { host.maintain(receiver, lab::log_failure).await })
         };
         eventually("the first time", || lab.container.ping("10.10.2.2")).await;
         let rules = || run("nft -s list table inet smr");
@@ -494,7 +494,7 @@ fn two_hosts_talk_through_the_kernels_vxlan() {
         let (sender, plans) = watch::channel(Some(plan.clone()));
         let keeper = tokio::spawn({
             let host = host.clone();
-            async move { host.maintain(plans, lab::reported).await }
+            async move { host.maintain(plans, lab::log_failure).await }
         });
         for damage in [
             "bridge fdb del 0e:53:00:00:00:02 dev smr0 dst 192.0.2.2",

@@ -11,7 +11,7 @@ use std::{
 };
 
 use crate::support::{
-    Upstream, answer_to, ask, ask_tcp, message_to, output, over_tcp, serve, until, with_soa,
+    Upstream, answer_to, ask, ask_tcp, message_to, over_tcp, serve, summarize, until, with_soa,
 };
 use futures_util::future::join_all;
 use hickory_proto::op::ResponseCode;
@@ -33,7 +33,7 @@ async fn an_answer_is_cached_for_its_ttl() {
     let upstream = good().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     for _ in 0..3 {
-        let (code, answers) = output(&ask(address, "A.Example.").await);
+        let (code, answers) = summarize(&ask(address, "A.Example.").await);
         assert_eq!((code, answers[0].0.as_str()), (ResponseCode::NoError, "192.0.2.1"));
         assert!((58..=60).contains(&answers[0].1));
     }
@@ -66,7 +66,7 @@ async fn negative_answers_are_cached_if_they_have_a_ttl() {
         let before = upstream.asked();
         for _ in 0..2 {
             let answer = ask(address, name).await;
-            assert_eq!(output(&answer), (code, vec![]), "{name}");
+            assert_eq!(summarize(&answer), (code, vec![]), "{name}");
             assert_eq!(answer.authorities.len(), usize::from(name.contains("soa")));
         }
         assert_eq!(upstream.asked() - before, asked, "{name}");
@@ -98,7 +98,7 @@ async fn identical_queries_are_forwarded_once() {
     let answer = answer_to(&message, ResponseCode::NoError, &[(60, HERE)]);
     socket.send_to(&answer, from).await.unwrap();
     for answer in askers.await.unwrap() {
-        assert_eq!(output(&answer), (ResponseCode::NoError, here()));
+        assert_eq!(summarize(&answer), (ResponseCode::NoError, here()));
     }
     assert_eq!(server.stats().forwarded, 1);
 }
@@ -120,10 +120,10 @@ async fn a_dead_upstream_costs_little_and_is_left_out_until_it_answers() {
         it.forward.probe_interval = Duration::from_millis(50);
     });
     let began = Instant::now();
-    assert_eq!(output(&ask(address, "a0.example.").await).1, here());
+    assert_eq!(summarize(&ask(address, "a0.example.").await).1, here());
     assert!(began.elapsed() < Duration::from_millis(900), "{:?}", began.elapsed());
     for number in 1..5 {
-        assert_eq!(output(&ask(address, &format!("a{number}.example.")).await).1, here());
+        assert_eq!(summarize(&ask(address, &format!("a{number}.example.")).await).1, here());
     }
     until("it is left out", || !server.stats().upstreams[0].healthy).await;
     let before = dead.asked();
@@ -146,11 +146,11 @@ async fn a_refusing_upstream_falls_through_to_the_next() {
     let well = good().await;
     let (server, address) =
         serve(|it| it.upstreams = vec![refuses.address, fails.address, well.address]);
-    assert_eq!(output(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
+    assert_eq!(summarize(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
     server.set_upstreams(&[refuses.address]);
-    assert_eq!(output(&ask(address, "b.example.").await).0, ResponseCode::Refused);
+    assert_eq!(summarize(&ask(address, "b.example.").await).0, ResponseCode::Refused);
     server.set_upstreams(&[]);
-    assert_eq!(output(&ask(address, "c.example.").await).0, ResponseCode::ServFail);
+    assert_eq!(summarize(&ask(address, "c.example.").await).0, ResponseCode::ServFail);
 }
 
 #[tokio::test]
@@ -169,7 +169,7 @@ async fn answers_with_another_id_or_question_are_ignored() {
     })
     .await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
-    assert_eq!(output(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
+    assert_eq!(summarize(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
     assert_eq!(server.stats().upstreams[0].mismatched, 3);
 }
 
@@ -203,7 +203,7 @@ async fn an_upstream_without_edns_is_queried_without_it() {
     })
     .await;
     let (_server, address) = serve(|it| it.upstreams = vec![upstream.address]);
-    assert_eq!(output(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
+    assert_eq!(summarize(&ask(address, "a.example.").await), (ResponseCode::NoError, here()));
 }
 
 #[tokio::test]
@@ -220,16 +220,16 @@ async fn a_stale_answer_is_served_when_upstreams_fail() {
         it.forward.stale_after = Duration::from_millis(100);
         it.forward.deadline = Duration::from_millis(300);
     });
-    assert_eq!(output(&ask(address, "a.example.").await).1, [("192.0.2.1".to_owned(), 1)]);
+    assert_eq!(summarize(&ask(address, "a.example.").await).1, [("192.0.2.1".to_owned(), 1)]);
     alive.store(false, SeqCst);
     let began = Instant::now();
     until("its time is over", || began.elapsed() > Duration::from_millis(1100)).await;
-    assert_eq!(output(&ask(address, "a.example.").await).1, [("192.0.2.1".to_owned(), 30)]);
+    assert_eq!(summarize(&ask(address, "a.example.").await).1, [("192.0.2.1".to_owned(), 30)]);
     until("nobody answered", || server.stats().failed == 1).await;
     let began = Instant::now();
-    assert_eq!(output(&ask(address, "a.example.").await).1[0].1, 30);
+    assert_eq!(summarize(&ask(address, "a.example.").await).1[0].1, 30);
     assert!(began.elapsed() < Duration::from_millis(90), "upstreams are left alone for a while");
-    assert_eq!(output(&ask(address, "new.example.").await).0, ResponseCode::ServFail);
+    assert_eq!(summarize(&ask(address, "new.example.").await).0, ResponseCode::ServFail);
     assert_eq!(server.stats().stale, 2);
 }
 
@@ -242,15 +242,15 @@ async fn a_forwarding_loop_is_broken() {
         first.stats().upstreams[0].looping || second.stats().upstreams[0].looping
     })
     .await;
-    assert_eq!(output(&ask(a, "a.example.").await).0, ResponseCode::ServFail);
+    assert_eq!(summarize(&ask(a, "a.example.").await).0, ResponseCode::ServFail);
     let well = good().await;
     let loops = if first.stats().upstreams[0].looping { (&first, a, b) } else { (&second, b, a) };
     loops.0.set_upstreams(&[loops.2, well.address]);
-    assert_eq!(output(&ask(loops.1, "b.example.").await).1, here());
+    assert_eq!(summarize(&ask(loops.1, "b.example.").await).1, here());
     // A server never uses itself as an upstream, even before a probe.
     first.set_upstreams(&[a]);
-    assert_eq!(output(&ask(a, "c.example.").await).0, ResponseCode::ServFail);
-    until("it is said", || first.stats().upstreams[0].looping).await;
+    assert_eq!(summarize(&ask(a, "c.example.").await).0, ResponseCode::ServFail);
+    until("it is summarize", || first.stats().upstreams[0].looping).await;
 }
 
 #[tokio::test]
@@ -263,7 +263,7 @@ async fn excess_queries_are_refused_and_use_no_memory() {
     });
     let names: Vec<String> = (0..20).map(|number| format!("a{number}.example.")).collect();
     let answers = join_all(names.iter().map(|name| ask(address, name))).await;
-    assert!(answers.iter().all(|it| output(it).0 == ResponseCode::ServFail));
+    assert!(answers.iter().all(|it| summarize(it).0 == ResponseCode::ServFail));
     assert_eq!((server.stats().overloaded, server.stats().forwarded), (16, 4));
     assert!(server.listen(&BTreeSet::new()).is_empty());
 }
@@ -275,12 +275,12 @@ async fn clients_with_custom_resolvers_are_forwarded_to_them() {
     ask(address, "a.example.").await;
     server.set_cluster_only_clients([IpAddr::from([127, 0, 0, 1])].into());
     for name in ["a.example.", "b.example."] {
-        assert_eq!(output(&ask(address, name).await).0, ResponseCode::Refused, "{name}");
-        assert_eq!(output(&ask_tcp(address, name).await).0, ResponseCode::Refused, "{name}");
+        assert_eq!(summarize(&ask(address, name).await).0, ResponseCode::Refused, "{name}");
+        assert_eq!(summarize(&ask_tcp(address, name).await).0, ResponseCode::Refused, "{name}");
     }
-    assert_eq!(output(&ask(address, "nobody.private.").await).0, ResponseCode::NXDomain);
+    assert_eq!(summarize(&ask(address, "nobody.private.").await).0, ResponseCode::NXDomain);
     assert_eq!(upstream.asked(), 1);
     server.set_cluster_only_clients(HashSet::new());
-    assert_eq!(output(&ask(address, "b.example.").await).0, ResponseCode::NoError);
+    assert_eq!(summarize(&ask(address, "b.example.").await).0, ResponseCode::NoError);
     server.stop().await;
 }

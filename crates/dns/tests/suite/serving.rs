@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{PATIENCE, ask, output, question, receive_tcp, send_tcp, serve, until, zone};
+use crate::support::{
+    PATIENCE, ask, question, receive_tcp, send_tcp, serve, summarize, until, zone,
+};
 use hickory_proto::op::ResponseCode;
 use smr_dns::{ListenError, Options, Server};
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
@@ -22,7 +24,7 @@ async fn no_answer_comes_from_the_previous_zone() {
     let (server, address) = serve(|_| {});
     for revision in 2..=200_u8 {
         server.set_zone(zone(u64::from(revision), [10, 10, 0, revision]));
-        let answer = output(&ask(address, WEB).await).1;
+        let answer = summarize(&ask(address, WEB).await).1;
         assert_eq!(answer, [(format!("10.10.0.{revision}"), 5)]);
     }
     assert_eq!(server.stats().revision, 200);
@@ -37,10 +39,10 @@ async fn listen_addresses_are_added_and_removed_at_runtime() {
     assert!(server.listen(&both).is_empty());
     assert!(server.listening().contains(&first), "what stays is not touched");
     let added = *server.listening().iter().find(|it| **it != first).unwrap();
-    assert_eq!(output(&ask(added, WEB).await).1.len(), 1);
+    assert_eq!(summarize(&ask(added, WEB).await).1.len(), 1);
     server.listen(&one(second));
     until("it is free", || StdSocket::bind(first).is_ok()).await;
-    assert_eq!(output(&ask(added, WEB).await).1.len(), 1);
+    assert_eq!(summarize(&ask(added, WEB).await).1.len(), 1);
     let stats = server.stats();
     assert_eq!(stats.listening, [added]);
     server.stop().await;
@@ -58,7 +60,7 @@ async fn both_families_are_served_by_the_same_threads() {
     }
     let six = *server.listening().iter().find(|it| it.is_ipv6()).unwrap();
     for address in [four, six, six, four, six, four, four] {
-        assert_eq!(output(&ask(address, WEB).await).1.len(), 1, "{address}");
+        assert_eq!(summarize(&ask(address, WEB).await).1.len(), 1, "{address}");
     }
 }
 
@@ -103,12 +105,12 @@ async fn unknown_clients_are_refused_until_they_are_allowed() {
     assert!(server.listen(&one((own, 0).into())).is_empty());
     let address = *server.listening().first().unwrap();
     let answer = ask(address, WEB).await;
-    assert_eq!(output(&answer), (ResponseCode::Refused, vec![]));
+    assert_eq!(summarize(&answer), (ResponseCode::Refused, vec![]));
     assert!(answer.queries.is_empty(), "no longer than the question");
     let mut stream = TcpStream::connect(address).await.unwrap();
     assert!(matches!(timeout(PATIENCE, stream.read_u8()).await, Ok(Err(_))));
     server.allow(&[format!("{own}/32").parse().unwrap()]);
-    assert_eq!(output(&ask(address, WEB).await).1.len(), 1);
+    assert_eq!(summarize(&ask(address, WEB).await).1.len(), 1);
     assert_eq!(server.stats().refused, 2);
 }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
-use crate::support::{Upstream, answer_to, ask, output, serve, until};
+use crate::support::{Upstream, answer_to, ask, serve, summarize, until};
 use hickory_proto::op::ResponseCode;
 use smr_dns::{ClientContainer, Server};
 
@@ -30,7 +30,7 @@ async fn a_query_from_a_not_yet_known_container_waits() {
     let upstream = upstream().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     server.allow(&["127.0.0.0/8".parse().unwrap()]);
-    let asked = tokio::spawn(async move { output(&ask(address, "web.").await) });
+    let asked = tokio::spawn(async move { summarize(&ask(address, "web.").await) });
     until("the question came", || server.stats().queries > 0).await;
     asks(&server, "shop");
     let (code, addresses) = asked.await.unwrap();
@@ -40,7 +40,7 @@ async fn a_query_from_a_not_yet_known_container_waits() {
     // An unmanaged container is never reported. Its query is forwarded after the wait, and
     // immediately from then on.
     for asked in 1..=5 {
-        assert_eq!(output(&ask(address, "web.").await).0, ResponseCode::NXDomain);
+        assert_eq!(summarize(&ask(address, "web.").await).0, ResponseCode::NXDomain);
         assert_eq!(upstream.asked(), asked);
     }
     server.stop().await;
@@ -51,13 +51,13 @@ async fn a_single_label_is_resolved_under_the_search_domains_of_the_host() {
     let upstream = upstream().await;
     let (server, address) = serve(|it| it.upstreams = vec![upstream.address]);
     asks(&server, "shop");
-    assert_eq!(output(&ask(address, "intranet.").await).0, ResponseCode::NXDomain);
+    assert_eq!(summarize(&ask(address, "intranet.").await).0, ResponseCode::NXDomain);
     server.set_search(&["none.example".to_owned(), "corp.example".to_owned()]);
-    let found = output(&ask(address, "intranet.").await);
+    let found = summarize(&ask(address, "intranet.").await);
     assert_eq!(found, (ResponseCode::NoError, vec![("192.0.2.7".to_owned(), 60)]));
-    assert_eq!(output(&ask(address, "nobody.").await).0, ResponseCode::NXDomain);
-    assert_eq!(output(&ask(address, "web.").await).1.len(), 1, "the cluster comes first");
+    assert_eq!(summarize(&ask(address, "nobody.").await).0, ResponseCode::NXDomain);
+    assert_eq!(summarize(&ask(address, "web.").await).1.len(), 1, "the cluster comes first");
     server.set_clients(HashMap::new());
-    assert_eq!(output(&ask(address, "intranet.").await).0, ResponseCode::NXDomain);
+    assert_eq!(summarize(&ask(address, "intranet.").await).0, ResponseCode::NXDomain);
     server.stop().await;
 }

@@ -164,7 +164,7 @@ async fn apart(host: HostNet, has_device: bool, knows_kinds: bool) {
     ));
     assert_eq!(text, "");
     let (sender, plans) = watch::channel(Some(plan));
-    let keeper = tokio::spawn(async move { host.maintain(plans, lab::reported).await });
+    let keeper = tokio::spawn(async move { host.maintain(plans, lab::log_failure).await });
     let outside = || lab.container.ping("192.0.2.2");
     for default in [
         "ip -6 route add default dev vmbr0",

@@ -86,7 +86,7 @@ fn a_real_docker_may_restart_and_lose_everything() {
         let (sender, plans) = watch::channel(Some(plan));
         let keeper = tokio::spawn({
             let host = host.clone();
-            async move { host.maintain(plans, crate::lab::reported).await }
+            async move { host.maintain(plans, crate::lab::log_failure).await }
         });
         lab.far.count("ip saddr 10.10.3.2 icmp type echo-request");
         eventually("the first time", || lab.container.ping("10.10.2.2")).await;

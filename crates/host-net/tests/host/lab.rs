@@ -18,7 +18,7 @@ use smr_host_net::{EnsureOutcome, HostError};
 
 /// Logs a failed reconciliation. A pass fails if something is removed while it runs, and the next
 /// pass repairs that.
-pub(crate) fn told(outcome: Result<EnsureOutcome, HostError>) {
+pub(crate) fn log_failure(outcome: Result<EnsureOutcome, HostError>) {
     if let Err(error) = outcome {
         eprintln!("tried again: {error}");
     }

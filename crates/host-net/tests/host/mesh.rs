@@ -84,7 +84,7 @@ fn node() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let host = HostNet::new("smr").unwrap();
-        host.maintain(plans, crate::lab::reported).await.unwrap();
+        host.maintain(plans, crate::lab::log_failure).await.unwrap();
     });
 }
 

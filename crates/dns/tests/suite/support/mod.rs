@@ -189,7 +189,7 @@ pub async fn receive_tcp(stream: &mut TcpStream) -> Message {
 }
 
 /// Returns the response code, and the address and TTL of each answer.
-pub fn said(message: &Message) -> (ResponseCode, Vec<(String, u32)>) {
+pub fn summarize(message: &Message) -> (ResponseCode, Vec<(String, u32)>) {
     let answers = message.answers.iter().map(|it| (it.data.to_string(), it.ttl)).collect();
     (message.metadata.response_code, answers)
 }
