@@ -41,8 +41,8 @@ const MAX_STREAMS: usize = 100;
 
 /// A node that loses power does not close its connections. They fail once data or keepalive probes
 /// have been unacknowledged for this long. Linux also applies it to a receive window that stays
-/// full.
-const PEER_TIMEOUT: Duration = Duration::from_secs(20);
+/// full, so it is as long as a busy backend may take to respond by default.
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The identity of a backend.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
