@@ -1,6 +1,21 @@
 // Made of docs/openapi.json by `cargo xtask generate`.
 
 declare namespace Api {
+  interface AcmeSettings {
+    ca?: string;
+    directory?: string;
+    eabKeyId?: string;
+    email?: string;
+    profile?: string;
+  }
+  interface AcmeSettingsPatch {
+    ca?: string | null;
+    directory?: string | null;
+    eabKey?: Secret | null;
+    eabKeyId?: string | null;
+    email?: string | null;
+    profile?: string | null;
+  }
   interface Alert {
     ended?: string | null;
     help: string;
@@ -88,11 +103,18 @@ declare namespace Api {
   interface CertificateList {
     items: Array<CertificateInfo>;
   }
+  interface CertificateProblem {
+    code: CertificateProblemCode;
+    message: string;
+    nextTry?: string | null;
+  }
+  type CertificateProblemCode = "no_address" | "refused" | "rate_limited" | "unavailable" | "unusable" | "other";
   interface CertificateRequest {
     domains?: Array<string>;
     ips?: Array<string>;
     request?: string;
   }
+  type CertificateSource = "acme" | "internal" | "certkey";
   interface ClusterSettings {
     downAfterMillis?: number | null;
     movesPerMinute?: number;
@@ -401,6 +423,12 @@ declare namespace Api {
     rxBytes: number;
     txBytes: number;
   }
+  interface NetworkPort {
+    object: string;
+    port: string;
+    ready?: number | null;
+    servedBy: PortServer;
+  }
   interface NetworkRange {
     cidr: string;
     subnetLen?: number | null;
@@ -431,6 +459,7 @@ declare namespace Api {
     node: string;
     peers: Array<NetworkPeer>;
     port: number;
+    ports?: Array<NetworkPort>;
     problems?: Array<string>;
     publicAddress?: string;
     publicKey?: string;
@@ -629,7 +658,10 @@ declare namespace Api {
   interface PortMapping {
     container: string;
     host?: string;
+    mode?: PortMode | null;
   }
+  type PortMode = "host" | "ingress" | "auto";
+  type PortServer = "kernel" | "relay" | "proxy" | "container" | "nothing";
   interface ProgramInfo {
     former?: string | null;
     machine?: string;
@@ -687,6 +719,7 @@ declare namespace Api {
     restartToken?: string;
     restarts?: number;
     retryAt?: string | null;
+    routePorts?: Record<string, number>;
     serving?: Record<string, string>;
     since: string;
     specHash?: string;
@@ -757,6 +790,32 @@ declare namespace Api {
     force?: boolean;
   }
   type RotationState = "stable" | "begun" | "switched";
+  interface RouteCertificate {
+    notAfter?: string | null;
+    notBefore?: string | null;
+    problem?: CertificateProblem | null;
+    renewAt?: string | null;
+    source: CertificateSource;
+  }
+  interface RouteList {
+    items: Array<RouteView>;
+    revision: number;
+    stale?: boolean;
+  }
+  interface RouteRenewal {
+    host: string;
+    revision: number;
+  }
+  interface RouteView {
+    certificate?: RouteCertificate | null;
+    host: string;
+    object: ObjectKey;
+    path?: string;
+    ready: number;
+    redirect?: string;
+    replicas: number;
+    target?: string;
+  }
   type Secret = string;
   type Severity = "error" | "warning";
   interface SilentNode {
@@ -919,4 +978,8 @@ declare namespace Api {
   }
   type WatchKind = "put" | "delete" | "synced";
   type Watched = "objects" | "replicas" | "nodes" | "rollouts";
+  interface WebRoot {
+    certificate: string;
+    notAfter: string;
+  }
 }
