@@ -140,7 +140,8 @@ fn a_single_node_of_the_release_is_upgraded_in_place() {
     node.install_private_binary(&released_binary().unwrap()).unwrap();
     node.restart().unwrap();
     node.apply(OBJECTS).unwrap();
-    // The restart token is compared with the one that the container was created with.
+    // Restart a replica under the release, so that it has a restart token. The new version must see
+    // that the token matches the container's, and not recreate it.
     let before = on(&lab).containers;
     node.ok(&["restart", "containers/old/old-db-1"]).unwrap();
     wait("the restarted container", LIMIT, || {

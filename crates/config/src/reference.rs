@@ -88,7 +88,7 @@ pub(crate) fn type_of(kind: Kind) -> String {
         Kind::PrivateNet => "private IPv4 network, `address/length`".to_owned(),
         Kind::Interface => "name of an interface: 1 to 12 letters, digits, `-` and `_`".to_owned(),
         Kind::Text => "one line of text".to_owned(),
-        Kind::Labels => "table of names with text".to_owned(),
+        Kind::Labels => "table of strings by name".to_owned(),
         Kind::Receivers => "table of receivers by name".to_owned(),
     }
 }

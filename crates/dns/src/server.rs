@@ -147,8 +147,8 @@ impl Server {
         self.handler.forwarder.cache.clear();
     }
 
-    /// Listens on exactly these addresses, over UDP and TCP. Existing listeners are kept. A failing
-    /// address does not affect the others; call again to retry it.
+    /// Listens on exactly these addresses, over UDP and TCP. Listeners already on them are kept, and
+    /// all others are closed. A failing address does not affect the rest; call again to retry it.
     pub fn listen(&self, addresses: &BTreeSet<SocketAddr>) -> Vec<ListenError> {
         let mut listeners = self.listeners();
         let removed: Vec<SocketAddr> =

@@ -131,8 +131,8 @@ impl Raft {
         let (role, own, commit) = (&self.role, self.term, self.commit);
         let state = if up { "up" } else { "off" };
         format!(
-            "{state}, {role:?} in term {own}, log to {index} of term {term}, {commit} committed, \
-             voters {voters:?}, so far {outgoing:?}"
+            "{state}, {role:?} in term {own}, last log index {index} (term {term}), commit index \
+             {commit}, voters {voters:?}, outgoing voters {outgoing:?}"
         )
     }
 

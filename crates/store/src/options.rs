@@ -50,7 +50,7 @@ impl Options {
             bootstrap: true,
             keep_revisions: 10_000,
             snapshot_log_bytes: 32 * 1024 * 1024,
-            snapshot_log_entries: 20_000,
+            snapshot_log_entries: 10_000,
             keep_entries: 1_000,
             segment_bytes: 8 * 1024 * 1024,
             min_free_bytes: 32 * 1024 * 1024,

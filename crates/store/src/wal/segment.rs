@@ -63,8 +63,8 @@ pub(crate) fn list_segments(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(found)
 }
 
-/// Allocates the spare file by writing it in full: later appends overwrite blocks that exist, which
-/// needs neither space nor a change of metadata to become durable.
+/// Preallocates the spare file by writing it in full. Later appends overwrite existing blocks, so
+/// syncing them needs no block allocation or metadata update.
 pub(crate) fn allocate_spare(path: PathBuf, size: u64) -> io::Result<Allocated> {
     let file = create_file(&path, true)?;
     let result = fill(&file, size);
