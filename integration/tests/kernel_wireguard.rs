@@ -170,7 +170,9 @@ fn node(rig: &Rig, cluster: &Cluster<'_>, vm: &mut Vm) {
         let status = status(cluster, host);
         assert_eq!(key, status["publicKey"].as_str().unwrap());
         assert_eq!(endpoint, &format!("10.77.0.{host}:51820"));
-        assert_eq!(networks, status["subnet"].as_str().unwrap());
+        let transit = ["240.0.128.0/17,fd53:6d72:1::/48", "240.1.0.0/17,fd53:6d72:2::/48"];
+        let subnet = status["subnet"].as_str().unwrap();
+        assert_eq!(*networks, format!("{subnet},{}", transit[host as usize - 1]));
         assert_ne!(handshake, "0");
     }
     assert_eq!(found.len(), 2);
