@@ -93,7 +93,7 @@ fn read(
                 let compose = ComposeOptions { environment, ..compose.clone() };
                 let mut found = read_project_in(fs, &project, set, &compose, decrypt)?;
                 found.warnings.extend(warnings);
-                for path in file::Listing::of(fs, dir, false)?.definitions {
+                for path in file::Listing::read(fs, dir, false)?.definitions {
                     if !project.contains(&path) && file::has_definitions(fs, &path) {
                         let reason =
                             "the directory is a Compose project; specify this file as well";
@@ -102,7 +102,7 @@ fn read(
                 }
                 return Ok(found);
             }
-            let listing = file::Listing::of(fs, dir, false)?;
+            let listing = file::Listing::read(fs, dir, false)?;
             let sources = listing.definitions.iter().map(|path| checked(fs.read_source(path)?));
             Ok(LoadedSources {
                 sources: sources.collect::<Result<_, _>>()?,

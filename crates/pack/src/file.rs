@@ -20,7 +20,7 @@ pub(crate) struct Listing {
 
 impl Listing {
     /// Lists a directory, which may be the `definitions` directory of a pack.
-    pub(crate) fn of(fs: &dyn FileSystem, dir: &Path, inside_pack: bool) -> Result<Self, Error> {
+    pub(crate) fn read(fs: &dyn FileSystem, dir: &Path, inside_pack: bool) -> Result<Self, Error> {
         let mut listing = Self::default();
         let mut inner = Vec::new();
         for path in fs.list(dir).map_err(|source| Error::Read { path: dir.to_owned(), source })? {

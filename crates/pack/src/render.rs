@@ -81,7 +81,7 @@ fn files(
     variables: Option<&Path>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<PathBuf>, Error> {
-    let listing = Listing::of(fs, definitions, true)?;
+    let listing = Listing::read(fs, definitions, true)?;
     let mut files = Vec::new();
     for path in listing.definitions {
         // Files with an extension other than `.yaml` may belong to other programs.

@@ -37,7 +37,7 @@ pub(crate) enum UploadError {
     Reset,
 }
 
-/// A request body on its way to a backend; empty by default.
+/// A request body that is streamed to a backend; empty by default.
 #[derive(Default)]
 pub(crate) struct RequestBody(Option<Streaming>);
 
@@ -125,7 +125,7 @@ impl Content {
     pub(crate) const EMPTY: Self = Self::Local(Bytes::new());
 }
 
-/// A response body on its way to a client. Dropping it ends the exchange.
+/// A response body that is streamed to a client. Dropping it ends the exchange.
 pub(crate) struct ResponseBody {
     content: Content,
     has_ended: bool,

@@ -34,7 +34,7 @@ use crate::{
     tunnel::Tunnel,
 };
 
-/// Closing an HTTP/1 connection loses a request that is already on its way. At shutdown, a recently
+/// Closing an HTTP/1 connection loses a request that is already in flight. At shutdown, a recently
 /// used connection therefore stays open this long, and its next response says `Connection: close`.
 const DRAIN_DELAY: Duration = Duration::from_secs(1);
 

@@ -199,7 +199,7 @@ fn connections_survive_restarts_and_ports_yield_to_other_programs() {
     let header = first_line(&connect("[fd77::3]:7001".parse().unwrap()));
     assert!(header.starts_with("PROXY TCP6 fd77::9 fd77::3 "), "{header}");
 
-    // Each node restarts while a quarter of the data is on its way through nodes 1 and 2.
+    // Each node restarts while a quarter of the data is in flight through nodes 1 and 2.
     let stream = connect(socket_address(&rig, 1, 7000));
     let mut sent = Sha256::new();
     let received = thread::scope(|scope| {

@@ -1,7 +1,7 @@
 //! Relays UDP datagrams.
 //!
-//! Each client gets a session with its own socket towards a backend, by which replies are told
-//! apart. Datagrams that a socket cannot take at once are dropped, as a router would.
+//! Each client gets a session with its own socket to a backend, which identifies the client of a
+//! reply. Datagrams that a socket cannot take at once are dropped, as a router would.
 
 use std::{
     cell::RefCell,

@@ -29,7 +29,7 @@ async fn crashing() -> (SocketAddr, Arc<AtomicUsize>) {
     (address, count)
 }
 
-/// Returns a client whose request has reached the proxy: hyper reads it with the one before.
+/// Returns a client whose request has reached the proxy: hyper reads it with the previous request.
 async fn waiting_client(running: &Running) -> TcpStream {
     let mut client = running.raw(&format!("GET / HTTP/1.1\r\nhost: unknown\r\n\r\n{GET}")).await;
     read_until(&mut client, "</html>\n").await;
