@@ -46,6 +46,34 @@ impl Client {
         &self.dir
     }
 
+    /// Returns the path of the socket on which the node serves Docker's API for the cluster.
+    pub fn docker_socket(&self) -> PathBuf {
+        self.dir.join("docker.sock")
+    }
+
+    /// Returns the `docker` command on the node's host, pointed at the cluster.
+    pub fn docker_command(&self) -> Command {
+        let mut command = in_namespace(self.namespace, "docker");
+        command.env("HOME", self.dir.join("home")).env_remove("DOCKER_CONTEXT");
+        command.env("DOCKER_HOST", format!("unix://{}", self.docker_socket().display()));
+        command
+    }
+
+    /// Runs `docker` against the cluster.
+    pub fn docker(&self, arguments: &[&str]) -> Result<Output> {
+        let output = self.docker_command().args(arguments).output()?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let code = output.status.code().unwrap_or(-1);
+        Ok(Output { code, stdout: text(&output.stdout), stderr: text(&output.stderr) })
+    }
+
+    /// Runs `docker` against the cluster and returns its trimmed output. Fails unless it succeeds.
+    pub fn docker_ok(&self, arguments: &[&str]) -> Result<String> {
+        let Output { code, stdout, stderr } = self.docker(arguments)?;
+        anyhow::ensure!(code == 0, "`docker {}` exited with {code}: {stderr}", arguments.join(" "));
+        Ok(stdout.trim().to_owned())
+    }
+
     /// Returns the node's log.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()

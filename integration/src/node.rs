@@ -99,8 +99,14 @@ impl<'lab> Node<'lab> {
                 symlink(binary, &link)?;
             }
         }
+        // All hosts share `/run`. Released binaries do not know the key.
+        let docker_api = if smr_binary().is_ok_and(|current| current == binary) {
+            format!("[docker_api]\nsocket = \"{}/docker.sock\"\n\n", dir.display())
+        } else {
+            String::new()
+        };
         let config = format!(
-            "[data]\ndir = \"{}/data\"\n\n[docker]\nhost = \"unix://{}\"\n\n{extra}",
+            "[data]\ndir = \"{}/data\"\n\n{docker_api}[docker]\nhost = \"unix://{}\"\n\n{extra}",
             dir.display(),
             lab.docker().socket().display()
         );

@@ -49,6 +49,8 @@ pub struct Config {
     pub data: Data,
     /// `[docker]`
     pub docker: Docker,
+    /// `[docker_api]`
+    pub docker_api: DockerApi,
     /// `[bootstrap]`
     pub bootstrap: Bootstrap,
     /// `[gitops]`
@@ -224,6 +226,15 @@ pub struct Data {
     pub dir: PathBuf,
 }
 
+/// `[docker_api]`: Docker's API for the whole cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DockerApi {
+    /// Whether the node serves it.
+    pub enabled: bool,
+    /// Path of the Unix socket.
+    pub socket: PathBuf,
+}
+
 /// `[docker]`: the container engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Docker {
@@ -395,6 +406,10 @@ impl Config {
                 host: s.text("docker.host").to_owned(),
                 parallelism: number("docker.parallelism") as usize,
                 request_timeout: s.duration("docker.request_timeout"),
+            },
+            docker_api: DockerApi {
+                enabled: s.bool("docker_api.enabled"),
+                socket: s.text("docker_api.socket").into(),
             },
             bootstrap: Bootstrap {
                 manifests: s.optional_text("bootstrap.manifests").map(PathBuf::from),

@@ -422,6 +422,20 @@ pub(crate) const FIELDS: &[Field] = &[
         example: "\"2m\"",
     },
     Field {
+        key: "docker_api.enabled",
+        kind: Kind::Bool,
+        default: Default::Literal("true"),
+        doc: "Whether the node serves Docker's API on `socket` and on the port of the control API.",
+        example: "false",
+    },
+    Field {
+        key: "docker_api.socket",
+        kind: Kind::Path,
+        default: Default::Literal("\"/run/smr/docker.sock\""),
+        doc: "Path of the Unix socket. Everyone who can connect to it is an administrator of the cluster.",
+        example: "\"/run/smr/docker.sock\"",
+    },
+    Field {
         key: "bootstrap.manifests",
         kind: Kind::Path,
         default: Default::Unset,

@@ -33,7 +33,7 @@ pub use alerts::Alerts;
 pub use check::overlay_range;
 pub use config::{
     Acme, Api, Bootstrap, Certificates, Cluster, Config, Contexts, DEFAULT_PATH, Data, Docker,
-    LogFormat, LogLevel, Node, NodeRole, Reserved, Store, Telemetry,
+    DockerApi, LogFormat, LogLevel, Node, NodeRole, Reserved, Store, Telemetry,
 };
 pub use dashboard::{Dashboard, DashboardFiles};
 pub use error::{ConfigErrors, Problem};

@@ -45,6 +45,10 @@ pub(crate) const SECTIONS: &[Section] = &[
     },
     Section { key: "data", doc: "The node's on-disk state." },
     Section { key: "docker", doc: "The container engine." },
+    Section {
+        key: "docker_api",
+        doc: "Docker's API for the whole cluster, for the `docker` command.",
+    },
     Section { key: "bootstrap", doc: "Definitions applied when the node starts." },
     Section {
         key: "gitops",

@@ -31,6 +31,7 @@ mod digests;
 mod documents;
 mod encryption;
 mod endpoint_mode;
+mod engine_relay;
 mod error;
 mod event_ring;
 mod events;
@@ -78,6 +79,7 @@ mod volumes;
 mod watch;
 
 pub use control::{Actor, Control, ObjectSnapshot, Options};
+pub use engine_relay::{EngineRelay, RelayBody};
 pub use error::{ClusterError, Error, LinkProblem, TokenProblem};
 pub use explain::ClusterView;
 pub use generation_inputs::GenerationInputs;

@@ -200,6 +200,7 @@ fn placeholder_status(member: &Member) -> NodeStatus {
         reserved_memory: 0,
         driver: String::new(),
         peer: member.peer.clone(),
+        engine_labels: Default::default(),
         labels: BTreeMap::new(),
         started_at: member.joined,
         rolls_restarts: false,

@@ -153,8 +153,8 @@ impl Control {
         Ok((1..=spec.replica_count()).map(replica).collect())
     }
 
-    /// Returns one view per matching replica, in natural order.
-    pub(crate) fn replica_views(
+    /// Returns one view per matching replica, in natural order. Reads the local copy.
+    pub fn replica_views(
         &self,
         group: Option<&str>,
         name: Option<&str>,

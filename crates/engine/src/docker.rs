@@ -23,6 +23,7 @@ mod neighbours;
 mod networks;
 mod node_container;
 mod process;
+mod relay;
 mod socket;
 mod sysctls;
 mod transfer;
@@ -52,7 +53,7 @@ use self::{
     image_volumes::is_image_declared,
 };
 use crate::{
-    engine::{ContainerEngine, ExecSession},
+    engine::{ContainerEngine, ExecSession, RelayBody},
     error::Error,
     ownership::{Owner, Ownership},
     types::{
@@ -144,6 +145,13 @@ impl DockerEngine {
 
 #[async_trait]
 impl ContainerEngine for DockerEngine {
+    async fn relay(
+        &self,
+        request: http::Request<RelayBody>,
+    ) -> Result<http::Response<RelayBody>, Error> {
+        self.connection.relay(request).await
+    }
+
     fn owner(&self) -> &Owner {
         &self.owner
     }

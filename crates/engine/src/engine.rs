@@ -20,6 +20,10 @@ use crate::{
     },
 };
 
+/// The streaming body of a relayed request or response.
+pub type RelayBody =
+    http_body_util::combinators::UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
+
 /// A container engine, scoped to one node of one cluster.
 ///
 /// Every non-streaming call has a timeout ([`Error::Timeout`]). A mutating call may have taken
@@ -221,6 +225,17 @@ pub trait ContainerEngine: ImageStore {
 
     /// Lists this node's volumes, sorted by name.
     async fn list_volumes(&self) -> Result<Vec<Volume>, Error>;
+
+    /// Sends a request of Docker's API to the engine and returns its response, both unchanged and
+    /// streamed. The caller may upgrade the response. There is no timeout and no ownership check.
+    ///
+    /// The path begins with the API version, which is adjusted to the engine's supported range.
+    async fn relay(
+        &self,
+        _request: http::Request<RelayBody>,
+    ) -> Result<http::Response<RelayBody>, Error> {
+        Err(Error::NotFound { what: "the engine's HTTP API".to_owned(), source: None })
+    }
 
     /// Streams the events of managed containers, starting at `since` or now.
     ///

@@ -20,7 +20,7 @@ pub use docker::{
     COMPOSE_PROJECT, DockerEngine, NodeContainer, NodeContainerRequest, NodeContainerState,
     container_of,
 };
-pub use engine::{ContainerEngine, ExecControl, ExecSession};
+pub use engine::{ContainerEngine, ExecControl, ExecSession, RelayBody};
 pub use error::{Conflict, Error, ErrorClass, PullFailure};
 pub use image_store::{Archive, ImageContent, ImageStore};
 pub use memory::{Call, MemoryEngine, Operation, Program};

@@ -38,6 +38,9 @@ pub struct Meta {
     /// Arbitrary labels. On `containers`, values may contain templates.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// Arbitrary notes for tools. Containers do not get them, so a change restarts nothing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     /// The object that manages this one; set by the server, never by users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]

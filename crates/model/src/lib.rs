@@ -6,8 +6,9 @@
 //! points. This crate never does I/O, never reads a clock and knows nothing about Docker, HTTP or
 //! storage.
 
+pub mod annotations;
 mod cluster;
-pub mod constraint;
+mod container_facts;
 mod definition;
 mod diff;
 mod digest;
@@ -19,13 +20,10 @@ mod key;
 pub mod keyspace;
 mod kind;
 mod location;
-mod mode;
-mod natural;
 mod new_fields;
 mod node_volumes;
 mod parser;
 mod ports;
-mod quantity;
 mod redact;
 mod routes;
 mod run;
@@ -36,18 +34,16 @@ pub mod spec;
 mod spelling;
 mod status;
 mod stopped;
-mod suggest;
-mod text;
 mod ulimit;
 mod validate;
 mod variables;
-mod visible;
 mod yaml;
 
 pub use cluster::{
     Assignment, Availability, DownCause, Health, Member, NodeHealth, NodeRole, NodeSettings,
     Rollout, RolloutState,
 };
+pub use container_facts::{ContainerFacts, MountedPath, PublishedPort};
 pub use definition::{Definition, InitContainer, Meta, Owner, Spec};
 pub use diff::{Change, ChangeOp, diff, is_scale_only};
 pub use digest::canonical_json;
@@ -78,10 +74,12 @@ pub use run::{
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
+pub use smr_values::constraint;
+use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use status::{
-    DEFINITIONS_VERSION, EngineState, Event, INGRESS, ImageState, NEW_FIELDS, NodeStatus,
-    PortMapping, RELEASED_APPLICATIONS, Reason, ReplicaState, ReplicaStatus, SERVICE_ADDRESSES,
-    STOPPED_REPLICAS,
+    DEFINITIONS_VERSION, DOCKER_API, EngineState, Event, INGRESS, ImageState, NEW_FIELDS,
+    NodeStatus, PortMapping, RELEASED_APPLICATIONS, Reason, ReplicaState, ReplicaStatus,
+    SERVICE_ADDRESSES, STOPPED_REPLICAS,
 };
 pub use stopped::StoppedReplicas;
 pub use text::{DecodeError, FileName, decode_text, is_wrapping};

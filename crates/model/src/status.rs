@@ -340,6 +340,9 @@ pub struct ReplicaStatus {
     /// Token of the last restart request that was carried out.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub restart_token: String,
+    /// Details of the container.
+    #[serde(default, skip_serializing_if = "crate::ContainerFacts::is_empty")]
+    pub container: crate::ContainerFacts,
     /// Ports. While a previous container still serves the replica, these are its ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortMapping>,
@@ -396,6 +399,7 @@ impl ReplicaStatus {
             retry_at: None,
             restart_token: String::new(),
             warnings: Vec::new(),
+            container: crate::ContainerFacts::default(),
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),
             dependencies: Vec::new(),
@@ -431,7 +435,7 @@ pub struct Event {
 /// The definition format version that this binary fully supports. Older nodes ignore unknown
 /// fields, so [`Definition::new_fields`](crate::Definition::new_fields) are rejected while such a
 /// node is a member.
-pub const DEFINITIONS_VERSION: u32 = 5;
+pub const DEFINITIONS_VERSION: u32 = 6;
 
 /// The version that introduced [`Definition::new_fields`](crate::Definition::new_fields).
 pub const NEW_FIELDS: u32 = 1;
@@ -448,6 +452,9 @@ pub const STOPPED_REPLICAS: u32 = 4;
 
 /// The version that introduced ports on every node and HTTP routes.
 pub const INGRESS: u32 = 5;
+
+/// The version that introduced the Docker API and the fields that `docker run` needs.
+pub const DOCKER_API: u32 = 6;
 
 /// Status that a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -495,6 +502,9 @@ pub struct NodeStatus {
     /// Peer address, `host:9212`; empty if the node does not listen for peers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub peer: String,
+    /// Labels of the engine (`dockerd --label`).
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub engine_labels: std::collections::BTreeMap<String, String>,
     /// Labels from the configuration.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub labels: std::collections::BTreeMap<String, String>,

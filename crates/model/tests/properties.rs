@@ -189,7 +189,7 @@ fn definition() -> impl Strategy<Value = Definition> {
     ];
     ("[a-z]{1,9}", "[a-z]{1,9}", map(), spec).prop_map(|(group, name, labels, spec)| Definition {
         prefix: smr_model::DEFAULT_PREFIX.to_owned(),
-        meta: Meta { group, name, labels, owner: None },
+        meta: Meta { group, name, labels, ..Meta::default() },
         spec,
     })
 }

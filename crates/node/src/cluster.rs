@@ -96,6 +96,8 @@ pub(crate) struct PeerNetwork {
     pub(crate) membership: MembershipCache,
     pub(crate) engine: Arc<OnceLock<watch::Receiver<EngineStatus>>>,
     pub(crate) images: Arc<OnceLock<OwnImages>>,
+    /// The engine that receives the requests which other nodes relay.
+    pub(crate) relay_target: Arc<OnceLock<Arc<dyn smr_engine::ContainerEngine>>>,
     pub(crate) dns_revisions: Arc<OnceLock<AppliedRevisions>>,
     /// Other members' claims that this node was removed or is a copy.
     pub(crate) claims: RemovalClaims,
@@ -127,6 +129,16 @@ pub(crate) fn connect_peers(
     let engine = Arc::new(OnceLock::new());
     let dns_revisions = Arc::new(OnceLock::new());
     let images = Arc::new(OnceLock::new());
+    let relay_target = Arc::new(OnceLock::new());
+    let relay = tower::service_fn({
+        let target = Arc::clone(&relay_target);
+        move |request| {
+            futures_util::FutureExt::map(
+                smr_runtime::serve_relayed(target.get().cloned(), request),
+                Ok,
+            )
+        }
+    });
     let service = NodeService {
         store: control.store().clone(),
         control: control.clone(),
@@ -146,7 +158,7 @@ pub(crate) fn connect_peers(
             addresses: bind_addresses(&config.cluster.listen),
             tls: server_tls(&identity.peer_tls)?,
             limits: Limits::default(),
-            api: None,
+            api: Some(smr_peer::Api::new(relay)),
         };
         let listener = Listener::start(listen, peers.clone(), Arc::new(service))?;
         for address in listener.addresses() {
@@ -167,6 +179,7 @@ pub(crate) fn connect_peers(
         membership,
         engine,
         images,
+        relay_target,
         dns_revisions,
         claims: claims.clone(),
         listener,

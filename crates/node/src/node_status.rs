@@ -136,6 +136,7 @@ pub(crate) async fn run(
             reserved_memory: config.node.reserved.memory,
             driver: String::new(),
             peer: String::new(),
+            engine_labels: Default::default(),
             labels: config.node.labels.clone(),
             started_at,
             rolls_restarts: true,

@@ -252,8 +252,14 @@ async fn serve(
         &controllers,
         info,
     )?;
+    let engines = Arc::new(smr_runtime::NodeEngines {
+        control: control.clone(),
+        engine: Arc::clone(&workloads.engine),
+        peers: peer_network.peers.clone(),
+    });
+    let network = &workloads.network;
     let apis =
-        Apis::start(config, &control, &identity, &workloads.network, runtime, certificate).await?;
+        Apis::start(config, &control, &identity, network, runtime, engines, certificate).await?;
     let bound = apis.server.addresses().to_vec();
     let leader = controllers.start(config, &control, &peer_network);
     let stopped = CancellationToken::new();

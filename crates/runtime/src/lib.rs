@@ -10,6 +10,7 @@
 //! does not block the others.
 
 mod alerts;
+mod engines;
 mod images;
 mod other_nodes;
 mod programs;
@@ -20,6 +21,7 @@ mod state;
 mod usage;
 
 pub use alerts::LeadersReceivers;
+pub use engines::{NodeEngines, serve_relayed};
 pub use images::{NodeImages, OwnImages, PeerImages};
 pub use other_nodes::OtherNodes;
 pub use programs::NodePrograms;

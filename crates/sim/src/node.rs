@@ -201,6 +201,7 @@ impl Node {
             memory: 8 << 30,
             os: "Debian GNU/Linux 12".to_owned(),
             arch: "x86_64".to_owned(),
+            engine_labels: Default::default(),
             labels: BTreeMap::from([("zone".to_owned(), zone.to_owned())]),
             started_at: clock,
             rolls_restarts: true,

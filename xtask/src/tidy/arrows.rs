@@ -16,12 +16,14 @@ const fn on(level: u8, name: &'static str, beside: &'static [&'static str]) -> C
 /// The crate table from ARCHITECTURE.md. A crate may depend on lower levels, and on its own level
 /// only as listed.
 const CRATES: &[Crate] = &[
-    on(0, "smr-model", &[]),
+    on(0, "smr-values", &[]),
+    on(0, "smr-model", &["smr-values"]),
     on(0, "smr-wire", &["smr-model"]),
     on(0, "smr-config", &["smr-model"]),
     on(1, "smr-state", &[]),
     on(1, "smr-template", &[]),
     on(1, "smr-compose", &[]),
+    on(1, "smr-docker-spec", &["smr-compose"]),
     on(1, "smr-scheduler", &[]),
     on(1, "smr-reconcile", &["smr-template"]),
     on(1, "smr-membership", &[]),
@@ -48,6 +50,7 @@ const CRATES: &[Crate] = &[
     on(3, "smr-client", &[]),
     on(3, "smr-agent", &["smr-control"]),
     on(3, "smr-server", &["smr-control", "smr-cluster-admin", "smr-certificates"]),
+    on(3, "smr-docker-api", &["smr-control"]),
     on(3, "smr-peer", &[]),
     on(3, "smr-etcd", &["smr-control"]),
     on(3, "smr-leader", &["smr-control"]),
@@ -87,6 +90,7 @@ const CRATES: &[Crate] = &[
             "smr-client",
             "smr-agent",
             "smr-server",
+            "smr-docker-api",
             "smr-peer",
             "smr-etcd",
             "smr-leader",

@@ -6,7 +6,9 @@ use super::{product, scrub, shown};
 
 /// Directories of the level 0 and 1 crates that are checked.
 const PURE: &[&str] = &[
+    "values",
     "model",
+    "docker-spec",
     "wire",
     "config",
     "state",

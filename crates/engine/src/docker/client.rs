@@ -72,7 +72,7 @@ impl ApiVersion {
     /// First version whose stop call accepts a signal.
     pub(super) const STOP_SIGNAL: Self = Self(1, 42);
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.split_once('.')?;
         Some(Self(major.parse().ok()?, minor.parse().ok()?))
     }
@@ -89,6 +89,8 @@ impl std::fmt::Display for ApiVersion {
 pub(super) struct Api {
     pub(super) docker: Docker,
     pub(super) version: ApiVersion,
+    /// The oldest version that the engine accepts.
+    pub(super) min_version: ApiVersion,
 }
 
 /// Request timeouts.
@@ -118,7 +120,7 @@ pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     pub(super) limits: Limits,
     api: RwLock<Option<Arc<Api>>>,
-    activation_guard: Arc<SocketActivationGuard>,
+    pub(super) activation_guard: Arc<SocketActivationGuard>,
 }
 
 impl Connection {
@@ -227,12 +229,13 @@ async fn negotiate(
         }
     };
     let newest = ApiVersion(API_DEFAULT_VERSION.major_version, API_DEFAULT_VERSION.minor_version);
-    let offered = docker.version().await?.api_version;
-    let offered = offered.as_deref().and_then(ApiVersion::parse);
+    let reported = docker.version().await?;
+    let min_version = reported.min_api_version.as_deref().and_then(ApiVersion::parse);
+    let offered = reported.api_version.as_deref().and_then(ApiVersion::parse);
     let version = offered.ok_or(ApiError::APIVersionParseError {})?.min(newest);
     let _ = prefix.set(format!("/v{version}"));
     guard.record_response();
-    Ok(Api { docker, version })
+    Ok(Api { docker, version, min_version: min_version.unwrap_or(ApiVersion::OLDEST) })
 }
 
 /// Builds a client with connection pooling and versioned paths, neither of which bollard provides.

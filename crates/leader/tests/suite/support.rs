@@ -198,6 +198,7 @@ pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) 
         reserved_memory: 0,
         driver: "overlay2".to_owned(),
         peer: String::new(),
+        engine_labels: Default::default(),
         labels: BTreeMap::new(),
         started_at: Timestamp::now(),
         rolls_restarts: true,

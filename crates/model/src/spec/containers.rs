@@ -146,6 +146,23 @@ pub struct ContainersSpec {
     /// Compose services that may be one-off jobs. Ignored for an existing object that does not have it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub complete_on_success: bool,
+    /// With `restart: on-failure`: how many times the process is restarted. Unlimited when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart_attempts: Option<u32>,
+    /// Restarts the same container instead of recreating it, so that the files it wrote survive.
+    /// Changes of its name, networks, `cpus`, `memory` and `pidsLimit` are applied in place.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keep_container: bool,
+    /// With `keepContainer`: the container is created, but started only on request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub manual_start: bool,
+    /// Deletes the object and its anonymous volumes when all replicas have exited for good.
+    #[serde(skip_serializing_if = "is_default")]
+    pub remove_when_done: bool,
+    /// Name of the container in the engine, instead of `<group>-<name>-<index>`. Requires a single
+    /// replica.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub engine_name: String,
     /// Signal that stops the process; the image's or SIGTERM when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
@@ -381,6 +398,9 @@ pub struct NetworkRef {
     pub group: String,
     /// Name of the network.
     pub name: String,
+    /// Additional DNS names of the replicas, visible to all containers on this network.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
 }
 
 /// A mount.
@@ -412,6 +432,12 @@ pub struct Volume {
     /// container.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,
+    /// `volume`: leaves a new volume empty instead of copying the image's files into it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub no_copy: bool,
+    /// `bind`: mount propagation, for example `rshared` or `rslave`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub propagation: String,
     /// Whether the data may be abandoned, so that the replica can move to another node without this
     /// volume. When absent, a replica runs on the node that has its data, or waits.
     #[serde(skip_serializing_if = "is_default")]

@@ -1,5 +1,7 @@
 //! Options passed through to the engine.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +80,15 @@ pub struct EngineOptions {
     /// Device cgroup rules, for example `c 189:* rmw`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub device_cgroup_rules: Vec<String>,
+    /// With `stdinOpen`: closes standard input when the first attached client disconnects.
+    #[serde(skip_serializing_if = "is_false")]
+    pub stdin_once: bool,
+    /// Publishes every port that the image exposes on a free host port.
+    #[serde(skip_serializing_if = "is_false")]
+    pub publish_all: bool,
+    /// Rarely used keys of Docker's `HostConfig`, passed unchanged, for example `BlkioWeight: 300`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_config: BTreeMap<String, serde_json::Value>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]

@@ -1,9 +1,10 @@
-//! Starts the listeners: control API, dashboard, metrics and webhooks.
+//! Starts the listeners: control API, Docker's API, dashboard, metrics and webhooks.
 
 use std::sync::Arc;
 
 use smr_config::Config;
-use smr_control::{Control, Runtime};
+use smr_control::{Control, EngineRelay, Runtime};
+use smr_docker_api::{DockerApi, SocketServer};
 use smr_network::Network;
 use smr_server::{Server, ServerConfig, start_telemetry, start_webhook};
 
@@ -16,6 +17,7 @@ use crate::{
 pub(super) struct Apis {
     pub(super) server: Server,
     pub(super) pages: Option<DashboardServer>,
+    docker_socket: Option<SocketServer>,
     /// The listeners for metrics and for webhooks.
     telemetry: Vec<smr_server::Telemetry>,
 }
@@ -27,6 +29,7 @@ impl Apis {
         identity: &Arc<Identity>,
         network: &Network,
         runtime: Runtime,
+        engines: Arc<dyn EngineRelay>,
         certificate: Option<Arc<CertificateFiles>>,
     ) -> anyhow::Result<Self> {
         let server_config = ServerConfig {
@@ -64,7 +67,19 @@ impl Apis {
             }
         }
         identity.ensure_local_context(control, &bound)?;
-        Ok(Self { server, pages: dashboard_server, telemetry })
+        let docker = DockerApi::new(control.clone(), runtime, engines);
+        let docker_socket = config.docker_api.enabled.then(|| {
+            // The node is useful without the socket, and a user other than root cannot create it.
+            SocketServer::start(&config.docker_api.socket, docker)
+                .inspect_err(|error| tracing::warn!(%error, "cannot serve Docker's API on its socket; set `docker_api.socket`"))
+                .ok()
+        });
+        Ok(Self {
+            server,
+            pages: dashboard_server,
+            docker_socket: docker_socket.flatten(),
+            telemetry,
+        })
     }
 
     pub(super) async fn shutdown(self) {
@@ -73,6 +88,9 @@ impl Apis {
         }
         if let Some(dashboard) = self.pages {
             dashboard.shutdown().await;
+        }
+        if let Some(socket) = self.docker_socket {
+            socket.shutdown().await;
         }
         self.server.shutdown().await;
     }

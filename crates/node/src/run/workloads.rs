@@ -37,6 +37,7 @@ impl Workloads {
             Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
         control.set_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
         let _ = peer_network.images.set(OwnImages::new(Arc::clone(&engine)));
+        let _ = peer_network.relay_target.set(Arc::clone(&engine));
         let own_network = has_own_network(config).await;
         let mut network = Network::prepare(
             config,

@@ -599,7 +599,7 @@ fn a_replica_waits_with_a_reason_while_its_data_is_searched() {
 
 #[test]
 fn new_replicas_prefer_the_nodes_that_have_their_external_network() {
-    let proxy = smr_model::spec::NetworkRef { group: String::new(), name: "proxy".to_owned() };
+    let proxy = smr_model::spec::NetworkRef { name: "proxy".to_owned(), ..Default::default() };
     let spec = ContainersSpec {
         networks: vec![proxy],
         ..placed(2, |it| it.strategy = Some(Strategy::Spread))

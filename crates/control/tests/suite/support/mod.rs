@@ -84,6 +84,7 @@ pub(crate) fn node_status(id: u64) -> NodeStatus {
         reserved_memory: 0,
         driver: String::new(),
         peer: String::new(),
+        engine_labels: Default::default(),
         labels: Default::default(),
         started_at: "2026-01-01T00:00:00Z".parse().unwrap(),
         rolls_restarts: true,

@@ -1,7 +1,7 @@
 //! Detection and escaping of invisible characters in messages.
 
 /// Returns the name of a character that is invisible or looks like a regular space.
-pub(crate) fn invisible_char_name(c: char) -> Option<&'static str> {
+pub fn invisible_char_name(c: char) -> Option<&'static str> {
     Some(match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => "no-break space",
         '\u{200b}' | '\u{2060}' | '\u{180e}' => "zero-width space",
@@ -16,7 +16,7 @@ pub(crate) fn invisible_char_name(c: char) -> Option<&'static str> {
 }
 
 /// Returns the text on one line, with control and invisible characters escaped.
-pub(crate) fn escape_invisible(text: &str) -> String {
+pub fn escape_invisible(text: &str) -> String {
     let hidden = |c: char| c.is_control() || invisible_char_name(c).is_some();
     if !text.contains(hidden) {
         return text.to_owned();

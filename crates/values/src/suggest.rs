@@ -1,10 +1,7 @@
 //! "Did you mean" suggestions.
 
 /// Returns the candidate closest to `word`, ignoring case, if one is close enough.
-pub(crate) fn nearest<'a>(
-    word: &str,
-    candidates: impl IntoIterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     /// Maximum length of a word to match. Longer input is not a typo and is slow to compare.
     const LONGEST: usize = 100;
     if word.len() > LONGEST {

@@ -8,10 +8,10 @@
 use schemars::JsonSchema;
 
 /// The largest mode: all permissions, set-user-id, set-group-id and sticky.
-pub(crate) const MAX_MODE: u32 = 0o7777;
+pub const MAX_MODE: u32 = 0o7777;
 
 /// Schema type for file modes; the value itself is a number.
-pub(crate) struct FileMode;
+pub struct FileMode;
 
 impl JsonSchema for FileMode {
     fn schema_name() -> std::borrow::Cow<'static, str> {
@@ -25,7 +25,7 @@ impl JsonSchema for FileMode {
 
 /// An error parsing a file mode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ModeError {
+pub enum ModeError {
     /// The input is not a mode in any notation.
     #[error("`{text}` is not a file mode; write it in octal, for example `0644`")]
     Invalid {
@@ -48,7 +48,7 @@ pub(crate) enum ModeError {
 }
 
 /// Parses a mode, choosing the more plausible reading if the notation is ambiguous.
-pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
+pub fn parse(text: &str) -> Result<u32, ModeError> {
     let invalid = || ModeError::Invalid { text: text.to_owned() };
     let in_octal = |digits: &str| u32::from_str_radix(digits, 8).ok().filter(|m| *m <= MAX_MODE);
     if text.is_empty() || !text.starts_with(|c: char| c.is_ascii_digit()) {
@@ -79,7 +79,7 @@ pub(crate) fn parse(text: &str) -> Result<u32, ModeError> {
 
 /// Detects octal digits written where a decimal number is expected (644 instead of 420), and
 /// returns the intended mode.
-pub(crate) fn intended_octal(decimal: u32) -> Option<u32> {
+pub fn intended_octal(decimal: u32) -> Option<u32> {
     let octal = u32::from_str_radix(&decimal.to_string(), 8).ok().filter(|m| *m <= MAX_MODE)?;
     (plausibility(octal) == 2 && plausibility(decimal) == 0).then_some(octal)
 }

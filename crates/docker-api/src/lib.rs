@@ -1,0 +1,30 @@
+//! Docker's API for the whole cluster, so that the unmodified `docker` command can run it.
+//!
+//! Start reading at [`DockerApi::handle`] and the route tables that it searches. Lists are answered
+//! from the keyspace, changes are written as objects, and streams are relayed byte for byte to the
+//! engine that has the container.
+//!
+//! Not here: conversions between Docker's JSON and objects (`smr-docker-spec`).
+//!
+//! Invariants: only containers of the cluster are visible; every route names the role it needs;
+//! viewers see no variable values.
+
+mod api;
+mod call;
+mod container;
+mod create;
+mod events;
+mod images;
+mod inspect;
+mod lifecycle;
+mod networks;
+mod relay;
+mod reply;
+mod route;
+mod socket;
+mod streams;
+mod system;
+mod volumes;
+
+pub use api::DockerApi;
+pub use socket::SocketServer;

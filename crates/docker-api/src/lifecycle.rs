@@ -1,0 +1,5 @@
+//! Starts, stops, changes and removes containers.
+
+use crate::route::Route;
+
+pub(crate) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! `docker network`.
+
+use crate::route::Route;
+
+pub(crate) const ROUTES: &[Route] = &[];

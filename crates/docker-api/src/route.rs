@@ -1,0 +1,89 @@
+//! Routes, and the roles that may call them.
+
+use futures_util::future::BoxFuture;
+use smr_control::RelayBody;
+use smr_pki::Role;
+
+use crate::{call::Call, reply::Reply};
+
+/// The route tables of all modules.
+const TABLES: &[&[Route]] = &[
+    crate::create::ROUTES,
+    crate::events::ROUTES,
+    crate::images::ROUTES,
+    crate::inspect::ROUTES,
+    crate::lifecycle::ROUTES,
+    crate::networks::ROUTES,
+    crate::streams::ROUTES,
+    crate::system::ROUTES,
+    crate::volumes::ROUTES,
+];
+
+/// The least role that may call a route.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Reads state and logs.
+    Viewer,
+    /// Changes workloads, or reads inside a container or image.
+    Operator,
+}
+
+impl Access {
+    pub(crate) fn allows(self, role: Role) -> bool {
+        match self {
+            Self::Viewer => role.may_read(),
+            Self::Operator => role.may_change(),
+        }
+    }
+}
+
+/// An endpoint of the API.
+pub(crate) struct Route {
+    pub(crate) method: &'static str,
+    /// The path without its version. `{}` stands for a name, which may contain slashes.
+    pub(crate) path: &'static str,
+    pub(crate) access: Access,
+    pub(crate) handler: fn(Call, RelayBody) -> BoxFuture<'static, Reply>,
+}
+
+/// Declares a [`Route`]: `route!(GET "/containers/{}/logs", Viewer, logs)`.
+macro_rules! route {
+    ($method:ident $path:literal, $access:ident, $handler:path) => {
+        $crate::route::Route {
+            method: stringify!($method),
+            path: $path,
+            access: $crate::route::Access::$access,
+            handler: |call, body| Box::pin($handler(call, body)),
+        }
+    };
+}
+pub(crate) use route;
+
+/// Returns the route for a request and the name in its path. If several match, the one with the
+/// shortest name is the most specific.
+pub(crate) fn find<'p>(method: &str, path: &'p str) -> Option<(&'static Route, &'p str)> {
+    let routes = TABLES.iter().copied().flatten().filter(|route| route.method == method);
+    let matches = routes.filter_map(|route| Some((route, name_in(route.path, path)?)));
+    matches.min_by_key(|(_, name)| name.len())
+}
+
+fn name_in<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
+    match pattern.split_once("{}") {
+        Some((prefix, suffix)) => {
+            path.strip_prefix(prefix)?.strip_suffix(suffix).filter(|name| !name.is_empty())
+        }
+        None => (pattern == path).then_some(""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_may_contain_slashes() {
+        let (route, name) = find("GET", "/containers/node-1/web/logs").unwrap();
+        assert_eq!((route.path, name), ("/containers/{}/logs", "node-1/web"));
+        assert!(find("POST", "/containers/web/logs").is_none());
+    }
+}

@@ -1,0 +1,5 @@
+//! `docker volume`.
+
+use crate::route::Route;
+
+pub(crate) const ROUTES: &[Route] = &[];

@@ -1,0 +1,18 @@
+//! Converts between the JSON of Docker's API and the cluster's definitions and statuses.
+//!
+//! Start reading at [`identity`], which says which object a Docker container is. This crate does no
+//! I/O; routes and streams are in `smr-docker-api`.
+
+mod filters;
+pub mod identity;
+mod query;
+mod version;
+
+pub use filters::Filters;
+pub use query::Query;
+pub use version::ApiVersion;
+
+/// An invalid request. The text is shown to the user, in Docker's wording where scripts rely on it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidRequest(pub String);

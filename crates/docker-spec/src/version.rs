@@ -1,0 +1,43 @@
+//! Versions of Docker's API.
+
+use std::fmt;
+
+/// A version of the API, by its minor number: `ApiVersion(44)` is 1.44.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ApiVersion(pub u16);
+
+impl ApiVersion {
+    /// The announced version: the lowest that every Docker client accepts. Later ones make Compose
+    /// compare digests that differ between the two image stores.
+    pub const CURRENT: Self = Self(44);
+    /// The oldest accepted version.
+    pub const OLDEST: Self = Self(24);
+
+    /// Splits `/v1.41/info` into the version and `/info`. A path without a version, or with a later
+    /// one, means the current version.
+    pub fn split_path(path: &str) -> (Self, &str) {
+        let versioned = path.strip_prefix("/v1.").and_then(|rest| {
+            let (minor, rest) = rest.split_at(rest.find('/')?);
+            Some((Self(minor.parse().ok()?).min(Self::CURRENT), rest))
+        });
+        versioned.unwrap_or((Self::CURRENT, path))
+    }
+}
+
+impl fmt::Display for ApiVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "1.{}", self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_or_later_version_is_the_current_one() {
+        assert_eq!(ApiVersion::split_path("/v1.41/info"), (ApiVersion(41), "/info"));
+        assert_eq!(ApiVersion::split_path("/v1.56/info"), (ApiVersion::CURRENT, "/info"));
+        assert_eq!(ApiVersion::split_path("/volumes"), (ApiVersion::CURRENT, "/volumes"));
+    }
+}

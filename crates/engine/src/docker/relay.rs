@@ -1,0 +1,80 @@
+//! Passes raw requests to the engine. Each gets its own connection, because many are streams or
+//! upgrades that could not return it to a pool.
+
+use http::{HeaderValue, Request, Response, Version, header};
+use http_body_util::BodyExt as _;
+use hyper_util::rt::TokioIo;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpStream, UnixStream},
+};
+
+use super::client::{Api, ApiVersion, Connection, Endpoint};
+use crate::{Error, RelayBody};
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+impl Connection {
+    pub(super) async fn relay(
+        &self,
+        request: Request<RelayBody>,
+    ) -> Result<Response<RelayBody>, Error> {
+        let api = self.api().await?;
+        self.send(&api, request).await.map_err(|source| {
+            self.invalidate(&api);
+            Error::Unavailable { endpoint: self.endpoint.to_string(), source }
+        })
+    }
+
+    async fn send(
+        &self,
+        api: &Api,
+        mut request: Request<RelayBody>,
+    ) -> Result<Response<RelayBody>, BoxError> {
+        let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
+        *request.uri_mut() =
+            with_supported_version(target, api.min_version, api.version).parse()?;
+        *request.version_mut() = Version::HTTP_11;
+        request.headers_mut().insert(header::HOST, HeaderValue::from_static("docker"));
+        request.extensions_mut().clear();
+        let stream: Box<dyn Stream> = match &self.endpoint {
+            Endpoint::Unix(path) => {
+                self.activation_guard.check(path)?;
+                Box::new(UnixStream::connect(path).await?)
+            }
+            Endpoint::Tcp(address) => Box::new(TcpStream::connect(address).await?),
+        };
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(connection.with_upgrades());
+        let response = sender.send_request(request).await?;
+        Ok(response.map(|body| body.map_err(BoxError::from).boxed_unsync()))
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Replaces the version at the start of a path with the nearest one that the engine supports.
+fn with_supported_version(target: &str, oldest: ApiVersion, newest: ApiVersion) -> String {
+    let versioned = target.strip_prefix("/v").and_then(|rest| rest.split_once('/'));
+    match versioned.and_then(|(version, rest)| Some((ApiVersion::parse(version)?, rest))) {
+        Some((version, rest)) => format!("/v{}/{rest}", version.max(oldest).min(newest)),
+        None => target.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_moved_into_the_range_of_the_engine() {
+        let adjust = |target| with_supported_version(target, ApiVersion(1, 40), ApiVersion(1, 43));
+        assert_eq!(adjust("/v1.44/info?a=/v1.2/"), "/v1.43/info?a=/v1.2/");
+        assert_eq!(adjust("/v1.24/info"), "/v1.40/info");
+        assert_eq!(adjust("/v1.41/info"), "/v1.41/info");
+        assert_eq!(adjust("/volumes/data"), "/volumes/data");
+    }
+}

@@ -1,0 +1,8 @@
+//! The keys of `meta.annotations` that `smr` itself writes.
+
+/// The id that Docker clients know the object by: 64 hex digits.
+pub const DOCKER_ID: &str = "io.smr.docker.id";
+
+/// The JSON body of the Docker API request that created the object. Clients compare what they read
+/// with what they sent, and a definition cannot represent every detail of it.
+pub const DOCKER_REQUEST: &str = "io.smr.docker.request";

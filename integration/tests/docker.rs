@@ -1,0 +1,1 @@
+//! The unmodified `docker` command runs the cluster.
