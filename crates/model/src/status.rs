@@ -350,6 +350,10 @@ pub struct ReplicaStatus {
     /// container.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub route_ports: std::collections::BTreeMap<String, u16>,
+    /// Id of the previous container, once its successor has served on other ports. It then gets no
+    /// more clients.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub superseded_container_id: String,
     /// Dependencies as `<group>.<name>`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependencies: Vec<String>,
@@ -360,6 +364,9 @@ pub struct ReplicaStatus {
     /// does. DNS returns these.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub serving: std::collections::BTreeMap<String, String>,
+    /// IPv6 addresses of that container, on the networks that have an IPv6 gateway.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub serving_v6: std::collections::BTreeMap<String, String>,
 }
 
 impl ReplicaStatus {
@@ -402,8 +409,10 @@ impl ReplicaStatus {
             container: crate::ContainerFacts::default(),
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),
+            superseded_container_id: String::new(),
             dependencies: Vec::new(),
             serving: std::collections::BTreeMap::new(),
+            serving_v6: std::collections::BTreeMap::new(),
             addresses: std::collections::BTreeMap::new(),
         }
     }
