@@ -482,6 +482,7 @@ fn one_line(detail: &ErrorDetail) -> String {
 
 fn name_taken_text(key: &ObjectKey, other: &ObjectKey) -> String {
     match key.kind {
+        _ if key == other => format!("`{key}` already exists with another Docker id"),
         Kind::Network | Kind::Volume => {
             format!("`{key}` would map to the same Docker {} as `{other}`", key.kind)
         }

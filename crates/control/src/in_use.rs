@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{
-    Definition, Kind, ObjectKey, Spec,
+    Definition, Kind, ObjectKey, Spec, docker_names,
     spec::{ContainersSpec, ObjectNameRef, VolumeType},
 };
 use smr_state::{CmpOp, Compare, KeyRange, RangeQuery, Target};
@@ -85,7 +85,10 @@ fn mounts(
         match object {
             Some(object) => object == *wanted,
             // Otherwise match by engine name, which works across groups.
-            None => volume.name == format!("{}-{}", wanted.group, wanted.name),
+            None => {
+                volume.name == format!("{}-{}", wanted.group, wanted.name)
+                    || docker_names::volume_key(&volume.name) == *wanted
+            }
         }
     })
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use smr_model::{ListedVolume, LocatedVolume, NodeVolumes, VolumeOrigin};
-use smr_state::{Op, Txn};
+use smr_state::{Op, RangeQuery, Txn};
 use smr_wire::{VolumeView, Warning};
 
 use crate::{
     Control, Error,
-    cluster::{MAX_ATTEMPTS, encode, unchanged},
+    cluster::{MAX_ATTEMPTS, encode, parse, unchanged},
     keyspace,
+    volumes::{decode_location, put_or_delete},
 };
 
 impl Control {
@@ -46,6 +47,45 @@ impl Control {
             }
         }
         Err(Error::Contended { key })
+    }
+
+    /// Deletes every mention of a volume that has been removed from its nodes. They do so too, but
+    /// later, and a removed node never does.
+    pub async fn forget_removed_volume(&self, name: &str) -> Result<(), Error> {
+        /// The maximum number of location records per transaction.
+        const MAX_RECORDS: usize = 200;
+        let mut conflicts = 0;
+        while conflicts < MAX_ATTEMPTS {
+            let mut txn = Txn::new();
+            for kv in self.scan(RangeQuery::prefix(keyspace::LOCATIONS))?.kvs {
+                let Some((replica, mut known)) = decode_location(&kv) else { continue };
+                let count = known.volumes.len();
+                known.volumes.retain(|it| it.kind == VolumeOrigin::Bind || it.source != name);
+                // An existing replica has begun to use a new volume of this name.
+                if known.volumes.len() < count
+                    && txn.then.len() < MAX_RECORDS
+                    && self.inner.store.get(&keyspace::object(&replica.object()))?.is_none()
+                {
+                    txn = txn
+                        .when(unchanged(kv.key.clone(), kv.mod_revision))
+                        .then(put_or_delete(&kv.key, &known));
+                }
+            }
+            for kv in self.scan(RangeQuery::prefix(keyspace::VOLUMES))?.kvs {
+                let mut list: NodeVolumes = parse(&kv)?;
+                if list.volumes.remove(name).is_some() {
+                    txn = txn
+                        .when(unchanged(kv.key.clone(), kv.mod_revision))
+                        .then(Op::put(kv.key, encode(&list)));
+                }
+            }
+            if txn.then.is_empty() {
+                return Ok(());
+            }
+            conflicts += usize::from(!self.inner.store.txn(txn).await?.succeeded);
+            self.linearizable().await?;
+        }
+        Err(Error::Contended { key: format!("volume {name}") })
     }
 
     /// Adds to `txn` the operations that set or clear the forgotten mark of `volumes`.

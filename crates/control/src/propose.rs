@@ -364,6 +364,13 @@ impl Control {
             let step = self.build_step(index, &object, None, Some(event), request)?;
             return Ok((result, Some(step)));
         };
+        // An object with another Docker id is another object, which a create must not overwrite.
+        let id = |it: &'_ Definition| {
+            it.meta.annotations.get(smr_model::annotations::DOCKER_ID).cloned()
+        };
+        if id(wanted).is_some() && id(wanted) != id(&stored.definition) {
+            return Err(Error::NameTaken { key: Box::new(key.clone()), other: Box::new(key) });
+        }
         let is_equal = stored.definition == *wanted;
         result.generation = stored.generation;
         let new_images = resolved.map(|resolved| images::changes(&stored.inputs.images, resolved));

@@ -14,6 +14,7 @@ mod call;
 mod container;
 mod create;
 mod events;
+mod ids;
 mod images;
 mod inspect;
 mod lifecycle;

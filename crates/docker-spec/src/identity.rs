@@ -5,10 +5,8 @@
 //! not by an engine, so that it survives a move to another node.
 
 use serde_json::Value;
+pub use smr_model::docker_names::GROUP;
 use smr_model::{Definition, Kind, ObjectKey, annotations};
-
-/// The group of the objects that Docker clients create.
-pub const GROUP: &str = "docker";
 
 /// The number of digits in a short id.
 const SHORT_ID: usize = 12;

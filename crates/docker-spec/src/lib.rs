@@ -5,8 +5,11 @@
 
 mod filters;
 pub mod identity;
+pub mod network;
 mod query;
+pub mod resource;
 mod version;
+pub mod volume;
 
 pub use filters::Filters;
 pub use query::Query;

@@ -12,6 +12,7 @@ mod container_facts;
 mod definition;
 mod diff;
 mod digest;
+pub mod docker_names;
 mod explain;
 mod image;
 mod inventory;

@@ -332,8 +332,11 @@ pub(crate) fn volume_object<'a>(
     scope: &Scope<'a>,
 ) -> Option<(ObjectKey, &'a VolumeSpec)> {
     let bare = name.strip_prefix(&format!("{group}-")).unwrap_or(name);
-    [name, bare].into_iter().find_map(|name| {
-        let object = ObjectKey::new(Kind::Volume, group, name);
+    let keys = [name, bare].map(|name| ObjectKey::new(Kind::Volume, group, name));
+    // The volumes of Docker clients are mounted by their Docker names.
+    let by_docker_name = (group == smr_model::docker_names::GROUP)
+        .then(|| smr_model::docker_names::volume_key(name));
+    by_docker_name.into_iter().chain(keys).find_map(|object| {
         match &scope.object(object.clone())?.spec {
             Spec::Volume(spec) => Some((object, spec)),
             _ => None,

@@ -93,10 +93,11 @@ fn volumes<'a>(
     init: Option<&'a ContainersSpec>,
 ) -> impl Iterator<Item = &'a Volume> {
     let all = spec.volumes.iter().chain(init.into_iter().flat_map(|init| &init.volumes));
+    // `docker run -v data:/data:ro` is a way to look at the data, so it must run where that is.
     all.filter(|volume| {
         volume.kind == VolumeType::Volume
             && !volume.movable
-            && (volume.external || !volume.read_only)
+            && (volume.external || !volume.read_only || spec.keep_container)
     })
 }
 

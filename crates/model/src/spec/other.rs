@@ -11,9 +11,6 @@ use crate::{key::DEFAULT_PREFIX, quantity::GoDuration};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NetworkSpec {
-    /// Name of the network in the engine; the object's name when empty.
-    #[serde(rename = "engineName", skip_serializing_if = "String::is_empty")]
-    pub engine_name: String,
     /// Network driver, `bridge` when empty; `overlay` for an isolated network that spans nodes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub driver: String,

@@ -1,0 +1,16 @@
+//! Ids in Docker's format: 64 hex digits.
+
+use ring::{digest, rand};
+
+use crate::reply::Failure;
+
+/// Returns a new id.
+pub(crate) fn random_id() -> Result<String, Failure> {
+    let bytes = rand::generate::<[u8; 32]>(&rand::SystemRandom::new());
+    Ok(hex::encode(bytes.map_err(|_| Failure::internal("failed to generate an id"))?.expose()))
+}
+
+/// Returns an id for something that stores none. It is the same on every node.
+pub(crate) fn derived_id(key: &str) -> String {
+    hex::encode(digest::digest(&digest::SHA256, key.as_bytes()))
+}

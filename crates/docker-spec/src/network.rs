@@ -1,0 +1,192 @@
+//! Docker networks as `network` objects.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use smr_model::{
+    Definition, Spec, docker_names,
+    spec::{MTU_OPTION, NetworkSpec, OVERLAY},
+};
+
+use crate::{
+    Filters, InvalidRequest,
+    identity::docker_request,
+    resource::{self, string_map},
+};
+
+/// Docker's default network, which stands for the cluster's.
+pub const BRIDGE: &str = "bridge";
+
+/// The networks that every engine has, with their drivers.
+pub const PREDEFINED: [(&str, &str); 3] = [(BRIDGE, "bridge"), ("host", "host"), ("none", "null")];
+
+/// The name of the cluster's default network in definitions.
+pub const CLUSTER: &str = "cluster";
+
+/// A network as Docker clients see it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NetworkDetails {
+    /// The driver that was asked for.
+    pub driver: String,
+    /// The driver options that were asked for.
+    pub options: BTreeMap<String, String>,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Whether traffic cannot leave it.
+    pub is_internal: bool,
+    /// Whether it connects containers of different nodes.
+    pub spans_nodes: bool,
+    /// Whether every engine has it.
+    pub is_predefined: bool,
+    /// When it was created.
+    pub created: Timestamp,
+}
+
+/// Returns the name by which Docker clients know a `network` object.
+pub fn docker_name(definition: &Definition) -> String {
+    let request = docker_request(definition).unwrap_or_default();
+    let key = definition.key();
+    let name = request["Name"].as_str().filter(|name| docker_names::network_key(name) == key);
+    name.unwrap_or(&key.name).to_owned()
+}
+
+/// Converts the body of `POST /networks/create`. Also returns a warning for each setting that has
+/// no effect. Without an overlay, the network is a bridge on each node.
+pub fn to_definition(
+    request: &Value,
+    id: &str,
+    has_overlay: bool,
+) -> Result<(Definition, Vec<String>), InvalidRequest> {
+    let name = request["Name"].as_str().unwrap_or_default();
+    resource::check_name("network", name)?;
+    let driver = request["Driver"].as_str().unwrap_or_default();
+    let is_set = |field: &str| request[field] == true;
+    if matches!(driver, "host" | "null") {
+        return Err(InvalidRequest(format!(
+            "only one instance of \"{driver}\" network is allowed"
+        )));
+    }
+    let has_source = request["ConfigFrom"]["Network"].as_str().is_some_and(|it| !it.is_empty());
+    if is_set("Ingress") || is_set("ConfigOnly") || has_source {
+        return Err(InvalidRequest(
+            "--ingress, --config-only and --config-from are not supported; create an ordinary network".to_owned(),
+        ));
+    }
+    let mut warnings = Vec::new();
+    if !matches!(driver, "" | BRIDGE | OVERLAY) {
+        warnings.push(format!(
+            "driver `{driver}` has no effect: to use it, define a `network` object with `smrctl apply`"
+        ));
+    }
+    if request["IPAM"]["Config"].as_array().is_some_and(|pools| !pools.is_empty()) {
+        warnings
+            .push("subnets and gateways have no effect: the cluster assigns addresses".to_owned());
+    }
+    if is_set("EnableIPv6") {
+        warnings.push("--ipv6 has no effect: the network has IPv4 addresses only".to_owned());
+    }
+    let mut options = string_map(&request["Options"]);
+    options.retain(|option, _| option == MTU_OPTION);
+    let spec = NetworkSpec {
+        driver: if has_overlay { OVERLAY } else { BRIDGE }.to_owned(),
+        options,
+        internal: is_set("Internal"),
+        ..NetworkSpec::default()
+    };
+    let key = docker_names::network_key(name);
+    Ok((resource::definition(key, Spec::Network(spec), id, request)?, warnings))
+}
+
+impl NetworkDetails {
+    /// Describes a `network` object. Returns `None` for any other kind.
+    pub fn new(definition: &Definition, created: Timestamp) -> Option<Self> {
+        let Spec::Network(spec) = &definition.spec else { return None };
+        let (driver, options) = match docker_request(definition) {
+            Some(request) => {
+                let driver = request["Driver"].as_str().unwrap_or_default();
+                (driver.to_owned(), string_map(&request["Options"]))
+            }
+            None => (spec.driver.clone(), spec.options.clone()),
+        };
+        Some(Self {
+            driver: if driver.is_empty() { BRIDGE.to_owned() } else { driver },
+            options,
+            labels: resource::labels(definition),
+            is_internal: spec.internal,
+            spans_nodes: spec.is_overlay(),
+            is_predefined: false,
+            created,
+        })
+    }
+
+    /// Returns `swarm` for a network that spans nodes, otherwise `local`.
+    pub fn scope(&self) -> &'static str {
+        if self.spans_nodes { "swarm" } else { "local" }
+    }
+
+    /// Returns whether the network passes the filters other than `dangling` and `until`.
+    pub fn matches(&self, id: &str, name: &str, filters: &Filters) -> bool {
+        let kind = if self.is_predefined { "builtin" } else { "custom" };
+        filters.matches("name", |pattern| resource::is_match(pattern, name))
+            && filters.matches("id", |pattern| resource::is_match(pattern, id))
+            && filters.matches("driver", |it| it == self.driver)
+            && filters.matches("scope", |it| it == self.scope())
+            && filters.matches("type", |it| it == kind)
+            && filters.matches_labels(&self.labels)
+    }
+
+    /// Returns Docker's description of the network, without containers. `subnets` has each range
+    /// with its gateway, which may be empty.
+    pub fn to_json(&self, id: &str, name: &str, subnets: &[(String, String)]) -> Value {
+        let pool = |(subnet, gateway): &(String, String)| match gateway.as_str() {
+            "" => json!({ "Subnet": subnet }),
+            _ => json!({ "Subnet": subnet, "Gateway": gateway }),
+        };
+        let pools: Vec<Value> = subnets.iter().map(pool).collect();
+        json!({
+            "Name": name, "Id": id, "Created": self.created, "Scope": self.scope(), "Driver": self.driver,
+            "EnableIPv6": false, "IPAM": { "Driver": "default", "Options": {}, "Config": pools },
+            "Internal": self.is_internal, "Attachable": self.spans_nodes, "Ingress": false,
+            "ConfigFrom": { "Network": "" }, "ConfigOnly": false, "Containers": {},
+            "Options": self.options, "Labels": self.labels,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_asked_comes_back_from_a_network_that_spans_nodes() {
+        let request = json!({"Name": "My.Net", "Driver": "bridge", "Internal": true, "Labels": {"managed": "me"},
+            "Options": {"a": "b", MTU_OPTION: "1300"}, "IPAM": {"Config": [{"Subnet": "10.5.0.0/24"}]}});
+        let (definition, warnings) = to_definition(&request, &"a".repeat(64), true).unwrap();
+        let Spec::Network(spec) = &definition.spec else { panic!() };
+        assert!(spec.is_overlay() && spec.internal && spec.options.len() == 1);
+        assert_eq!((docker_name(&definition).as_str(), warnings.len()), ("My.Net", 1));
+        let details = NetworkDetails::new(&definition, Timestamp::UNIX_EPOCH).unwrap();
+        let shown = details.to_json("id", "My.Net", &[]);
+        for field in ["Name", "Driver", "Internal", "Labels", "Options"] {
+            assert_eq!(shown[field], request[field]);
+        }
+        let matches = |text| {
+            details.matches("id", "My.Net", &Filters::parse(text, &["name", "type"]).unwrap())
+        };
+        assert!(
+            matches(r#"{"name":["^My"],"type":["custom"]}"#) && !matches(r#"{"name":["^Net"]}"#)
+        );
+    }
+
+    #[test]
+    fn unsupported_requests_are_refused() {
+        for request in [
+            json!({}),
+            json!({"Name": "a", "Driver": "host"}),
+            json!({"Name": "a", "Ingress": true}),
+        ] {
+            assert!(to_definition(&request, "id", true).is_err(), "{request}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The names of the objects for the networks and volumes of Docker clients.
+//!
+//! Docker allows capitals, dots and any length. The object name is a function of the Docker name,
+//! so that two clients that create the same name conflict on one key.
+
+use crate::{Kind, ObjectKey};
+
+/// The group of the objects that Docker clients create.
+pub const GROUP: &str = "docker";
+
+/// The maximum length of the readable part. A network's name must fit in a DNS label.
+const MAX_READABLE_LEN: usize = 48;
+
+/// Returns the key of the object for a Docker network. Its name is the Docker name where possible.
+pub fn network_key(name: &str) -> ObjectKey {
+    let name = if readable(name) == name { name.to_owned() } else { with_hash(name) };
+    ObjectKey::new(Kind::Network, GROUP, name)
+}
+
+/// Returns the key of the object for a Docker volume. Its name always has a hash: a mount of
+/// `docker-data` would otherwise resolve to the object `data`.
+pub fn volume_key(name: &str) -> ObjectKey {
+    ObjectKey::new(Kind::Volume, GROUP, with_hash(name))
+}
+
+fn readable(name: &str) -> String {
+    let convert = |c: char| match c.to_ascii_lowercase() {
+        c @ ('a'..='z' | '0'..='9' | '_') => c,
+        _ => '-',
+    };
+    let text: String = name.chars().take(MAX_READABLE_LEN).map(convert).collect();
+    match text.trim_matches(['-', '_']) {
+        "" => "x".to_owned(),
+        text => text.to_owned(),
+    }
+}
+
+fn with_hash(name: &str) -> String {
+    // FNV-1a. Stored objects are found by this value, so it must never change.
+    let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
+    format!("{}-{:012x}", readable(name), (hash ^ (hash >> 48)) & 0xffff_ffff_ffff)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn object_names_are_valid_distinct_and_pinned() {
+        assert_eq!(network_key("shop_default").name, "shop_default");
+        assert_eq!(volume_key("a").name, "a-dc4c860143ef");
+        let long = "n".repeat(300);
+        let names = ["My.Net", "my.net", "my-net", "net_", "é", &long, &long[1..]];
+        let names: std::collections::BTreeSet<_> = names.map(|it| network_key(it).name).into();
+        assert_eq!(names.len(), 7);
+        for name in names {
+            let is_edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+            assert!(name.len() <= 63 && name.starts_with(is_edge) && name.ends_with(is_edge));
+            assert!(name.chars().all(|c| is_edge(c) || matches!(c, '-' | '_')), "{name}");
+        }
+    }
+}
