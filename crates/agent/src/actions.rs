@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    convert::{observed_container, problem},
+    convert::{container_details, observed_container, problem},
     image_source::{ImageSource, NeededImage, local_name},
     network::NodeNetwork,
     past_logs::PastLogs,
@@ -167,7 +167,10 @@ impl Executor {
             .create(&spec, &ownership)
             .await
             .map_err(|it| volumes::creation_error(key, &spec, it))?;
+        // A container that is not started at once is not inspected otherwise.
+        let details = self.inspect(&id).await.as_ref().map(container_details).unwrap_or_default();
         Ok(ObservedContainer {
+            details: Box::new(details),
             id,
             state: smr_model::EngineState::Created,
             exit_code: None,

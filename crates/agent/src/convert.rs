@@ -1,8 +1,10 @@
 //! Converts engine types to planner types.
 
-use smr_engine::{Conflict, Container, Error, ErrorClass};
+use smr_engine::{Conflict, Container, Error, ErrorClass, Health};
 use smr_listener::PortHolder;
-use smr_reconcile::{ActionError, ActionErrorKind, HOST_PORT_TAKEN, ObservedContainer};
+use smr_reconcile::{
+    ActionError, ActionErrorKind, ContainerDetails, HOST_PORT_TAKEN, ObservedContainer,
+};
 
 /// Docker's helper process that binds published ports.
 const DOCKER_PROXY: &str = "docker-proxy";
@@ -18,7 +20,24 @@ pub(crate) fn observed_container(container: &Container) -> ObservedContainer {
         finished_at: container.finished_at,
         spec_hash: container.ownership.as_ref().map(|o| o.spec_hash.clone()).unwrap_or_default(),
         mounts: container.mounts.clone(),
+        details: Box::new(container_details(container)),
     }
+}
+
+/// Returns what only the status needs to know about a container.
+pub(crate) fn container_details(container: &Container) -> ContainerDetails {
+    ContainerDetails {
+        image_id: container.image_id.clone(),
+        health: health_text(container.health),
+        ports: container.ports.clone(),
+        entrypoint: container.entrypoint.clone(),
+        command: container.command.clone(),
+    }
+}
+
+/// Returns the result of a health check; empty if there is no check.
+pub(crate) fn health_text(health: Health) -> &'static str {
+    if health == Health::None { "" } else { health.as_str() }
 }
 
 /// Converts an engine error. The message includes all causes, because it is shown in a status.

@@ -22,6 +22,7 @@ mod mounts;
 mod neighbours;
 mod networks;
 mod node_container;
+mod ports;
 mod process;
 mod relay;
 mod socket;
@@ -175,6 +176,11 @@ impl ContainerEngine for DockerEngine {
             cpus: count(info.ncpu),
             memory: count(info.mem_total),
             host: info.name.unwrap_or_default(),
+            driver: info.driver.unwrap_or_default(),
+            labels: (info.labels.iter().flatten())
+                .map(|label| label.split_once('=').unwrap_or((label, "")))
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
             data_root: info.docker_root_dir.unwrap_or_default(),
             rootless: info.security_options.iter().flatten().any(|it| it == "name=rootless"),
         })

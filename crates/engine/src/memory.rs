@@ -206,6 +206,8 @@ impl ContainerEngine for MemoryEngine {
             cpus: 4,
             memory: 8 << 30,
             host: self.owner.node.clone(),
+            driver: "memory".into(),
+            labels: Default::default(),
             data_root: "/var/lib/memory".into(),
             rootless: self.world().rootless,
         })

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, net::IpAddr, time::Duration};
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use smr_model::{EngineState, Mount};
+use smr_model::{EngineState, Mount, PublishedPort};
 
 use crate::ownership::Ownership;
 
@@ -29,6 +29,10 @@ pub struct EngineInfo {
     pub memory: u64,
     /// Host name the engine reports.
     pub host: String,
+    /// Storage driver, for example `overlay2`.
+    pub driver: String,
+    /// Labels of the engine (`dockerd --label`).
+    pub labels: BTreeMap<String, String>,
     /// The engine's data directory on the host.
     pub data_root: String,
     /// Whether it is rootless. Its networks are then separate from the host's, so the host cannot
@@ -112,6 +116,12 @@ pub struct Container {
     pub health_output: String,
     /// Its volume and bind mounts.
     pub mounts: Vec<Mount>,
+    /// Its exposed ports, with the host ports that they are bound to. Set only while running.
+    pub ports: Vec<PublishedPort>,
+    /// Its entrypoint; only from `inspect`. It may contain secrets.
+    pub entrypoint: Vec<String>,
+    /// Its command; only from `inspect`. It may contain secrets.
+    pub command: Vec<String>,
 }
 
 impl Container {

@@ -23,6 +23,7 @@
 //! reassigned. Without a quorum it continues with its local state.
 
 mod backoff;
+mod container_details;
 mod dependencies;
 mod desired;
 mod handover;
@@ -38,6 +39,7 @@ mod volume_names;
 mod volumes;
 
 pub use backoff::{crash_delay, recovery_period, retry_delay};
+pub use container_details::ContainerDetails;
 pub use dependencies::{DependencyState, Peer, Peers, dependencies, is_job};
 pub use desired::{Desired, ReplicaView};
 pub use handover::{

@@ -3,6 +3,8 @@
 use jiff::Timestamp;
 use smr_model::{EngineState, Mount};
 
+use crate::container_details::ContainerDetails;
+
 /// The container state that planning needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedContainer {
@@ -22,6 +24,8 @@ pub struct ObservedContainer {
     pub spec_hash: String,
     /// Its volume and bind mounts.
     pub mounts: Vec<Mount>,
+    /// What only the status needs.
+    pub details: Box<ContainerDetails>,
 }
 
 impl ObservedContainer {

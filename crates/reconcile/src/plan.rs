@@ -24,7 +24,7 @@ use steps::Planner;
 
 use self::replica::to_signed;
 pub use self::replica::{DesiredReplica, Plan, PlannerState, RenderedTarget, Replica};
-use crate::{observed_container::ObservedContainer, role::Role};
+use crate::{container_details::update_facts, observed_container::ObservedContainer, role::Role};
 
 /// Reason code: a referenced object does not exist.
 pub(crate) const MISSING_OBJECT: &str = "MissingObject";
@@ -40,6 +40,7 @@ pub const HOST_PORT_TAKEN: &str = "HostPortTaken";
 /// The result is deterministic. Planning an unchanged replica again produces no transition and no
 /// second action.
 pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
+    update_facts(replica);
     let mut planner = Planner::new(now, replica);
     planner.observe();
     planner.decide();

@@ -60,6 +60,8 @@ pub enum ContainerChange {
     Paused,
     /// It was unpaused.
     Unpaused,
+    /// The engine's health check has this new result.
+    Health(&'static str),
     /// It joined a network.
     Connected,
     /// It left a network.
@@ -192,6 +194,7 @@ impl<R: Records> Controller<R> {
             }
             ContainerChange::OutOfMemory => observed.oom_killed = true,
             ContainerChange::Removed => *entry.replica.container_mut(part) = None,
+            ContainerChange::Health(health) => observed.details.health = health,
             ContainerChange::Paused => observed.state = EngineState::Paused,
             ContainerChange::Unpaused => observed.state = EngineState::Running,
             ContainerChange::Connected

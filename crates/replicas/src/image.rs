@@ -151,6 +151,7 @@ mod tests {
             finished_at: None,
             spec_hash: "without".to_owned(),
             mounts: Vec::new(),
+            details: Box::default(),
         });
         if let Some(images) = images {
             assert!(slot.set_image("c", images.iter().map(|it| (*it).to_owned()).collect()));

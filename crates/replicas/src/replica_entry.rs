@@ -83,6 +83,9 @@ impl ReplicaEntry {
     pub(crate) fn started(&mut self, container: &ListedContainer) {
         let observed = &container.observed;
         self.set_addresses(&observed.id, container.addresses.clone());
+        if let Some(main) = self.replica.main.as_mut().filter(|main| main.id == observed.id) {
+            main.details.clone_from(&observed.details);
+        }
         let main = self.replica.main.as_mut().filter(|main| main.id == observed.id);
         let is_starting = |state| matches!(state, EngineState::Created | EngineState::Running);
         if let Some(main) = main.filter(|main| is_starting(main.state))

@@ -167,6 +167,7 @@ fn container(spec_hash: &str, state: EngineState) -> ObservedContainer {
         finished_at: None,
         spec_hash: spec_hash.to_owned(),
         mounts: Vec::new(),
+        details: Box::default(),
     }
 }
 

@@ -83,6 +83,7 @@ impl Node {
             node.arch.clone_from(&status.arch);
             node.kernel.clone_from(&status.kernel);
             node.driver.clone_from(&status.driver);
+            node.engine_labels.clone_from(&status.engine_labels);
             node.external_networks.clone_from(&status.external_networks);
             node.engine_version = status.engine.rsplit(' ').next().unwrap_or_default().to_owned();
             node.addresses.extend(status.addresses.iter().cloned());

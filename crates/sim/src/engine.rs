@@ -393,6 +393,7 @@ fn fresh(id: &str, hash: &str) -> ObservedContainer {
         finished_at: None,
         spec_hash: hash.to_owned(),
         mounts: Vec::new(),
+        details: Box::default(),
     }
 }
 

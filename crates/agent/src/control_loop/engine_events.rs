@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{ControlLoop, Message, RETRY_DELAY};
 use crate::{
     agent::EngineStatus,
-    convert::{error_chain, observed_container},
+    convert::{error_chain, health_text, observed_container},
     one_offs,
 };
 
@@ -112,7 +112,8 @@ impl ControlLoop {
                 self.volumes_changed();
                 return self.volume_removed(name);
             }
-            EngineEventKind::Created | EngineEventKind::Health(_) => return,
+            EngineEventKind::Created => return,
+            EngineEventKind::Health(health) => ContainerChange::Health(health_text(*health)),
             EngineEventKind::Started => ContainerChange::Started,
             EngineEventKind::Signalled => ContainerChange::Signalled,
             EngineEventKind::Died(code) => ContainerChange::Died(*code),

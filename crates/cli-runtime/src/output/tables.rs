@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{ObjectKey, ReplicaState, ReplicaStatus, natural_cmp};
+use smr_model::{ObjectKey, PortMapping, ReplicaState, ReplicaStatus, natural_cmp};
 use smr_wire::Image;
 
 use super::{CellColour, Table, age};
@@ -150,8 +150,26 @@ pub(super) fn replica_colour(replica: &ReplicaStatus) -> CellColour {
 }
 
 pub(super) fn ports(replica: &ReplicaStatus) -> String {
-    let ports = replica.ports.iter().map(ToString::to_string);
+    let ports = replica.ports.iter().map(|port| with_chosen_port(port, replica).to_string());
     or_dash(ports.collect::<Vec<_>>().join(", "))
+}
+
+/// Replaces the host port 0 with the port that the engine chose.
+fn with_chosen_port(port: &PortMapping, replica: &ReplicaStatus) -> PortMapping {
+    let mut port = port.clone();
+    let (number, protocol) = port.container.split_once('/').unwrap_or((&port.container, "tcp"));
+    let is_fixed = |host: u16| {
+        replica.ports.iter().any(|it| it.host.rsplit(':').next() == Some(&host.to_string()))
+    };
+    let bound = replica.container.ports.iter();
+    let bound = bound.filter(|it| number.parse() == Ok(it.container) && it.protocol == protocol);
+    if let Some(address) =
+        port.host.strip_suffix('0').filter(|it| it.is_empty() || it.ends_with(':'))
+        && let Some(chosen) = bound.filter_map(|it| it.host).find(|host| !is_fixed(*host))
+    {
+        port.host = format!("{address}{chosen}");
+    }
+    port
 }
 
 fn addresses(replica: &ReplicaStatus) -> String {
@@ -172,7 +190,7 @@ pub(super) fn or_dash(text: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use smr_model::{EngineState, ImageState, PortMapping, Reason, ReplicaKey};
+    use smr_model::{EngineState, ImageState, PublishedPort, Reason, ReplicaKey};
 
     use super::*;
 
@@ -209,6 +227,23 @@ mod tests {
         let mut list = [waits, web];
         sort_replicas(&mut list);
         insta::assert_snapshot!(replica_table(&list, &BTreeMap::new(), false, now()).render(false));
+    }
+
+    #[test]
+    fn a_port_that_the_engine_chose_is_shown() {
+        let mut web = replica("web", 1, ReplicaState::Running, 1);
+        let mapping =
+            |host: &str| PortMapping { container: "80".into(), host: host.into(), mode: None };
+        web.ports = vec![mapping("8080"), mapping("127.0.0.1:0")];
+        assert_eq!(ports(&web), "8080:80, 127.0.0.1:0:80");
+        let bound = |host| PublishedPort {
+            container: 80,
+            protocol: "tcp".into(),
+            host,
+            address: String::new(),
+        };
+        web.container.ports = vec![bound(Some(8080)), bound(Some(32768))];
+        assert_eq!(ports(&web), "8080:80, 127.0.0.1:32768:80");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use bollard::models::{
 use jiff::Timestamp;
 use smr_model::{EngineSpec, EngineState, HealthCommand, NetworkAttachment};
 
-use super::{client::ApiVersion, mounts, process::process};
+use super::{client::ApiVersion, mounts, ports, process::process};
 use crate::{
     ownership::{Ownership, Role},
     types::{Container, Health},
@@ -287,6 +287,7 @@ pub(super) fn from_summary(summary: &ContainerSummary) -> Container {
         addresses: addresses(networks),
         gateways: gateways(networks),
         mounts: mounts::mounted(summary.mounts.as_deref()),
+        ports: ports::listed_ports(summary.ports.as_deref()),
         health: if status.contains("(healthy)") {
             Health::Healthy
         } else if status.contains("(unhealthy)") {
@@ -359,6 +360,9 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         health: health(check.status),
         health_output: check.log.and_then(|mut log| log.pop()?.output).unwrap_or_default(),
         mounts: mounts::mounted(response.mounts.as_deref()),
+        ports: ports::inspected_ports(response.network_settings.and_then(|it| it.ports).as_ref()),
+        entrypoint: config.entrypoint.unwrap_or_default(),
+        command: config.cmd.unwrap_or_default(),
     }
 }
 

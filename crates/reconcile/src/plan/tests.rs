@@ -110,6 +110,7 @@ impl Story {
             finished_at: None,
             spec_hash: hash.to_owned(),
             mounts: Vec::new(),
+            details: Box::default(),
         }
     }
 
