@@ -20,12 +20,13 @@ pub struct DockerApi {
     pub(crate) control: Control,
     pub(crate) runtime: Runtime,
     pub(crate) engines: Arc<dyn EngineRelay>,
+    pub(crate) image_configs: Arc<crate::inspect::ImageConfigs>,
 }
 
 impl DockerApi {
     /// Creates the API.
     pub fn new(control: Control, runtime: Runtime, engines: Arc<dyn EngineRelay>) -> Self {
-        Self { control, runtime, engines }
+        Self { control, runtime, engines, image_configs: Arc::default() }
     }
 
     /// Answers a request from an authenticated caller.

@@ -1,10 +1,19 @@
 //! The replicas of the cluster as Docker containers, and their lookup by name or id.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
-use smr_control::{DecryptedObject, ReplicaView};
-use smr_docker_spec::identity::{container_key, docker_id, is_full_id};
-use smr_model::{Assignment, ReplicaStatus, Spec, spec::ContainersSpec};
+use jiff::Timestamp;
+use smr_control::{DecryptedObject, Reflector, ReplicaView, keyspace};
+use smr_docker_spec::{
+    identity::{container_key, docker_id, is_full_id, short_id},
+    show::{ContainerState, RequestSummary},
+};
+use smr_model::{Assignment, ReplicaKey, ReplicaStatus, Spec, spec::ContainersSpec};
+use smr_state::KeyRange;
 
 use crate::{DockerApi, reply::Failure};
 
@@ -42,6 +51,34 @@ impl Container {
         Some(Self { id, name, status, assignment, object })
     }
 
+    /// Returns the container of a `docker create` that the leader has not processed yet.
+    fn unassigned(object: Arc<DecryptedObject>) -> Option<Self> {
+        docker_id(&object.definition)?;
+        let meta = &object.definition.meta;
+        let status =
+            ReplicaStatus::new(ReplicaKey::new(&meta.group, &meta.name, 1), "", 0, object.created);
+        let view = ReplicaView { status, assignment: None, is_reported: false };
+        Self::new(view, object).filter(|it| it.spec().replica_count() > 0)
+    }
+
+    /// Returns the state that clients see.
+    pub(crate) fn state(&self) -> ContainerState {
+        ContainerState::new(&self.status)
+    }
+
+    /// Returns when it was created. Other replicas get a new container for every start.
+    pub(crate) fn created(&self) -> Timestamp {
+        match self.status.started_at {
+            _ if self.is_standalone() => self.object.created,
+            started => started.unwrap_or(self.status.since),
+        }
+    }
+
+    /// Returns the labels as the user wrote them. The engine's may contain rendered secrets.
+    pub(crate) fn labels(&self) -> BTreeMap<String, String> {
+        RequestSummary::new(&self.object.definition).labels(&self.object.definition, self.spec())
+    }
+
     pub(crate) fn spec(&self) -> &ContainersSpec {
         match &self.object.definition.spec {
             Spec::Containers(spec, _) => spec,
@@ -72,19 +109,56 @@ impl DockerApi {
     /// Returns all containers of the cluster, from the local copy of the keyspace.
     pub(crate) async fn containers(&self) -> Result<Vec<Container>, Failure> {
         let objects = self.control.objects().await?.objects;
-        let objects: HashMap<_, _> = objects.into_iter().map(|it| (it.key(), it)).collect();
+        let mut objects: HashMap<_, _> =
+            objects.into_iter().map(|it| (it.key(), (it, false))).collect();
         let (_, views) = self.control.replica_views(None, None)?;
         let containers = views.into_iter().filter_map(|view| {
-            let object = Arc::clone(objects.get(&view.status.key.object())?);
-            Container::new(view, object)
+            let (object, has_replica) = objects.get_mut(&view.status.key.object())?;
+            *has_replica = true;
+            Container::new(view, Arc::clone(object))
         });
-        Ok(containers.collect())
+        let mut containers: Vec<Container> = containers.collect();
+        let others = objects.into_values().filter(|(_, has_replica)| !has_replica);
+        containers.extend(others.filter_map(|(object, _)| Container::unassigned(object)));
+        Ok(containers)
+    }
+
+    /// Returns the containers of one object, from the local copy. Reads no other replica.
+    fn containers_of(&self, object: Arc<DecryptedObject>) -> Result<Vec<Container>, Failure> {
+        let meta = &object.definition.meta;
+        let (_, views) = self.control.replica_views(Some(&meta.group), Some(&meta.name))?;
+        if views.is_empty() {
+            return Ok(Container::unassigned(object).into_iter().collect());
+        }
+        Ok(views.into_iter().filter_map(|view| Container::new(view, Arc::clone(&object))).collect())
+    }
+
+    /// Waits until the container's status passes `test`, and returns the container as it is then,
+    /// or after the timeout.
+    pub(crate) async fn await_status(
+        &self,
+        mut container: Container,
+        timeout: Duration,
+        test: &(dyn Fn(&Container) -> bool + Sync),
+    ) -> Container {
+        let key = container.status.key.clone();
+        let mut changes =
+            Reflector::new(self.control.store(), [KeyRange::prefix(keyspace::statuses_of(&key))]);
+        let deadline = tokio::time::Instant::now() + timeout;
+        while !test(&container)
+            && tokio::time::timeout_at(deadline, changes.changed()).await.is_ok()
+        {
+            let replicas = self.containers_of(Arc::clone(&container.object)).unwrap_or_default();
+            let Some(current) = replicas.into_iter().find(|it| it.status.key == key) else { break };
+            container = current;
+        }
+        container
     }
 
     /// Waits until the local copy has all committed changes. Without a quorum it returns anyway,
     /// because that is when users most need to look at their containers.
     pub(crate) async fn catch_up(&self) {
-        const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+        const TIMEOUT: Duration = Duration::from_secs(1);
         let _ = tokio::time::timeout(TIMEOUT, self.control.barrier()).await;
     }
 
@@ -96,7 +170,20 @@ impl DockerApi {
         {
             return Ok(container);
         }
-        select(self.containers().await?, reference)
+        // Decoding every status is slow in a large cluster, so look at the objects first.
+        let mut named = Vec::new();
+        for object in self.control.objects().await?.objects {
+            if may_be_named(&object, reference) {
+                named.extend(self.containers_of(object)?);
+            }
+        }
+        let may_be_id = !reference.is_empty() && reference.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_certain =
+            |it: &Container| it.name == reference || short_id(&it.id) == short_id(reference);
+        if may_be_id && !named.iter().any(is_certain) {
+            named = self.containers().await?;
+        }
+        select(named, reference)
     }
 
     /// Returns the container of `docker run` with this full id, from the local copy. Reads no other
@@ -107,11 +194,18 @@ impl DockerApi {
     ) -> Result<Option<Container>, Failure> {
         let key = container_key(id);
         let Some(object) = self.control.object(&key).await? else { return Ok(None) };
-        let (_, views) = self.control.replica_views(Some(&key.group), Some(&key.name))?;
-        let container =
-            views.into_iter().next().and_then(|it| Container::new(it, Arc::new(object)));
-        Ok(container.filter(|container| container.id == id))
+        Ok(self.containers_of(Arc::new(object))?.into_iter().find(|container| container.id == id))
     }
+}
+
+/// Returns whether the reference can be the name of one of the object's containers, or its short id.
+fn may_be_named(object: &DecryptedObject, reference: &str) -> bool {
+    let Spec::Containers(spec, _) = &object.definition.spec else { return false };
+    let (meta, name) = (&object.definition.meta, reference.rsplit('/').next().unwrap_or_default());
+    let after_group = name.strip_prefix(&meta.group).and_then(|rest| rest.strip_prefix('-'));
+    (spec.engine_name == name && !name.is_empty())
+        || after_group.is_some_and(|rest| rest.starts_with(&meta.name))
+        || docker_id(&object.definition).is_some_and(|id| short_id(id) == short_id(reference))
 }
 
 fn select(mut containers: Vec<Container>, reference: &str) -> Result<Container, Failure> {

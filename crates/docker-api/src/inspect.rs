@@ -1,5 +1,212 @@
 //! `docker ps` and `docker inspect`.
 
-use crate::route::Route;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
-pub(crate) const ROUTES: &[Route] = &[];
+use futures_util::future::join_all;
+use http::{Method, StatusCode};
+use jiff::Timestamp;
+use serde_json::Value;
+use smr_control::RelayBody;
+use smr_docker_spec::{
+    Query,
+    show::{self, ContainerState, ContainerView, JoinedNetwork, ListFilter, NodeSummary, Position},
+};
+use smr_model::spec::NetworkRef;
+
+use crate::{
+    call::Call,
+    container::Container,
+    networks::Network,
+    reply::{Failure, Reply, json},
+    route::{Route, route},
+};
+
+pub(crate) const ROUTES: &[Route] = &[
+    route!(GET "/containers/json", Viewer, list),
+    route!(GET "/containers/{}/json", Viewer, inspect),
+];
+
+/// How long to wait for an engine before answering from the keyspace.
+pub(crate) const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same if the engine has to measure files.
+pub(crate) const SIZE_TIMEOUT: Duration = Duration::from_mins(2);
+/// How long to wait for the status that reports an exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of entries in [`ImageConfigs`].
+const MAX_IMAGE_CONFIGS: usize = 256;
+
+/// The `Config` of images by id. It never changes, and every `docker logs` and `docker exec` needs it.
+#[derive(Default)]
+pub(crate) struct ImageConfigs(Mutex<BTreeMap<String, Arc<Value>>>);
+
+/// The state of the cluster that responses about containers refer to.
+pub(crate) struct Surroundings {
+    pub(crate) nodes: BTreeMap<u64, NodeSummary>,
+    networks: Vec<Network>,
+    is_masked: bool,
+}
+
+impl Surroundings {
+    pub(crate) async fn read(call: &Call) -> Result<Self, Failure> {
+        Ok(Self {
+            nodes: call.api.node_summaries()?,
+            networks: call.api.networks().await?,
+            is_masked: !call.actor.role.may_change(),
+        })
+    }
+
+    pub(crate) fn view<'a>(&'a self, container: &'a Container) -> ContainerView<'a> {
+        let definition = &container.object.definition;
+        ContainerView {
+            id: &container.id,
+            name: &container.name,
+            definition,
+            spec: container.spec(),
+            status: &container.status,
+            created: container.created(),
+            node: self.nodes.get(&container.status.node_id),
+            networks: self.networks_of(container),
+            request: show::RequestSummary::new(definition),
+            is_masked: self.is_masked,
+        }
+    }
+
+    fn networks_of<'a>(&'a self, container: &'a Container) -> Vec<JoinedNetwork<'a>> {
+        let spec = container.spec();
+        let predefined = |name: &'a str| {
+            let network = self.networks.iter().find(|it| it.name == name)?;
+            Some(JoinedNetwork { id: &network.id, name, engine_name: name, aliases: &[] })
+        };
+        let joined = |reference: &'a NetworkRef| {
+            let network = self.networks.iter().find(|it| it.reference.name == reference.name);
+            let (id, name) = network.map_or(("", &reference.name), |it| (&it.id, &it.name));
+            JoinedNetwork { id, name, engine_name: &reference.name, aliases: &reference.aliases }
+        };
+        if !spec.has_addresses() {
+            return predefined(&spec.network_mode).into_iter().collect();
+        }
+        let mut networks: Vec<_> = spec.networks.iter().map(joined).collect();
+        if networks.is_empty() {
+            networks.extend(predefined("bridge"));
+        }
+        networks
+    }
+}
+
+async fn list(call: Call, _: RelayBody) -> Reply {
+    let mut filter = ListFilter::new(&call.query)?;
+    call.api.catch_up().await;
+    filter.before = positions(&call, &filter, "before").await?;
+    filter.since = positions(&call, &filter, "since").await?;
+    let mut containers = call.api.containers().await?;
+    containers.retain(|it| filter.matches_state(it.state()));
+    containers.sort_by(|a, b| (b.created(), &b.id).cmp(&(a.created(), &a.id)));
+    let surroundings = Surroundings::read(&call).await?;
+    let views = containers.iter().map(|it| surroundings.view(it));
+    let views: Vec<_> = views.filter(|it| filter.matches(it)).take(filter.limit).collect();
+    let now = Timestamp::now();
+    let mut rows: Vec<Value> = views.iter().map(|it| show::list_row(it, now)).collect();
+    if call.query.flag("size") {
+        let nodes = views.iter().filter_map(|it| it.node).filter(|node| node.is_ready());
+        let measured = measure(&call, nodes.map(|node| node.status.id).collect()).await;
+        add_sizes(&mut rows, &views, &measured);
+    }
+    Ok(json(StatusCode::OK, &rows))
+}
+
+/// Resolves the containers that the filter `before` or `since`, or the older parameter, names.
+async fn positions(call: &Call, filter: &ListFilter, key: &str) -> Result<Vec<Position>, Failure> {
+    let mut references = filter.values(key).to_vec();
+    references.extend(call.query.all(key).filter(|it| !it.is_empty()).map(str::to_owned));
+    let mut positions = Vec::new();
+    for reference in references {
+        let container = call.api.find_container(&reference).await?;
+        positions.push((container.created(), container.id));
+    }
+    Ok(positions)
+}
+
+/// Returns the engines' own rows, with sizes, of the cluster's containers on these nodes.
+async fn measure(call: &Call, nodes: BTreeSet<u64>) -> Vec<Value> {
+    let query = Query::parse("all=1&size=1").with("filters", r#"{"label":["managed=smr"]}"#);
+    let target = format!("/containers/json?{query}");
+    let lists =
+        join_all(nodes.into_iter().map(|node| call.ask_engine(node, &target, SIZE_TIMEOUT)));
+    lists.await.into_iter().flat_map(into_items).collect()
+}
+
+/// Copies the sizes from the engines' rows to ours.
+pub(crate) fn add_sizes(rows: &mut [Value], views: &[ContainerView<'_>], measured: &[Value]) {
+    let measured: BTreeMap<_, _> = measured.iter().map(|it| (it["Id"].as_str(), it)).collect();
+    for (row, view) in rows.iter_mut().zip(views) {
+        let found = measured.get(&Some(view.status.container_id.as_str()));
+        for key in ["SizeRw", "SizeRootFs"] {
+            row[key] = found.and_then(|it| it[key].as_i64()).unwrap_or(0).into();
+        }
+    }
+}
+
+/// Returns the items of a JSON list; none for any other value.
+pub(crate) fn into_items(list: Value) -> Vec<Value> {
+    if let Value::Array(items) = list { items } else { Vec::new() }
+}
+
+async fn inspect(call: Call, _: RelayBody) -> Reply {
+    let mut container = call.api.find_container(&call.name).await?;
+    let surroundings = Surroundings::read(&call).await?;
+    let node = container.status.node_id;
+    let (mut reported, mut image) = (Value::Null, Arc::default());
+    if let Ok((_, id)) = container.location()
+        && surroundings.nodes.get(&node).is_some_and(NodeSummary::is_ready)
+    {
+        let (size, timeout) =
+            if call.query.flag("size") { (1, SIZE_TIMEOUT) } else { (0, ENGINE_TIMEOUT) };
+        reported =
+            call.ask_engine(node, &format!("/containers/{id}/json?size={size}"), timeout).await;
+    }
+    if let Some(id) = reported["Image"].as_str() {
+        image = call.image_config(node, id).await;
+    }
+    // Only the status says whether a restart follows, and it is written shortly after the exit.
+    if reported["State"]["Status"] == "exited" && container.state() == ContainerState::Running {
+        let known = container.status.started_at;
+        let is_newer =
+            |it: &Container| it.state() != ContainerState::Running || it.status.started_at != known;
+        container = call.api.await_status(container, EXIT_TIMEOUT, &is_newer).await;
+        if container.state() == ContainerState::Running {
+            let target = format!("/containers/{}/json", container.status.container_id);
+            reported = call.ask_engine(container.status.node_id, &target, ENGINE_TIMEOUT).await;
+        }
+    }
+    Ok(json(StatusCode::OK, &show::inspect(&surroundings.view(&container), reported, &image)))
+}
+
+impl Call {
+    /// Returns an engine's response to a `GET`, or null if it fails or takes too long.
+    pub(crate) async fn ask_engine(&self, node: u64, target: &str, timeout: Duration) -> Value {
+        let response = self.engine_json(node, Method::GET, target, None);
+        tokio::time::timeout(timeout, response).await.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// Returns the `Config` of an image on a node, or null.
+    async fn image_config(&self, node: u64, id: &str) -> Arc<Value> {
+        let cache = || self.api.image_configs.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(config) = cache().get(id) {
+            return Arc::clone(config);
+        }
+        let image = self.ask_engine(node, &format!("/images/{id}/json"), ENGINE_TIMEOUT).await;
+        let config = Arc::new(image["Config"].clone());
+        if image.is_object() {
+            let mut cache = cache();
+            if cache.len() >= MAX_IMAGE_CONFIGS {
+                cache.clear();
+            }
+            cache.insert(id.to_owned(), Arc::clone(&config));
+        }
+        config
+    }
+}

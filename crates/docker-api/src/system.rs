@@ -1,17 +1,130 @@
 //! Information about the cluster and its API.
 
-use http::StatusCode;
-use smr_control::RelayBody;
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use http::{HeaderValue, StatusCode};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use smr_control::{RelayBody, keyspace};
+use smr_docker_spec::show::{self, NodeSummary};
+use smr_model::{Member, NodeStatus};
 
 use crate::{
+    DockerApi,
     call::Call,
-    reply::{Reply, full, with_body},
+    inspect::{ENGINE_TIMEOUT, SIZE_TIMEOUT, Surroundings, add_sizes, into_items},
+    reply::{Failure, Reply, full, json, with_body},
     route::{Route, route},
 };
 
-pub(crate) const ROUTES: &[Route] =
-    &[route!(GET "/_ping", Viewer, ping), route!(HEAD "/_ping", Viewer, ping)];
+pub(crate) const ROUTES: &[Route] = &[
+    route!(GET "/_ping", Viewer, ping),
+    route!(HEAD "/_ping", Viewer, ping),
+    route!(GET "/version", Viewer, version),
+    route!(GET "/info", Viewer, info),
+    route!(GET "/system/df", Viewer, disk_usage),
+];
 
-async fn ping(_: Call, _: RelayBody) -> Reply {
-    Ok(with_body(StatusCode::OK, "text/plain; charset=utf-8", full("OK")))
+/// The first major version of Docker that builds with BuildKit by default.
+const BUILDKIT_SINCE: u32 = 23;
+
+impl DockerApi {
+    /// Returns the nodes that have reported a status, by id, from the local copy.
+    pub(crate) fn node_summaries(&self) -> Result<BTreeMap<u64, NodeSummary>, Failure> {
+        let control = &self.control;
+        let mut members: BTreeMap<u64, Member> = control.records_by_id(keyspace::MEMBERS)?;
+        let mut settings = control.records_by_id(keyspace::NODE_SETTINGS)?;
+        let mut health = control.node_health()?;
+        let summary = |(id, mut status): (u64, NodeStatus)| {
+            if let Some(member) = members.remove(&id) {
+                (status.name, status.peer) = (member.name, member.peer);
+            }
+            let settings = settings.remove(&id).unwrap_or_default();
+            (id, NodeSummary::new(status, settings, health.remove(&id)))
+        };
+        Ok(control.records_by_id(keyspace::NODES)?.into_iter().map(summary).collect())
+    }
+
+    /// Returns the version of this node's engine; empty if it has never responded.
+    fn engine_version(&self) -> String {
+        self.runtime.node.version().engine.rsplit(' ').next().unwrap_or_default().to_owned()
+    }
+}
+
+async fn ping(call: Call, _: RelayBody) -> Reply {
+    let mut response = with_body(StatusCode::OK, "text/plain; charset=utf-8", full("OK"));
+    let major = call.api.engine_version().split('.').next().and_then(|it| it.parse::<u32>().ok());
+    let builder = major.filter(|major| *major >= BUILDKIT_SINCE).map(|_| ("builder-version", "2"));
+    let fixed = [
+        ("cache-control", "no-cache, no-store, must-revalidate"),
+        ("pragma", "no-cache"),
+        ("swarm", "inactive"),
+    ];
+    for (name, value) in fixed.into_iter().chain(builder) {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Ok(response)
+}
+
+async fn version(call: Call, _: RelayBody) -> Reply {
+    let reported = call.ask_engine(call.control().node_id(), "/version", ENGINE_TIMEOUT).await;
+    let (own, engine) = (smr_wire::program_version(), call.api.engine_version());
+    Ok(json(StatusCode::OK, &show::cluster_version(reported, own, &engine)))
+}
+
+async fn info(call: Call, _: RelayBody) -> Reply {
+    let asked = call.control().node_id();
+    let (reported, ()) =
+        tokio::join!(call.ask_engine(asked, "/info", ENGINE_TIMEOUT), call.api.catch_up());
+    let containers = call.api.containers().await?;
+    let containers: Vec<_> = containers.iter().map(|it| (&it.status, it.spec())).collect();
+    let id = call.control().cluster_id()?.unwrap_or_default();
+    let nodes = call.api.node_summaries()?;
+    Ok(json(StatusCode::OK, &show::cluster_info(reported, &id, asked, &nodes, &containers)))
+}
+
+/// Adds up the disk usage of all nodes that respond. An image on three nodes counts three times.
+async fn disk_usage(call: Call, _: RelayBody) -> Reply {
+    call.api.catch_up().await;
+    let surroundings = Surroundings::read(&call).await?;
+    let target = format!("/system/df?{}", call.query);
+    let ready = surroundings.nodes.values().filter(|node| node.is_ready());
+    let reports =
+        join_all(ready.map(|node| call.ask_engine(node.status.id, &target, SIZE_TIMEOUT)));
+    let mut reports = reports.await;
+    let layers: i64 = reports.iter().filter_map(|it| it["LayersSize"].as_i64()).sum();
+    let mut collect = |key: &str| -> Vec<Value> {
+        reports
+            .iter_mut()
+            .filter_map(|it| it.get_mut(key))
+            .flat_map(|it| into_items(it.take()))
+            .collect()
+    };
+
+    let containers = call.api.containers().await?;
+    let views: Vec<_> = containers.iter().map(|it| surroundings.view(it)).collect();
+    let now = Timestamp::now();
+    let mut rows: Vec<Value> = views.iter().map(|it| show::list_row(it, now)).collect();
+    add_sizes(&mut rows, &views, &collect("Containers"));
+
+    let mounts = containers.iter().flat_map(|it| &it.status.container.mounts);
+    let mounted: BTreeSet<&str> = mounts.map(|mount| mount.volume.as_str()).collect();
+    let mut volumes = collect("Volumes");
+    volumes.retain(|it| {
+        it["Labels"]["managed"] == "smr"
+            || it["Name"].as_str().is_some_and(|name| mounted.contains(name))
+    });
+    let mut cache = collect("BuildCache");
+    if !call.actor.role.may_change() {
+        // A description is a command of the build, and options may be the login of a file server.
+        for item in cache.iter_mut().chain(&mut volumes).filter_map(Value::as_object_mut) {
+            item.retain(|key, _| key != "Description" && key != "Options");
+        }
+    }
+    let images = collect("Images");
+    let usage = json!({
+        "LayersSize": layers, "Images": images, "Containers": rows, "Volumes": volumes, "BuildCache": cache,
+    });
+    Ok(json(StatusCode::OK, &usage))
 }

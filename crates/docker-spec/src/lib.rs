@@ -8,6 +8,7 @@ pub mod identity;
 pub mod network;
 mod query;
 pub mod resource;
+pub mod show;
 mod version;
 pub mod volume;
 

@@ -1,0 +1,347 @@
+//! The response of `docker inspect` for a container.
+
+use jiff::Timestamp;
+use serde_json::Value;
+use smr_model::{
+    MASK, PublishedPort,
+    spec::{RestartPolicy, is_emptied},
+};
+
+use super::{
+    ContainerState, ContainerView, list, list_or_null, object, set, set_defaults, state::is_lost,
+    text_map, texts, unescape,
+};
+use crate::identity::{docker_id, docker_request, short_id};
+
+/// Docker's time for "never".
+const NEVER: &str = "0001-01-01T00:00:00Z";
+/// The exit code that Docker reports for a container that was lost with its host.
+const LOST_EXIT_CODE: i64 = 255;
+
+/// Keys of `HostConfig` that the engine gets in another form. Clients expect what they sent.
+const HOST_CONFIG_AS_SENT: &[&str] = &[
+    "AutoRemove",
+    "Binds",
+    "ConsoleSize",
+    "ContainerIDFile",
+    "Dns",
+    "DnsOptions",
+    "DnsSearch",
+    "ExtraHosts",
+    "Links",
+    "Mounts",
+    "PortBindings",
+    "PublishAllPorts",
+    "VolumeDriver",
+    "VolumesFrom",
+];
+/// Keys of `HostConfig` that may name another container, whose id differs on the engine.
+const HOST_CONFIG_MODES: [&str; 3] = ["NetworkMode", "IpcMode", "PidMode"];
+
+/// Returns the body of `containers/ID/json`.
+///
+/// `reported` is the engine's response, or null if there is no container or its engine does not
+/// respond; the last status replaces it then. `image` is the `Config` of the image, or null.
+pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Value {
+    let request = docker_id(view.definition).and_then(|_| docker_request(view.definition));
+    let request = request.unwrap_or_default();
+    let is_reported = reported.is_object();
+    let mut response = if is_reported { reported } else { from_status(view, &request) };
+    let (entrypoint, command) = process(view, image);
+    let mut words =
+        if image.is_object() { [&entrypoint[..], &command].concat() } else { view.command_line() };
+    let path = if words.is_empty() { String::new() } else { words.remove(0) };
+    set(
+        &mut response,
+        vec![
+            ("Id", view.id.into()),
+            ("Name", format!("/{}", view.name).into()),
+            ("Path", path.into()),
+            ("Args", words.into()),
+            ("RestartCount", view.status.restarts.into()),
+            ("Node", view.node.map_or(Value::Null, |node| node.to_json())),
+        ],
+    );
+    if request.is_object() || !is_reported {
+        response["Created"] = view.created.to_string().into();
+    }
+    set(
+        &mut response["Config"],
+        vec![("Entrypoint", list_or_null(entrypoint)), ("Cmd", list_or_null(command))],
+    );
+    adjust_config(view, &mut response["Config"], &request, image);
+    adjust_state(view, &mut response["State"]);
+    adjust_host_config(view, &mut response["HostConfig"], &request["HostConfig"]);
+    adjust_network_settings(view, &mut response["NetworkSettings"], is_reported);
+    response
+}
+
+/// Builds the parts that only an engine would know from the status and the definition.
+fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
+    let (status, spec, state) = (view.status, view.spec, view.state());
+    let time = |time: Option<Timestamp>| time.map_or(NEVER.to_owned(), |it| it.to_string()).into();
+    let reason =
+        status.reason.as_ref().filter(|_| is_lost(status) || state == ContainerState::Pending);
+    let code = if is_lost(status) { LOST_EXIT_CODE } else { status.exit_code.unwrap_or(0) };
+    let mut state = object(vec![
+        ("Status", state.as_str().into()),
+        ("Running", state.is_running().into()),
+        ("Paused", (state == ContainerState::Paused).into()),
+        ("Restarting", (state == ContainerState::Restarting).into()),
+        ("OOMKilled", false.into()),
+        ("Dead", (state == ContainerState::Dead).into()),
+        ("Pid", 0.into()),
+        ("ExitCode", code.into()),
+        ("Error", reason.map_or("", |it| it.message.as_str()).into()),
+        ("StartedAt", time(status.started_at)),
+        ("FinishedAt", time(status.container.finished_at)),
+    ]);
+    if !status.container.health.is_empty() && !is_lost(status) {
+        state["Health"] = object(vec![("Status", status.container.health.as_str().into())]);
+    }
+    let mut host_config = request["HostConfig"].clone();
+    let driver = spec.logging.as_ref().map_or("json-file", |it| &it.driver);
+    set(
+        &mut host_config,
+        vec![
+            ("LogConfig", object(vec![("Type", driver.into())])),
+            ("Memory", spec.memory.map_or(0, |it| it.0).into()),
+            ("NanoCpus", spec.cpus.map_or(0, |it| it.0.saturating_mul(1_000_000)).into()),
+            ("PidsLimit", spec.engine.pids_limit.into()),
+            ("Privileged", spec.privileged.into()),
+        ],
+    );
+    let config = object(vec![
+        ("Hostname", spec.engine.hostname.as_str().into()),
+        ("Domainname", spec.engine.domainname.as_str().into()),
+        ("User", spec.user.as_str().into()),
+        ("Tty", spec.engine.tty.into()),
+        ("OpenStdin", spec.engine.stdin_open.into()),
+        ("StdinOnce", spec.engine.stdin_once.into()),
+        ("WorkingDir", spec.working_dir.as_str().into()),
+        ("ExposedPorts", request["ExposedPorts"].clone()),
+        ("Volumes", request["Volumes"].clone()),
+        ("Healthcheck", request["Healthcheck"].clone()),
+    ]);
+    object(vec![
+        ("Id", view.id.into()),
+        ("State", state),
+        ("Image", status.container.image_id.as_str().into()),
+        ("Driver", view.node.map_or("", |node| &node.status.driver).into()),
+        ("Platform", "linux".into()),
+        ("HostConfig", host_config),
+        ("Mounts", status.container.mounts.iter().map(list::mount).collect()),
+        ("Config", config),
+    ])
+}
+
+/// Returns the entrypoint and the command. As in Docker, a new entrypoint discards the image's command.
+fn process(view: &ContainerView<'_>, image: &Value) -> (Vec<String>, Vec<String>) {
+    let (entrypoint, args) = (&view.spec.entrypoint, &view.spec.args);
+    let keeps_command = args.is_empty() && (entrypoint.is_empty() || is_emptied(entrypoint));
+    (
+        if entrypoint.is_empty() {
+            texts(&image["Entrypoint"])
+        } else {
+            view.arguments(entrypoint)
+        },
+        if keeps_command { texts(&image["Cmd"]) } else { view.arguments(args) },
+    )
+}
+
+fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, image: &Value) {
+    let mut labels = view.labels();
+    // An image that was committed from a replica has that replica's ownership labels.
+    let is_committed = image["Labels"]["managed"] == "smr";
+    let is_ours = |key: &str| {
+        key.starts_with("smr.") || matches!(key, "managed" | "group" | "name" | "created")
+    };
+    for (key, value) in image["Labels"].as_object().into_iter().flatten() {
+        if !(is_committed && is_ours(key)) {
+            labels
+                .entry(key.clone())
+                .or_insert_with(|| value.as_str().unwrap_or_default().to_owned());
+        }
+    }
+    let mut fields = vec![
+        ("Image", view.image().into()),
+        ("Env", list_or_null(variables(view, image))),
+        ("Labels", text_map(labels)),
+    ];
+    for key in ["AttachStdin", "AttachStdout", "AttachStderr"] {
+        fields.push((key, (request[key] == true).into()));
+    }
+    set(config, fields);
+    let test = health_command(view, request, image);
+    if !test.is_empty() || config["Healthcheck"].is_object() {
+        set(&mut config["Healthcheck"], vec![("Test", test.into())]);
+    } else if let Some(config) = config.as_object_mut() {
+        config.shift_remove("Healthcheck");
+    }
+}
+
+/// Returns the definition's variables, followed by those of the image that it does not override.
+fn variables(view: &ContainerView<'_>, image: &Value) -> Vec<String> {
+    let name = |variable: &'_ str| variable.split('=').next().unwrap_or_default().to_owned();
+    let mut all: Vec<String> = view.spec.envs.iter().map(|it| unescape(it)).collect();
+    let names: Vec<String> = all.iter().map(|it| name(it)).collect();
+    all.extend(texts(&image["Env"]).into_iter().filter(|it| !names.contains(&name(it))));
+    if view.is_masked {
+        for variable in &mut all {
+            *variable = if variable.contains('=') {
+                format!("{}={MASK}", name(variable))
+            } else {
+                MASK.to_owned()
+            };
+        }
+    }
+    all
+}
+
+fn health_command(view: &ContainerView<'_>, request: &Value, image: &Value) -> Vec<String> {
+    let sent = texts(&request["Healthcheck"]["Test"]);
+    let mut test = match &view.spec.healthcheck {
+        _ if !sent.is_empty() => sent,
+        Some(check) if check.command.is_empty() => vec!["NONE".to_owned()],
+        Some(check) => [&["CMD".to_owned()][..], &check.command].concat(),
+        None => texts(&image["Healthcheck"]["Test"]),
+    };
+    for (index, word) in test.iter_mut().enumerate() {
+        let is_kind = index == 0 && matches!(word.as_str(), "NONE" | "CMD" | "CMD-SHELL");
+        if view.is_masked && !is_kind {
+            MASK.clone_into(word);
+        }
+    }
+    test
+}
+
+fn adjust_state(view: &ContainerView<'_>, state: &mut Value) {
+    // The cluster restarts containers, so the engine sees only an exit. Compose stops following the
+    // log of a container that is neither running nor restarting.
+    if state["Status"] == "exited" && view.state() == ContainerState::Restarting {
+        let fields = vec![
+            ("Status", "restarting".into()),
+            ("Running", true.into()),
+            ("Restarting", true.into()),
+        ];
+        set(state, fields);
+    }
+    if view.is_masked
+        && let Some(Value::Array(runs)) = state.pointer_mut("/Health/Log")
+    {
+        for run in runs {
+            set(run, vec![("Output", MASK.into())]);
+        }
+    }
+}
+
+fn adjust_host_config(view: &ContainerView<'_>, config: &mut Value, sent: &Value) {
+    let spec = view.spec;
+    let policy = match spec.restart {
+        RestartPolicy::Always if sent["RestartPolicy"]["Name"] == "unless-stopped" => {
+            "unless-stopped"
+        }
+        RestartPolicy::Always => "always",
+        RestartPolicy::OnFailure => "on-failure",
+        RestartPolicy::Never => "no",
+    };
+    let attempts = spec.restart_attempts.unwrap_or(0);
+    let mut fields = vec![
+        (
+            "RestartPolicy",
+            object(vec![("Name", policy.into()), ("MaximumRetryCount", attempts.into())]),
+        ),
+        ("NetworkMode", view.network_mode().into()),
+    ];
+    if sent.is_object() {
+        fields.extend(HOST_CONFIG_AS_SENT.iter().filter_map(|key| match sent.get(key) {
+            None if config[*key].is_array() => Some((*key, Value::Null)),
+            value => Some((*key, value?.clone())),
+        }));
+        let is_shared =
+            |key: &&str| sent[*key].as_str().is_some_and(|it| it.starts_with("container:"));
+        fields.extend(
+            HOST_CONFIG_MODES.into_iter().filter(is_shared).map(|key| (key, sent[key].clone())),
+        );
+        // The memory limit of `docker run` is also reserved for scheduling.
+        let is_implied = spec.memory_reservation == spec.memory
+            && sent["MemoryReservation"].as_u64().unwrap_or(0) == 0;
+        let reservation = spec.memory_reservation.filter(|_| !is_implied);
+        fields.push(("MemoryReservation", reservation.map_or(0, |it| it.0).into()));
+    }
+    set(config, fields);
+}
+
+fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_reported: bool) {
+    let ports = if is_reported {
+        view.with_ingress_ports(reported_ports(&settings["Ports"]))
+    } else {
+        view.listed_ports()
+    };
+    let mut networks = object(Vec::new());
+    for network in &view.networks {
+        let reported = settings["Networks"][network.engine_name].clone();
+        let mut endpoint = list::endpoint(view, network, reported);
+        // The engine's aliases are names that the cluster's resolver needs.
+        let is_named = !matches!(network.name, "bridge" | "host" | "none");
+        let mut names = vec![view.name.to_owned()];
+        names.extend(network.aliases.iter().filter(|it| *it != view.name).cloned());
+        names.push(short_id(view.id).to_owned());
+        endpoint["Aliases"] = list_or_null(network.aliases.to_vec());
+        endpoint["DNSNames"] = if is_named { names.into() } else { Value::Null };
+        networks[network.name] = endpoint;
+    }
+    // These describe the default network, and many scripts read the address from there.
+    let default = &networks["bridge"];
+    let mut fields = Vec::from(
+        ["EndpointID", "Gateway", "IPAddress", "MacAddress"]
+            .map(|key| (key, default[key].as_str().unwrap_or_default().into())),
+    );
+    fields.push(("IPPrefixLen", default["IPPrefixLen"].as_u64().unwrap_or(0).into()));
+    fields.extend([("Ports", port_map(view, &ports)), ("Networks", networks)]);
+    set(settings, fields);
+    set_defaults(settings, vec![("SandboxID", "".into()), ("SandboxKey", "".into())]);
+}
+
+/// Reads an engine's `NetworkSettings.Ports`.
+fn reported_ports(map: &Value) -> Vec<PublishedPort> {
+    let mut ports = Vec::new();
+    for (name, bindings) in map.as_object().into_iter().flatten() {
+        let Some((Ok(container), protocol)) = name.split_once('/').map(|(n, p)| (n.parse(), p))
+        else {
+            continue;
+        };
+        let exposed =
+            PublishedPort { container, protocol: protocol.to_owned(), ..Default::default() };
+        let bindings = bindings.as_array().map_or(&[][..], Vec::as_slice);
+        // A port on all addresses is listed once for IPv4 and once for IPv6.
+        let has_ipv4 = bindings.iter().any(|it| it["HostIp"] == "0.0.0.0");
+        for binding in bindings.iter().filter(|it| !(has_ipv4 && it["HostIp"] == "::")) {
+            ports.push(PublishedPort {
+                address: binding["HostIp"].as_str().unwrap_or_default().to_owned(),
+                host: binding["HostPort"].as_str().and_then(|it| it.parse().ok()),
+                ..exposed.clone()
+            });
+        }
+        if bindings.is_empty() {
+            ports.push(exposed);
+        }
+    }
+    ports
+}
+
+fn port_map(view: &ContainerView<'_>, ports: &[PublishedPort]) -> Value {
+    let mut map = object(Vec::new());
+    for port in ports {
+        let bindings = &mut map[format!("{}/{}", port.container, port.protocol)];
+        let Some(host) = port.host else { continue };
+        let address = view.reachable_address(&port.address);
+        let binding =
+            object(vec![("HostIp", address.into()), ("HostPort", host.to_string().into())]);
+        match bindings {
+            Value::Array(list) => list.push(binding),
+            none => *none = vec![binding].into(),
+        }
+    }
+    map
+}
