@@ -223,6 +223,7 @@ impl Control {
                         is_service,
                     )?);
                 }
+                warnings.extend(self.shared_volume_warnings(&definitions).await?);
                 return Ok(Proposed { revision, results, followers, warnings });
             }
         }

@@ -11,7 +11,7 @@ use smr_docker_spec::{
     network::{BRIDGE, CLUSTER, NetworkDetails, PREDEFINED, docker_name, to_definition},
     resource::{flag_filter, until_filter},
 };
-use smr_model::{Spec, spec::NetworkRef};
+use smr_model::{EngineState, Spec, spec::NetworkRef};
 
 use crate::{
     DockerApi,
@@ -182,6 +182,12 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
     let subnet_len =
         overlay.config.filter(|_| network.details.spans_nodes).map_or(16, |it| it.subnet_len());
     for container in call.api.containers().await? {
+        if !matches!(
+            container.status.engine_state,
+            Some(EngineState::Running | EngineState::Paused)
+        ) {
+            continue;
+        }
         let Some(address) = container.status.addresses.get(&network.reference.name) else {
             continue;
         };

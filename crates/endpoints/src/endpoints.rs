@@ -15,6 +15,7 @@ use smr_state::{Cache, Event, EventKind, KeyValue, Revision};
 
 use crate::{
     CLUSTER, LocalEndpoints,
+    aliases::NetworkAliases,
     record::{Object, Status},
 };
 
@@ -45,6 +46,8 @@ pub struct Endpoints {
     objects: BTreeMap<(String, String), BTreeSet<String>>,
     /// The aliases of the objects that have any.
     aliases: BTreeMap<(String, String), BTreeSet<String>>,
+    /// The network aliases of the objects that have any.
+    network_aliases: BTreeMap<(String, String), NetworkAliases>,
     /// The virtual addresses of the objects that have any, by network.
     service_addresses: BTreeMap<(String, String), BTreeMap<String, Ipv4Addr>>,
     /// The objects whose containers have their own DNS servers.
@@ -141,8 +144,14 @@ impl Endpoints {
             if object.kind == Kind::Containers {
                 // An unreadable object is assumed to be on the default network.
                 let read = serde_json::from_slice::<Object>(&kv.value).unwrap_or_default();
-                let mut spec = read.definition.spec;
                 let key = (object.group, object.name);
+                match NetworkAliases::new(&read.definition) {
+                    aliases if aliases.by_network.is_empty() => {
+                        drop(self.network_aliases.remove(&key))
+                    }
+                    aliases => drop(self.network_aliases.insert(key.clone(), aliases)),
+                }
+                let mut spec = read.definition.spec;
                 match std::mem::take(&mut spec.aliases) {
                     names if names.is_empty() => drop(self.aliases.remove(&key)),
                     names => drop(self.aliases.insert(key.clone(), names)),
@@ -191,6 +200,7 @@ impl Endpoints {
                 let key = (object.group, object.name);
                 self.objects.remove(&key);
                 self.aliases.remove(&key);
+                self.network_aliases.remove(&key);
                 self.with_dns.remove(&key);
                 self.changed.objects.insert(key);
             }
@@ -301,6 +311,44 @@ impl Endpoints {
     pub fn aliases(&self, group: &str, name: &str) -> impl Iterator<Item = &str> {
         let key = (group.to_owned(), name.to_owned());
         self.aliases.get(&key).into_iter().flatten().map(String::as_str)
+    }
+
+    /// Returns each network on which an object has aliases, with them and the addresses that they
+    /// resolve to on this node.
+    pub fn network_aliases(
+        &self,
+        local: &LocalEndpoints,
+        group: &str,
+        name: &str,
+    ) -> Vec<(&str, &BTreeSet<String>, Vec<IpAddr>)> {
+        let Some(aliases) = self.network_aliases.get(&(group.to_owned(), name.to_owned())) else {
+            return Vec::new();
+        };
+        let key = |index| ReplicaKey::new(group, name, index);
+        let mut found: Vec<(&str, IpAddr)> = Vec::new();
+        if aliases.ignore_readiness {
+            let own = local.containers.range(key(0)..=key(u32::MAX)).flat_map(|(_, it)| it);
+            let statuses = self.statuses.range((key(0), 0)..=(key(u32::MAX), u64::MAX));
+            let others = statuses.filter(|((_, node), status)| {
+                let is_running = matches!(status.engine_state.as_str(), "running" | "paused");
+                is_running && *node != self.me && !self.down.contains(node)
+            });
+            let all = own.map(|it| (true, it)).chain(others.map(|(_, it)| (false, &it.addresses)));
+            for (is_own, addresses) in all {
+                let parsed = addresses
+                    .iter()
+                    .filter_map(|(network, it)| Some((network.as_str(), it.parse().ok()?)));
+                found.extend(parsed.filter(|(_, address)| is_own || self.is_in_overlay(*address)));
+            }
+        } else {
+            found.extend(self.for_object(local, group, name).map(|it| (it.network, it.address)));
+        }
+        let on = |network: &str| found.iter().filter(|it| it.0 == network).map(|it| it.1).collect();
+        aliases
+            .by_network
+            .iter()
+            .map(|(network, names)| (network.as_str(), names, on(network)))
+            .collect()
     }
 
     /// Returns the group and name of each object that has this name or alias.

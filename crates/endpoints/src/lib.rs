@@ -12,6 +12,7 @@
 //! Invariants: endpoints of another node are listed only if their address is in the overlay and the
 //! node is not down. This node's endpoints come from local state, however stale the keyspace is.
 
+mod aliases;
 mod endpoints;
 mod local;
 mod record;

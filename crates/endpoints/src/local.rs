@@ -45,6 +45,17 @@ impl LocalEndpoints {
         };
     }
 
+    /// Returns the replicas whose containers, ready or not, differ from those in `previous`.
+    pub fn containers_changed_since<'o>(
+        &'o self,
+        previous: &'o Self,
+    ) -> impl Iterator<Item = &'o ReplicaKey> {
+        let changed =
+            self.containers.iter().filter(|(key, it)| previous.containers.get(*key) != Some(*it));
+        let removed = previous.containers.keys().filter(|key| !self.containers.contains_key(*key));
+        changed.map(|(key, _)| key).chain(removed)
+    }
+
     /// Returns the replicas whose addresses differ from those in `previous`.
     pub fn changed_since<'o>(&'o self, previous: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
         let pairs = [(previous, self), (self, previous)];

@@ -13,6 +13,7 @@ pub(crate) struct Status {
     pub(crate) ports: Vec<PortMapping>,
     pub(crate) serving: BTreeMap<String, String>,
     pub(crate) addresses: BTreeMap<String, String>,
+    pub(crate) engine_state: String,
 }
 
 /// The relevant fields of an object.
@@ -25,13 +26,32 @@ pub(crate) struct Object {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Definition {
+    pub(crate) meta: Meta,
     pub(crate) spec: Spec,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
+pub(crate) struct Meta {
+    pub(crate) annotations: Annotations,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Annotations {
+    #[serde(rename = "io.smr.docker.id")]
+    pub(crate) docker_id: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub(crate) struct Spec {
-    networks: Vec<NetworkRef>,
+    pub(crate) networks: Vec<NetworkRef>,
+    #[serde(rename = "engineName")]
+    pub(crate) engine_name: String,
+    #[serde(rename = "keepContainer")]
+    pub(crate) keep_container: bool,
+    pub(crate) hostname: String,
     network_mode: String,
     pub(crate) dns: Vec<String>,
     pub(crate) aliases: BTreeSet<String>,
@@ -43,8 +63,9 @@ pub(crate) struct Spec {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct NetworkRef {
-    name: String,
+pub(crate) struct NetworkRef {
+    pub(crate) name: String,
+    pub(crate) aliases: Vec<String>,
 }
 
 impl Spec {

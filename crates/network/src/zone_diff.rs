@@ -80,6 +80,10 @@ impl ZoneDiff {
                 }
                 if !Arc::ptr_eq(&previous_local, local) {
                     changed.replicas.extend(local.changed_since(&previous_local).cloned());
+                    let started_or_stopped = local.containers_changed_since(&previous_local);
+                    changed
+                        .objects
+                        .extend(started_or_stopped.map(|it| (it.group.clone(), it.name.clone())));
                 }
                 if changed.replicas.len() <= MAX_INCREMENTAL_REPLICAS {
                     let parts = build_parts(endpoints, local, settings, changed)?;
@@ -157,6 +161,11 @@ fn build_parts(
             for (network, address) in addresses.filter(|(_, it)| settings.routed.contains(it)) {
                 let names: Vec<&str> = names().collect();
                 zone.service_address(network, &group, &names, address);
+            }
+            for (network, aliases, addresses) in endpoints.network_aliases(local, &group, &object) {
+                for alias in aliases {
+                    zone.network_alias(network, alias, &addresses);
+                }
             }
             let all = endpoints.for_object(local, &group, &object);
             for_each_replica(endpoints, all, |it| {
@@ -323,15 +332,18 @@ mod tests {
             Step::Status { object, index, node, address } => {
                 let serving = address.map(serving).unwrap_or_default();
                 let ports = json!([{"container": (u64::from(index) + node).to_string()}]);
-                let status = json!({"serving": serving, "generation": node, "ports": ports});
+                let status = json!({"serving": serving, "generation": node, "ports": ports,
+                    "addresses": serving, "engineState": "running"});
                 (keyspace::status(&replica(object, index), node), Some(status))
             }
             Step::StatusGone { object, index, node } => {
                 (keyspace::status(&replica(object, index), node), None)
             }
             Step::Object { object, ref networks, ref aliases } => {
-                let networks: Vec<Value> = networks.iter().map(|it| json!({"name": it})).collect();
-                let spec = json!({"networks": networks, "aliases": aliases});
+                let networks: Vec<Value> =
+                    networks.iter().map(|it| json!({"name": it, "aliases": ["n"]})).collect();
+                let spec =
+                    json!({"networks": networks, "aliases": aliases, "keepContainer": object == 0});
                 (object_key(object), Some(json!({"definition": {"spec": spec}})))
             }
             Step::Service { object, address } => {
@@ -405,7 +417,7 @@ mod tests {
             .collect();
         for group in ["a", "a-b", "z"] {
             let asker = smr_dns::ClientContainer::new(group, ["cluster", "bridge"]).unwrap();
-            for name in ["b-c", "c", "d", "x", "c.a-b", "x.a", "tasks.c", "tasks.d"] {
+            for name in ["b-c", "c", "d", "x", "n", "c.a-b", "x.a", "tasks.c", "tasks.d"] {
                 let answer = zone.answer_short(name, 1, &asker).unwrap();
                 answers.insert(format!("{name} for {group}"), answer);
             }
@@ -518,6 +530,9 @@ mod tests {
                     }
                     Step::Own { object, index, address } => {
                         own.version += 1;
+                        // Another replica's container runs without being ready.
+                        let running = address.map(serving).into_iter().collect();
+                        own.containers.insert(replica((object + 1) % 3, index), running);
                         match address {
                             Some(it) => own.replicas.insert(replica(object, index), serving(it)),
                             None => own.replicas.remove(&replica(object, index)),

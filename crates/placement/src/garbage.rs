@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
-use smr_model::{Kind, ObjectKey, ReplicaKey, keyspace};
-use smr_state::{CmpOp, Compare, KeyRange, Op, RangeOutcome, RangeQuery, Revision, Txn};
+use smr_model::{
+    Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names, keyspace,
+};
+use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, RangeOutcome, RangeQuery, Revision, Txn};
 
 use crate::Nodes;
 
@@ -118,6 +120,15 @@ pub fn garbage<E>(
             removals.push(Removal::unchanged(key, revision));
         }
     }
+    let locations = format!("{}{}/", keyspace::LOCATIONS, docker_names::GROUP);
+    let mut of_deleted = Vec::new();
+    for kv in read(&RangeQuery::prefix(locations))?.kvs {
+        let Some(replica) = keyspace::parse_location(&kv.key) else { continue };
+        if !exists(keyspace::object(&replica.object()))? {
+            of_deleted.push(kv);
+        }
+    }
+    removals.extend(redundant_locations(of_deleted));
     for kv in read(&RangeQuery::prefix(keyspace::TOKENS))?.kvs {
         let token = serde_json::from_slice::<Token>(&kv.value);
         if token.is_ok_and(|token| now.duration_since(token.expires) > EXPIRED_TOKEN_RETENTION) {
@@ -125,6 +136,21 @@ pub fn garbage<E>(
         }
     }
     Ok(removals)
+}
+
+/// Selects among the location records of deleted Docker containers. Each `docker run` has a new
+/// name, so they would pile up. One record is enough to find a volume, and a host path needs none.
+fn redundant_locations(mut records: Vec<KeyValue>) -> Vec<Removal> {
+    records.sort_by_key(|kv| std::cmp::Reverse(kv.mod_revision));
+    let mut seen = BTreeSet::new();
+    records.retain(|kv| {
+        let Some(record) = crate::parse::<ReplicaVolumes>(kv) else { return false };
+        let count = seen.len();
+        let volumes = record.volumes.into_iter().filter(|it| it.kind != VolumeOrigin::Bind);
+        seen.extend(volumes.map(|it| (it.source, it.node)));
+        seen.len() == count
+    });
+    records.into_iter().map(|kv| Removal::unchanged(kv.key, kv.mod_revision)).collect()
 }
 
 #[cfg(test)]
@@ -209,5 +235,25 @@ pub(crate) mod tests {
             (keyspace::token("old"), r#"{"expires": "2026-03-01T23:00:00Z"}"#),
         ];
         check(&kept, &deleted, &[]);
+    }
+
+    #[test]
+    fn the_newest_record_of_each_volume_of_deleted_docker_containers_stays() {
+        let record = |mod_revision: u64, kind: &str, source: &str| {
+            let volume = serde_json::json!({"type": kind, "source": source, "mountPoint": "/a", "node": 1,
+                "since": Timestamp::UNIX_EPOCH});
+            let value = serde_json::json!({ "volumes": [volume] }).to_string().into_bytes();
+            KeyValue { key: mod_revision.to_string(), value, mod_revision, ..KeyValue::default() }
+        };
+        let records = [
+            (1, "volume", "a"),
+            (2, "volume", "b"),
+            (3, "volume", "a"),
+            (4, "bind", "/srv"),
+            (5, "image", "c.d"),
+        ];
+        let removals =
+            redundant_locations(records.map(|(at, kind, source)| record(at, kind, source)).into());
+        assert_eq!(removals, [4, 1].map(|at| Removal::unchanged(at.to_string(), at)));
     }
 }

@@ -9,7 +9,7 @@ use std::{
 use super::{
     ANY_LABEL, SVC_LABEL, Zone,
     records::{Node, Records},
-    short::ObjectName,
+    short::{ALIAS_GROUP, ObjectName},
 };
 use crate::name::{self, MAX_NAME_LEN, NameError};
 
@@ -193,6 +193,24 @@ impl ZoneBuilder {
             if index == 0 {
                 self.add_pointer(address.into(), &svc_path);
             }
+        }
+        self
+    }
+
+    /// Adds addresses to a short name that all containers on a network can use. Without addresses
+    /// the name still exists.
+    pub fn network_alias(&mut self, network: &str, alias: &str, addresses: &[IpAddr]) -> &mut Self {
+        if let Ok(name) = name::labels(alias) {
+            self.objects.insert(ObjectName { name: name.into(), group: ALIAS_GROUP.into() });
+        }
+        self.edit_records(&format!("{alias}._alias.{network}.{SVC_LABEL}"), |it| {
+            add_addresses(it, addresses)
+        });
+        // For clients that use search domains. A dotted name there would be `<object>.<group>`.
+        if !alias.contains('.') {
+            self.edit_records(&format!("{alias}.{network}.{SVC_LABEL}"), |it| {
+                add_addresses(it, addresses)
+            });
         }
         self
     }

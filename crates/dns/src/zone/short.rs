@@ -16,6 +16,9 @@ use crate::name::{self, MAX_NAME_LEN, NameError};
 /// The prefix label that selects an object's ready replicas instead of its virtual address.
 const TASKS_LABEL: &[u8] = b"\x05tasks";
 
+/// The group under which network aliases are indexed. No group of containers has an underscore.
+pub(super) const ALIAS_GROUP: &[u8] = b"\x06_alias";
+
 /// Part of a name in wire form, without the root label.
 type Labels = Box<[u8]>;
 
@@ -116,10 +119,19 @@ impl Zone {
     pub(crate) fn find_short(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
         let name = name.strip_suffix(&[0]).filter(|name| !name.is_empty())?;
         let own = self.find_object(name, &client.group, client, Lookup::Service);
+        let alias = self.find_object(name, ALIAS_GROUP, client, Lookup::Service);
+        // The name of a stopped container hides no object, but is not forwarded either.
+        own.or(alias.filter(|node| node.has_addresses()))
+            .or_else(|| self.find_elsewhere(name, client))
+            .or(alias)
+    }
+
+    /// Resolves a name that is neither an object of the client's group nor a network alias.
+    fn find_elsewhere(&self, name: &[u8], client: &ClientContainer) -> Option<&Node> {
         let Some((first, group)) = split_last(name) else {
-            return own.or_else(|| self.find_in_other_group(name, client, Lookup::Service));
+            return self.find_in_other_group(name, client, Lookup::Service);
         };
-        own.or_else(|| self.find_object(first, group, client, Lookup::Service)).or_else(|| {
+        self.find_object(first, group, client, Lookup::Service).or_else(|| {
             let object = name.strip_prefix(TASKS_LABEL)?;
             if self.groups.has(TASKS_LABEL, object) {
                 return None;
@@ -141,7 +153,7 @@ impl Zone {
         if split_last(name).is_some() {
             return None;
         }
-        let groups = self.groups.by_name.get(name)?.keys();
+        let groups = self.groups.by_name.get(name)?.keys().filter(|group| ***group != *ALIAS_GROUP);
         let mut found = groups.filter_map(|group| self.find_object(name, group, client, lookup));
         let node = found.next()?;
         found.next().is_none().then_some(node)
@@ -306,6 +318,29 @@ mod tests {
         assert_eq!(said(&zone, "shop", &["cluster", "back"], "cache"), "10.0.0.8");
         assert_eq!(said(&zone, "shop", &["bridge"], "idle"), "elsewhere");
         assert_eq!(said(&zone, "shop", &[], "app"), "elsewhere");
+    }
+
+    #[test]
+    fn a_network_alias_resolves_only_on_its_network() {
+        let mut zone = zone();
+        for (part, network, alias, addresses) in [
+            ("a", "one", "db", vec![[10, 1, 0, 1].into()]),
+            ("b", "two", "db", vec![[10, 2, 0, 1].into()]),
+            ("c", "two", "DB", vec![[10, 2, 0, 2].into()]),
+            ("d", "one", "a.b.c.d.e", vec![[10, 1, 0, 2].into()]),
+            ("e", "cluster", "db", vec![]),
+            ("f", "one", "stopped", vec![]),
+        ] {
+            let mut builder = ZoneBuilder::new("private").unwrap();
+            zone.replace_part(part, builder.network_alias(network, alias, &addresses).build_part());
+        }
+        assert_eq!(said(&zone, "docker", &["cluster", "one"], "db"), "10.1.0.1");
+        assert_eq!(said(&zone, "docker", &["two"], "db"), "10.2.0.1 10.2.0.2");
+        assert_eq!(said(&zone, "docker", &["three"], "db"), "elsewhere");
+        assert_eq!(said(&zone, "shop", &["one"], "a.b.c.d.e"), "10.1.0.2");
+        assert_eq!(said(&zone, "shop", &["cluster"], "db"), "10.9.9.9");
+        assert_eq!(said(&zone, "blog", &["one", "cluster"], "db"), "10.9.9.9");
+        assert_eq!(said(&zone, "docker", &["one"], "stopped"), "");
     }
 
     #[test]

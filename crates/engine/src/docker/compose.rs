@@ -60,7 +60,10 @@ impl DockerEngine {
             let options = options.clone();
             async move { api.docker.list_containers(Some(options)).await }
         });
-        found.await
+        let mut found = found.await?;
+        // Compose also creates containers through the cluster's Docker API. They may share volumes.
+        found.retain(|it| !self.owner.owns(&it.labels.clone().into_iter().flatten().collect()));
+        Ok(found)
     }
 }
 
