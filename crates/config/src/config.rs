@@ -233,6 +233,8 @@ pub struct DockerApi {
     pub enabled: bool,
     /// Path of the Unix socket.
     pub socket: PathBuf,
+    /// Name or id of the socket's group; empty for the group of the engine's socket.
+    pub group: String,
 }
 
 /// `[docker]`: the container engine.
@@ -410,6 +412,7 @@ impl Config {
             docker_api: DockerApi {
                 enabled: s.bool("docker_api.enabled"),
                 socket: s.text("docker_api.socket").into(),
+                group: s.optional_text("docker_api.group").map(String::from).unwrap_or_default(),
             },
             bootstrap: Bootstrap {
                 manifests: s.optional_text("bootstrap.manifests").map(PathBuf::from),

@@ -436,6 +436,13 @@ pub(crate) const FIELDS: &[Field] = &[
         example: "\"/run/smr/docker.sock\"",
     },
     Field {
+        key: "docker_api.group",
+        kind: Kind::Text,
+        default: Default::Unset,
+        doc: "Name or id of the group that may use `socket`. If unset, it is the group that may use the engine's socket, usually `docker`.",
+        example: "\"docker\"",
+    },
+    Field {
         key: "bootstrap.manifests",
         kind: Kind::Path,
         default: Default::Unset,

@@ -79,7 +79,10 @@ mod volumes;
 mod watch;
 
 pub use control::{Actor, Control, ObjectSnapshot, Options};
-pub use engine_relay::{EngineRelay, RelayBody};
+pub use engine_relay::{
+    EngineRelay, PORT_TUNNEL_PATH, RelayBody, RelayChunks, RelayError, TUNNEL, TUNNEL_BODY_LENGTH,
+    multiplexed_frame, whole_frames,
+};
 pub use error::{ClusterError, Error, LinkProblem, TokenProblem};
 pub use explain::ClusterView;
 pub use generation_inputs::GenerationInputs;

@@ -1,17 +1,25 @@
 //! The entry point for requests from any listener.
 
-use std::sync::Arc;
+use std::{
+    panic::AssertUnwindSafe,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use hyper::upgrade::OnUpgrade;
+use hyper::{body::Body as _, upgrade::OnUpgrade};
 use percent_encoding::percent_decode_str;
-use smr_control::{Actor, Control, EngineRelay, RelayBody, Runtime};
+use smr_control::{Actor, Control, EngineRelay, RelayBody, Runtime, TUNNEL, TUNNEL_BODY_LENGTH};
 use smr_docker_spec::{ApiVersion, Query};
 
 use crate::{
     call::Call,
     reply::{Failure, Reply},
+    request_body::RequestBody,
     route,
+    stream_end::{Ended, HandlesEnd, until_ended},
+    unsupported,
 };
 
 /// Docker's API for the cluster. Clones share the same state.
@@ -29,12 +37,42 @@ impl DockerApi {
         Self { control, runtime, engines, image_configs: Arc::default() }
     }
 
-    /// Answers a request from an authenticated caller.
-    pub async fn handle(&self, actor: Actor, request: Request<RelayBody>) -> Response<RelayBody> {
-        let (method, uri) = (request.method().clone(), request.uri().clone());
-        let mut response =
-            self.dispatch(actor, request).await.unwrap_or_else(Failure::into_response);
-        tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "answered");
+    /// Returns whether a path belongs to Docker's API, whether or not the cluster supports it.
+    pub fn serves(path: &str) -> bool {
+        let is_versioned = ApiVersion::split_path(path).1 != path;
+        let first = path.split('/').nth(1).unwrap_or_default();
+        is_versioned || route::has_first_segment(first) || unsupported::has_first_segment(first)
+    }
+
+    /// Answers a request from an authenticated caller. Its streams end when `ended` resolves, with
+    /// that reason.
+    pub async fn handle(
+        &self,
+        actor: Actor,
+        request: Request<RelayBody>,
+        ended: BoxFuture<'static, String>,
+    ) -> Response<RelayBody> {
+        let (start, ended) = (Instant::now(), ended.shared());
+        let (parts, body) = request.into_parts();
+        let (method, uri) = (parts.method.clone(), parts.uri.clone());
+        let body = RequestBody::new(body, &parts.headers, &ended);
+        let reply = self.dispatch(actor, Request::from_parts(parts, body.reader()), ended.clone());
+        let reply = AssertUnwindSafe(reply).catch_unwind().await.unwrap_or_else(|_| {
+            tracing::error!(%method, path = uri.path(), "request handler panicked");
+            Err(Failure::internal("the node failed to handle the request; this is a bug"))
+        });
+        let mut response = reply.unwrap_or_else(Failure::into_response);
+        let status = response.status();
+        if status >= StatusCode::BAD_REQUEST {
+            body.discard().await;
+        }
+        tracing::debug!(%method, path = uri.path(), status = status.as_u16(), "answered");
+        record_metrics(method.as_str(), uri.path(), status, start.elapsed());
+        let is_stream = response.body().size_hint().exact().is_none();
+        if is_stream && response.extensions().get::<HandlesEnd>().is_none() {
+            response = response.map(|body| until_ended(body, ended));
+        }
+        *response.version_mut() = http::Version::HTTP_11;
         let headers = response.headers_mut();
         if let Ok(version) = HeaderValue::try_from(ApiVersion::CURRENT.to_string()) {
             headers.insert("api-version", version);
@@ -45,7 +83,7 @@ impl DockerApi {
         response
     }
 
-    async fn dispatch(&self, actor: Actor, request: Request<RelayBody>) -> Reply {
+    async fn dispatch(&self, actor: Actor, request: Request<RelayBody>, ended: Ended) -> Reply {
         let (mut parts, body) = request.into_parts();
         let (version, path) = ApiVersion::split_path(parts.uri.path());
         if version < ApiVersion::OLDEST {
@@ -56,12 +94,14 @@ impl DockerApi {
             )));
         }
         let (route, name) = route::find(parts.method.as_str(), path)
-            .ok_or_else(|| Failure::not_found("page not found"))?;
+            .ok_or_else(|| unsupported::refusal(parts.method.as_str(), path))?;
         if !route.access.allows(actor.role) {
             let (role, user, method) = (actor.role, &actor.name, &parts.method);
             let message = format!("role `{role}` of `{user}` is not allowed to {method} {path}");
             return Err(Failure::new(StatusCode::FORBIDDEN, message));
         }
+        parts.headers.remove(TUNNEL);
+        parts.headers.remove(TUNNEL_BODY_LENGTH);
         let call = Call {
             api: self.clone(),
             actor,
@@ -71,7 +111,18 @@ impl DockerApi {
             upgrade: parts.extensions.remove::<OnUpgrade>(),
             method: parts.method,
             headers: parts.headers,
+            ended,
         };
         (route.handler)(call, body).await
     }
+}
+
+/// Counts a request. The labels come from the route table, so clients cannot add series.
+fn record_metrics(method: &str, path: &str, status: StatusCode, duration: Duration) {
+    let found = route::find(method, ApiVersion::split_path(path).1);
+    let (method, route) = found.map_or(("none", "none"), |(route, _)| (route.method, route.path));
+    let status = status.as_str().to_owned();
+    metrics::counter!("smr_api_requests_total", "method" => method, "route" => route, "status" => status)
+        .increment(1);
+    metrics::histogram!("smr_api_request_seconds", "route" => route).record(duration.as_secs_f64());
 }

@@ -1,31 +1,100 @@
 //! Requests to the engines of the nodes.
 
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt as _;
 use serde_json::Value;
-use smr_control::RelayBody;
+use smr_control::{RelayBody, TUNNEL, TUNNEL_BODY_LENGTH, multiplexed_frame, whole_frames};
+use tokio::sync::mpsc;
 
 use crate::{
     call::{Call, read_body},
+    hijack,
     reply::{Failure, Reply, full},
+    stream_end::{HandlesEnd, body_from, until_ended},
 };
 
 /// The maximum size of an engine's JSON response.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
+/// The maximum size of the body of a request that upgrades its connection.
+const MAX_UPGRADE_BODY_BYTES: usize = 64 << 10;
+/// The time that a client has to send that body.
+const UPGRADE_BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The format of a relayed response, which decides how the client learns that it ended early.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// Frames of stdout and stderr. The last frame tells the reason.
+    Multiplexed,
+    /// Anything else. The connection is closed.
+    Opaque,
+}
 
 impl Call {
     /// Passes this call to the engine of `node` at `path`, which has no version and no query, and
     /// returns the engine's response. An upgraded connection is joined with the client's.
     pub(crate) async fn relay(&self, node: u64, path: &str, body: RelayBody) -> Reply {
-        let target = format!("{path}?{}", self.query);
-        let mut response =
-            self.send(node, self.method.clone(), &target, self.headers.clone(), body).await?;
-        if let (StatusCode::SWITCHING_PROTOCOLS, Some(client)) = (response.status(), &self.upgrade)
-        {
-            tokio::spawn(splice(client.clone(), hyper::upgrade::on(&mut response)));
+        self.relay_as(Format::Opaque, node, path, body).await
+    }
+
+    /// Works like [`relay`](Self::relay), for a successful response of this format.
+    pub(crate) async fn relay_as(
+        &self,
+        format: Format,
+        node: u64,
+        path: &str,
+        mut body: RelayBody,
+    ) -> Reply {
+        let (target, mut headers) = (format!("{path}?{}", self.query), self.headers.clone());
+        let mut client = None;
+        if let (Some(upgrade), Some(protocol)) = (&self.upgrade, headers.remove(header::UPGRADE)) {
+            let head = read_body(body, MAX_UPGRADE_BODY_BYTES);
+            let head = tokio::time::timeout(UPGRADE_BODY_TIMEOUT, head).await;
+            let head = head.map_err(|_| Failure::invalid("the request body is incomplete"))??;
+            headers.remove(header::CONTENT_LENGTH);
+            headers.remove(header::TRANSFER_ENCODING);
+            headers.insert(TUNNEL, protocol);
+            headers.insert(TUNNEL_BODY_LENGTH, head.len().into());
+            let (sender, mut receiver) = mpsc::channel::<Bytes>(1);
+            let input = stream::poll_fn(move |context| receiver.poll_recv(context));
+            let head = Some(head).filter(|head| !head.is_empty());
+            body = body_from(stream::iter(head).chain(input).map(Ok).boxed());
+            client = Some((upgrade.clone(), sender));
         }
-        Ok(response)
+        let response = self.send(node, self.method.clone(), &target, headers, body).await?;
+        let (mut parts, mut body) = response.into_parts();
+        if format == Format::Multiplexed && parts.status == StatusCode::OK {
+            body = self.with_error_frame(body);
+            parts.headers.remove(header::CONTENT_LENGTH);
+            parts.extensions.insert(HandlesEnd);
+        }
+        if let (Some((client, input)), Some(protocol)) = (client, parts.headers.remove(TUNNEL)) {
+            let output = std::mem::take(&mut body);
+            tokio::spawn(hijack::serve(client, input, output, self.ended.clone()));
+            parts.status = StatusCode::SWITCHING_PROTOCOLS;
+            // Some clients compare the whole status line.
+            parts.extensions.insert(hyper::ext::ReasonPhrase::from_static(b"UPGRADED"));
+            parts.headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+            parts.headers.insert(header::UPGRADE, protocol);
+        }
+        Ok(Response::from_parts(parts, body))
+    }
+
+    /// Makes a multiplexed stream that ends early finish with a frame that tells the reason.
+    fn with_error_frame(&self, body: RelayBody) -> RelayBody {
+        let frames = whole_frames(body.into_data_stream().boxed());
+        let frames = until_ended(body_from(frames), self.ended.clone());
+        let frames = stream::unfold(Some(frames.into_data_stream()), |frames| async move {
+            let mut frames = frames?;
+            Some(match frames.next().await? {
+                Ok(chunk) => (Ok(chunk), Some(frames)),
+                Err(error) => (Ok(multiplexed_frame(3, error.to_string().as_bytes())), None),
+            })
+        });
+        body_from(frames.boxed())
     }
 
     /// Calls the engine of `node` and parses its response; an empty one is `null`. An error of the
@@ -68,14 +137,5 @@ impl Call {
             uri.map_err(|_| Failure::invalid("the path has invalid characters"))?;
         (*request.method_mut(), *request.headers_mut()) = (method, headers);
         Ok(self.api.engines.send(node, &self.actor, request).await?)
-    }
-}
-
-/// Copies bytes between two upgraded connections until both have ended.
-async fn splice(client: OnUpgrade, engine: OnUpgrade) {
-    let Ok((client, engine)) = futures_util::future::try_join(client, engine).await else { return };
-    let (mut client, mut engine) = (TokioIo::new(client), TokioIo::new(engine));
-    if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut engine).await {
-        tracing::debug!(%error, "a relayed connection closed early");
     }
 }

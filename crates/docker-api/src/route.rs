@@ -10,6 +10,7 @@ use crate::{call::Call, reply::Reply};
 const TABLES: &[&[Route]] = &[
     crate::create::ROUTES,
     crate::events::ROUTES,
+    crate::exec::ROUTES,
     crate::images::ROUTES,
     crate::inspect::ROUTES,
     crate::lifecycle::ROUTES,
@@ -65,6 +66,11 @@ pub(crate) fn find<'p>(method: &str, path: &'p str) -> Option<(&'static Route, &
     let routes = TABLES.iter().copied().flatten().filter(|route| route.method == method);
     let matches = routes.filter_map(|route| Some((route, name_in(route.path, path)?)));
     matches.min_by_key(|(_, name)| name.len())
+}
+
+/// Returns whether the path of any route starts with this segment.
+pub(crate) fn has_first_segment(segment: &str) -> bool {
+    TABLES.iter().copied().flatten().any(|route| route.path.split('/').nth(1) == Some(segment))
 }
 
 fn name_in<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {

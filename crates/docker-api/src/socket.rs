@@ -1,13 +1,6 @@
 //! Serves the API on a Unix socket.
 
-use std::{
-    convert::Infallible,
-    fs, io,
-    os::unix::fs::{FileTypeExt as _, PermissionsExt as _},
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -15,58 +8,75 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, combinators::UnsyncBoxBody};
 use hyper::{body::Incoming, service::Service};
 use smr_control::Actor;
-use smr_listener::{Http, ShutdownSignals};
+use smr_listener::{Http, Permitted, ShutdownSignals};
 use smr_pki::Role;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::{
+    net::{UnixListener, UnixStream},
+    sync::Semaphore,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::DockerApi;
+use crate::{DockerApi, socket_file::SocketFile};
 
 /// How long an idle connection stays open. Go clients reuse one for 30 seconds, and a request fails
 /// if the server closes it at that moment.
-const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+pub const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+/// The maximum number of connections; further ones wait. `docker stats` opens one per container.
+const MAX_CONNECTIONS: usize = 4096;
+/// The retry delay when file descriptors are exhausted; there is no event for their release.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The API on its Unix socket.
 pub struct SocketServer {
-    path: PathBuf,
+    file: SocketFile,
     signals: ShutdownSignals,
+    tasks: TaskTracker,
 }
 
 impl SocketServer {
-    /// Creates the socket and its directory, replacing a socket that nothing listens on.
-    pub fn start(path: &Path, api: DockerApi) -> io::Result<Self> {
-        if let Some(directory) = path.parent() {
-            fs::create_dir_all(directory)?;
-        }
-        let is_socket = fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket());
-        if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {
-            fs::remove_file(path)?;
-        }
-        let listener = UnixListener::bind(path)?;
-        fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
-        let signals = ShutdownSignals::default();
-        tokio::spawn(accept(listener, api, signals.clone()));
-        Ok(Self { path: path.to_owned(), signals })
+    /// Serves the API on a socket that [`SocketFile::bind`] has created.
+    pub fn start((file, listener): (SocketFile, UnixListener), api: DockerApi) -> Self {
+        let (signals, tasks) = (ShutdownSignals::default(), TaskTracker::new());
+        tasks.spawn(accept(listener, api, signals.clone(), tasks.clone()));
+        Self { file, signals, tasks }
     }
 
-    /// Removes the socket and closes its connections.
-    pub async fn shutdown(self) {
-        let _ = fs::remove_file(&self.path);
+    /// Removes the socket, ends the streams, and gives other requests up to `grace` to finish.
+    pub async fn shutdown(self, grace: Duration) {
+        drop(self.file);
+        self.signals.closed.cancel();
+        self.tasks.close();
+        let _ = tokio::time::timeout(grace, self.tasks.wait()).await;
         self.signals.abort.cancel();
     }
 }
 
-async fn accept(listener: UnixListener, api: DockerApi, signals: ShutdownSignals) {
-    let http = Arc::new(Http::new(IDLE_TIMEOUT));
-    while let Some(Ok((stream, _))) = signals.abort.run_until_cancelled(listener.accept()).await {
-        tokio::spawn(serve(stream, Arc::clone(&http), api.clone(), signals.clone()));
+async fn accept(
+    listener: UnixListener,
+    api: DockerApi,
+    signals: ShutdownSignals,
+    tasks: TaskTracker,
+) {
+    let (http, permits) =
+        (Arc::new(Http::new(IDLE_TIMEOUT)), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+    let next = || async { (Arc::clone(&permits).acquire_owned().await, listener.accept().await) };
+    while let Some((Ok(permit), accepted)) = signals.closed.run_until_cancelled(next()).await {
+        match accepted.and_then(|(stream, _)| Ok((stream.peer_cred()?.uid(), stream))) {
+            Ok((uid, stream)) => {
+                // A user who may use Docker is root on the node anyway.
+                let actor = Actor { name: format!("uid-{uid}"), role: Role::Admin };
+                let stream =
+                    Permitted::new(stream, permit, |it: &UnixStream| it.try_write(&[]).err());
+                let service = service(api.clone(), actor, signals.closed.clone());
+                let (http, signals) = (Arc::clone(&http), signals.clone());
+                tasks.spawn(async move { http.serve_stream(stream, signals, service).await });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection to Docker's API, retrying");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
     }
-}
-
-async fn serve(stream: UnixStream, http: Arc<Http>, api: DockerApi, signals: ShutdownSignals) {
-    let Ok(user) = stream.peer_cred() else { return };
-    // A user who may use Docker is root on the node anyway.
-    let actor = Actor { name: format!("uid-{}", user.uid()), role: Role::Admin };
-    http.serve_stream(stream, signals, service(api, actor)).await;
 }
 
 /// The body of a response. With a boxed error type, the compiler cannot prove that the connection
@@ -76,6 +86,7 @@ type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
 fn service(
     api: DockerApi,
     actor: Actor,
+    closed: CancellationToken,
 ) -> impl Service<
     Request<Incoming>,
     Response = Response<ResponseBody>,
@@ -86,8 +97,9 @@ fn service(
     hyper::service::service_fn(move |request: Request<Incoming>| {
         let (api, actor) = (api.clone(), actor.clone());
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
+        let ended = closed.clone().cancelled_owned().map(|()| "the node is stopping".to_owned());
         async move {
-            let response = api.handle(actor, request).await;
+            let response = api.handle(actor, request, ended.boxed()).await;
             Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
         }
         .boxed()

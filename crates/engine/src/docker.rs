@@ -25,6 +25,7 @@ mod node_container;
 mod ports;
 mod process;
 mod relay;
+mod relay_body;
 mod socket;
 mod sysctls;
 mod transfer;

@@ -46,10 +46,7 @@ pub struct ShutdownSignals {
 impl Connection {
     /// Returns the underlying TCP stream.
     pub fn socket(&self) -> &TcpStream {
-        match &self.stream {
-            Either::Left(socket) => socket,
-            Either::Right(stream) => stream.get_ref().0,
-        }
+        tcp_stream(&self.stream)
     }
 
     /// Returns the TLS session, if there is one.
@@ -76,5 +73,13 @@ impl Connection {
     pub async fn admit(&mut self) -> Option<OwnedSemaphorePermit> {
         self.unauthenticated = None;
         Arc::clone(&self.serving_permits).acquire_owned().await.ok()
+    }
+}
+
+/// Returns the TCP stream underneath.
+pub(crate) fn tcp_stream(stream: &Stream) -> &TcpStream {
+    match stream {
+        Either::Left(socket) => socket,
+        Either::Right(stream) => stream.get_ref().0,
     }
 }

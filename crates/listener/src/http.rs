@@ -12,9 +12,10 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::{conn::auto::Builder, graceful::GracefulConnection},
 };
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::{Connection, FirstByteTimeout, ShutdownSignals};
+use crate::{Connection, FirstByteTimeout, Permitted, ShutdownSignals, connection::tcp_stream};
 
 /// The maximum number of headers in a request.
 const MAX_HEADERS: usize = 100;
@@ -22,7 +23,7 @@ const MAX_HEADERS: usize = 100;
 const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// The maximum number of concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 256;
-/// The ping interval for an idle HTTP/2 connection.
+/// The interval of HTTP/2 pings and TCP probes on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -55,6 +56,14 @@ impl Http {
         Self { builder, header_timeout, is_single_request: false }
     }
 
+    /// Keeps idle HTTP/1 connections open for `timeout`. This is also the time for the headers of a
+    /// request, but the first byte on a connection is still due as before.
+    #[must_use]
+    pub fn with_idle_timeout(mut self, timeout: Duration) -> Self {
+        self.builder.http1().header_read_timeout(timeout);
+        self
+    }
+
     /// Restricts connections to HTTP/1 and closes each after its first response.
     #[must_use]
     pub fn for_one_request(mut self) -> Self {
@@ -72,8 +81,12 @@ impl Http {
         B::Data: Send,
         B::Error: Into<BoxError>,
     {
-        let Some(_place) = connection.admit().await else { return };
+        let Some(permit) = connection.admit().await else { return };
+        // A client that vanishes from a silent stream is noticed only by probing it.
+        let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
+        let _ = SockRef::from(connection.socket()).set_tcp_keepalive(&keep_alive);
         let Connection { stream, signals, .. } = connection;
+        let stream = Permitted::new(stream, permit, |it| tcp_stream(it).take_error().ok()?);
         self.serve_stream(stream, signals, service).await;
     }
 

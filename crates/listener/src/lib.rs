@@ -20,6 +20,7 @@ mod first_byte_timeout;
 mod handshake_limit;
 mod http;
 mod listener;
+mod permitted;
 mod port_holder;
 mod socket;
 
@@ -31,5 +32,6 @@ pub use first_byte_timeout::FirstByteTimeout;
 pub use handshake_limit::limit_key;
 pub use http::{Http, run};
 pub use listener::{Limits, Listener, Tls};
+pub use permitted::Permitted;
 pub use port_holder::PortHolder;
 pub use socket::bind;

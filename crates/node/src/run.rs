@@ -2,6 +2,7 @@
 
 mod apis;
 mod controllers;
+mod docker;
 mod runtime;
 mod workloads;
 

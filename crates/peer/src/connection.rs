@@ -26,9 +26,10 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// Maximum backoff.
 const MAX_BACKOFF: Duration = Duration::from_millis(800);
 /// HTTP/2 flow control window per stream.
-const STREAM_WINDOW: u32 = 4 << 20;
-/// HTTP/2 flow control window per connection.
-const CONNECTION_WINDOW: u32 = 16 << 20;
+pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
+/// HTTP/2 flow control window per connection: the largest possible. A stream whose reader has
+/// stalled, such as a log in a pager, keeps its share of this window, and must not block the others.
+pub(crate) const CONNECTION_WINDOW: u32 = u32::MAX / 2;
 
 /// HTTP/2 keep-alive settings. Pings queue behind data, so bulk connections need longer timeouts.
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +47,9 @@ impl KeepAlive {
     /// Settings for bulk transfers and long requests.
     pub(crate) const LONG: Self =
         Self { interval: Duration::from_secs(10), timeout: Duration::from_secs(20) };
+    /// Settings for proxied streams, whose users wait for the news that a node is lost.
+    pub(crate) const PROXIED: Self =
+        Self { interval: Duration::from_secs(3), timeout: Duration::from_secs(12) };
 }
 
 /// A reconnecting HTTP/2 connection to one peer.

@@ -169,7 +169,7 @@ impl Peers {
     pub fn heard_from(&self, id: u64) {
         if let Ok(peer) = self.inner.book.find(id) {
             peer.counters.record_contact();
-            for connection in [&peer.raft, &peer.snapshot, &peer.api] {
+            for connection in [&peer.raft, &peer.snapshot, &peer.api, &peer.proxied] {
                 connection.reset_backoff();
             }
         }

@@ -1,15 +1,16 @@
 //! Relays requests of Docker's API to the engine of this node, or through the peer port to that of
 //! another node.
 
+mod tunnel;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
-use smr_control::{Actor, Control, EngineRelay, RelayBody};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::BodyExt as _;
+use smr_control::{Actor, Control, EngineRelay, RelayBody, RelayError, TUNNEL};
 use smr_engine::ContainerEngine;
-use smr_peer::{OnBehalfOf, Peers};
+use smr_peer::{OnBehalfOf, PeerError, Peers, Refusal};
 use smr_wire::{ApiError, Code};
 
 /// The prefix of relayed requests on the peer port.
@@ -28,14 +29,42 @@ pub struct NodeEngines {
 }
 
 impl NodeEngines {
-    fn unreachable(&self, node: u64, reason: &dyn std::fmt::Display) -> ApiError {
+    fn node_name(&self, node: u64) -> String {
         let member = self.control.member(node).ok().flatten();
-        let name = member.map_or_else(|| node.to_string(), |member| member.name);
+        member.map_or_else(|| node.to_string(), |member| member.name)
+    }
+
+    fn unreachable(&self, node: u64, reason: &dyn std::fmt::Display) -> ApiError {
+        let name = self.node_name(node);
         ApiError::new(
             Code::Unavailable,
             format!("cannot reach the engine of node `{name}`: {reason}"),
         )
         .hint("`smrctl node ls` shows the status of the nodes")
+    }
+
+    async fn send_to_peer(
+        &self,
+        node: u64,
+        actor: &Actor,
+        mut request: Request<RelayBody>,
+    ) -> Result<Response<RelayBody>, ApiError> {
+        let target = format!("{PREFIX}{}", request.uri()).parse();
+        *request.uri_mut() = target.map_err(|error| self.unreachable(node, &error))?;
+        let user = OnBehalfOf { user: actor.name.clone(), role: actor.role };
+        let response =
+            self.peers.proxy(node, &user, request).await.map_err(|error| match error {
+                PeerError::Refused { refusal: Refusal::Path, .. } => {
+                    self.unreachable(node, &"it runs an older version").hint("run `smrctl upgrade`")
+                }
+                error => self.unreachable(node, &error),
+            })?;
+        match response.headers().get(RELAY_ERROR) {
+            Some(reason) => {
+                Err(self.unreachable(node, &String::from_utf8_lossy(reason.as_bytes())))
+            }
+            None => Ok(response),
+        }
     }
 }
 
@@ -47,21 +76,22 @@ impl EngineRelay for NodeEngines {
         actor: &Actor,
         mut request: Request<RelayBody>,
     ) -> Result<Response<RelayBody>, ApiError> {
-        if node == self.control.node_id() {
-            let response = self.engine.relay(request).await;
-            return response.map_err(|error| self.unreachable(node, &error));
+        for name in [header::CONNECTION, header::UPGRADE, header::EXPECT] {
+            request.headers_mut().remove(name);
         }
-        let target = format!("{PREFIX}{}", request.uri()).parse();
-        *request.uri_mut() = target.map_err(|error| self.unreachable(node, &error))?;
-        let user = OnBehalfOf { user: actor.name.clone(), role: actor.role };
-        let response = self.peers.proxy(node, &user, request).await;
-        let response = response.map_err(|error| self.unreachable(node, &error))?;
-        match response.headers().get(RELAY_ERROR) {
-            Some(reason) => {
-                Err(self.unreachable(node, &String::from_utf8_lossy(reason.as_bytes())))
-            }
-            None => Ok(response),
-        }
+        let response = if node == self.control.node_id() {
+            let response = send_to_engine(&*self.engine, request).await;
+            response.map_err(|error| self.unreachable(node, &error))?
+        } else {
+            self.send_to_peer(node, actor, request).await?
+        };
+        // Users see this error at the end of a stream, and that of HTTP would tell them nothing.
+        let name = self.node_name(node);
+        let explain = move |error: RelayError| {
+            tracing::debug!(%error, "a relayed response ended early");
+            RelayError::from(format!("lost the connection to the engine of node `{name}`"))
+        };
+        Ok(response.map(|body| body.map_err(explain).boxed_unsync()))
     }
 }
 
@@ -77,15 +107,23 @@ pub async fn serve_relayed(
         return relay_error("unknown path");
     };
     *request.uri_mut() = target;
-    let client = request.extensions_mut().remove::<OnUpgrade>();
-    let mut response = match engine.relay(request).await {
-        Ok(response) => response,
-        Err(error) => return relay_error(&error.to_string()),
+    let response = send_to_engine(&*engine, request).await;
+    response.unwrap_or_else(|error| relay_error(&error.to_string()))
+}
+
+async fn send_to_engine(
+    engine: &dyn ContainerEngine,
+    request: Request<RelayBody>,
+) -> Result<Response<RelayBody>, RelayError> {
+    let mut response = if request.headers().contains_key(TUNNEL) {
+        tunnel::open(engine, request).await?
+    } else {
+        engine.relay(request).await?
     };
-    if let (StatusCode::SWITCHING_PROTOCOLS, Some(client)) = (response.status(), client) {
-        tokio::spawn(splice(client, hyper::upgrade::on(&mut response)));
+    for name in [header::CONNECTION, header::UPGRADE, header::TRANSFER_ENCODING] {
+        response.headers_mut().remove(name);
     }
-    response
+    Ok(response)
 }
 
 fn relay_error(reason: &str) -> Response<RelayBody> {
@@ -94,13 +132,4 @@ fn relay_error(reason: &str) -> Response<RelayBody> {
     let reason = HeaderValue::try_from(reason).unwrap_or(HeaderValue::from_static("unknown error"));
     response.headers_mut().insert(RELAY_ERROR, reason);
     response
-}
-
-/// Copies bytes between two upgraded connections until both have ended.
-async fn splice(client: OnUpgrade, engine: OnUpgrade) {
-    let Ok((client, engine)) = futures_util::future::try_join(client, engine).await else { return };
-    let (mut client, mut engine) = (TokioIo::new(client), TokioIo::new(engine));
-    if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut engine).await {
-        tracing::debug!(%error, "a relayed connection closed early");
-    }
 }

@@ -9,7 +9,7 @@ use smr_control::{Control, Runtime};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    ServerConfig,
+    Relays, ServerConfig,
     caller::{Caller, StreamEnd, unauthenticated},
     respond::Failure,
 };
@@ -21,6 +21,7 @@ pub(crate) struct Api(pub(crate) Arc<Inner>);
 pub(crate) struct Inner {
     pub(crate) control: Control,
     pub(crate) runtime: Runtime,
+    pub(crate) relays: Relays,
     pub(crate) config: ServerConfig,
     /// Ends streams when the server stops.
     pub(crate) stop: CancellationToken,

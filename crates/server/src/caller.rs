@@ -100,4 +100,9 @@ impl StreamEnd {
             error = self.caller.invalidated() => Some(error),
         }
     }
+
+    /// Resolves like [`wait`](Self::wait), with the reason as text.
+    pub(crate) async fn reason(self) -> String {
+        self.wait().await.map_or_else(|| "the node is stopping".to_owned(), |error| error.message)
+    }
 }

@@ -18,6 +18,9 @@ pub struct ServerConfig {
     pub request_timeout: Duration,
     /// Timeout for a TLS handshake, and for reading request headers.
     pub handshake_timeout: Duration,
+    /// Timeout for an idle HTTP/1 connection and the headers of its next request, if it is not
+    /// `handshake_timeout`.
+    pub idle_timeout: Option<Duration>,
     /// Grace period for requests after [`crate::Server::shutdown`].
     pub drain_timeout: Duration,
     /// Maximum concurrent connections; further ones wait.
@@ -45,6 +48,7 @@ impl ServerConfig {
             body_limit: 16 * 1024 * 1024,
             request_timeout: Duration::from_secs(30),
             handshake_timeout: Duration::from_secs(10),
+            idle_timeout: None,
             drain_timeout: Duration::from_secs(10),
             connections: 4096,
             handshakes: 256,

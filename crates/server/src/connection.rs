@@ -41,7 +41,8 @@ pub(crate) fn serve(
 
 /// Returns the HTTP settings.
 pub(crate) fn http(config: &ServerConfig) -> Arc<Http> {
-    Arc::new(Http::new(config.handshake_timeout))
+    let idle_timeout = config.idle_timeout.unwrap_or(config.handshake_timeout);
+    Arc::new(Http::new(config.handshake_timeout).with_idle_timeout(idle_timeout))
 }
 
 async fn serve_connection(connection: Connection, http: Arc<Http>, router: Router) {

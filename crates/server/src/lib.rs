@@ -15,6 +15,7 @@ mod caller;
 mod coalesce;
 mod config;
 mod connection;
+mod docker;
 mod extract;
 mod in_process;
 mod openapi;
@@ -28,6 +29,7 @@ mod unread_body;
 mod webhook;
 
 pub use config::ServerConfig;
+pub use docker::{DockerHandler, Relays};
 pub use in_process::InProcessApi;
 pub use openapi::openapi;
 pub use server::Server;

@@ -6,11 +6,11 @@ use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
-use smr_control::LogChunk;
+use smr_control::{LogChunk, multiplexed_frame as frame};
 use smr_wire::{ApiError, Code, ErrorBody, StreamItem, routes};
 
 use crate::{caller::StreamEnd, coalesce::coalesce};
@@ -116,14 +116,20 @@ pub(crate) fn frames(
     chunks: impl Stream<Item = Result<LogChunk, ApiError>> + Send + 'static,
     end: StreamEnd,
 ) -> Response {
-    let last = |error: ApiError| {
-        frame(3, &serde_json::to_vec(&error).expect("wire types always serialize to JSON"))
-    };
-    let frames = chunks.map(move |chunk| match chunk {
+    let frames = chunks.map(|chunk| match chunk {
         Ok(chunk) => frame(if chunk.stderr { 2 } else { 1 }, &chunk.data),
-        Err(error) => last(error),
+        Err(error) => error_frame(error),
     });
-    let frames = until(coalesce(frames), end, last).map(Ok::<_, Infallible>);
+    encoded_frames(coalesce(frames).map(Ok), end)
+}
+
+/// Works like [`frames`], for chunks that consist of whole frames already.
+pub(crate) fn encoded_frames(
+    chunks: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,
+    end: StreamEnd,
+) -> Response {
+    let frames = chunks.map(|chunk| chunk.unwrap_or_else(error_frame));
+    let frames = until(frames, end, error_frame).map(Ok::<_, Infallible>);
     typed(StatusCode::OK, routes::MULTIPLEXED, Body::from_stream(frames))
 }
 
@@ -134,12 +140,8 @@ pub(crate) fn text(chunks: impl Stream<Item = Bytes> + Send + 'static, end: Stre
     typed(StatusCode::OK, "text/plain; charset=utf-8", Body::from_stream(chunks))
 }
 
-fn frame(stream: u8, data: &[u8]) -> Bytes {
-    let mut frame = BytesMut::with_capacity(8 + data.len());
-    frame.put_slice(&[stream, 0, 0, 0]);
-    frame.put_u32(u32::try_from(data.len()).unwrap_or(u32::MAX));
-    frame.put_slice(data);
-    frame.freeze()
+fn error_frame(error: ApiError) -> Bytes {
+    frame(3, &serde_json::to_vec(&error).expect("wire types always serialize to JSON"))
 }
 
 #[cfg(test)]

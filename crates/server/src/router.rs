@@ -1,6 +1,7 @@
 //! The router and the middleware that every request passes through.
 //!
-//! Outermost, [`trace`] adds the request ID, span and metrics and turns a panic into an error
+//! Docker's paths leave first ([`docker::serve`]). For all others,
+//! [`trace`] adds the request ID, span and metrics and turns a panic into an error
 //! response. Next, [`authenticate`] turns the connection's certificate into a [`Caller`]. Finally,
 //! on each route, [`guard`] is the single place that authorizes the caller and applies the timeout.
 
@@ -29,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::{
-    ServerConfig,
+    Relays, ServerConfig,
     api::{Api, Inner},
     caller::{Caller, Peer, unauthenticated},
-    openapi,
+    docker, openapi,
     respond::Failure,
     route::{Access, Route},
     routes, unread_body,
@@ -51,6 +52,7 @@ struct Rules {
 pub(crate) fn router(
     control: Control,
     runtime: Runtime,
+    relays: Relays,
     config: ServerConfig,
     stop: CancellationToken,
 ) -> Router {
@@ -58,7 +60,7 @@ pub(crate) fn router(
     let openapi = Bytes::from(openapi::text(&table));
     let limit = config.request_timeout;
     let revoked = config.revoked.clone();
-    let api = Api(Arc::new(Inner { control, runtime, config, stop, openapi }));
+    let api = Api(Arc::new(Inner { control, runtime, relays, config, stop, openapi }));
     let mut router = Router::new();
     for route in table {
         let Route { path, handler, .. } = route;
@@ -75,6 +77,7 @@ pub(crate) fn router(
         .layer(middleware::from_fn_with_state(revoked, authenticate))
         .layer(middleware::from_fn(unread_body::discard))
         .layer(middleware::from_fn(trace))
+        .layer(middleware::from_fn_with_state(api.clone(), docker::serve))
         .with_state(api)
 }
 
@@ -129,25 +132,26 @@ async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
+    match admit(&request, revoked) {
+        Ok(caller) => request.extensions_mut().insert(caller),
+        Err(failure) => return failure.into_response(),
+    };
+    next.run(request).await
+}
+
+/// Returns the caller if its certificate is valid and the request is not cross-origin.
+pub(crate) fn admit(request: &Request, revoked: RevocationList) -> Result<Caller, Failure> {
     let identity = match request.extensions().get::<Peer>() {
         Some(Ok(identity)) => Arc::clone(identity),
         Some(Err(reason)) => {
-            return Failure::new(Code::Unauthenticated, &**reason)
-                .hint("use a certificate issued by this cluster")
-                .into_response();
+            return Err(Failure::new(Code::Unauthenticated, &**reason)
+                .hint("use a certificate issued by this cluster"));
         }
-        None => return unauthenticated().into_response(),
+        None => return Err(unauthenticated()),
     };
     // The certificate was valid at the handshake, but may have expired or been revoked since.
-    let caller = match Caller::admit(identity, revoked) {
-        Ok(caller) => caller,
-        Err(failure) => return failure.into_response(),
-    };
-    if let Some(refusal) = foreign_origin(&request) {
-        return refusal.into_response();
-    }
-    request.extensions_mut().insert(caller);
-    next.run(request).await
+    let caller = Caller::admit(identity, revoked)?;
+    foreign_origin(request).map_or(Ok(caller), Err)
 }
 
 /// Rejects cross-origin requests, so that other sites cannot use a certificate installed in a

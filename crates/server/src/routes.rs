@@ -14,6 +14,7 @@ mod objects;
 mod placement;
 mod programs;
 mod reachability;
+mod relayed;
 mod replicas;
 mod streams;
 mod volumes;
@@ -142,6 +143,19 @@ fn replicas() -> Vec<Route> {
                 "Run a command in a new container alongside a replica, over a websocket (HTTP/1.1)",
             )
             .query::<ExecQuery>()
+            .media("application/octet-stream"),
+        Route::new(Change, M::GET, routes::FILES, "get_files", || get(relayed::get_files))
+            .summary("Read a file or directory of a container as a tar archive")
+            .query::<smr_wire::FilesQuery>()
+            .media(relayed::TAR),
+        Route::new(Change, M::PUT, routes::FILES, "put_files", || put(relayed::put_files))
+            .summary("Unpack a tar archive in a directory of a container")
+            .query::<smr_wire::FilesQuery>()
+            .body(relayed::TAR)
+            .no_timeout(),
+        Route::new(Change, M::GET, routes::PORT, "connect_port", || get(relayed::port))
+            .summary("Connect to a TCP port of a container, over a websocket (HTTP/1.1)")
+            .query::<smr_wire::PortQuery>()
             .media("application/octet-stream"),
         Route::new(Read, M::GET, routes::USAGE, "get_usage", || get(replicas::usage))
             .summary("Get the CPU and memory usage of nodes and replicas")

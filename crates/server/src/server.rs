@@ -7,7 +7,7 @@ use smr_control::{Control, Runtime};
 use smr_listener::{Error, Listener};
 use tokio_util::sync::CancellationToken;
 
-use crate::{InProcessApi, ServerConfig, connection, router::router};
+use crate::{InProcessApi, Relays, ServerConfig, connection, router::router};
 
 /// The running control API server. Dropping it does not stop it; call [`Server::shutdown`].
 pub struct Server {
@@ -30,10 +30,11 @@ impl Server {
         tls: Arc<TlsConfig>,
         control: Control,
         runtime: Runtime,
+        relays: Relays,
     ) -> Result<Self, Error> {
         let sockets = smr_listener::bind(&config.listen)?;
         let stop = CancellationToken::new();
-        let router = router(control, runtime, config.clone(), stop.clone());
+        let router = router(control, runtime, relays, config.clone(), stop.clone());
         let listener = connection::serve(sockets, Some(tls), &config, router.clone());
         let signals = listener.shutdown_signals().clone();
         let in_process = InProcessApi { router, http: connection::http(&config), signals };

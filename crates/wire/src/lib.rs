@@ -71,8 +71,8 @@ pub use placement::{
     PlannedReplica,
 };
 pub use replicas::{
-    Image, ImageList, LogQuery, ReplicaDetail, ReplicaList, ReplicaQuery, RestartQuery,
-    RestartResponse, StopResponse,
+    FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,
+    RestartQuery, RestartResponse, StopResponse,
 };
 pub use rollout::{
     HistoryEntry, RolloutAction, RolloutQuery, RolloutReplica, RolloutResponse, RolloutView,

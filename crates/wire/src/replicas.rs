@@ -83,6 +83,20 @@ pub struct LogQuery {
     pub timestamps: bool,
 }
 
+/// Parameters of a request for files.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FilesQuery {
+    /// The file or directory to read, or the directory in which to unpack the archive.
+    pub path: String,
+}
+
+/// Parameters of a connection to a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PortQuery {
+    /// The TCP port in the container.
+    pub port: u16,
+}
+
 /// Replicas that will restart.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RestartResponse {

@@ -34,6 +34,11 @@ pub const DEBUG: &str = "/api/v1/replicas/{group}/{replica}/debug";
 pub const EXEC: &str = "/api/v1/replicas/{group}/{replica}/exec";
 /// `GET`, websocket: run a command in a new container beside a replica ([`crate::ExecQuery`]).
 pub const RUN: &str = "/api/v1/replicas/{group}/{replica}/run";
+/// `GET` and `PUT`: files of a container as a tar archive ([`crate::FilesQuery`]).
+pub const FILES: &str = "/api/v1/replicas/{group}/{replica}/files";
+/// `GET`, websocket: a TCP connection to a port of a container ([`crate::PortQuery`]), with the
+/// messages of [`EXEC`].
+pub const PORT: &str = "/api/v1/replicas/{group}/{replica}/port";
 /// `GET`: events; newline-delimited JSON when `follow=true` ([`crate::EventQuery`]).
 pub const EVENTS: &str = "/api/v1/events";
 /// `GET`: changes of objects, replica statuses, nodes and rollouts, newline-delimited JSON

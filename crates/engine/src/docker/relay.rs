@@ -1,7 +1,11 @@
 //! Passes raw requests to the engine. Each gets its own connection, because many are streams or
 //! upgrades that could not return it to a pool.
 
-use http::{HeaderValue, Request, Response, Version, header};
+use futures_util::{
+    FutureExt as _,
+    future::{Either, select},
+};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use tokio::{
@@ -9,7 +13,10 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 
-use super::client::{Api, ApiVersion, Connection, Endpoint};
+use super::{
+    client::{Api, ApiVersion, Connection, Endpoint},
+    relay_body::MergedBody,
+};
 use crate::{Error, RelayBody};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -46,9 +53,21 @@ impl Connection {
         };
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection.with_upgrades());
-        let response = sender.send_request(request).await?;
-        Ok(response.map(|body| body.map_err(BoxError::from).boxed_unsync()))
+        let mut connection = connection.with_upgrades().map(drop).boxed().fuse();
+        let response = std::pin::pin!(sender.send_request(request));
+        let response = match select(response, &mut connection).await {
+            Either::Left((response, _)) => response?,
+            Either::Right(((), response)) => response.await?,
+        };
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            // The connection ends by handing its socket to the response.
+            if !futures_util::future::FusedFuture::is_terminated(&connection) {
+                connection.await;
+            }
+            return Ok(response.map(|_| RelayBody::default()));
+        }
+        let merged = |body| MergedBody::new(connection, body).map_err(BoxError::from);
+        Ok(response.map(|body| merged(body).boxed_unsync()))
     }
 }
 

@@ -1,13 +1,14 @@
 //! Starts the listeners: control API, Docker's API, dashboard, metrics and webhooks.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use smr_config::Config;
 use smr_control::{Control, EngineRelay, Runtime};
 use smr_docker_api::{DockerApi, SocketServer};
 use smr_network::Network;
-use smr_server::{Server, ServerConfig, start_telemetry, start_webhook};
+use smr_server::{DockerHandler, Relays, Server, ServerConfig, start_telemetry, start_webhook};
 
+use super::docker::{OnControlPort, start_socket};
 use crate::{
     dashboard::DashboardServer, identity::Identity, listen::bind_addresses, repository, telemetry,
     web_certificate::CertificateFiles,
@@ -18,6 +19,7 @@ pub(super) struct Apis {
     pub(super) server: Server,
     pub(super) pages: Option<DashboardServer>,
     docker_socket: Option<SocketServer>,
+    drain_timeout: Duration,
     /// The listeners for metrics and for webhooks.
     telemetry: Vec<smr_server::Telemetry>,
 }
@@ -32,7 +34,12 @@ impl Apis {
         engines: Arc<dyn EngineRelay>,
         certificate: Option<Arc<CertificateFiles>>,
     ) -> anyhow::Result<Self> {
+        let docker = || DockerApi::new(control.clone(), runtime.clone(), Arc::clone(&engines));
+        let docker = config.docker_api.enabled.then(docker);
+        let on_port = |api| Arc::new(OnControlPort(api)) as Arc<dyn DockerHandler>;
+        let relays = Relays { engines: Some(engines), docker: docker.clone().map(on_port) };
         let server_config = ServerConfig {
+            idle_timeout: docker.is_some().then_some(smr_docker_api::IDLE_TIMEOUT),
             body_limit: usize::try_from(config.api.body_limit).unwrap_or(usize::MAX),
             request_timeout: config.api.request_timeout,
             drain_timeout: config.api.drain_timeout,
@@ -43,7 +50,8 @@ impl Apis {
             ..ServerConfig::new(bind_addresses(&config.api.listen))
         };
         let tls = identity.tls.server_config()?;
-        let server = Server::start(server_config, tls, control.clone(), runtime.clone()).await?;
+        let server =
+            Server::start(server_config, tls, control.clone(), runtime.clone(), relays).await?;
         let bound = server.addresses().to_vec();
         let dashboard_server =
             DashboardServer::start(config, certificate, identity, control, server.in_process())?;
@@ -67,17 +75,11 @@ impl Apis {
             }
         }
         identity.ensure_local_context(control, &bound)?;
-        let docker = DockerApi::new(control.clone(), runtime, engines);
-        let docker_socket = config.docker_api.enabled.then(|| {
-            // The node is useful without the socket, and a user other than root cannot create it.
-            SocketServer::start(&config.docker_api.socket, docker)
-                .inspect_err(|error| tracing::warn!(%error, "cannot serve Docker's API on its socket; set `docker_api.socket`"))
-                .ok()
-        });
         Ok(Self {
             server,
             pages: dashboard_server,
-            docker_socket: docker_socket.flatten(),
+            docker_socket: docker.and_then(|api| start_socket(config, api)),
+            drain_timeout: config.api.drain_timeout,
             telemetry,
         })
     }
@@ -90,7 +92,7 @@ impl Apis {
             dashboard.shutdown().await;
         }
         if let Some(socket) = self.docker_socket {
-            socket.shutdown().await;
+            socket.shutdown(self.drain_timeout).await;
         }
         self.server.shutdown().await;
     }

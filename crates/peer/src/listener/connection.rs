@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     Body, caller,
+    connection::{CONNECTION_WINDOW, STREAM_WINDOW},
     protocol::{H1, H2},
 };
 
@@ -29,10 +30,6 @@ use crate::{
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// HTTP/2 ping interval and timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// HTTP/2 flow control window per stream.
-const STREAM_WINDOW: u32 = 4 << 20;
-/// HTTP/2 flow control window per connection.
-const CONNECTION_WINDOW: u32 = 16 << 20;
 
 /// Adds the supported ALPN protocols to the TLS configurations.
 pub(super) fn with_protocols(tls: Tls) -> Tls {

@@ -36,6 +36,8 @@ pub(super) struct Peer {
     pub(super) raft: Arc<Connection>,
     pub(super) snapshot: Arc<Connection>,
     pub(super) api: Arc<Connection>,
+    /// For requests of users, so that their streams never delay those of the node.
+    pub(super) proxied: Arc<Connection>,
 }
 
 impl AddressBook {
@@ -111,14 +113,15 @@ impl AddressBook {
             Some(known) => (known.counters.clone(), known.target.traffic.clone()),
             None => (Arc::<Counters>::default(), Arc::<Traffic>::default()),
         };
-        let (raft, snapshot, api) = match known {
+        let (raft, snapshot, api, proxied) = match known {
             Some(it) if it.target.address == address => {
-                (it.raft.clone(), it.snapshot.clone(), it.api.clone())
+                (it.raft.clone(), it.snapshot.clone(), it.api.clone(), it.proxied.clone())
             }
             _ => (
                 Arc::new(Connection::new(KeepAlive::SHORT)),
                 Arc::new(Connection::new(KeepAlive::LONG)),
                 Arc::new(Connection::new(KeepAlive::LONG)),
+                Arc::new(Connection::new(KeepAlive::PROXIED)),
             ),
         };
         let (timeout, tls, revoked) = (self.timeout, self.tls.clone(), self.revoked.clone());
@@ -131,6 +134,7 @@ impl AddressBook {
             raft,
             snapshot,
             api,
+            proxied,
         })
     }
 }

@@ -65,7 +65,7 @@ impl Peers {
         uri.scheme = Some(http::uri::Scheme::HTTPS);
         uri.authority = Some(http::uri::Authority::from_static("node"));
         parts.uri = Uri::from_parts(uri).unwrap_or_default();
-        let response = peer.api.send(&peer.target, Request::from_parts(parts, body)).await?;
+        let response = peer.proxied.send(&peer.target, Request::from_parts(parts, body)).await?;
         self.relay_response(peer, response).await
     }
 

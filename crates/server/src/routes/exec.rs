@@ -73,20 +73,28 @@ async fn open(
         return Err(Failure::new(Code::BadRequest, message).hint("use `[\"ls\", \"-l\"]`"));
     }
     let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
-    let (mut parts, _) = request.into_parts();
-    let upgrade =
-        WebSocketUpgrade::from_request_parts(&mut parts, &api).await.map_err(|rejection| {
-            let message = format!("not a websocket request: {}", rejection.body_text());
-            Failure::new(Code::BadRequest, message).hint("connect with a websocket over HTTP/1.1")
-        })?;
+    let upgrade = websocket(&api, request).await?;
     let (replicas, is_forwarded) = (&api.runtime.replicas, caller.role().is_node());
     let session = match container {
         Container::Running => replicas.exec(&replica, query, is_forwarded).await?,
         Container::New => replicas.run(&replica, query, is_forwarded).await?,
     };
-    let end = api.stream_end(caller);
+    Ok(serve(upgrade, session, api.stream_end(caller)))
+}
+
+/// Checks that the request asks for a websocket.
+pub(super) async fn websocket(api: &Api, request: Request) -> Result<WebSocketUpgrade, Failure> {
+    let (mut parts, _) = request.into_parts();
+    WebSocketUpgrade::from_request_parts(&mut parts, api).await.map_err(|rejection| {
+        let message = format!("not a websocket request: {}", rejection.body_text());
+        Failure::new(Code::BadRequest, message).hint("connect with a websocket over HTTP/1.1")
+    })
+}
+
+/// Accepts the websocket and connects it to the session.
+pub(super) fn serve(upgrade: WebSocketUpgrade, session: ExecSession, end: StreamEnd) -> Response {
     let upgrade = upgrade.max_message_size(MAX_MESSAGE).max_frame_size(MAX_MESSAGE);
-    Ok(upgrade.on_upgrade(move |socket| run(socket, session, end)))
+    upgrade.on_upgrade(move |socket| run(socket, session, end))
 }
 
 /// Relays input and output until the command exits, the client disconnects or loses access, or the

@@ -93,9 +93,14 @@ pub(super) async fn logs(
         let message = "logs of previous init containers are not kept";
         return Err(Failure::new(Code::BadRequest, message).hint("use `previous` without `init`"));
     }
-    let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
-    let chunks = api.runtime.replicas.logs(&replica, &query, caller.role().is_node()).await?;
-    let mut response = respond::frames(chunks, api.stream_end(caller));
+    let status = api.control.find_replica(&path.group, &path.replica).await?;
+    let mut response = if let Some(log) = super::relayed::logs(&api, &caller, &status, &query).await
+    {
+        log
+    } else {
+        let chunks = api.runtime.replicas.logs(&status.key, &query, caller.role().is_node());
+        respond::frames(chunks.await?, api.stream_end(caller))
+    };
     response
         .headers_mut()
         .insert(routes::LOG_FILTERS_HEADER, HeaderValue::from_static("until,find"));

@@ -13,7 +13,7 @@ const READ: &str = "viewer operator admin node";
 const CHANGE: &str = "operator admin";
 
 /// Method, path and allowed roles of every API route.
-const ROUTES: [(&str, &str, &str); 74] = [
+const ROUTES: [(&str, &str, &str); 77] = [
     ("POST", routes::APPLY, CHANGE),
     ("POST", routes::APPLY_PACKS, CHANGE),
     ("POST", routes::REMOVE, CHANGE),
@@ -30,6 +30,9 @@ const ROUTES: [(&str, &str, &str); 74] = [
     ("GET", "/api/v1/replicas/g/g-web-1/debug", READ),
     ("GET", "/api/v1/replicas/g/g-web-1/exec", "operator admin node"),
     ("GET", "/api/v1/replicas/g/g-web-1/run", "operator admin node"),
+    ("GET", "/api/v1/replicas/g/g-web-1/files", CHANGE),
+    ("PUT", "/api/v1/replicas/g/g-web-1/files", CHANGE),
+    ("GET", "/api/v1/replicas/g/g-web-1/port", CHANGE),
     ("GET", routes::EVENTS, READ),
     ("GET", routes::WATCH, READ),
     ("GET", routes::CLUSTER, READ),

@@ -100,7 +100,10 @@ pub(crate) async fn lab_over(bootstrap: bool, change: impl FnOnce(&mut ServerCon
     let runtime = Arc::new(Pretend::default());
     let tls = TlsMaterial::new(&credentials).unwrap().with_revocation(revoked.clone());
     let tls = tls.server_config().unwrap();
-    let server = Server::start(config, tls, control.clone(), runtime.all()).await.unwrap();
+    let server =
+        Server::start(config, tls, control.clone(), runtime.all(), smr_server::Relays::default())
+            .await
+            .unwrap();
     let address = server.addresses()[0];
     Lab { control, authority, runtime, server, address, revoked, dir }
 }
