@@ -16,7 +16,7 @@ use tokio::{
 
 use crate::{
     convert::{container_details, observed_container, problem},
-    image_source::{ImageSource, NeededImage, local_name},
+    image_source::{ImageSource, NeededImage, is_image_id, local_name},
     network::NodeNetwork,
     past_logs::PastLogs,
     probes,
@@ -153,7 +153,7 @@ impl Executor {
         let resolver_ready = network.wait_for(|network| network.is_resolver_ready(&spec));
         let _ = tokio::time::timeout(RESOLVER_TIMEOUT, resolver_ready).await;
         network.borrow().configure(key, &mut spec);
-        if spec.image.contains('@')
+        if (spec.image.contains('@') || is_image_id(&spec.image))
             && let Some(name) = local_name(engine, &spec.image).await.map_err(failed)?
         {
             spec.image = name;

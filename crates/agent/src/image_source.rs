@@ -4,6 +4,7 @@ mod choice;
 mod offers;
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     io,
     sync::{
@@ -17,13 +18,17 @@ use futures_util::StreamExt;
 use smr_control::{Control, PushedImage};
 use smr_engine::{Archive, ContainerEngine, Error, Progress, PullFailure, PullProgress};
 use smr_model::{
-    ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, copy_name, registry_of,
+    ImageOffer, ImageQuery, ImageRequest, RegistryAuth, ReplicaKey, annotations, copy_name,
+    registry_of,
 };
 use smr_reconcile::{ActionError, ActionErrorKind};
 
 use self::choice::{Choice, choose};
 pub use self::offers::image_offers;
 use crate::convert::{error_chain, problem};
+
+/// The repository for copies of images that were requested by id.
+const UNNAMED_REPOSITORY: &str = "smr.invalid/image";
 
 /// A node that has images.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,35 +93,46 @@ impl ImageSource {
     ) -> Result<(), ActionError> {
         let image = needed.image;
         let existing = local_name(&*self.engine, image).await.map_err(|error| problem(&error))?;
-        let pushed = self.control.pushed_image(image).unwrap_or_else(|error| {
+        // As on a single engine, a Docker client needs no login to run an image that is present.
+        let is_from_docker = self.is_from_docker(needed.replica).await;
+        let tagged = self.control.tagged_image(image).unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read the push record of image `{image}`");
             None
         });
+        let tagged = tagged.filter(|it| is_from_docker || it.registry_digest.is_empty());
+        let pushed = tagged.as_ref().filter(|it| it.registry_digest.is_empty());
+        let from_registry = needed.from_registry && !is_image_id(image);
+        let may_copy = |error: &Error| is_from_docker || may_copy_from_peers(image, error);
         let mut pull_error = None;
-        if needed.from_registry && pushed.is_none() {
+        if from_registry && pushed.is_none() {
             match self.pull(needed, progress).await {
                 Ok(()) => return Ok(()),
                 // Do not try other nodes if this pull only checked for a newer version, or if the
                 // error rules it out.
-                Err(error) if existing.is_some() || !may_copy_from_peers(image, &error) => {
+                Err(error) if existing.is_some() || !may_copy(&error) => {
                     return Err(problem(&error));
                 }
                 Err(error) => pull_error = Some(problem(&error)),
             }
         }
-        let why = match self.copy(needed, pushed.as_ref(), progress).await {
+        let why = match self.copy(needed, tagged.as_ref(), progress).await {
             Ok(true) => return Ok(()),
             Ok(false) => String::new(),
             Err(why) => format!("; copying it from another node failed: {why}"),
         };
         let Some(mut pull_error) = pull_error else {
-            if needed.from_registry && self.pull(needed, progress).await.is_ok() {
+            if from_registry && self.pull(needed, progress).await.is_ok() {
                 return Ok(());
             }
-            return Err(missing_image_error(image, pushed.as_ref(), &why));
+            return Err(missing_image_error(image, pushed, &why));
         };
         pull_error.message.push_str(&why);
         Err(pull_error)
+    }
+
+    async fn is_from_docker(&self, replica: &ReplicaKey) -> bool {
+        let object = self.control.object(&replica.object()).await.ok().flatten();
+        object.is_some_and(|it| it.definition.meta.annotations.contains_key(annotations::DOCKER_ID))
     }
 
     async fn pull(&self, needed: &NeededImage<'_>, progress: Progress<'_>) -> Result<(), Error> {
@@ -136,7 +152,7 @@ impl ImageSource {
     ) -> Result<bool, String> {
         let Some(peers) = &self.others else { return Ok(false) };
         let _turn = self.copy_lock.lock().await;
-        let image = needed.image;
+        let image = &*with_repository(needed.image);
         if local_name(&*self.engine, image).await.map_err(|error| error_chain(&error))?.is_some() {
             return Ok(true);
         }
@@ -144,7 +160,7 @@ impl ImageSource {
         let query =
             ImageQuery { image: image.to_owned(), group: group.clone(), name: name.clone() };
         let found = peers.find(&query).await;
-        let pushed = pushed.map(|pushed| pushed.digest.as_str());
+        let pushed = pushed.map(PushedImage::pinned_digest);
         let Some(Choice { holders, warning }) = choose(image, &found, pushed) else {
             return Ok(false);
         };
@@ -152,7 +168,7 @@ impl ImageSource {
         for (holder, offer) in holders {
             let copied = async {
                 let id = self.copy_from(peers.as_ref(), &holder, &offer, progress).await?;
-                self.tag(&id, image, pushed).await.map_err(|error| error_chain(&error))
+                self.tag(&id, image, &offer, pushed).await.map_err(|error| error_chain(&error))
             };
             match copied.await {
                 Ok(()) => {
@@ -242,7 +258,13 @@ impl ImageSource {
     }
 
     /// Tags a copied image with the names it is looked up by.
-    async fn tag(&self, id: &str, image: &str, pushed: Option<&str>) -> Result<(), Error> {
+    async fn tag(
+        &self,
+        id: &str,
+        image: &str,
+        offer: &ImageOffer,
+        pushed: Option<&str>,
+    ) -> Result<(), Error> {
         let (name, digest) = match image.split_once('@') {
             Some((name, digest)) => (name, Some(digest)),
             None => (image, None),
@@ -250,16 +272,29 @@ impl ImageSource {
         // For a pinned image, keep an existing local tag, which may refer to another image. The
         // last pushed image always gets the tag.
         let has_tag = digest.is_none() || digest == pushed;
-        if has_tag || !self.engine.image_present(name).await? {
+        if name != UNNAMED_REPOSITORY && (has_tag || !self.engine.image_present(name).await?) {
             self.engine.tag_image(id, name).await?;
         }
-        if digest.is_some_and(|digest| digest != id)
-            && let Some(copy) = copy_name(image)
+        // The two image stores give one image different ids, so keep the original one in a tag.
+        let digest = digest.unwrap_or(&offer.digest);
+        if digest != id
+            && let Some(copy) = copy_name(&format!("{name}@{digest}"))
         {
             self.engine.tag_image(id, &copy).await?;
         }
         Ok(())
     }
+}
+
+/// Returns whether a reference is an image id, as in `docker run sha256:...`.
+pub(crate) fn is_image_id(image: &str) -> bool {
+    image.starts_with("sha256:")
+}
+
+/// Turns an image id into a reference with a digest, which can be looked up and copied like a pinned
+/// image.
+fn with_repository(image: &str) -> Cow<'_, str> {
+    if is_image_id(image) { format!("{UNNAMED_REPOSITORY}@{image}").into() } else { image.into() }
 }
 
 /// Returns the name under which the engine has an image, or `None`. Images copied from other nodes
@@ -271,6 +306,7 @@ pub(crate) async fn local_name(
     if engine.image_present(image).await? {
         return Ok(Some(image.to_owned()));
     }
+    let image = &*with_repository(image);
     let Some((name, digest)) = image.split_once('@') else { return Ok(None) };
     if engine.image_content(name).await?.is_some_and(|found| found.id == digest) {
         return Ok(Some(name.to_owned()));
@@ -305,6 +341,7 @@ fn missing_image_error(image: &str, pushed: Option<&PushedImage>, why: &str) -> 
              image forget {}` to use the image from its registry",
             pushed.node, pushed.image
         ),
+        None if is_image_id(image) => format!("no reachable node has image `{image}`"),
         None => format!("image `{image}` is not on this node and pullPolicy is Never"),
     };
     let (kind, code) = (ActionErrorKind::ImageMissing, "ImageMissing".to_owned());

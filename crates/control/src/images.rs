@@ -16,7 +16,10 @@ use smr_reconcile::{NodeFacts, render};
 use smr_wire::{FieldChange, Warning};
 
 use crate::{
-    Control, Error, control::now, digests::Digests, pushed_images::pushed_digests_of,
+    Control, Error,
+    control::now,
+    digests::Digests,
+    pushed_images::{is_from_docker, pushed_digests_of},
     registries::Registries,
 };
 
@@ -76,9 +79,21 @@ impl Control {
             }
             _ => false,
         };
-        let mut candidates = definitions.iter().filter(is_candidate).peekable();
+        // A Docker client pulls before it creates a container, so the registry is not asked again.
+        let (from_docker, others): (Vec<_>, Vec<_>) =
+            definitions.iter().partition(|it| is_from_docker(it) && ask != ResolvePolicy::Forced);
+        let mut found = BTreeMap::<ObjectKey, Digests>::new();
+        for definition in
+            from_docker.into_iter().filter(|it| matches!(it.spec, Spec::Containers(..)))
+        {
+            let digests = self.new_docker_digests(definition).await?;
+            if !digests.is_empty() {
+                found.insert(definition.key(), digests);
+            }
+        }
+        let mut candidates = others.into_iter().filter(is_candidate).peekable();
         if candidates.peek().is_none() {
-            return Ok(Default::default());
+            return Ok((found, Vec::new()));
         }
         let objects = self.objects().await?.objects;
         let stored = objects.iter().map(|object| (object.key(), object.definition.clone()));
@@ -86,7 +101,7 @@ impl Control {
         let mut known = stored.clone();
         known.extend(definitions.iter().map(|it| (it.key(), it.clone())));
         let node = NodeFacts { name: self.node_name().to_owned(), is_origin: false };
-        let (mut queries, mut found) = (BTreeMap::new(), BTreeMap::<ObjectKey, Digests>::new());
+        let mut queries = BTreeMap::new();
         for definition in candidates {
             let mut definition = definition.clone();
             definition.meta.owner = owner.cloned();

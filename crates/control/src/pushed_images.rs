@@ -1,11 +1,15 @@
-//! Image tags pushed directly to the cluster, and registry credentials.
+//! Image tags that mean one image on all nodes, and registry credentials.
+//!
+//! A tag that was pushed to the cluster applies to every object. One that a Docker client pulled
+//! applies only to the containers of Docker clients, so other objects still follow the registry.
 
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use smr_model::{
-    Definition, ObjectKey, RegistryAuth, Spec, full_image_name, registry_login, registry_of,
+    Definition, ObjectKey, RegistryAuth, Spec, annotations, full_image_name, registry_login,
+    registry_of,
 };
 use smr_state::{Op, RangeQuery, Txn};
 
@@ -17,7 +21,11 @@ use crate::{
     keyspace,
 };
 
-/// An image pushed to the cluster.
+/// Prefix of the tags that Docker clients pulled. Older versions would take them for pushed tags if
+/// they shared a prefix.
+const PULLED_IMAGES: &str = "/smr/pulled-image/";
+
+/// An image pushed or pulled to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PushedImage {
@@ -25,6 +33,9 @@ pub struct PushedImage {
     pub image: String,
     /// Its identity: the image id on the engine that it was pushed to.
     pub digest: String,
+    /// Its digest in the registry if it was pulled, otherwise empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub registry_digest: String,
     /// Time of the push.
     pub time: Timestamp,
     /// Name of the node that it was pushed to.
@@ -33,11 +44,36 @@ pub struct PushedImage {
     pub by: String,
 }
 
+impl PushedImage {
+    /// Returns the digest that containers are pinned to. With a registry's digest, each node can
+    /// pull the image for its own platform.
+    pub fn pinned_digest(&self) -> &str {
+        if self.registry_digest.is_empty() { &self.digest } else { &self.registry_digest }
+    }
+}
+
+/// Returns whether a Docker client created the object.
+pub(crate) fn is_from_docker(definition: &Definition) -> bool {
+    definition.meta.annotations.contains_key(annotations::DOCKER_ID)
+}
+
+fn pushed_key(image: &str) -> String {
+    keyspace::image(&full_image_name(image))
+}
+
+fn pulled_key(image: &str) -> String {
+    pushed_key(image).replacen(keyspace::IMAGES, PULLED_IMAGES, 1)
+}
+
 /// Pushed images by fully qualified name.
 pub(crate) type PushedImages = BTreeMap<String, PushedImage>;
 
-/// Returns the digests of those images of a definition that were pushed to the cluster.
+/// Returns the digests of those images of a definition that were pushed to the cluster. The
+/// container of a Docker client has none, because it keeps the image that it was created from.
 pub(crate) fn pushed_digests_of(definition: &Definition, pushed: &PushedImages) -> Digests {
+    if is_from_docker(definition) {
+        return Digests::new();
+    }
     let found = images(definition).into_iter().filter(|image| !image.contains('@'));
     let found = found.filter_map(|image| {
         let digest = pushed.get(&full_image_name(&image))?.digest.clone();
@@ -49,13 +85,49 @@ pub(crate) fn pushed_digests_of(definition: &Definition, pushed: &PushedImages) 
 impl Control {
     /// Returns the pushed image for a tag, from the local copy.
     pub fn pushed_image(&self, image: &str) -> Result<Option<PushedImage>, Error> {
-        let found = self.record(&keyspace::image(&full_image_name(image)))?;
+        let found = self.record(&pushed_key(image))?;
         Ok(found.map(|(image, _)| image))
+    }
+
+    /// Returns the pushed or pulled image for a tag, from the local copy.
+    pub fn tagged_image(&self, image: &str) -> Result<Option<PushedImage>, Error> {
+        match self.pushed_image(image)? {
+            None => Ok(self.record(&pulled_key(image))?.map(|(image, _)| image)),
+            pushed => Ok(pushed),
+        }
+    }
+
+    /// Returns all pushed and pulled images by fully qualified name.
+    pub fn tagged_images(&self) -> Result<BTreeMap<String, PushedImage>, Error> {
+        let mut images = self.images_under(PULLED_IMAGES)?;
+        images.extend(self.pushed_images()?);
+        Ok(images)
+    }
+
+    /// Returns the digests for the images that a Docker client's container does not have yet.
+    pub(crate) async fn new_docker_digests(
+        &self,
+        definition: &Definition,
+    ) -> Result<Digests, Error> {
+        let stored = self.object(&definition.key()).await?;
+        let known = stored.map(|stored| images(&stored.definition)).unwrap_or_default();
+        let mut digests = Digests::new();
+        for image in images(definition) {
+            let is_new_tag = !image.contains('@') && !known.contains(&image);
+            if is_new_tag && let Some(tagged) = self.tagged_image(&image)? {
+                digests.insert(image, tagged.pinned_digest().to_owned());
+            }
+        }
+        Ok(digests)
     }
 
     /// Returns all pushed images by fully qualified name.
     pub fn pushed_images(&self) -> Result<BTreeMap<String, PushedImage>, Error> {
-        let found = self.scan(RangeQuery::prefix(keyspace::IMAGES))?;
+        self.images_under(keyspace::IMAGES)
+    }
+
+    fn images_under(&self, prefix: &str) -> Result<PushedImages, Error> {
+        let found = self.scan(RangeQuery::prefix(prefix))?;
         // Skip unreadable records; pushing again repairs them.
         let images = found.kvs.iter().filter_map(|kv| serde_json::from_slice(&kv.value).ok());
         Ok(images.map(|it: PushedImage| (full_image_name(&it.image), it)).collect())
@@ -72,13 +144,23 @@ impl Control {
         let pushed = PushedImage {
             image: image.to_owned(),
             digest: digest.to_owned(),
+            registry_digest: String::new(),
             time: now(),
             node: self.node_name().to_owned(),
             by: actor.name.clone(),
         };
-        let put = Op::put(keyspace::image(&full_image_name(image)), encode(&pushed));
-        self.inner.store.txn(Txn::new().then(put)).await?;
+        self.record_tagged_image(&pushed).await?;
         Ok(pushed)
+    }
+
+    /// Points a tag at an image, replacing any earlier push or pull of that tag.
+    pub async fn record_tagged_image(&self, image: &PushedImage) -> Result<(), Error> {
+        let (pushed, pulled) = (pushed_key(&image.image), pulled_key(&image.image));
+        let (key, other) =
+            if image.registry_digest.is_empty() { (pushed, pulled) } else { (pulled, pushed) };
+        let txn = Txn::new().then(Op::put(key, encode(image))).then(Op::delete(other));
+        self.inner.store.txn(txn).await?;
+        Ok(())
     }
 
     /// Returns the objects that use the pushed tag but keep running another image until they are
@@ -102,13 +184,14 @@ impl Control {
         Ok(outdated)
     }
 
-    /// Deletes a pushed tag, so that it resolves through its registry again. Returns whether it
+    /// Deletes a pushed or pulled tag, so that it resolves through its registry again. Returns whether it
     /// existed.
     pub async fn forget_pushed_image(&self, image: &str) -> Result<bool, Error> {
         self.linearizable().await?;
-        let is_known = self.pushed_image(image)?.is_some();
-        let key = keyspace::image(&full_image_name(image));
-        self.inner.store.txn(Txn::new().then(Op::delete(key))).await?;
+        let is_known = self.tagged_image(image)?.is_some();
+        let txn =
+            Txn::new().then(Op::delete(pushed_key(image))).then(Op::delete(pulled_key(image)));
+        self.inner.store.txn(txn).await?;
         Ok(is_known)
     }
 

@@ -29,12 +29,13 @@ pub struct DockerApi {
     pub(crate) runtime: Runtime,
     pub(crate) engines: Arc<dyn EngineRelay>,
     pub(crate) image_configs: Arc<crate::inspect::ImageConfigs>,
+    pub(crate) pulls: Arc<crate::images::RecentPulls>,
 }
 
 impl DockerApi {
     /// Creates the API.
     pub fn new(control: Control, runtime: Runtime, engines: Arc<dyn EngineRelay>) -> Self {
-        Self { control, runtime, engines, image_configs: Arc::default() }
+        Self { control, runtime, engines, image_configs: Arc::default(), pulls: Arc::default() }
     }
 
     /// Returns whether a path belongs to Docker's API, whether or not the cluster supports it.

@@ -5,6 +5,7 @@
 
 mod filters;
 pub mod identity;
+pub mod images;
 pub mod network;
 mod query;
 pub mod resource;

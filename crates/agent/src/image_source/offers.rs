@@ -1,7 +1,7 @@
 //! Answers other nodes' queries for images.
 
 use smr_engine::{Container, ContainerEngine, Error, Image};
-use smr_model::{ImageOffer, ImageQuery, copied_digest, copy_name, full_image_name};
+use smr_model::{ImageOffer, ImageQuery, copied_digest, full_image_name};
 
 /// Returns the local images that match a query.
 ///
@@ -39,10 +39,9 @@ fn matching(query: &ImageQuery, images: &[Image], containers: &[Container]) -> V
     let is_match = |image: &Image, replicas: usize| match requested.split_once('@') {
         _ if requested.is_empty() => true,
         Some((_, digest)) => {
-            let copy = copy_name(requested);
             image.id == digest
                 || image.digests.iter().any(|it| it.ends_with(&format!("@{digest}")))
-                || image.references.iter().any(|it| Some(it) == copy.as_ref())
+                || image.references.iter().any(|it| copied_digest(it).as_deref() == Some(digest))
         }
         None => {
             let name = full_image_name(requested);

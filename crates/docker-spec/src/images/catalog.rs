@@ -1,0 +1,291 @@
+//! Merges the image lists of all engines.
+//!
+//! Engines disagree in two ways. A tag can point to different images: then the cluster's record of
+//! the tag decides, or else the node with the lowest id. And the two image stores give one image
+//! different ids: then a shared registry digest or the internal tag of a copy shows that it is one.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use serde_json::Value;
+use smr_model::copied_digest;
+
+use super::reference::{UNNAMED_REPOSITORY, familiar_name, id_prefix, repository};
+use crate::InvalidRequest;
+
+/// An image on one engine.
+#[derive(Debug, Clone, PartialEq)]
+pub struct EngineImage {
+    /// The id of the engine's node.
+    pub node: u64,
+    /// The id on that engine.
+    pub id: String,
+    /// Its tags, without internal ones.
+    pub tags: Vec<String>,
+    /// The internal tags of a copy.
+    pub internal_tags: Vec<String>,
+    /// Its `repository@digest` references.
+    pub repo_digests: Vec<String>,
+    /// The engine's description, from a list or from `inspect`.
+    pub json: Value,
+}
+
+impl EngineImage {
+    /// Reads an engine's description of an image.
+    pub fn new(node: u64, json: Value) -> Self {
+        let names = |field: &str| {
+            let names = json[field].as_array().into_iter().flatten().filter_map(Value::as_str);
+            names.filter(|name| !name.starts_with("<none>")).map(str::to_owned).collect::<Vec<_>>()
+        };
+        // The containerd store lists the digest reference of an image without a tag as a tag.
+        let tags = names("RepoTags").into_iter().filter(|name| !name.contains('@'));
+        let (internal_tags, tags) = tags.partition(|name| copied_digest(name).is_some());
+        let mut repo_digests = names("RepoDigests");
+        repo_digests.retain(|name| repository(name) != UNNAMED_REPOSITORY);
+        let id = json["Id"].as_str().unwrap_or_default().to_owned();
+        Self { node, id, tags, internal_tags, repo_digests, json }
+    }
+
+    /// Returns the digest by which the image was copied here, if that is not its id.
+    fn original_id(&self) -> Option<String> {
+        self.internal_tags
+            .iter()
+            .filter_map(|it| copied_digest(it))
+            .filter(|it| *it != self.id)
+            .min()
+    }
+
+    /// Returns whether it came from an engine that knows it by another id.
+    pub fn is_copy(&self) -> bool {
+        self.original_id().is_some()
+    }
+
+    /// Returns the id that clients see if this engine decides what a tag means.
+    pub fn cluster_id(&self) -> String {
+        self.original_id().unwrap_or_else(|| self.id.clone())
+    }
+
+    /// Orders the engines that have a tag without a record. The lowest decides; a copy comes last,
+    /// so that making one changes no id.
+    pub fn rank(&self) -> (bool, u64) {
+        (self.is_copy(), self.node)
+    }
+
+    /// Returns every digest that identifies the image.
+    pub fn digests(&self) -> impl Iterator<Item = String> {
+        let pulled =
+            self.repo_digests.iter().filter_map(|it| Some(it.split_once('@')?.1.to_owned()));
+        let copied = self.internal_tags.iter().filter_map(|it| copied_digest(it));
+        std::iter::once(self.id.clone()).chain(pulled).chain(copied)
+    }
+
+    /// Returns the image's labels.
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        serde_json::from_value(self.json["Labels"].clone()).unwrap_or_default()
+    }
+}
+
+/// The cluster's record of a tag.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TaggedImage {
+    /// The id that clients see.
+    pub id: String,
+    /// The digest in the registry if it was pulled, otherwise empty.
+    pub registry_digest: String,
+}
+
+/// An image as clients see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Image {
+    /// The id, which is the same on whichever node is asked.
+    pub id: String,
+    /// The tags that mean this image.
+    pub tags: Vec<String>,
+    /// The nodes that have it, or run their own image under one of its tags.
+    pub nodes: BTreeSet<u64>,
+    /// Equal for images with the same content.
+    pub(super) group: usize,
+}
+
+/// The images of the cluster.
+#[derive(Debug, Clone)]
+pub struct Catalog {
+    pub(super) images: Vec<Image>,
+    /// The images of the engines by group, each group in the order of [`EngineImage::rank`].
+    pub(super) groups: BTreeMap<usize, Vec<EngineImage>>,
+}
+
+impl Catalog {
+    /// Merges the images of all engines. `records` has the recorded tags by familiar name. A recorded
+    /// tag whose image no engine has does not exist.
+    pub fn new(mut found: Vec<EngineImage>, records: &BTreeMap<String, TaggedImage>) -> Self {
+        found.sort_by_key(EngineImage::rank);
+        let group_of = group_by_digest(&found);
+        let mut tags: BTreeMap<String, (String, usize, BTreeSet<u64>)> = BTreeMap::new();
+        for (tag, record) in records {
+            let group = group_of.get(&record.id).or_else(|| group_of.get(&record.registry_digest));
+            tags.extend(group.map(|it| (tag.clone(), (record.id.clone(), *it, BTreeSet::new()))));
+        }
+        let mut groups: BTreeMap<usize, Vec<EngineImage>> = BTreeMap::new();
+        for image in found {
+            let group = group_of[&image.id];
+            for tag in image.tags.iter().filter(|tag| !records.contains_key(*tag)) {
+                let first = || (image.cluster_id(), group, BTreeSet::new());
+                tags.entry(tag.clone()).or_insert_with(first).2.insert(image.node);
+            }
+            groups.entry(group).or_default().push(image);
+        }
+        let new_image = |id: &String, group: usize| {
+            let nodes = groups[&group].iter().map(|it| it.node).collect();
+            Image { id: id.clone(), tags: Vec::new(), nodes, group }
+        };
+        let mut images: BTreeMap<String, Image> = BTreeMap::new();
+        let mut untagged: BTreeSet<usize> = groups.keys().copied().collect();
+        for (tag, (id, group, nodes)) in tags {
+            let image = images.entry(id).or_insert_with_key(|id| new_image(id, group));
+            image.tags.push(tag);
+            image.nodes.extend(nodes);
+            untagged.remove(&group);
+        }
+        let untagged = untagged.into_iter().map(|it| new_image(&groups[&it][0].cluster_id(), it));
+        let images = images.into_values().chain(untagged).collect();
+        Self { images, groups }
+    }
+
+    /// Returns all images.
+    pub fn images(&self) -> &[Image] {
+        &self.images
+    }
+
+    /// Returns the image on each engine that has it. The list is never empty.
+    pub fn holders(&self, image: &Image) -> &[EngineImage] {
+        &self.groups[&image.group]
+    }
+
+    /// Returns whether a digest or any engine's id identifies the image.
+    pub fn has_digest(&self, image: &Image, digest: &str) -> bool {
+        image.id == digest
+            || self.holders(image).iter().any(|it| it.digests().any(|it| it == digest))
+    }
+
+    /// Returns the image's `repository@digest` references.
+    pub fn repo_digests(&self, image: &Image) -> BTreeSet<&str> {
+        self.holders(image).iter().flat_map(|it| &it.repo_digests).map(String::as_str).collect()
+    }
+
+    /// Returns the image with this tag.
+    pub fn tagged(&self, reference: &str) -> Option<&Image> {
+        let tag = familiar_name(reference);
+        let is_tag = !reference.contains('@');
+        self.images.iter().find(|image| is_tag && image.tags.contains(&tag))
+    }
+
+    /// Finds an image by tag, by digest, or by a unique prefix of its id on any engine.
+    pub fn find(&self, reference: &str) -> Result<Option<&Image>, InvalidRequest> {
+        if let Some((_, digest)) = reference.split_once('@') {
+            return Ok(self.images.iter().find(|image| self.has_digest(image, digest)));
+        }
+        if let Some(image) = self.tagged(reference) {
+            return Ok(Some(image));
+        }
+        let Some(digits) = id_prefix(reference) else { return Ok(None) };
+        let prefix = format!("sha256:{digits}");
+        let own = self.images.iter().filter(|image| image.id.starts_with(&prefix));
+        let on_engine =
+            |image: &&Image| self.holders(image).iter().any(|it| it.id.starts_with(&prefix));
+        let mut matches = own.chain(self.images.iter().filter(on_engine));
+        let first = matches.next();
+        if first.is_some_and(|first| matches.any(|other| other.group != first.group)) {
+            return Err(InvalidRequest(format!(
+                "multiple IDs found with provided prefix: {reference}"
+            )));
+        }
+        Ok(first)
+    }
+}
+
+/// Gives the same number to all digests of images that share one, directly or through others.
+fn group_by_digest(images: &[EngineImage]) -> HashMap<String, usize> {
+    let mut parents: Vec<usize> = (0..images.len()).collect();
+    let root = |parents: &[usize], mut index: usize| {
+        while parents[index] != index {
+            index = parents[index];
+        }
+        index
+    };
+    let mut groups = HashMap::new();
+    for (index, image) in images.iter().enumerate() {
+        for digest in image.digests() {
+            let other = root(&parents, *groups.entry(digest).or_insert(index));
+            let own = root(&parents, index);
+            parents[own.max(other)] = own.min(other);
+        }
+    }
+    groups.into_iter().map(|(digest, index)| (digest, root(&parents, index))).collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::images::internal_name;
+
+    /// Returns an id that repeats one digit.
+    pub(crate) fn id(digit: char) -> String {
+        format!("sha256:{}", digit.to_string().repeat(64))
+    }
+
+    /// Returns an image with these tags and digest references.
+    pub(crate) fn on(node: u64, digit: char, names: &[&str]) -> EngineImage {
+        let (digests, tags): (Vec<&str>, Vec<&str>) = names.iter().partition(|it| it.contains('@'));
+        let json = json!({"Id": id(digit), "RepoTags": tags, "RepoDigests": digests,
+            "Created": u32::from(digit), "Size": 10, "Labels": {"digit": digit}});
+        EngineImage::new(node, json)
+    }
+
+    pub(crate) fn catalog(images: &[EngineImage], records: &[(&str, char)]) -> Catalog {
+        let record = |digit| TaggedImage { id: id(digit), registry_digest: String::new() };
+        let records = records.iter().map(|(tag, digit)| ((*tag).to_owned(), record(*digit)));
+        Catalog::new(images.to_vec(), &records.collect())
+    }
+
+    fn found(catalog: &Catalog, reference: &str) -> Option<(String, Vec<u64>)> {
+        let image = catalog.find(reference).unwrap()?;
+        Some((image.id.clone(), image.nodes.iter().copied().collect()))
+    }
+
+    #[test]
+    fn a_record_decides_what_a_tag_means_or_else_the_lowest_node() {
+        let images = [on(2, 'b', &["web:latest"]), on(1, 'a', &["web:latest"])];
+        assert_eq!(found(&catalog(&images, &[]), "web"), Some((id('a'), vec![1, 2])));
+        let recorded = catalog(&images, &[("web:latest", 'b')]);
+        assert_eq!(found(&recorded, "docker.io/library/web"), Some((id('b'), vec![2])));
+        assert_eq!(found(&recorded, "aaaa"), Some((id('a'), vec![1])));
+        assert_eq!(found(&catalog(&images, &[("web:latest", 'c')]), "web"), None);
+    }
+
+    #[test]
+    fn an_image_is_one_in_both_stores() {
+        let (pulled, copy) = (format!("web@{}", id('d')), internal_name(&id('a')));
+        let images = [
+            on(1, 'c', &["web:1", &copy]),
+            on(2, 'a', &["web:1", &pulled]),
+            on(3, 'd', &[&pulled]),
+        ];
+        let catalog = catalog(&images, &[]);
+        assert_eq!(catalog.images().len(), 1);
+        assert_eq!(catalog.images()[0].tags, ["web:1"]);
+        for reference in ["web:1", "cc", "sha256:dd", &pulled, &id('a')] {
+            assert_eq!(found(&catalog, reference), Some((id('a'), vec![1, 2, 3])), "{reference}");
+        }
+    }
+
+    #[test]
+    fn a_tag_wins_over_an_id_and_an_ambiguous_prefix_is_refused() {
+        let mut similar = on(1, 'b', &[]);
+        similar.id = format!("sha256:a{}", "b".repeat(63));
+        let catalog = catalog(&[on(1, 'a', &[]), similar, on(1, 'c', &["aa:latest"])], &[]);
+        assert_eq!(found(&catalog, "aa"), Some((id('c'), vec![1])));
+        assert!(catalog.find("a").is_err());
+    }
+}
