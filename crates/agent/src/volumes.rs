@@ -12,12 +12,13 @@ use smr_reconcile::{
 
 use crate::convert::{error_chain, problem};
 
-/// Adds named mounts for image-declared volume paths that have no mount yet.
+/// Adds named mounts for image-declared and anonymous volume paths that have no mount yet.
 pub(crate) async fn mount_declared(
     engine: &dyn ContainerEngine,
     spec: &mut EngineSpec,
 ) -> Result<(), ActionError> {
     let mut declared = engine.image_volumes(&spec.image).await.map_err(|it| problem(&it))?;
+    declared.extend(spec.options.anonymous_volumes.iter().cloned());
     declared.sort_unstable();
     for target in declared {
         let is_mounted = spec.mounts.iter().any(|mount| is_same_path(&mount.target, &target))

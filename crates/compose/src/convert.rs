@@ -270,7 +270,7 @@ pub(crate) fn sanitized_name(name: &str) -> String {
 }
 
 /// Escapes `((` so that the text is not rendered as a template.
-pub(crate) fn escape_template(text: &str) -> String {
+pub fn escape_template(text: &str) -> String {
     let mut literal = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find("((") {

@@ -37,7 +37,7 @@ mod variables;
 pub use budget::{Budget, MAX_DEPTH, MAX_SERVICES};
 pub use collection::{Labels, List, Pairs, RawValue, Table};
 pub use command::Command;
-pub use convert::{ConvertOptions, Definition, convert};
+pub use convert::{ConvertOptions, Definition, convert, escape_template};
 pub use document::Line;
 pub use files::{Entry, Files, MemoryFiles, PrivatePermissions, resolve};
 pub use load::{DEFAULT_FILE_NAMES, Options, load, load_env, project_files};

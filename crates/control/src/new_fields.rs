@@ -1,7 +1,7 @@
 //! Rejects new fields while any member runs an older version that would ignore them.
 
 use serde::Deserialize;
-use smr_model::{Definition, INGRESS, NEW_FIELDS, Spec};
+use smr_model::{DOCKER_API, Definition, INGRESS, NEW_FIELDS, Spec};
 use smr_state::RangeQuery;
 
 use crate::{Control, Error, keyspace};
@@ -18,6 +18,7 @@ impl Control {
     /// Rejects definitions with fields that a member does not support.
     pub(crate) fn check_new_fields(&self, definitions: &[Definition]) -> Result<(), Error> {
         self.check_version(definitions, NEW_FIELDS, Definition::new_fields)?;
+        self.check_version(definitions, DOCKER_API, Definition::docker_api_fields)?;
         self.check_version(definitions, INGRESS, |definition| match &definition.spec {
             Spec::Containers(spec, _) => {
                 spec.ingress_fields().iter().map(|field| format!("spec.{field}")).collect()

@@ -76,6 +76,7 @@ fn check_containers(found: &mut TemplateFindings, root: &str, spec: &ContainersS
     for (i, file) in spec.resources.iter().enumerate() {
         found.check(&format!("{root}.resources[{i}].hostPath"), &file.host_path);
     }
+    found.check(&format!("{root}.hostname"), &spec.engine.hostname);
     found.check(&format!("{root}.registryAuth"), &spec.registry_auth);
     for (field, probes) in [("readiness", &spec.readiness), ("liveness", &spec.liveness)] {
         for (i, probe) in probes.iter().enumerate() {

@@ -19,6 +19,9 @@ const ROLE_LABEL: &str = "smr.role";
 const SPEC_LABEL: &str = "smr.spec";
 const GENERATION_LABEL: &str = "smr.generation";
 
+/// Labels for scripts. A label of the definition with the same key takes precedence.
+pub(crate) const SCRIPT_LABELS: [&str; 3] = ["group", "name", "created"];
+
 /// Label of an image-declared volume. The value is the name of the container it was created for.
 pub(crate) const IMAGE_VOLUME: &str = "smr.image-volume-of";
 

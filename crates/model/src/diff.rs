@@ -63,10 +63,12 @@ pub fn diff(old: &Definition, new: &Definition) -> Vec<Change> {
 }
 
 /// Returns whether only the replica count changed, or how clients reach the replicas: the endpoint
-/// mode, routes and the publishing of ingress ports. The remaining replicas then need no update.
+/// mode, routes and the publishing of ingress ports. Annotations may change too. The remaining
+/// replicas then need no update.
 pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
     let scale = |definition: &Definition| {
         let mut definition = definition.clone();
+        let annotations = std::mem::take(&mut definition.meta.annotations);
         match &mut definition.spec {
             Spec::Containers(spec, _) => {
                 let routes = std::mem::take(&mut spec.routes);
@@ -78,7 +80,7 @@ pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
                     let host = if port.is_ingress() { String::new() } else { port.host.clone() };
                     *port = Port { container: port.container.clone(), host, ..Port::default() };
                 }
-                Some((outside, definition))
+                Some(((outside, annotations), definition))
             }
             _ => None,
         }

@@ -85,6 +85,6 @@ pub use status::{
 pub use stopped::StoppedReplicas;
 pub use text::{DecodeError, FileName, decode_text, is_wrapping};
 pub use ulimit::{UlimitError, ulimits};
-pub use validate::validate;
+pub use validate::{is_container_name, is_host_name, validate};
 pub use variables::{mask_changed_variable, mask_variables, restore_variables, variable_fields};
 pub use yaml::{to_yaml, value_to_yaml};

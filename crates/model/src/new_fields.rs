@@ -18,7 +18,43 @@ const NEW_LIST_FIELDS: &[(&str, &[&str])] = &[
 /// [`EngineOptions`](crate::spec::EngineOptions), which are all new.
 const NEW_TOP_LEVEL_FIELDS: [&str; 2] = ["aliases", "dnsSearch"];
 
+/// Fields of a `containers` spec that require version [`DOCKER_API`](crate::DOCKER_API).
+const DOCKER_API_FIELDS: [&str; 12] = [
+    "restartAttempts",
+    "keepContainer",
+    "manualStart",
+    "removeWhenDone",
+    "engineName",
+    "stdinOnce",
+    "publishAll",
+    "anonymousVolumes",
+    "links",
+    "hostConfig",
+    "placement/reserveLimits",
+    "placement/replaces",
+];
+const DOCKER_API_LIST_FIELDS: &[(&str, &[&str])] = &[
+    ("networks", &["aliases"]),
+    ("volumes", &["subdirectory", "noCopy", "propagation", "noCreate", "recursive"]),
+];
+
 impl Definition {
+    /// Returns the paths of the fields in use that require version
+    /// [`DOCKER_API`](crate::DOCKER_API).
+    pub fn docker_api_fields(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        if !self.meta.annotations.is_empty() {
+            found.push("meta.annotations".to_owned());
+        }
+        if let Spec::Containers(spec, init) = &self.spec {
+            collect_docker_api_fields(spec, "spec", &mut found);
+            if let Some(init) = init {
+                collect_docker_api_fields(init, "initContainer", &mut found);
+            }
+        }
+        found
+    }
+
     /// Returns the paths of the fields in use that the first release does not know. Ignoring them
     /// could lose data or weaken security.
     pub fn new_fields(&self) -> Vec<String> {
@@ -50,6 +86,31 @@ impl ContainersSpec {
         let routes = (!self.routes.is_empty()).then(|| "routes".to_owned());
         ports.map(|(index, _)| format!("ports[{index}].mode")).chain(routes).collect()
     }
+}
+
+fn collect_docker_api_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
+    let all = serde_json::to_value(spec).unwrap_or_default();
+    let used = DOCKER_API_FIELDS.iter().filter(|it| all.pointer(&format!("/{it}")).is_some());
+    found.extend(used.map(|field| format!("{root}.{}", field.replace('/', "."))));
+    for (list, fields) in DOCKER_API_LIST_FIELDS {
+        for (index, item) in all[list].as_array().into_iter().flatten().enumerate() {
+            let used = fields.iter().filter(|field| item.get(field).is_some());
+            found.extend(used.map(|field| format!("{root}.{list}[{index}].{field}")));
+        }
+    }
+    // Fields that older versions know, with values that they do not.
+    let placement = spec.placement.clone().unwrap_or_default();
+    let is_label = |rule: &String| rule.trim_start().to_lowercase().starts_with("labels.");
+    let has_range =
+        crate::ports(spec).is_ok_and(|all| all.iter().any(|it| it.host_range.is_some()));
+    let values = [
+        ("hostname", spec.engine.hostname.contains("((")),
+        ("extraHosts", spec.extra_hosts.values().any(|addresses| addresses.contains(','))),
+        ("ports", has_range),
+        ("placement.constraints", placement.constraints.iter().any(is_label)),
+        ("placement.spreadOver", placement.spread_over.iter().any(is_label)),
+    ];
+    found.extend(values.iter().filter(|it| it.1).map(|(field, _)| format!("{root}.{field}")));
 }
 
 fn collect_new_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>) {
@@ -104,5 +165,23 @@ mod tests {
         );
         let volume = "kind: volume\nmeta: {group: a, name: b}\nspec: {engineName: a_b}\n";
         assert_eq!(new(volume), ["spec.engineName"]);
+    }
+
+    #[test]
+    fn the_fields_of_docker_run_need_their_version() {
+        let fields = |rest: &str| {
+            let text = format!("kind: containers\nmeta: {{group: a, name: b{rest}");
+            let (definitions, _) = parse(&text, &SourceName::new("f")).into_result().unwrap();
+            definitions[0].docker_api_fields().join(" ")
+        };
+        assert_eq!(fields("}\nspec: {image: x, tty: true, extraHosts: {a: 10.0.0.1}}"), "");
+        let all = ", annotations: {a: b}}\nspec: {image: x, keepContainer: true, hostConfig: {BlkioWeight: 300}, \
+                   placement: {replaces: c, constraints: [labels.a==b]}, extraHosts: {a: '10.0.0.1,::1'}, \
+                   ports: [{container: 80, host: 8000-8010}], networks: [{name: n, aliases: [x]}], \
+                   volumes: [{type: volume, name: d, mountPoint: /d, noCopy: true}]}";
+        let expected = "meta.annotations spec.keepContainer spec.hostConfig spec.placement.replaces \
+                        spec.networks[0].aliases spec.volumes[0].noCopy spec.extraHosts spec.ports \
+                        spec.placement.constraints";
+        assert_eq!(fields(all), expected);
     }
 }

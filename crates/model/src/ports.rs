@@ -153,6 +153,7 @@ pub(crate) fn expand(port: &Port) -> Result<Vec<PortBinding>, (&'static str, Por
         protocol,
         host,
         host_ip: host_ip.to_owned(),
+        host_range: None,
     };
     if port.host.trim().is_empty() {
         return Ok((container.0..=container.1).map(|c| binding(c, None, "")).collect());
@@ -171,6 +172,10 @@ pub(crate) fn expand(port: &Port) -> Result<Vec<PortBinding>, (&'static str, Por
     let host = self::range(text, 0, bad_host).map_err(at_host)?;
     if host == (0, 0) {
         return Ok((container.0..=container.1).map(|c| binding(c, Some(0), ip)).collect());
+    }
+    if count(container) == 1 && count(host) > 1 && host.0 > 0 {
+        let chosen_by_engine = binding(container.0, Some(0), ip);
+        return Ok(vec![PortBinding { host_range: Some(host), ..chosen_by_engine }]);
     }
     if count(container) != count(host) {
         let error = PortError::Length { container: count(container), host: count(host) };

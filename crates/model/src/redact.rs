@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::{
+    annotations::DOCKER_REQUEST,
     definition::{Definition, Spec},
     kind::Kind,
 };
@@ -73,6 +74,7 @@ impl Definition {
             Spec::Containers(spec, init) => {
                 let specs = std::iter::once(spec).chain(init);
                 specs.into_iter().any(|it| it.registry_auth == MASK || it.has_masked_variables())
+                    || self.meta.annotations.get(DOCKER_REQUEST).is_some_and(|it| it == MASK)
             }
             Spec::Gitops(spec) => spec.repo_url.contains(&format!("{MASK}@")),
             _ => false,

@@ -149,6 +149,9 @@ pub struct PortBinding {
     pub host: Option<u16>,
     /// Host address to bind to; empty for all.
     pub host_ip: String,
+    /// The first and last host port that the engine may choose; any when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_range: Option<(u16, u16)>,
 }
 
 /// The kind of a mount.
@@ -183,6 +186,21 @@ pub struct Mount {
     /// SELinux relabeling option, `z` or `Z`; none when empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,
+    /// Whether a new volume stays empty instead of getting the image's files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_copy: bool,
+    /// Whether a missing host path is an error even on first use.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_create: bool,
+    /// Mount propagation of a host path; the engine's default when empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub propagation: String,
+    /// Treatment of the mounts below a host path: `disabled`, `writable`, `readonly` or empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub recursive: String,
+    /// The directory of a volume to mount; the whole volume when empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subdirectory: String,
 }
 
 /// A file placed into the container between creation and start.
@@ -254,6 +272,7 @@ impl EngineSpec {
                 read_only: original.read_only,
                 must_exist: true,
                 selinux: original.selinux.clone(),
+                ..Mount::default()
             });
         }
         spec

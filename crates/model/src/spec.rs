@@ -18,7 +18,7 @@ pub use containers::{
 };
 pub use data::DataSpec;
 pub use emptied::is_emptied;
-pub use engine_options::EngineOptions;
+pub use engine_options::{EngineOptions, HOST_CONFIG_KEYS};
 pub use ingress::{Port, PortAffinity, PortMode, ProxyProtocol, Route, RouteProtocol, RouteTls};
 pub use other::{
     CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec, MTU_OPTION, NetworkSpec, OVERLAY,

@@ -1,7 +1,9 @@
 //! Semantic validation of definitions. Files, API requests and Git all use the same function.
 
 mod containers;
+mod engine_options;
 mod image;
+mod lifecycle;
 mod mounts;
 mod names;
 mod other;
@@ -22,6 +24,7 @@ use crate::{
 pub fn validate(definition: &Definition) -> Vec<Problem> {
     let mut problems = Problems::default();
     names::identity(definition, &mut problems);
+    names::annotations(&definition.meta.annotations, &mut problems);
     match &definition.spec {
         Spec::Containers(spec, init) => {
             containers::spec(&definition.meta, spec, "spec", &mut problems);
@@ -40,6 +43,21 @@ pub fn validate(definition: &Definition) -> Vec<Problem> {
         Spec::Httpauth(spec) => other::httpauth(spec, &mut problems),
     }
     problems.0
+}
+
+/// Returns whether Docker accepts this container name.
+pub fn is_container_name(name: &str) -> bool {
+    (2..=255).contains(&name.len()) && mounts::engine_name(name)
+}
+
+/// Returns whether resolvers accept the name. Underscores are invalid in host names but allowed
+/// here, because they are common in Compose files.
+pub fn is_host_name(text: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+    };
+    text.len() <= 200 && text.split('.').all(is_label)
 }
 
 /// Collects problems.

@@ -6,6 +6,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::{
+    annotations::DOCKER_REQUEST,
     parser::field_path,
     redact::{MASK, hide_login, mask},
     spec::{ContainersSpec, Probe},
@@ -17,6 +18,9 @@ const SPECS: [&str; 2] = ["spec", "initContainer"];
 const MASKED_FIELDS: [&str; 7] =
     ["envs", "configuration", "entrypoint", "args", "healthcheck", "readiness", "liveness"];
 
+/// The request of a Docker client, which contains the same inputs.
+const REQUEST_POINTER: &str = "/meta/annotations/io.smr.docker.request";
+
 /// Replaces the container inputs in a definition with [`MASK`]. Variable names are kept.
 pub fn mask_variables(definition: &mut Value) {
     for spec in SPECS {
@@ -24,15 +28,26 @@ pub fn mask_variables(definition: &mut Value) {
             mask_spec(spec);
         }
     }
+    definition.pointer_mut(REQUEST_POINTER).into_iter().for_each(mask);
 }
 
 /// Returns JSON pointers to the fields that [`mask_variables`] may change.
 pub fn variable_fields() -> impl Iterator<Item = String> {
-    SPECS.iter().flat_map(|spec| MASKED_FIELDS.iter().map(move |field| format!("/{spec}/{field}")))
+    let fields = |spec| MASKED_FIELDS.iter().map(move |field| format!("/{spec}/{field}"));
+    SPECS.iter().flat_map(fields).chain([REQUEST_POINTER.to_owned()])
 }
 
 /// Like [`mask_variables`], for a single value of a diff at `path`, such as `spec.envs[2]`.
 pub fn mask_changed_variable(path: &str, value: &mut Value) {
+    if let Some(rest) = path.strip_prefix("meta.annotations") {
+        match value {
+            Value::Object(all) => all.get_mut(DOCKER_REQUEST).into_iter().for_each(mask),
+            // A large value is shortened to text, which may begin with the request.
+            _ if rest.is_empty() || rest.strip_prefix('.') == Some(DOCKER_REQUEST) => mask(value),
+            _ => {}
+        }
+        return;
+    }
     // Deeper path segments do not affect masking, and a name may contain any number of dots.
     let path = path.replace('[', ".[");
     let steps: Vec<&str> = path.splitn(5, '.').collect();
@@ -100,6 +115,11 @@ fn mask_check(check: &mut Value) {
 /// applied again. `new` must be in canonical form. Returns the path of the first masked field
 /// without a stored value.
 pub fn restore_variables(new: &mut Value, old: Option<&Value>) -> Option<String> {
+    if let Some(request) = new.pointer_mut(REQUEST_POINTER).filter(|request| **request == MASK)
+        && !replace(request, old.and_then(|old| old.pointer(REQUEST_POINTER)))
+    {
+        return Some(field_path("meta.annotations", DOCKER_REQUEST));
+    }
     SPECS.iter().find_map(|root| {
         let old = old.and_then(|old| old.get(root));
         MASKED_FIELDS.iter().find_map(|field| {
@@ -137,6 +157,11 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
 
 /// Restores a variable by name. If the name occurs twice, the entry at the same index wins.
 fn restore_variable(index: usize, variable: &mut Value, stored: &[Value]) -> bool {
+    // A name without a value, which Docker clients send to unset a variable, is masked as a whole.
+    if *variable == MASK {
+        let is_bare = |stored: &&Value| stored.as_str().is_some_and(|text| !text.contains('='));
+        return replace(variable, stored.get(index).filter(is_bare));
+    }
     let Some((name, MASK)) = variable.as_str().and_then(|text| text.split_once('=')) else {
         return true;
     };
@@ -209,7 +234,7 @@ mod tests {
     fn definition() -> Value {
         json!({
             "kind": "containers",
-            "meta": {"group": "shop", "name": "db"},
+            "meta": {"group": "shop", "name": "db", "annotations": {DOCKER_REQUEST: "hunter2", "a": "b"}},
             "spec": {
                 "image": "postgres",
                 "envs": ["USER=app", "PASSWORD=a=b", "EMPTY="],
@@ -251,6 +276,7 @@ mod tests {
             "healthcheck": {"command": ["******", "******"], "retries": 3},
         });
         assert_eq!(masked()["spec"], spec);
+        assert_eq!(masked()["meta"]["annotations"], json!({DOCKER_REQUEST: MASK, "a": "b"}));
         assert_eq!(masked()["initContainer"]["envs"], json!(["PASSWORD=******"]));
     }
 
@@ -283,7 +309,19 @@ mod tests {
             *new.pointer_mut(pointer).unwrap() = value;
             assert_eq!(restore_variables(&mut new, Some(&definition())).as_deref(), Some(field));
         }
-        assert_eq!(restore_variables(&mut masked(), None).as_deref(), Some("spec.envs[0]"));
+        let mut new = masked();
+        assert!(restore_variables(&mut new, None).unwrap().starts_with("meta.annotations"));
+        new["meta"] = json!({});
+        assert_eq!(restore_variables(&mut new, None).as_deref(), Some("spec.envs[0]"));
+    }
+
+    #[test]
+    fn a_variable_without_a_value_is_restored_by_position() {
+        let stored = json!({"spec": {"envs": ["A=1", "UNSET"]}});
+        let mut new = stored.clone();
+        mask_variables(&mut new);
+        assert_eq!(restore_variables(&mut new, Some(&stored)), None);
+        assert_eq!(new, stored);
     }
 
     #[test]
@@ -325,6 +363,9 @@ mod tests {
             ("spec.ports[0].host", json!("80"), json!("80")),
             ("spec.replicas", json!(2), json!(2)),
             ("meta.labels.a", json!("x"), json!("x")),
+            ("meta.annotations.a", json!("x"), json!("x")),
+            ("meta.annotations.io.smr.docker.request", json!("x"), json!("******")),
+            ("meta.annotations", json!({DOCKER_REQUEST: "x"}), json!({DOCKER_REQUEST: "******"})),
             ("secret/shop/db", json!(2), json!(2)),
         ] {
             let mut value = value;

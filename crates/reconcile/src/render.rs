@@ -251,7 +251,7 @@ fn container(
         gateway: String::new(),
         dns: spec.dns.clone(),
         dns_search: spec.dns_search.clone(),
-        extra_hosts: spec.extra_hosts.iter().map(|(host, ip)| format!("{host}:{ip}")).collect(),
+        extra_hosts: extra_hosts(spec),
         capabilities: spec.capabilities.clone(),
         privileged: spec.privileged,
         cpus: spec.cpus,
@@ -271,8 +271,18 @@ fn container(
             .as_ref()
             .map(|l| LogConfig { driver: l.driver.clone(), options: l.options.clone() }),
         originals: BTreeMap::new(),
-        options: spec.engine.clone(),
+        options: spec::EngineOptions {
+            hostname: scope.text(&format!("{at}.hostname"), &spec.engine.hostname)?,
+            ..spec.engine.clone()
+        },
     })
+}
+
+fn extra_hosts(spec: &ContainersSpec) -> Vec<String> {
+    let lines = spec.extra_hosts.iter().flat_map(|(host, addresses)| {
+        addresses.split(',').map(move |address| format!("{host}:{}", address.trim()))
+    });
+    lines.collect()
 }
 
 /// Returns the host files and directories that the definition holds copies of, keyed by container
@@ -380,6 +390,11 @@ fn mounts(
             read_only: volume.read_only,
             must_exist: false,
             selinux: volume.selinux.clone(),
+            no_copy: volume.no_copy,
+            no_create: volume.no_create,
+            propagation: volume.propagation.clone(),
+            recursive: volume.recursive.clone(),
+            subdirectory: volume.subdirectory.clone(),
         });
     }
     Ok(mounts)

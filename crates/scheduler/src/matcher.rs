@@ -130,6 +130,7 @@ impl NodeConstraint {
             Attribute::PlatformArch => text(platform_arch(&node.arch)),
             Attribute::NodeLabel(key) => label(&node.labels, key),
             Attribute::EngineLabel(key) => label(&node.engine_labels, key),
+            Attribute::Label(_) => text(&attribute(node, &constraint.attribute)),
             Attribute::EngineVersion => version(operator, &node.engine_version, constraint, text),
             Attribute::Kernel => version(operator, &node.kernel, constraint, text),
             Attribute::Cpus => number(node.cpu_millis),
@@ -178,6 +179,9 @@ pub(crate) fn attribute(node: &Node, attribute: &Attribute) -> String {
         Attribute::PlatformArch => platform_arch(&node.arch).to_owned(),
         Attribute::NodeLabel(key) => node.labels.get(key).cloned().unwrap_or_default(),
         Attribute::EngineLabel(key) => node.engine_labels.get(key).cloned().unwrap_or_default(),
+        Attribute::Label(key) => {
+            node.labels.get(key).or(node.engine_labels.get(key)).cloned().unwrap_or_default()
+        }
         Attribute::EngineVersion => node.engine_version.clone(),
         Attribute::Cpus => node.cpu_millis.to_string(),
         Attribute::Memory => node.memory.to_string(),

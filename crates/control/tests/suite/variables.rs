@@ -14,7 +14,8 @@ const PASSWORD: &str = "hunter2";
 
 fn database(tag: &str, envs: &str) -> String {
     format!(
-        "kind: containers\nmeta: {{group: g, name: db}}\nspec:\n  image: postgres\n  tag: \"{tag}\"\n  \
+        "kind: containers\nmeta: {{group: g, name: db, annotations: {{io.smr.docker.request: hunter2}}}}\n\
+         spec:\n  image: postgres\n  tag: \"{tag}\"\n  \
          envs: [{envs}]\n  args: [--pin, hunter2]\n  configuration: {{pin: hunter2}}\n  \
          readiness: [{{command: [login, hunter2]}}]\n\
          initContainer: {{image: postgres, envs: [PASSWORD=hunter2]}}\n"

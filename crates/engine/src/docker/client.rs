@@ -65,6 +65,10 @@ impl ApiVersion {
     pub(super) const GATEWAY_PRIORITY: Self = Self(1, 48);
     /// First version in which interface sysctls are endpoint options.
     pub(super) const ENDPOINT_SYSCTLS: Self = Self(1, 48);
+    /// First version that can mount a directory of a volume.
+    pub(super) const VOLUME_SUBPATH: Self = Self(1, 45);
+    /// First version that can make the mounts below a bind mount read-only.
+    pub(super) const RECURSIVE_READ_ONLY: Self = Self(1, 44);
     /// First version that names layers by digest in image archives.
     pub(super) const ARCHIVE_OF_BLOBS: Self = Self(1, 44);
     /// First version that can create a container with several networks.

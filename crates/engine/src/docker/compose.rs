@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use bollard::{models::ContainerSummary, query_parameters::ListContainersOptionsBuilder};
 use smr_model::{EngineSpec, Mount, MountKind};
 
-use super::{DockerEngine, failure::OperationContext};
+use super::{DockerEngine, convert::sorted, failure::OperationContext};
 use crate::error::{Conflict, Error};
 
 /// The label that assigns a resource to a Docker Compose project.
@@ -24,7 +24,9 @@ impl DockerEngine {
             return Ok(());
         }
         let running = self.compose_containers(context, false).await?;
-        match running.iter().find_map(|summary| mount_conflict(summary, spec)) {
+        // Compose labels also reach containers that were created through the cluster's Docker API.
+        let is_foreign = |it: &&ContainerSummary| !self.owner.owns(&sorted(it.labels.clone()));
+        match running.iter().filter(is_foreign).find_map(|summary| mount_conflict(summary, spec)) {
             Some(conflict) => Err(context.conflict(conflict)),
             None => Ok(()),
         }

@@ -25,7 +25,8 @@ use super::{
     caches::CachedInspection,
     client::{Api, ApiVersion},
     convert::{
-        create_body, from_inspect, from_summary, network_plan, start_fingerprint, user_networks,
+        create_body, from_inspect, from_summary, network_plan, start_fingerprint, unsupported,
+        user_networks,
     },
     failure::{OperationContext, is_status},
     file_volume::{FILES_LABEL, is_helper},
@@ -162,6 +163,9 @@ impl DockerEngine {
             return Err(context.refused(format!("invalid image reference `{}`", spec.image)));
         }
         if let Some(reason) = spec.files.iter().find_map(files::path_error) {
+            return Err(context.refused(reason));
+        }
+        if let Some(reason) = unsupported(spec, self.connection.api().await?.version) {
             return Err(context.refused(reason));
         }
         self.check_networks(&context, spec).await?;

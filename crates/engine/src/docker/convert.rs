@@ -9,11 +9,13 @@ use bollard::models::{
     NetworkingConfig, PortBinding as ApiPortBinding, ResourcesUlimits,
 };
 use jiff::Timestamp;
-use smr_model::{EngineSpec, EngineState, HealthCommand, NetworkAttachment};
+use smr_model::{
+    EngineSpec, EngineState, HealthCommand, NetworkAttachment, spec::HOST_CONFIG_KEYS,
+};
 
 use super::{client::ApiVersion, mounts, ports, process::process};
 use crate::{
-    ownership::{Ownership, Role},
+    ownership::{Ownership, Role, SCRIPT_LABELS},
     types::{Container, Health},
 };
 
@@ -44,6 +46,9 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
             Some((_, known)) => *known = settings,
             None => networks.push((network.clone(), settings)),
         }
+    }
+    for (_, settings) in networks.iter_mut().filter(|(name, _)| name != "bridge") {
+        settings.links = non_empty_list(&spec.options.links);
     }
     if version >= ApiVersion::GATEWAY_PRIORITY
         && let Some((_, settings)) = networks.iter_mut().find(|(name, _)| *name == spec.gateway)
@@ -90,7 +95,12 @@ pub(super) fn create_body(
 ) -> ContainerCreateBody {
     let is_one_off = Ownership::from_labels(&labels).is_some_and(|own| own.role == Role::OneOff);
     let mut all_labels: HashMap<String, String> = spec.labels.clone().into_iter().collect();
-    all_labels.extend(labels);
+    for (key, value) in labels {
+        // The labels for scripts have common names, and ownership does not depend on them.
+        if !(SCRIPT_LABELS.contains(&key.as_str()) && all_labels.contains_key(&key)) {
+            all_labels.insert(key, value);
+        }
+    }
     let exposed: Vec<String> =
         spec.ports.iter().map(|p| format!("{}/{}", p.container, p.protocol.as_str())).collect();
     let (entrypoint, cmd) = process(spec);
@@ -108,7 +118,7 @@ pub(super) fn create_body(
         tty: options.tty.then_some(true),
         open_stdin: options.stdin_open.then_some(true),
         // Close the command's stdin when the user's input ends.
-        stdin_once: (is_one_off && options.stdin_open).then_some(true),
+        stdin_once: ((is_one_off || options.stdin_once) && options.stdin_open).then_some(true),
         image: Some(spec.image.clone()),
         env: non_empty_list(&spec.env),
         entrypoint,
@@ -134,13 +144,22 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
         let key = format!("{}/{}", port.container, port.protocol.as_str());
         let binding = ApiPortBinding {
             host_ip: non_empty_text(&port.host_ip),
-            host_port: Some(if host == 0 { String::new() } else { host.to_string() }),
+            host_port: Some(match (host, port.host_range) {
+                (_, Some((first, last))) => format!("{first}-{last}"),
+                (0, None) => String::new(),
+                (host, None) => host.to_string(),
+            }),
         };
         bindings.entry(key).or_default().get_or_insert_default().push(binding);
     }
     let options = &spec.options;
+    // `unsupported` has rejected values that do not parse.
+    let extra = extra_host_config(spec).unwrap_or_default();
+    let is_on_bridge_only = user_networks(spec).is_empty();
     HostConfig {
         network_mode: mode,
+        links: non_empty_list(&options.links).filter(|_| is_on_bridge_only),
+        publish_all_ports: options.publish_all.then_some(true),
         port_bindings: (!bindings.is_empty()).then_some(bindings),
         binds: mounts::binds(spec),
         mounts: mounts::mounts(spec),
@@ -167,11 +186,11 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
         },
         pids_limit: options.pids_limit.map(i64::from),
         oom_score_adj: options.oom_score_adj.parse().ok(),
-        memory_swap: options.memory_swap.map(|bytes| bytes.0 as i64),
+        memory_swap: options.memory_swap.map(|bytes| bytes.0 as i64).or(extra.memory_swap),
         cpu_shares: options.cpu_shares.map(i64::from),
         cpuset_cpus: non_empty_text(&options.cpuset),
         runtime: non_empty_text(&options.runtime),
-        device_requests: gpus(&options.gpus).map(|request| vec![request]),
+        device_requests: gpus(&options.gpus).map(|request| vec![request]).or(extra.device_requests),
         device_cgroup_rules: non_empty_list(&options.device_cgroup_rules),
         privileged: spec.privileged.then_some(true),
         nano_cpus: spec.cpus.map(|cpus| (cpus.0 as i64).saturating_mul(1_000_000)),
@@ -199,8 +218,31 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
             typ: Some(log.driver.clone()),
             config: non_empty_map(&log.options),
         }),
-        ..Default::default()
+        ..extra
     }
+}
+
+/// Parses `hostConfig`. Only allowed keys are read, whatever version stored the definition.
+fn extra_host_config(spec: &EngineSpec) -> Result<HostConfig, serde_json::Error> {
+    let mut keys = spec.options.host_config.clone();
+    keys.retain(|key, _| HOST_CONFIG_KEYS.iter().any(|(allowed, _)| allowed == key));
+    serde_json::from_str(&serde_json::to_string(&keys)?)
+}
+
+/// Returns why an engine of this version cannot create the container as specified. It would ignore
+/// the option, and for example mount a whole volume instead of one directory.
+pub(super) fn unsupported(spec: &EngineSpec, version: ApiVersion) -> Option<String> {
+    if let Err(error) = extra_host_config(spec) {
+        return Some(format!("invalid `hostConfig`: {error}"));
+    }
+    let (option, release) = spec.mounts.iter().find_map(|mount| {
+        if !mount.subdirectory.is_empty() && version < ApiVersion::VOLUME_SUBPATH {
+            return Some(("mounting a subdirectory of a volume", 26));
+        }
+        let is_too_old = mount.recursive == "readonly" && version < ApiVersion::RECURSIVE_READ_ONLY;
+        is_too_old.then_some(("a recursively read-only mount", 25))
+    })?;
+    Some(format!("{option} requires Docker {release} or later"))
 }
 
 /// Builds a device request as `docker run --gpus` does.
@@ -448,6 +490,7 @@ mod tests {
             protocol,
             host,
             host_ip: host_ip.into(),
+            host_range: None,
         };
         let spec = EngineSpec {
             cpus: Some(Cpus(1500)),
@@ -531,6 +574,34 @@ mod tests {
         spec.network_mode = "host".into();
         let plan = network_plan(&spec, ApiVersion::MANY_NETWORKS);
         assert!(plan.at_creation.is_empty() && plan.after_creation.is_empty());
+    }
+
+    #[test]
+    fn host_config_adds_allowed_keys_and_overrides_nothing() {
+        let mut spec = EngineSpec { memory: Some(Bytes(64 << 20)), ..Default::default() };
+        let keys = r#"{"BlkioWeight": 300, "MemorySwap": -1, "Memory": 1, "AutoRemove": true}"#;
+        spec.options.host_config = serde_json::from_str(keys).unwrap();
+        let expected = HostConfig {
+            blkio_weight: Some(300),
+            memory_swap: Some(-1),
+            memory: Some(64 << 20),
+            ..Default::default()
+        };
+        assert_eq!(body(&spec).host_config, Some(expected));
+        spec.options.host_config.insert("BlkioWeight".into(), 70_000.into());
+        assert!(unsupported(&spec, ApiVersion::OLDEST).unwrap().contains("70000"));
+        for (key, example) in HOST_CONFIG_KEYS {
+            spec.options.host_config = [((*key).into(), example.parse().unwrap())].into();
+            assert_ne!(extra_host_config(&spec).unwrap(), HostConfig::default(), "{key}");
+        }
+    }
+
+    #[test]
+    fn an_old_engine_does_not_mount_a_whole_volume_in_place_of_a_directory() {
+        let mount = Mount { kind: MountKind::Volume, subdirectory: "a".into(), ..Mount::default() };
+        let spec = EngineSpec { mounts: vec![mount], ..Default::default() };
+        assert!(unsupported(&spec, ApiVersion(1, 44)).unwrap().contains("Docker 26"));
+        assert_eq!(unsupported(&spec, ApiVersion(1, 45)), None);
     }
 
     #[test]

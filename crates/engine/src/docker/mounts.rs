@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use bollard::models::{self as api, MountPoint, MountType, MountVolumeOptions};
+use bollard::models::{self as api, MountBindOptions, MountPoint, MountType, MountVolumeOptions};
 use smr_model::{EngineSpec, Mount, MountKind};
 
 use super::file_volume::is_in_file_volume;
@@ -12,7 +12,9 @@ use crate::ownership::IMAGE_VOLUME;
 /// missing, and mounts with an SELinux label.
 pub(super) fn binds(spec: &EngineSpec) -> Option<Vec<String>> {
     let bind = |mount: &Mount| {
-        let modes = [if mount.read_only { "ro" } else { "" }, &mount.selinux];
+        let flag = |is_set, mode| if is_set { mode } else { "" };
+        let (read_only, no_copy) = (flag(mount.read_only, "ro"), flag(mount.no_copy, "nocopy"));
+        let modes = [read_only, &mount.selinux, &mount.propagation, no_copy];
         let modes: Vec<&str> = modes.into_iter().filter(|mode| !mode.is_empty()).collect();
         let colon = if modes.is_empty() { "" } else { ":" };
         format!("{}:{}{colon}{}", mount.source, mount.target, modes.join(","))
@@ -29,6 +31,22 @@ pub(super) fn mounts(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
         let of_image = mount.kind == MountKind::Volume
             && mount.source.strip_prefix(&spec.name).is_some_and(|rest| rest.starts_with('.'));
         let labels = HashMap::from([(IMAGE_VOLUME.to_owned(), spec.name.clone())]);
+        let volume = MountVolumeOptions {
+            labels: of_image.then_some(labels),
+            // A seeded volume must not be initialized from the image.
+            no_copy: (mount.no_copy || (!of_image && is_seeded(spec, mount))).then_some(true),
+            subpath: Some(mount.subdirectory.clone()).filter(|path| !path.is_empty()),
+            ..Default::default()
+        };
+        let is = |mode: &str| (mount.recursive == mode).then_some(true);
+        let may_create = !mount.recursive.is_empty() && !mount.must_exist && !mount.no_create;
+        let bind = MountBindOptions {
+            propagation: mount.propagation.parse().ok().filter(|_| !mount.propagation.is_empty()),
+            non_recursive: is("disabled"),
+            read_only_non_recursive: is("writable"),
+            read_only_force_recursive: is("readonly"),
+            create_mountpoint: may_create.then_some(true),
+        };
         api::Mount {
             typ: Some(match mount.kind {
                 MountKind::Bind => MountType::BIND,
@@ -38,14 +56,8 @@ pub(super) fn mounts(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
             source: (mount.kind != MountKind::Tmpfs).then(|| mount.source.clone()),
             target: Some(mount.target.clone()),
             read_only: mount.read_only.then_some(true),
-            volume_options: match (of_image, is_seeded(spec, mount)) {
-                (true, _) => {
-                    Some(MountVolumeOptions { labels: Some(labels), ..Default::default() })
-                }
-                // A seeded volume must not be initialized from the image.
-                (_, true) => Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
-                _ => None,
-            },
+            volume_options: Some(volume).filter(|it| *it != MountVolumeOptions::default()),
+            bind_options: Some(bind).filter(|it| *it != MountBindOptions::default()),
             ..Default::default()
         }
     };
@@ -64,16 +76,18 @@ pub(super) fn is_seeded(spec: &EngineSpec, mount: &Mount) -> bool {
 /// Returns whether a mount uses the legacy form, which creates missing directories. That form
 /// cannot express paths with colons.
 fn is_bind(mount: &Mount) -> bool {
-    let is_made = mount.kind == MountKind::Bind && !mount.must_exist;
+    let is_made = mount.kind == MountKind::Bind && !mount.must_exist && !mount.no_create;
     let is_labelled = mount.kind != MountKind::Tmpfs && !mount.selinux.is_empty();
     (is_made || is_labelled)
+        && mount.recursive.is_empty()
         && ![&mount.source, &mount.target].into_iter().any(|path| path.contains(':'))
 }
 
 /// Returns strict mounts for the directories that must exist but that the legacy form would create.
 pub(super) fn required_directories(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
-    let known =
-        |mount: &&Mount| mount.kind == MountKind::Bind && mount.must_exist && is_bind(mount);
+    let known = |mount: &&Mount| {
+        mount.kind == MountKind::Bind && (mount.must_exist || mount.no_create) && is_bind(mount)
+    };
     let plain = |mount: &Mount| Mount { selinux: String::new(), ..mount.clone() };
     let wanted = spec.mounts.iter().filter(known).map(plain).collect();
     mounts(&EngineSpec { mounts: wanted, ..Default::default() })
@@ -145,6 +159,21 @@ mod tests {
         };
         assert!(labels("g-a-1.data").unwrap().contains_key(IMAGE_VOLUME));
         assert_eq!(labels("g-a-12"), None);
+    }
+
+    #[test]
+    fn options_reach_the_engine_in_both_forms() {
+        let spec =
+            |mount| EngineSpec { name: "a".into(), mounts: vec![mount], ..Default::default() };
+        let shared = Mount { propagation: "rshared".into(), ..mount(MountKind::Bind, "/a", false) };
+        assert_eq!(binds(&spec(shared.clone())).unwrap(), ["/a:/data:rshared"]);
+        let strict = spec(Mount { no_create: true, recursive: "disabled".into(), ..shared });
+        let options = serde_json::to_string(&mounts_of(&strict).bind_options).unwrap();
+        assert_eq!(options, r#"{"Propagation":"rshared","NonRecursive":true}"#);
+        let volume = mount(MountKind::Volume, "v", false);
+        let part = spec(Mount { no_copy: true, subdirectory: "x".into(), ..volume });
+        let options = serde_json::to_string(&mounts_of(&part).volume_options).unwrap();
+        assert_eq!(options, r#"{"NoCopy":true,"Subpath":"x"}"#);
     }
 
     fn mounts_of(spec: &EngineSpec) -> api::Mount {

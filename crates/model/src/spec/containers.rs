@@ -191,7 +191,7 @@ pub struct ContainersSpec {
     /// Runs a minimal init as PID 1 that reaps child processes and forwards signals.
     #[serde(skip_serializing_if = "is_default")]
     pub init: bool,
-    /// Additional lines of `/etc/hosts`, host name to address.
+    /// Additional lines of `/etc/hosts`, host name to address. Commas separate several addresses.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub extra_hosts: BTreeMap<String, String>,
     /// Log driver of the engine.
@@ -422,9 +422,12 @@ pub struct Volume {
     pub host_path: String,
     /// Absolute path in the container.
     pub mount_point: String,
-    /// Accepted for compatibility; not used.
+    /// Accepted for compatibility; not used. See `subdirectory`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sub_path: String,
+    /// `volume`: mounts only this existing directory of the volume. Requires Docker 26 or later.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subdirectory: String,
     /// Mount without write access.
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
@@ -438,6 +441,13 @@ pub struct Volume {
     /// `bind`: mount propagation, for example `rshared` or `rslave`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub propagation: String,
+    /// `bind`: a missing `hostPath` is an error instead of being created.
+    #[serde(skip_serializing_if = "is_default")]
+    pub no_create: bool,
+    /// `bind`: what happens to the mounts below `hostPath`. `disabled` leaves them out. With
+    /// `readOnly`, `writable` keeps them writable, and `readonly` fails unless they become read-only.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub recursive: String,
     /// Whether the data may be abandoned, so that the replica can move to another node without this
     /// volume. When absent, a replica runs on the node that has its data, or waits.
     #[serde(skip_serializing_if = "is_default")]

@@ -13,7 +13,7 @@ use crate::quantity::Bytes;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EngineOptions {
-    /// Host name inside the container; the replica's name when empty.
+    /// Host name inside the container; the replica's name when empty. Templates are rendered.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hostname: String,
     /// Domain name of the container.
@@ -86,10 +86,43 @@ pub struct EngineOptions {
     /// Publishes every port that the image exposes on a free host port.
     #[serde(skip_serializing_if = "is_false")]
     pub publish_all: bool,
+    /// Paths in the container that get a volume of their own, like a `VOLUME` of the image.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub anonymous_volumes: Vec<String>,
+    /// Additional DNS names for containers on the same node, each `CONTAINER:ALIAS`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub links: Vec<String>,
     /// Rarely used keys of Docker's `HostConfig`, passed unchanged, for example `BlkioWeight: 300`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub host_config: BTreeMap<String, serde_json::Value>,
 }
+
+/// The keys that `hostConfig` may have, each with an example of its value. None of them concerns
+/// ownership, mounts, networks, ports or restarts, which `smr` must control.
+pub const HOST_CONFIG_KEYS: &[(&str, &str)] = &[
+    ("Annotations", r#"{"key": "value"}"#),
+    ("BlkioDeviceReadBps", THROTTLE),
+    ("BlkioDeviceReadIOps", THROTTLE),
+    ("BlkioDeviceWriteBps", THROTTLE),
+    ("BlkioDeviceWriteIOps", THROTTLE),
+    ("BlkioWeight", "300"),
+    ("BlkioWeightDevice", r#"[{"Path": "/dev/sda", "Weight": 300}]"#),
+    ("Cgroup", r#""container:db""#),
+    ("ConsoleSize", "[24, 80]"),
+    ("CpuPeriod", "100000"),
+    ("CpuQuota", "50000"),
+    ("CpuRealtimePeriod", "1000000"),
+    ("CpuRealtimeRuntime", "950000"),
+    ("CpusetMems", r#""0-1""#),
+    ("DeviceRequests", r#"[{"Driver": "nvidia", "Count": 1}]"#),
+    ("MaskedPaths", r#"["/proc/kcore"]"#),
+    ("MemorySwap", "-1"),
+    ("MemorySwappiness", "10"),
+    ("OomKillDisable", "true"),
+    ("ReadonlyPaths", r#"["/proc/sys"]"#),
+    ("StorageOpt", r#"{"size": "10G"}"#),
+];
+const THROTTLE: &str = r#"[{"Path": "/dev/sda", "Rate": 1000}]"#;
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 fn is_false(value: &bool) -> bool {

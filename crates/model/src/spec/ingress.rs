@@ -12,7 +12,8 @@ use crate::quantity::{Bytes, GoDuration};
 pub struct Port {
     /// Port in the container, `80` or `53/udp`.
     pub container: String,
-    /// Host port to publish on, `8080` or `127.0.0.1:8080`; not published when empty.
+    /// Host port to publish on, `8080` or `127.0.0.1:8080`; not published when empty. A single
+    /// container port gets the first free port of a range such as `8000-8010`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     /// Where the port is published. `host` (default): on the node of each replica. `ingress`: on

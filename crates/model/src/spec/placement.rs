@@ -32,6 +32,13 @@ pub struct Placement {
     /// Platforms the image runs on, for example `linux/amd64`; any when empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<String>,
+    /// Reserves `cpus` and `memory` on the node, unless `cpuReservation` or `memoryReservation` is set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reserve_limits: bool,
+    /// An object of the same group that this one is about to replace. While that exists, its node is
+    /// preferred, and its host ports and reservations count as free.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub replaces: String,
 }
 
 /// How eligible nodes are ranked.

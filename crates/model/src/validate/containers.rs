@@ -2,8 +2,12 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::{Problems, image, mounts, names, placement, ports, probes, process, routes};
+use super::{
+    Problems, engine_options, image, is_host_name, lifecycle, mounts, names, placement, ports,
+    probes, process, routes,
+};
 use crate::{
+    annotations::DOCKER_ID,
     definition::Meta,
     mode,
     parser::field_path,
@@ -12,12 +16,18 @@ use crate::{
 
 /// Maximum number of replicas per object.
 const MAX_REPLICAS: u32 = 1000;
+/// Maximum number of aliases per network. Each is a record in every node's resolver.
+const MAX_ALIASES: usize = 256;
 
 pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     image_and_tag(spec, root, problems);
     if spec.replica_count() > MAX_REPLICAS {
         let message = format!("{} is too many", spec.replica_count());
         problems.error(format!("{root}.replicas"), message, "allowed: 0 to 1000");
+    }
+    // These checks catch typing errors in files. Docker accepts more, and so its clients may too.
+    if !meta.annotations.contains_key(DOCKER_ID) {
+        process::likely_mistakes(spec, root, problems);
     }
     process::all(spec, root, problems);
     dependencies(meta, spec, root, problems);
@@ -30,6 +40,8 @@ pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mu
     process::limits(spec, root, problems);
     placement::all(spec, root, problems);
     liveness(spec, root, problems);
+    lifecycle::all(spec, root, problems);
+    engine_options::all(&spec.engine, root, problems);
     names::labels(&spec.labels, &format!("{root}.labels"), problems);
 }
 
@@ -48,6 +60,11 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
         ("rescheduleGrace", init.reschedule_grace.is_some()),
         ("update", init.update.is_some()),
         ("restart", init.restart != RestartPolicy::default()),
+        ("restartAttempts", init.restart_attempts.is_some()),
+        ("keepContainer", init.keep_container),
+        ("manualStart", init.manual_start),
+        ("removeWhenDone", init.remove_when_done),
+        ("engineName", !init.engine_name.is_empty()),
     ];
     for (field, is_set) in unused {
         if is_set {
@@ -72,6 +89,10 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
         reschedule: Reschedule::default(),
         reschedule_grace: None,
         update: None,
+        restart_attempts: None,
+        manual_start: false,
+        remove_when_done: false,
+        engine_name: String::new(),
         ..init.clone()
     };
     spec(meta, &relevant, "initContainer", problems);
@@ -140,6 +161,13 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             let message = format!("network `{}` is listed twice", network.name);
             problems.error(path, message, "networks are identified by name only");
         }
+        let path = format!("{root}.networks[{index}].aliases");
+        if network.aliases.len() > MAX_ALIASES {
+            problems.error(&path, format!("has {} entries", network.aliases.len()), "at most 256");
+        }
+        for (index, alias) in network.aliases.iter().enumerate().take(MAX_ALIASES) {
+            dns_name(alias, &format!("{path}[{index}]"), problems);
+        }
     }
     let mode = spec.network_mode.strip_prefix("container:").unwrap_or(&spec.network_mode);
     if !spec.network_mode.is_empty() && !mounts::engine_name(mode) {
@@ -163,10 +191,7 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
     for (index, alias) in spec.aliases.iter().enumerate() {
         let path = format!("{root}.aliases[{index}]");
-        if !is_host_name(alias) {
-            let message = format!("`{alias}` is not a valid DNS name");
-            problems.error(&path, message, "allowed: letters, digits, `-`, `_` and `.`");
-        } else if spec.network_mode == "host" {
+        if dns_name(alias, &path, problems) && spec.network_mode == "host" {
             problems.warning(&path, "has no effect with `network_mode: host`", "");
         }
     }
@@ -175,21 +200,23 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         if host.is_empty() || host.contains(|c: char| c.is_whitespace() || c == ':') {
             problems.error(&path, format!("`{host}` is not a host name"), "");
         }
-        if address != "host-gateway" && address.parse::<IpAddr>().is_err() {
+        let is_valid =
+            |address: &str| address == "host-gateway" || address.parse::<IpAddr>().is_ok();
+        if !address.split(',').map(str::trim).all(is_valid) {
             let message = format!("`{address}` is not an IP address");
             problems.error(&path, message, "allowed: an IP address or `host-gateway`");
         }
     }
 }
 
-/// Returns whether resolvers accept the name. Underscores are invalid in host names but allowed
-/// here, because they are common in Compose files.
-fn is_host_name(text: &str) -> bool {
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
-    };
-    text.len() <= 200 && text.split('.').all(is_label)
+/// Validates a DNS name and returns whether it is valid.
+fn dns_name(name: &str, path: &str, problems: &mut Problems) -> bool {
+    let is_valid = is_host_name(name);
+    if !is_valid {
+        let message = format!("`{name}` is not a valid DNS name");
+        problems.error(path, message, "allowed: letters, digits, `-`, `_` and `.`");
+    }
+    is_valid
 }
 
 fn references(spec: &ContainersSpec, root: &str, problems: &mut Problems) {

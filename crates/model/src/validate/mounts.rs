@@ -19,6 +19,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         let path = format!("{root}.volumes[{index}]");
         source(volume, &path, problems);
         files(volume, &path, problems);
+        options(volume, &path, problems);
         warn_if_shared(spec, volume, &path, problems);
         selinux_label(&volume.selinux, &path, problems);
         let path = format!("{path}.mountPoint");
@@ -42,6 +43,12 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
     for point in spec.tmpfs.keys() {
         let path = field_path(&format!("{root}.tmpfs"), point);
+        if mount_point(point, &path, problems) {
+            unique(point, &path, problems);
+        }
+    }
+    for (index, point) in spec.engine.anonymous_volumes.iter().enumerate() {
+        let path = format!("{root}.anonymousVolumes[{index}]");
         if mount_point(point, &path, problems) {
             unique(point, &path, problems);
         }
@@ -90,6 +97,52 @@ fn source(volume: &Volume, path: &str, problems: &mut Problems) {
                 absolute(&volume.host_path, format!("{path}.hostPath"), problems);
             }
         }
+    }
+}
+
+/// Validates the options that apply to one type of mount.
+fn options(volume: &Volume, path: &str, problems: &mut Problems) {
+    let (bind, named) = ((VolumeType::Bind, "bind"), (VolumeType::Volume, "volume"));
+    let needs_mount_api = [
+        ("subdirectory", !volume.subdirectory.is_empty(), named),
+        ("recursive", !volume.recursive.is_empty(), bind),
+    ];
+    let others = [
+        ("noCopy", volume.no_copy, named),
+        ("noCreate", volume.no_create, bind),
+        ("propagation", !volume.propagation.is_empty(), bind),
+    ];
+    for (field, is_set, (kind, word)) in needs_mount_api.into_iter().chain(others) {
+        if is_set && volume.kind != kind {
+            problems.error(format!("{path}.{field}"), format!("requires `type: {word}`"), "");
+        }
+    }
+    for (field, ..) in needs_mount_api.iter().filter(|it| it.1 && !volume.selinux.is_empty()) {
+        let message = "cannot be combined with `selinux`";
+        problems.error(format!("{path}.{field}"), message, "remove one of the two");
+    }
+    let modes = ["", "private", "rprivate", "shared", "rshared", "slave", "rslave"];
+    if !modes.contains(&volume.propagation.as_str()) {
+        let message = format!("`{}` is not a propagation mode", volume.propagation);
+        let hint = format!("allowed: {}", modes[1..].join(", "));
+        problems.error(format!("{path}.propagation"), message, &hint);
+    }
+    if !matches!(volume.recursive.as_str(), "" | "disabled" | "writable" | "readonly") {
+        let message = format!("`{}` is not a mode", volume.recursive);
+        problems.error(
+            format!("{path}.recursive"),
+            message,
+            "allowed: disabled, writable, readonly",
+        );
+    }
+    let directory = &volume.subdirectory;
+    if directory.starts_with('/') || directory.split('/').any(|part| part == "..") {
+        let message = format!("`{directory}` is not a path inside the volume");
+        let hint = "the path must not start with `/` or contain `..`";
+        problems.error(format!("{path}.subdirectory"), message, hint);
+    } else if !directory.is_empty() && !volume.seed.is_empty() {
+        let message = "cannot be combined with `seed`";
+        problems.error(format!("{path}.subdirectory"), message, "remove one of the two");
     }
 }
 

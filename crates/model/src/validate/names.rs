@@ -1,4 +1,4 @@
-//! Validation of prefix, group, name and labels.
+//! Validation of prefix, group, name, labels and annotations.
 
 use super::Problems;
 use crate::{
@@ -14,6 +14,11 @@ const MAX_NAME_LEN: usize = 63;
 const MAX_HOST_LABEL_LEN: usize = 63;
 /// Network names that engines reserve.
 const RESERVED_NETWORKS: [&str; 4] = ["bridge", "default", "host", "none"];
+
+/// Maximum size of all annotations of an object. Every node keeps them in memory, with their history.
+const MAX_ANNOTATION_BYTES: usize = 512 << 10;
+/// Maximum length of an annotation's key.
+const MAX_ANNOTATION_KEY_LEN: usize = 253;
 
 pub(super) fn identity(definition: &Definition, problems: &mut Problems) {
     prefix(&definition.prefix, "prefix", problems);
@@ -121,5 +126,26 @@ pub(super) fn labels(
                 "`managed` and labels beginning with `smr.` mark which containers smr owns",
             );
         }
+    }
+}
+
+/// Validates annotations. Their values may be confidential, so they are not shown.
+pub(super) fn annotations(
+    annotations: &std::collections::BTreeMap<String, String>,
+    problems: &mut Problems,
+) {
+    const PATH: &str = "meta.annotations";
+    let bytes: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if bytes > MAX_ANNOTATION_BYTES {
+        problems.error(PATH, format!("has {bytes} bytes"), "at most 524288 (512 KiB) are allowed");
+    }
+    if annotations.keys().any(|key| key.is_empty() || key.len() > MAX_ANNOTATION_KEY_LEN) {
+        problems.error(PATH, "a key is empty or too long", "allowed: 1 to 253 characters");
+    }
+    let is_digit = |digit: u8| matches!(digit, b'0'..=b'9' | b'a'..=b'f');
+    let id = annotations.get(crate::annotations::DOCKER_ID);
+    if id.is_some_and(|id| id.len() != 64 || !id.bytes().all(is_digit)) {
+        let path = field_path(PATH, crate::annotations::DOCKER_ID);
+        problems.error(path, "is not a Docker id", "allowed: 64 lower-case hex digits");
     }
 }

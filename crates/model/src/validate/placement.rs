@@ -38,6 +38,9 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             problems.error(format!("{path}.maxPerNode"), "must be at least 1", hint);
         }
         strategy(spec, placement, root, problems);
+        if !placement.replaces.is_empty() {
+            super::names::name(&placement.replaces, &format!("{path}.replaces"), true, problems);
+        }
     }
     if spec.reschedule == Reschedule::Never && spec.reschedule_grace.is_some() {
         let message = "has no effect with `reschedule: never`";

@@ -45,11 +45,14 @@ fn collisions(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             if matches!(port.mode, None | Some(PortMode::Host)) {
                 fixed = fixed.or(Some((index, host)));
             }
-            let is_wildcard = |ip: &str| matches!(ip, "" | "0.0.0.0" | "::");
+            let covers = |wildcard: &str, ip: &str| match wildcard {
+                "0.0.0.0" | "::" => wildcard.contains(':') == ip.contains(':'),
+                address => address.is_empty(),
+            };
             let others = bound.entry((binding.protocol, host)).or_default();
             let ip = &binding.host_ip;
             let other = others.iter().find(|(other, i)| {
-                *i != index && (other == ip || is_wildcard(other) || is_wildcard(ip))
+                *i != index && (other == ip || covers(other, ip) || covers(ip, other))
             });
             if let (Some((_, other)), false) = (other, collided) {
                 collided = true;

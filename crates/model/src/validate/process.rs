@@ -10,7 +10,8 @@ use crate::{
 /// Minimum memory limit that the engine accepts.
 const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
-pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
+/// Rejects values that the engine accepts, but that are rarely intended.
+pub(super) fn likely_mistakes(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, env) in spec.envs.iter().enumerate() {
         let key = env.split('=').next().unwrap_or_default();
         if !env.contains('=') || key.is_empty() || key.contains(char::is_whitespace) {
@@ -19,6 +20,9 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             problems.error(path, format!("`{key}` is not `KEY=VALUE`"), "");
         }
     }
+}
+
+pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if !spec.working_dir.is_empty() {
         absolute(&spec.working_dir, format!("{root}.workingDir"), problems);
     }
@@ -134,7 +138,8 @@ pub(super) fn limits(spec: &ContainersSpec, root: &str, problems: &mut Problems)
     }
     for name in spec.sysctls.keys() {
         let known = ["net.", "fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"];
-        let well_formed = name.chars().all(|c| {
+        // Docker replaces `IFNAME` with the name of the interface.
+        let well_formed = name.replace("IFNAME", "").chars().all(|c| {
             c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '_' | '-' | '/')
         });
         let path = field_path(&format!("{root}.sysctls"), name);
@@ -148,7 +153,7 @@ pub(super) fn limits(spec: &ContainersSpec, root: &str, problems: &mut Problems)
             problems.error(path, message, "");
         }
     }
-    if spec.logging.as_ref().is_some_and(|l| l.driver.is_empty()) {
+    if spec.logging.as_ref().is_some_and(|it| it.driver.is_empty() && it.options.is_empty()) {
         let hint = "specify a log driver, for example `json-file`";
         problems.error(format!("{root}.logging.driver"), "is missing", hint);
     }

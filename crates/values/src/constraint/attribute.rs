@@ -26,6 +26,8 @@ pub enum Attribute {
     NodeLabel(String),
     /// `engine.labels.NAME`.
     EngineLabel(String),
+    /// `labels.NAME`: the node's label, or else that of its engine.
+    Label(String),
     /// `engine.version`.
     EngineVersion,
     /// `node.cpus`: number of CPUs.
@@ -84,6 +86,7 @@ impl Attribute {
         for (prefix, label) in [
             ("node.labels.", Self::NodeLabel as fn(String) -> Self),
             ("engine.labels.", Self::EngineLabel),
+            ("labels.", Self::Label),
         ] {
             if lower.starts_with(prefix) {
                 // Label names keep their case.
@@ -114,12 +117,13 @@ impl Attribute {
                 | Self::EngineVersion
                 | Self::NodeLabel(_)
                 | Self::EngineLabel(_)
+                | Self::Label(_)
         )
     }
 
     /// Returns whether the attribute is a label, which may be absent.
     pub fn is_label(&self) -> bool {
-        matches!(self, Self::NodeLabel(_) | Self::EngineLabel(_))
+        matches!(self, Self::NodeLabel(_) | Self::EngineLabel(_) | Self::Label(_))
     }
 }
 
@@ -155,6 +159,7 @@ impl fmt::Display for Attribute {
         match self {
             Self::NodeLabel(key) => write!(f, "node.labels.{key}"),
             Self::EngineLabel(key) => write!(f, "engine.labels.{key}"),
+            Self::Label(key) => write!(f, "labels.{key}"),
             other => {
                 let name = NAMES.iter().find(|(_, attribute)| attribute == other);
                 f.write_str(name.map_or("", |(name, _)| name))
