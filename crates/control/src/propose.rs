@@ -1,6 +1,7 @@
 //! Turns definitions into transactions: compares them with the stored objects, checks ownership and
 //! writes.
 
+mod container_name;
 mod delete;
 
 use std::{
@@ -8,7 +9,7 @@ use std::{
     sync::OnceLock,
 };
 
-use smr_model::{Definition, Event, Kind, ObjectKey, Owner};
+use smr_model::{Definition, Event, Kind, ObjectKey, Owner, annotations::DOCKER_ID};
 use smr_state::{CmpOp, Compare, KeyValue, Op, RangeQuery, Revision};
 use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
 
@@ -118,6 +119,7 @@ impl Control {
         for definition in &mut definitions {
             definition.meta.owner = owner.cloned();
         }
+        container_name::check_distinct(&definitions)?;
         let mut results: Vec<Option<ApplyResult>> = vec![None; definitions.len()];
         let mut followers = Vec::new();
         let mut written = None;
@@ -522,6 +524,7 @@ impl Control {
         self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;
         let compare = self.reserve_engine_name(&key, &path, &mut step.ops)?;
         step.compares.extend(compare);
+        self.reserve_container_name(&object.definition, before, &mut step)?;
         Ok(step)
     }
 
@@ -576,7 +579,13 @@ impl Control {
         definitions: &[Definition],
     ) -> Result<BTreeMap<(Kind, String), ObjectKey>, Error> {
         let mut names = BTreeMap::new();
-        let wanted: Vec<ObjectKey> = definitions.iter().map(Definition::key).collect();
+        // The scan finds objects from before names were reserved. A container that is named after a
+        // random id collides with none of them, and `docker run` must not slow down as they add up.
+        let is_named_by_id = |it: &Definition| {
+            it.kind() == Kind::Containers && it.meta.annotations.contains_key(DOCKER_ID)
+        };
+        let wanted = definitions.iter().filter(|it| !is_named_by_id(it));
+        let wanted: Vec<ObjectKey> = wanted.map(Definition::key).collect();
         let fresh = wanted
             .iter()
             .filter(|key| engine_name(key).is_some())

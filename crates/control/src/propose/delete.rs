@@ -112,6 +112,9 @@ impl Control {
         }
         let event = self.event("deleted", key.clone(), "deleted", actor);
         let mut step = Step::new(&path, seen, ops, Some(event));
+        if let Some(stored) = self.inner.store.get(&path)? {
+            self.release_container_name(&stored, None, &mut step)?;
+        }
         self.remove_service_addresses(key, &mut step)?;
         Ok(step)
     }

@@ -284,6 +284,29 @@ async fn containers_of_two_objects_never_share_names() {
 }
 
 #[tokio::test]
+async fn a_container_name_has_one_holder_at_a_time() {
+    let named = |object: &str, name: &str| {
+        format!(
+            "kind: containers\nmeta: {{group: g, name: {object}}}\nspec: {{image: x, engineName: {name}}}\n---\n"
+        )
+    };
+    let it = control().await;
+    let is_applied = async |body: String| match it.apply(&body, "f.yaml", false, &kim()).await {
+        Err(Error::NameTaken { .. }) => false,
+        result => result.map(|_| true).unwrap(),
+    };
+    let (a, b) = tokio::join!(is_applied(named("a", "Db")), is_applied(named("b", "Db")));
+    assert_ne!(a, b);
+    let holder = it.object_with_container_name("Db").unwrap().unwrap();
+    assert!(is_applied(named(&holder.name, "Other")).await && is_applied(named("c", "Db")).await);
+    assert!(!is_applied(named("d", "Same") + &named("e", "Same")).await);
+    assert!(!is_applied(named("d", "g-c-1")).await, "the name of a replica");
+    it.delete_all(vec![holder, key(Kind::Containers, "c")], None, &kim()).await.unwrap();
+    let left = it.scan(smr_state::RangeQuery::prefix(smr_control::keyspace::NAMES)).unwrap();
+    assert!(left.kvs.is_empty());
+}
+
+#[tokio::test]
 async fn networks_and_volumes_of_two_objects_never_share_an_engine_name() {
     let network = |group: &str, name: &str| {
         format!("kind: network\nmeta: {{group: {group}, name: {name}}}\n---\n")

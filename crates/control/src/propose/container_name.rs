@@ -1,0 +1,108 @@
+//! Keeps the `engineName` of `containers` objects unique in the cluster.
+//!
+//! A name is reserved by a key that is written with the object, so that of two concurrent requests
+//! only one succeeds. A reservation counts only while its holder still has the name.
+
+use std::collections::BTreeMap;
+
+use smr_model::{Definition, Kind, ObjectKey, Spec};
+use smr_state::{CmpOp, Compare, KeyValue, Op};
+
+use crate::{Control, Error, keyspace, steps::Step};
+
+fn container_name(definition: &Definition) -> Option<&str> {
+    let Spec::Containers(spec, _) = &definition.spec else { return None };
+    Some(spec.engine_name.as_str()).filter(|name| !name.is_empty())
+}
+
+/// Returns the key that reserves a name. `=` separates these from the reserved `<group>-<name>`.
+fn reservation(name: &str) -> String {
+    keyspace::engine_name(Kind::Containers, &format!("={name}"))
+}
+
+fn holder(kv: &KeyValue) -> Option<ObjectKey> {
+    std::str::from_utf8(&kv.value).ok().and_then(keyspace::parse_object)
+}
+
+fn taken(key: ObjectKey, other: ObjectKey) -> Error {
+    Error::NameTaken { key: Box::new(key), other: Box::new(other) }
+}
+
+/// Rejects a request in which two objects have one name. Their reservations would not conflict,
+/// because they are written in the same transaction.
+pub(super) fn check_distinct(definitions: &[Definition]) -> Result<(), Error> {
+    let mut seen = BTreeMap::new();
+    for definition in definitions {
+        let Some(name) = container_name(definition) else { continue };
+        if let Some(other) = seen.insert(name, definition) {
+            return Err(taken(definition.key(), other.key()));
+        }
+    }
+    Ok(())
+}
+
+impl Control {
+    /// Returns the object whose container has this `engineName`, from the local copy.
+    pub fn object_with_container_name(&self, name: &str) -> Result<Option<ObjectKey>, Error> {
+        let reserved = self.inner.store.get(&reservation(name))?;
+        let Some(key) = reserved.as_ref().and_then(holder) else { return Ok(None) };
+        let Some(kv) = self.inner.store.get(&keyspace::object(&key))? else { return Ok(None) };
+        // An unreadable object may still have the name.
+        let has_name =
+            self.decode(&kv).ok().is_none_or(|it| container_name(&it.definition) == Some(name));
+        Ok(has_name.then_some(key))
+    }
+
+    /// Adds the reservation of the definition's name to `step`, and releases that of `before`.
+    pub(super) fn reserve_container_name(
+        &self,
+        definition: &Definition,
+        before: Option<&KeyValue>,
+        step: &mut Step,
+    ) -> Result<(), Error> {
+        let (key, name) = (definition.key(), container_name(definition));
+        if let Some(before) = before {
+            self.release_container_name(before, name, step)?;
+        }
+        let Some(name) = name else { return Ok(()) };
+        // Read before the holder, so that a reservation in between fails the compare.
+        let seen = self.inner.store.get(&reservation(name))?.map_or(0, |kv| kv.mod_revision);
+        let other = match self.object_with_container_name(name)? {
+            Some(holder) if holder == key => return Ok(()),
+            Some(holder) => Some(holder),
+            None => self.object_with_replica_name(name)?.filter(|other| *other != key),
+        };
+        if let Some(other) = other {
+            return Err(taken(key, other));
+        }
+        step.compares.push(Compare::mod_revision(reservation(name), CmpOp::Equal, seen));
+        step.add([Op::put(reservation(name), keyspace::object(&key))]);
+        Ok(())
+    }
+
+    /// Adds to `step` the release of a stored object's name, unless that is `kept`.
+    pub(super) fn release_container_name(
+        &self,
+        stored: &KeyValue,
+        kept: Option<&str>,
+        step: &mut Step,
+    ) -> Result<(), Error> {
+        let Ok(object) = self.decode(stored) else { return Ok(()) };
+        let name = container_name(&object.definition).filter(|name| Some(*name) != kept);
+        if let Some(path) = name.map(reservation)
+            && self.inner.store.get(&path)?.is_some_and(|kv| kv.value == stored.key.as_bytes())
+        {
+            step.add([Op::delete(path)]);
+        }
+        Ok(())
+    }
+
+    /// Returns the object whose replicas have names like this one: `<group>-<name>-<index>`.
+    fn object_with_replica_name(&self, name: &str) -> Result<Option<ObjectKey>, Error> {
+        let parts = name.rsplit_once('-').filter(|(_, index)| index.parse::<u32>().is_ok());
+        let Some((prefix, _)) = parts else { return Ok(None) };
+        let reserved = self.inner.store.get(&keyspace::engine_name(Kind::Containers, prefix))?;
+        let Some(key) = reserved.as_ref().and_then(holder) else { return Ok(None) };
+        Ok(self.inner.store.get(&keyspace::object(&key))?.map(|_| key))
+    }
+}
