@@ -1,6 +1,6 @@
 //! The placement loop: watches the keyspace, decides on assignments and rollouts, and writes them.
 //!
-//! A single task owns all state. It debounces changes for a few milliseconds, runs the rollout
+//! A single task owns all state. It decides at most once per debounce period: it runs the rollout
 //! planner and the scheduler on the affected objects, and writes the differences. It then waits for
 //! its own writes to arrive through the watch, so that it never decides on state it has already
 //! replaced.
@@ -50,6 +50,9 @@ struct PlacementLoop {
     changes: Reflector,
     /// End of the current debounce period.
     due: Option<Instant>,
+    /// Earliest time of the next decision. A change after a quiet period is decided at once, and the
+    /// rest of a burst together.
+    next_decision: Instant,
     /// Earliest time of the next rebalancing move.
     next_move: Instant,
 }
@@ -67,8 +70,8 @@ impl PlacementLoop {
         controller.load(revision, kvs.iter(), Timestamp::now());
         let changes = Reflector::since(term.store(), KeyRange::prefix("/smr/"), revision);
         term.nodes.send_replace(controller.nodes().clone());
-        let due = Some(Instant::now());
-        Ok(Self { term, controller, changes, due, next_move: Instant::now() })
+        let now = Instant::now();
+        Ok(Self { term, controller, changes, due: Some(now), next_decision: now, next_move: now })
     }
 
     async fn run(&mut self) -> Result<Infallible, ControllerError> {
@@ -122,12 +125,16 @@ impl PlacementLoop {
             self.term.gc_trigger.notify_one();
         }
         if self.controller.is_dirty() && self.due.is_none() {
-            self.due = Some(Instant::now() + self.term.options.settings.debounce);
+            self.due = Some(self.next_decision);
         }
     }
 
     /// Decides on all dirty objects and writes the result.
     async fn reconcile(&mut self) -> Result<(), ControllerError> {
+        // Decide on everything that is already committed, such as the rest of a large apply.
+        while let Some(change) = self.changes.try_next() {
+            self.handle(change)?;
+        }
         self.due = None;
         // No nodes are known until the first member has registered.
         if self.controller.nodes().members.is_empty() {
@@ -135,6 +142,7 @@ impl PlacementLoop {
         }
         self.load_missing_generations().await;
         let batch = self.controller.decide(Timestamp::now());
+        self.next_decision = Instant::now() + self.term.options.settings.debounce;
         self.write(batch).await?;
         if self.wants_balance() && Instant::now() >= self.next_move {
             self.balance().await?;

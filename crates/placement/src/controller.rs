@@ -430,7 +430,9 @@ impl Controller {
         let changed = before != new;
         let finished =
             |observed: Option<&ObservedStatus>| observed.is_some_and(ObservedStatus::is_done);
-        let done_changed = finished(before.as_ref()) != finished(new.as_ref());
+        let is_idle = |observed: Option<&ObservedStatus>| observed.is_some_and(|it| it.is_idle);
+        let done_changed = finished(before.as_ref()) != finished(new.as_ref())
+            || is_idle(before.as_ref()) != is_idle(new.as_ref());
         if let Some(new) = new {
             statuses.insert(node, new);
         }

@@ -220,6 +220,7 @@ impl Controller {
             let generation = assign.get(index).copied().unwrap_or(assignment.generation);
             let is_current = generation == current.generation;
             let old_request = (!is_current).then(|| object.request(generation).unwrap_or_default());
+            let idle_request = assignment.node.and_then(|node| object.idle_request(*index, node));
             let gained = found.gained.remove(index);
             // If the new volumes are on another node, the replica must move rather than create
             // duplicates.
@@ -238,7 +239,7 @@ impl Controller {
                     && assignment.generation != generation
                     && !object.has_equal_definition(assignment.generation),
                 misplaced: assignment.is_misplaced(),
-                old_request: old_request.map(Box::new),
+                old_request: idle_request.or(old_request).map(Box::new),
                 data_on,
                 blocked_reason,
                 creates_volumes,

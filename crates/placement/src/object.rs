@@ -119,6 +119,8 @@ pub(crate) struct ObservedStatus {
     /// When it entered its state, by the clock of its node.
     entered: Timestamp,
     pub(crate) has_container: bool,
+    /// Whether its container has run, or has failed to start, and now waits for a user.
+    pub(crate) is_idle: bool,
 }
 
 impl Object {
@@ -214,6 +216,14 @@ impl Object {
             observed.is_some_and(|observed| has_volumes(observed.rollout.generation))
         };
         assigned.filter(has_match).or_else(|| statuses.keys().copied().find(has_match))
+    }
+
+    /// Returns what a replica reserves if it keeps a stopped container on this node. As in Docker,
+    /// such a container must not prevent others from running.
+    pub(crate) fn idle_request(&self, index: u32, node: u64) -> Option<Request> {
+        let Spec::Containers(spec, _) = &self.current()?.definition.spec else { return None };
+        let is_idle = spec.keep_container && self.statuses.get(&index)?.get(&node)?.is_idle;
+        is_idle.then(|| Request::from_spec(spec).into_idle())
     }
 
     /// Returns whether a replica has finished on a node at this generation.
@@ -321,7 +331,9 @@ impl ObservedStatus {
         let rollout = RolloutReplicaStatus { generation, state, since, ready, reason };
         // While the engine is unreachable, the status has no engine state but keeps the id.
         let has_container = status.engine_state.is_some() || !status.container_id.is_empty();
-        Self { rollout, entered: status.since, has_container }
+        let has_ended = status.exit_code.is_some() || status.reason.is_some();
+        let is_idle = status.state.is_inactive() && has_ended;
+        Self { rollout, entered: status.since, has_container, is_idle }
     }
 
     /// Returns whether the replica has completed or failed for good.

@@ -149,7 +149,8 @@ impl VolumeDirectory {
     ) {
         let object = (replica.group.clone(), replica.name.clone());
         let named = |volumes: &&ReplicaVolumes| {
-            let named = volumes.volumes.iter().filter(|it| it.kind == VolumeOrigin::Volume);
+            // Compose passes a container's anonymous volumes to its successor by name.
+            let named = volumes.volumes.iter().filter(|it| it.kind != VolumeOrigin::Bind);
             named.map(|it| (it.source.clone(), it.node)).collect::<Vec<_>>()
         };
         for (source, _) in before.iter().flat_map(named) {

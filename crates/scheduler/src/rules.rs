@@ -23,6 +23,8 @@ pub struct HostPort {
     /// Whether the node forwards the port to the replica instead of the container binding it.
     /// Replicas of one object share such a port, but other objects cannot use it on that node.
     pub is_ingress: bool,
+    /// Whether its container is stopped. Other replicas avoid the port, but may take it.
+    pub is_idle: bool,
 }
 
 impl HostPort {
@@ -63,6 +65,7 @@ impl Request {
                     port,
                     address,
                     is_ingress: false,
+                    is_idle: false,
                 })
             })
             .collect();
@@ -71,14 +74,26 @@ impl Request {
             port: it.host,
             address: None,
             is_ingress: true,
+            is_idle: false,
         }));
         host_ports.sort_unstable();
         host_ports.dedup();
+        let reserves_limits = spec.placement.as_ref().is_some_and(|it| it.reserve_limits);
+        let cpus = spec.cpu_reservation.or(spec.cpus.filter(|_| reserves_limits));
+        let memory = spec.memory_reservation.or(spec.memory.filter(|_| reserves_limits));
         Self {
-            cpu_millis: spec.cpu_reservation.map_or(0, |it| it.0),
-            memory: spec.memory_reservation.map_or(0, |it| it.0),
+            cpu_millis: cpus.map_or(0, |it| it.0),
+            memory: memory.map_or(0, |it| it.0),
             ports: host_ports,
         }
+    }
+
+    /// Returns what remains of the request while its container is stopped: no CPU or memory, and
+    /// ports that others only avoid.
+    #[must_use]
+    pub fn into_idle(mut self) -> Self {
+        self.ports.iter_mut().for_each(|port| port.is_idle = !port.is_ingress);
+        Self { ports: self.ports, ..Self::default() }
     }
 }
 
@@ -110,6 +125,8 @@ pub(crate) struct Rules {
     pub(crate) affinity: Vec<AffinityMatcher>,
     pub(crate) spread_over: Vec<Attribute>,
     pub(crate) max_per_node: Option<u32>,
+    /// Name of the object in the same group that this one is about to replace; may be empty.
+    pub(crate) replaces: String,
     pub(crate) reschedule: Reschedule,
     pub(crate) grace: Duration,
     /// Whether volumes pin a replica to the node that has them.
@@ -173,6 +190,7 @@ impl Rules {
                 .take(MAX_SPREAD_LEVELS)
                 .collect(),
             max_per_node: placement.max_per_node.filter(|limit| *limit > 0),
+            replaces: placement.replaces.clone(),
             reschedule: spec.reschedule,
             grace: spec.reschedule_grace.map_or(Duration::ZERO, |it| it.0),
             pinned: spec.volumes.iter().any(|volume| {

@@ -5,6 +5,7 @@ mod explain;
 mod load_index;
 mod nodes;
 mod rebalance;
+mod replaced;
 mod settle;
 mod workloads;
 

@@ -68,6 +68,10 @@ impl Workload {
     ) -> Self {
         let mut all = labels.clone();
         all.extend(spec.labels.clone());
+        if !spec.engine_name.is_empty() {
+            // Definitions cannot have this label, so affinities can use it to match container names.
+            all.insert("smr.engineName".to_owned(), spec.engine_name.clone());
+        }
         Self {
             group: group.into(),
             name: name.into(),

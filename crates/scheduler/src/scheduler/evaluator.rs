@@ -12,13 +12,14 @@ use smr_model::{Availability, Health, constraint::Attribute, spec::Strategy};
 use super::{
     load_index::MAX_RESERVED,
     nodes::{Load, Nodes},
+    replaced::Replaced,
     workloads::{ReplicaEntry, WorkloadEntry, WorkloadTable},
 };
 use crate::{
     chunks::chunk_of,
     matcher::{attribute, runs_on},
     reason::Refusal,
-    rules::{Mode, Request, Rules},
+    rules::{HostPort, Mode, Request, Rules},
 };
 
 /// The result of an object's constraints and platforms for one node.
@@ -139,6 +140,7 @@ pub(super) struct NodeEvaluator {
     home: Option<u32>,
     /// Ids of the nodes that chunks are assigned to.
     targets: Arc<[u64]>,
+    replaced: Option<Replaced>,
 }
 
 /// An affinity with the number of matching replicas on each node.
@@ -173,6 +175,7 @@ impl NodeEvaluator {
             branches,
             home: None,
             targets: Arc::default(),
+            replaced: Replaced::find(workloads, at, entry),
         };
         for target in &rules.affinity {
             let mut term = AffinityTerm {
@@ -186,7 +189,9 @@ impl NodeEvaluator {
                 if matched == at {
                     // Counted by `add`, together with `own`.
                     term.matches_self = true;
-                } else if let Some(other) = workloads.get(matched) {
+                } else if let Some(other) =
+                    workloads.get(matched).filter(|_| !view.replaces(matched))
+                {
                     for node in other.items.iter().filter_map(|item| item.node) {
                         term.counts[node as usize] += 1;
                         term.total += 1;
@@ -195,7 +200,8 @@ impl NodeEvaluator {
             }
             view.terms.push(term);
         }
-        let guards = workloads.anti_affine_to(at);
+        let mut guards = workloads.anti_affine_to(at);
+        guards.retain(|guard| !view.replaces(*guard));
         if !guards.is_empty() {
             view.anti_affine = vec![false; count];
             for guard in guards.iter().filter_map(|it| workloads.get(*it)) {
@@ -220,6 +226,10 @@ impl NodeEvaluator {
             Mode::Ranked(_) => {}
         }
         view
+    }
+
+    fn replaces(&self, workload: u32) -> bool {
+        self.replaced.is_some_and(|it| it.workload == workload)
     }
 
     /// Counts a replica of the object on a node.
@@ -364,11 +374,13 @@ impl NodeEvaluator {
         if rules.max_per_node.is_some_and(|limit| self.own_replicas[at] >= limit) {
             refuse(Refusal::MaxPerNode)?;
         }
+        let is_held = |holder, port: &HostPort| !port.is_idle && !self.replaces(holder);
         if !request.ports.is_empty()
-            && let Some(port) = nodes.port_taken(node, self.workload, &request.ports)
+            && let Some(port) = nodes.port_taken(node, self.workload, &request.ports, is_held)
         {
             refuse(Refusal::Port(port.protocol, port.port))?;
         }
+        let load = &self.replaced.map_or(*load, |it| it.released(node, load));
         if request.cpu_millis > 0 && load.free_cpu() < request.cpu_millis {
             refuse(Refusal::Cpu { free: load.free_cpu() })?;
         }
@@ -410,6 +422,11 @@ impl NodeEvaluator {
             branches = branches << 16 | u64::from(count.min(0xffff));
         }
         let request: &Request = entry.request(item);
+        // A stopped container could not start again while this replica has its port.
+        if !request.ports.is_empty() {
+            let idle = nodes.port_taken(node, self.workload, &request.ports, |_, it| it.is_idle);
+            violations += u32::from(idle.is_some());
+        }
         let rank = match entry.workload.rules.mode {
             Mode::Ranked(Strategy::Binpack) => !fullness(load, request),
             Mode::Ranked(Strategy::Random) => mix(entry.seed, item.index, load.id),
@@ -431,6 +448,9 @@ impl NodeEvaluator {
         }
         if let Some(home) = self.home {
             return Some(home).filter(fits);
+        }
+        if let Some(node) = self.replaced.map(|it| it.node).filter(fits) {
+            return Some(node);
         }
         let mut best = BestSearch { view: self, nodes, job: entry, item, found: None };
         let request = entry.request(item);
@@ -517,6 +537,7 @@ impl Ranking {
         let mode = &entry.workload.rules.mode;
         let independent = view.branches.is_empty()
             && view.home.is_none()
+            && view.replaced.is_none()
             && view.terms.iter().all(|term| !term.matches_self)
             && !matches!(mode, Mode::Ranked(Strategy::Random | Strategy::Global));
         let is_eligible = |node: &u32| {

@@ -168,12 +168,14 @@ impl Nodes {
         nodes.keys().next().map(|at| self.id(*at))
     }
 
-    /// Returns the first of these ports that is taken for a replica of `workload`.
+    /// Returns the first of these ports that is taken for a replica of `workload`. `counts` selects
+    /// among the holders and their ports.
     pub(super) fn port_taken(
         &self,
         at: u32,
         workload: u32,
         ports: &[HostPort],
+        counts: impl Fn(u32, &HostPort) -> bool,
     ) -> Option<HostPort> {
         let state = &self.entries[at as usize];
         ports.iter().copied().find(|port| {
@@ -181,7 +183,7 @@ impl Nodes {
             taken.is_some_and(|taken| {
                 taken.iter().any(|(holder, other)| {
                     let is_shared = *holder == workload && (other.is_ingress || port.is_ingress);
-                    !is_shared && other.overlaps(port)
+                    !is_shared && other.overlaps(port) && counts(*holder, other)
                 })
             })
         })

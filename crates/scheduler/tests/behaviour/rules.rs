@@ -611,3 +611,49 @@ fn new_replicas_prefer_the_nodes_that_have_their_external_network() {
     assert_eq!(shown(&cluster(nodes(), vec![running])), "a-1 1, a-2 2");
     assert_eq!(shown(&cluster(vec![node(1), node(2)], vec![object("a", &spec)])), "a-1 1, a-2 2");
 }
+
+#[test]
+fn limits_are_reserved_only_on_request() {
+    let limited = |reserves| ContainersSpec {
+        memory: Some(smr_model::Bytes(5 << 30)),
+        ..placed(2, |it| it.reserve_limits = reserves)
+    };
+    let shown = |spec| shown(&cluster(vec![node(1), node(2)], vec![object("a", &spec)]));
+    assert_eq!(shown(limited(false)), "a-1 1, a-2 1");
+    assert_eq!(shown(limited(true)), "a-1 1, a-2 2");
+}
+
+#[test]
+fn a_successor_takes_the_node_and_the_resources_of_the_replica_it_replaces() {
+    let large = |replaces: &str| {
+        let spec = placed(1, |it| it.replaces = replaces.to_owned());
+        published(sized(spec, 3000, 5 << 30), "80", "80")
+    };
+    let shown = |replaces| {
+        let old = object("old", &large("")).with_replicas(vec![on(1, 2)]);
+        shown(&cluster(vec![node(1), node(2)], vec![object("new", &large(replaces)), old]))
+    };
+    assert_eq!(shown("old"), "new-1 2, old-1 2");
+    assert_eq!(shown("gone"), "new-1 1, old-1 2");
+}
+
+#[test]
+fn the_port_of_a_stopped_container_is_avoided_but_not_withheld() {
+    let spec = published(sized(placed(1, |_| {}), 0, 5 << 30), "80", "80");
+    let idle = Some(Box::new(smr_scheduler::Request::from_spec(&spec).into_idle()));
+    let old = object("old", &spec).with_replicas(vec![Replica { old_request: idle, ..on(1, 1) }]);
+    let shown = |nodes| shown(&cluster(nodes, vec![object("new", &spec), old.clone()]));
+    assert_eq!(shown(vec![node(1), node(2)]), "new-1 2, old-1 1");
+    assert_eq!(shown(vec![node(1)]), "new-1 1, old-1 1");
+}
+
+#[test]
+fn a_label_without_a_prefix_is_the_node_s_or_else_the_engine_s() {
+    let spec = placed(2, |it| {
+        (it.constraints, it.max_per_node) = (vec!["labels.disk==ssd".to_owned()], Some(1));
+    });
+    let on_engine = |node| Node { engine_labels: [("disk".into(), "ssd".into())].into(), ..node };
+    let nodes =
+        vec![on_engine(labelled(1, "disk", "hdd")), on_engine(node(2)), labelled(3, "disk", "ssd")];
+    assert_eq!(shown(&cluster(nodes, vec![object("a", &spec)])), "a-1 2, a-2 3");
+}
