@@ -4,12 +4,86 @@
 //! tags that it made in the keyspace, before the client sees its end. New containers are pinned to
 //! the recorded image, and their nodes fetch it.
 
+mod build;
 mod find;
 mod recent_pulls;
+mod registry;
+mod remove;
+mod tags;
+mod transfer;
 
 pub(crate) use find::ClusterImage;
+use http::StatusCode;
 pub(crate) use recent_pulls::RecentPulls;
+use serde_json::Value;
+use smr_control::RelayBody;
+use smr_docker_spec::images::{Catalog, Image, check_reference, familiar_name, is_tag};
 
-use crate::route::Route;
+use crate::{
+    call::Call,
+    reply::{Failure, Reply, json},
+    route::{Route, route},
+};
 
-pub(crate) const ROUTES: &[Route] = &[];
+pub(crate) const ROUTES: &[Route] = &[
+    route!(GET "/images/json", Viewer, list),
+    route!(GET "/images/{}/json", Viewer, inspect),
+    route!(GET "/images/{}/history", Viewer, history),
+    route!(POST "/images/create", Operator, registry::pull_or_import),
+    route!(POST "/images/{}/push", Operator, registry::push),
+    route!(GET "/distribution/{}/json", Operator, registry::distribution),
+    route!(POST "/auth", Operator, registry::auth),
+    route!(POST "/images/{}/tag", Operator, tags::tag),
+    route!(POST "/commit", Operator, tags::commit),
+    route!(DELETE "/images/{}", Operator, remove::remove),
+    route!(POST "/images/prune", Operator, remove::prune),
+    route!(GET "/images/get", Operator, transfer::save),
+    route!(GET "/images/{}/get", Operator, transfer::save),
+    route!(POST "/images/load", Operator, transfer::load),
+    route!(POST "/build", Operator, build::build),
+    route!(POST "/build/prune", Operator, build::prune),
+    route!(POST "/build/cancel", Operator, build::cancel),
+    route!(POST "/session", Operator, build::session),
+    route!(POST "/grpc", Operator, build::grpc),
+];
+
+async fn list(call: Call, _: RelayBody) -> Reply {
+    let catalog = call.catalog(call.query.flag("all")).await?;
+    let nodes: Vec<_> = call.control().members()?.into_iter().map(|it| (it.id, it.name)).collect();
+    let rows = catalog.list(&call.query, call.version, &nodes, jiff::Timestamp::now())?;
+    Ok(json(StatusCode::OK, &Value::Array(rows)))
+}
+
+async fn inspect(call: Call, _: RelayBody) -> Reply {
+    // `docker inspect` tries the next kind of object only after a 404.
+    check_reference(&call.name).map_err(|_| no_such_image(&call.name))?;
+    let (catalog, image) = call.named_image().await?;
+    let found = call.ask_holder(&catalog, &image, "json").await?;
+    Ok(json(StatusCode::OK, &catalog.inspection(&image, found, call.actor.role.may_change())))
+}
+
+async fn history(call: Call, _: RelayBody) -> Reply {
+    let (catalog, image) = call.named_image().await?;
+    let steps = call.ask_holder(&catalog, &image, "history").await?;
+    Ok(json(StatusCode::OK, &catalog.history(&image, steps)))
+}
+
+impl Call {
+    /// Returns the catalog, and the image that the path names.
+    async fn named_image(&self) -> Result<(Catalog, Image), Failure> {
+        check_reference(&self.name)?;
+        let catalog = self.catalog(!is_tag(&self.name)).await?;
+        let image = catalog.find(&self.name)?.ok_or_else(|| no_such_image(&self.name))?.clone();
+        Ok((catalog, image))
+    }
+
+    fn member_name(&self, node: u64) -> String {
+        let member = self.control().member(node).ok().flatten();
+        member.map_or_else(|| node.to_string(), |member| member.name)
+    }
+}
+
+fn no_such_image(reference: &str) -> Failure {
+    let name = if is_tag(reference) { familiar_name(reference) } else { reference.to_owned() };
+    Failure::not_found(format!("No such image: {name}"))
+}

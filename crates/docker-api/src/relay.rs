@@ -33,6 +33,12 @@ pub(crate) enum Format {
     Opaque,
 }
 
+/// Wraps the two directions of a relayed call, to read them or to hold them up.
+pub(crate) struct Observer<'a> {
+    pub(crate) input: &'a (dyn Fn(RelayBody) -> RelayBody + Sync),
+    pub(crate) output: &'a (dyn Fn(RelayBody) -> RelayBody + Sync),
+}
+
 impl Call {
     /// Passes this call to the engine of `node` at `path`, which has no version and no query, and
     /// returns the engine's response. An upgraded connection is joined with the client's.
@@ -43,6 +49,19 @@ impl Call {
     /// Works like [`relay`](Self::relay), for a successful response of this format.
     pub(crate) async fn relay_as(
         &self,
+        format: Format,
+        node: u64,
+        path: &str,
+        body: RelayBody,
+    ) -> Reply {
+        let observer = Observer { input: &|body| body, output: &|body| body };
+        self.relay_observed(&observer, format, node, path, body).await
+    }
+
+    /// Works like [`relay_as`](Self::relay_as). The observer also sees an upgraded connection.
+    pub(crate) async fn relay_observed(
+        &self,
+        observer: &Observer<'_>,
         format: Format,
         node: u64,
         path: &str,
@@ -64,8 +83,9 @@ impl Call {
             body = body_from(stream::iter(head).chain(input).map(Ok).boxed());
             client = Some((upgrade.clone(), sender));
         }
+        let body = (observer.input)(body);
         let response = self.send(node, self.method.clone(), &target, headers, body).await?;
-        let (mut parts, mut body) = response.into_parts();
+        let (mut parts, mut body) = response.map(observer.output).into_parts();
         if format == Format::Multiplexed && parts.status == StatusCode::OK {
             body = self.with_error_frame(body);
             parts.headers.remove(header::CONTENT_LENGTH);

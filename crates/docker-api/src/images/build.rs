@@ -1,0 +1,154 @@
+//! `docker build`, with the classic builder or BuildKit.
+//!
+//! A build runs on the engine of the node that was asked, because its several connections must meet
+//! on one engine. They are relayed unchanged, but held up at two points: before the engine reads a
+//! `FROM` whose image another node has, and before the client reads the result.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::Method;
+use http_body_util::BodyExt as _;
+use smr_control::{RelayBody, RelayError};
+use smr_docker_spec::images::{BaseImages, BuildkitCalls, Catalog, EngineImage, familiar_name};
+
+use super::tags::after_success;
+use crate::{
+    call::Call,
+    relay::{Format, Observer},
+    reply::{Failure, Reply},
+    stream_end::body_from,
+};
+
+pub(super) async fn build(call: Call, body: RelayBody) -> Reply {
+    let node = call.control().node_id();
+    call.refresh_moved_tags().await;
+    let response = call.relay(node, "/build", with_base_images(&call, body)).await?;
+    // With `--output`, the engine's tags are those of an earlier build.
+    let is_stored = ["", "null", "[]"].contains(&call.query.text("outputs"));
+    let tags: Vec<String> =
+        call.query.all("t").filter(|it| is_stored && !it.is_empty()).map(str::to_owned).collect();
+    Ok(after_success(response, async move |_| call.record_tags(node, &tags, false).await))
+}
+
+pub(super) async fn prune(call: Call, body: RelayBody) -> Reply {
+    call.relay(call.control().node_id(), "/build/prune", body).await
+}
+
+pub(super) async fn cancel(call: Call, body: RelayBody) -> Reply {
+    call.relay(call.control().node_id(), "/build/cancel", body).await
+}
+
+/// The connection over which BuildKit reads the client's files and credentials.
+pub(super) async fn session(call: Call, body: RelayBody) -> Reply {
+    call.refresh_moved_tags().await;
+    let observer =
+        Observer { input: &|input| with_base_images(&call, input), output: &|output| output };
+    call.relay_observed(&observer, Format::Opaque, call.control().node_id(), "/session", body).await
+}
+
+/// The connection over which buildx controls BuildKit.
+pub(super) async fn grpc(call: Call, body: RelayBody) -> Reply {
+    let node = call.control().node_id();
+    let calls = Arc::new(Mutex::new(BuildkitCalls::default()));
+    let input = |input: RelayBody| {
+        let calls = Arc::clone(&calls);
+        let read = move |chunk: &Bytes| {
+            calls.lock().unwrap_or_else(PoisonError::into_inner).read_client(chunk)
+        };
+        body_from(input.into_data_stream().inspect_ok(read).boxed())
+    };
+    let output = |output: RelayBody| {
+        let (calls, call) = (Arc::clone(&calls), Arc::new(call.clone()));
+        let chunks = output.into_data_stream().and_then(move |chunk| {
+            let tags = calls.lock().unwrap_or_else(PoisonError::into_inner).read_engine(&chunk);
+            let call = Arc::clone(&call);
+            async move {
+                // Closing the connection is the only way left to make the build fail.
+                call.record_tags(node, &tags, false).await.map_err(|error| {
+                    tracing::warn!(error = error.message, "failed to record the tags of a build");
+                    RelayError::from(error.message)
+                })?;
+                Ok(chunk)
+            }
+        });
+        body_from(chunks.boxed())
+    };
+    call.relay_observed(
+        &Observer { input: &input, output: &output },
+        Format::Opaque,
+        node,
+        "/grpc",
+        body,
+    )
+    .await
+}
+
+/// Returns the same upload, which pauses at each `FROM` until this node has that image.
+fn with_base_images(call: &Call, upload: RelayBody) -> RelayBody {
+    let state = (upload.into_data_stream(), BaseImages::default(), None, call.clone());
+    let chunks = stream::unfold(state, |(mut chunks, mut images, mut catalog, call)| async move {
+        let chunk = chunks.next().await?;
+        for name in chunk.as_ref().map(|bytes| images.read(bytes)).unwrap_or_default() {
+            if catalog.is_none() {
+                catalog = call.catalog(false).await.ok();
+            }
+            if let Some(catalog) = &catalog {
+                call.fetch_for_build(catalog, &name).await;
+            }
+        }
+        Some((chunk, (chunks, images, catalog, call)))
+    });
+    body_from(chunks.boxed())
+}
+
+impl Call {
+    /// Brings a tag to this node if the cluster has it. After a failure the engine tries the registry.
+    async fn fetch_for_build(&self, catalog: &Catalog, tag: &str) {
+        let Some(image) = catalog.tagged(tag) else { return };
+        let node = self.control().node_id();
+        // Without a record, each node keeps its own image under a tag.
+        let is_recorded = self.control().tagged_image(tag).is_ok_and(|record| record.is_some());
+        let has_own = !is_recorded && self.inspect_on(node, tag).await.is_ok();
+        if !has_own && let Err(error) = self.provide(catalog, image, Some(tag), node).await {
+            tracing::warn!(
+                image = tag,
+                error = error.message,
+                "failed to fetch an image for a build"
+            );
+        }
+    }
+
+    /// Updates the tags of this engine that were moved on another node. A build would use the earlier
+    /// image, and its `FROM` is not always seen: BuildKit does not upload an unchanged Dockerfile again.
+    async fn refresh_moved_tags(&self) {
+        let refresh = async {
+            self.api.catch_up().await;
+            let node = self.control().node_id();
+            let mut list = self.engine_json(node, Method::GET, "/images/json", None).await?;
+            let list = list.as_array_mut().map(std::mem::take).unwrap_or_default();
+            let own: Vec<EngineImage> =
+                list.into_iter().map(|it| EngineImage::new(node, it)).collect();
+            let mut moved = Vec::new();
+            for record in self.control().tagged_images()?.into_values() {
+                let tag = familiar_name(&record.image);
+                let is_recorded =
+                    |digest: String| digest == record.digest || digest == record.registry_digest;
+                if own.iter().any(|it| it.tags.contains(&tag) && !it.digests().any(is_recorded)) {
+                    moved.push(tag);
+                }
+            }
+            if !moved.is_empty() {
+                let catalog = self.catalog(false).await?;
+                for tag in moved {
+                    self.fetch_for_build(&catalog, &tag).await;
+                }
+            }
+            Ok::<(), Failure>(())
+        };
+        if let Err(error) = refresh.await {
+            tracing::warn!(error = error.message, "failed to update the images for a build");
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The responses of `docker images` and `docker image inspect`.
+
+use jiff::Timestamp;
+use regex::Regex;
+use serde_json::{Value, json};
+use smr_model::MASK;
+
+use super::{Catalog, Image, repository};
+use crate::{
+    ApiVersion, Filters, InvalidRequest, Query,
+    resource::{flag_filter, until_filter},
+};
+
+const FILTERS: &[&str] =
+    &["before", "dangling", "label", "label!", "node", "reference", "since", "until"];
+
+/// Converts a pattern of the `reference` filter, in which `*` and `?` do not match a slash.
+fn glob(pattern: &str) -> Result<Regex, InvalidRequest> {
+    let parts = pattern.chars().map(|c| match c {
+        '*' => "[^/]*".to_owned(),
+        '?' => "[^/]".to_owned(),
+        '[' | ']' | '-' | '^' => c.to_string(),
+        c => regex::escape(&c.to_string()),
+    });
+    let expression = format!("^{}$", parts.collect::<String>());
+    Regex::new(&expression).map_err(|_| InvalidRequest("syntax error in pattern".to_owned()))
+}
+
+impl Catalog {
+    /// Returns the build time in seconds since the epoch.
+    pub(super) fn created(&self, image: &Image) -> i64 {
+        self.holders(image)[0].json["Created"].as_i64().unwrap_or(0)
+    }
+
+    /// Returns whether no engine has a tag for the image. One that has lost its tag only in the
+    /// cluster is not dangling, because the user of that engine may still want it.
+    pub(super) fn is_dangling(&self, image: &Image) -> bool {
+        image.tags.is_empty() && self.holders(image).iter().all(|it| it.tags.is_empty())
+    }
+
+    /// Returns whether the image passes the filters that listing and pruning share.
+    pub(super) fn is_selected(&self, image: &Image, filters: &Filters, until: Timestamp) -> bool {
+        self.created(image) < until.as_second()
+            && filters.matches_labels(&self.holders(image)[0].labels())
+    }
+
+    /// Returns the rows of `GET /images/json`, newest first. `nodes` has the ids and names of the
+    /// members.
+    pub fn list(
+        &self,
+        query: &Query,
+        version: ApiVersion,
+        nodes: &[(u64, String)],
+        now: Timestamp,
+    ) -> Result<Vec<Value>, InvalidRequest> {
+        let filters = query.filters(FILTERS)?;
+        let (dangling, until) = (flag_filter(&filters, "dangling")?, until_filter(&filters, now)?);
+        let patterns = filters.values("reference").iter().map(String::as_str);
+        // Clients before API 1.41 send the pattern as `filter`.
+        let patterns = patterns.chain(query.all("filter").filter(|it| !it.is_empty())).map(glob);
+        let patterns: Vec<Regex> = patterns.collect::<Result<_, _>>()?;
+        let is_match = |name: &&str| {
+            let matches = |it: &Regex| it.is_match(name) || it.is_match(repository(name));
+            patterns.is_empty() || patterns.iter().any(matches)
+        };
+        let times = |key: &str| {
+            let time = |name: &String| match self.find(name)? {
+                Some(image) => Ok(self.created(image)),
+                None => Err(InvalidRequest(format!("No such image: {name}"))),
+            };
+            filters.values(key).iter().map(time).collect::<Result<Vec<_>, _>>()
+        };
+        let (before, since) = (times("before")?, times("since")?);
+        let mut images: Vec<&Image> = self.images().iter().collect();
+        images.sort_by_key(|image| std::cmp::Reverse(self.created(image)));
+        let mut rows = Vec::new();
+        for image in images {
+            let created = self.created(image);
+            let is_on = |wanted: &str| {
+                let mut own = nodes.iter().filter(|(id, _)| image.nodes.contains(id));
+                own.any(|(id, name)| name == wanted || id.to_string() == wanted)
+            };
+            let tags: Vec<&str> = image.tags.iter().map(String::as_str).filter(is_match).collect();
+            let digests: Vec<&str> =
+                self.repo_digests(image).into_iter().filter(is_match).collect();
+            let is_listed =
+                (query.flag("all") || !image.tags.is_empty() || self.is_dangling(image))
+                    && (patterns.is_empty() || !tags.is_empty() || !digests.is_empty())
+                    && dangling.is_none_or(|wanted| wanted == self.is_dangling(image))
+                    && before.iter().all(|time| created < *time)
+                    && since.iter().all(|time| created > *time)
+                    && filters.matches("node", is_on)
+                    && self.is_selected(image, &filters, until);
+            if is_listed {
+                rows.push(self.row(image, &tags, &digests, version));
+            }
+        }
+        Ok(rows)
+    }
+
+    fn row(&self, image: &Image, tags: &[&str], digests: &[&str], version: ApiVersion) -> Value {
+        let source = &self.holders(image)[0].json;
+        let mut row = json!({"Id": image.id, "RepoTags": tags, "RepoDigests": digests,
+            "Containers": -1, "SharedSize": -1});
+        for field in ["Created", "Labels", "ParentId", "Size"] {
+            row[field] = source[field].clone();
+        }
+        hide_cleared_labels(&mut row);
+        if version < ApiVersion(44) {
+            row["VirtualSize"] = source["Size"].clone();
+        }
+        if version < ApiVersion(43) && tags.is_empty() && digests.is_empty() {
+            (row["RepoTags"], row["RepoDigests"]) =
+                (json!(["<none>:<none>"]), json!(["<none>@<none>"]));
+        }
+        row
+    }
+
+    /// Gives an engine's inspection of an image the id and the names that it has in the cluster.
+    pub fn inspection(&self, image: &Image, mut json: Value, shows_values: bool) -> Value {
+        if !json.is_object() {
+            return json;
+        }
+        json["Id"] = json!(image.id);
+        json["RepoTags"] = json!(image.tags);
+        json["RepoDigests"] = json!(self.repo_digests(image));
+        // A commit stores the variables of its container, which viewers may not see.
+        for field in ["Config", "ContainerConfig"] {
+            let Some(config) = json.get_mut(field) else { continue };
+            hide_cleared_labels(config);
+            let variables = config.get_mut("Env").and_then(Value::as_array_mut);
+            for variable in variables.into_iter().flatten().filter(|_| !shows_values) {
+                let name =
+                    variable.as_str().and_then(|it| it.split('=').next()).unwrap_or_default();
+                *variable = format!("{name}={MASK}").into();
+            }
+        }
+        json
+    }
+
+    /// Gives the steps in an engine's history of an image the ids and tags that they have in the
+    /// cluster.
+    pub fn history(&self, image: &Image, mut steps: Value) -> Value {
+        for (index, step) in steps.as_array_mut().into_iter().flatten().enumerate() {
+            let id = step["Id"].as_str().unwrap_or_default();
+            let parent = || self.images().iter().find(|other| self.has_digest(other, id));
+            let known = if index == 0 { Some(image) } else { parent() };
+            if let (Some(known), true) = (known, step.is_object()) {
+                step["Id"] = json!(known.id);
+                step["Tags"] = json!(Some(&known.tags).filter(|tags| !tags.is_empty()));
+            }
+        }
+        steps
+    }
+}
+
+/// Returns whether a label marks a container as the cluster's.
+pub(super) fn is_ownership_label(name: &str) -> bool {
+    name == "managed" || name.starts_with("smr.")
+}
+
+/// A commit cannot remove the cluster's labels, so it clears them.
+fn hide_cleared_labels(holder: &mut Value) {
+    if let Some(labels) = holder.get_mut("Labels").and_then(Value::as_object_mut) {
+        labels.retain(|name, value| !(is_ownership_label(name) && value == ""));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::images::{
+        catalog::tests::{catalog, id, on},
+        internal_name,
+    };
+
+    fn example() -> Catalog {
+        let images = [
+            on(1, 'a', &["web:1", "r.io/team/web:1"]),
+            on(2, 'b', &["web:1"]),
+            on(2, 'c', &["db:1"]),
+            on(1, 'd', &[&internal_name(&id('d'))]),
+        ];
+        catalog(&images, &[("web:1", 'a')])
+    }
+
+    fn listed(query: &Query) -> Result<Vec<String>, InvalidRequest> {
+        let nodes = [(1, "one".to_owned()), (2, "two".to_owned())];
+        let rows = example().list(query, ApiVersion::CURRENT, &nodes, Timestamp::UNIX_EPOCH)?;
+        let text =
+            |row: &Value| format!("{} {}", &row["Id"].as_str().unwrap()[7..8], row["RepoTags"]);
+        Ok(rows.iter().map(|row| text(row).replace(['"', '[', ']'], "")).collect())
+    }
+
+    #[test]
+    fn filters_select_images_and_their_tags() {
+        let filtered = |key: &str, value: &str| {
+            listed(&Query::default().with("filters", json!({ key: [value] }).to_string()))
+        };
+        assert_eq!(listed(&Query::default()).unwrap(), ["d ", "c db:1", "a r.io/team/web:1,web:1"]);
+        assert_eq!(listed(&Query::parse("all=1")).unwrap()[2], "b ", "it has lost its tag");
+        for (key, value, expected) in [
+            ("reference", "w*", "a web:1"),
+            ("reference", "r.io/*/web:[0-9]", "a r.io/team/web:1"),
+            ("dangling", "true", "d "),
+            ("node", "two", "c db:1"),
+            ("label", "digit=c", "c db:1"),
+            ("since", "db:1", "d "),
+            ("before", "db:1", "a r.io/team/web:1,web:1"),
+            ("until", "98", "a r.io/team/web:1,web:1"),
+        ] {
+            assert_eq!(filtered(key, value).unwrap(), [expected], "{key}={value}");
+        }
+        for (key, value) in [("dangling", "maybe"), ("reference", "["), ("since", "absent")] {
+            assert!(filtered(key, value).is_err(), "{key}={value}");
+        }
+    }
+
+    #[test]
+    fn a_viewer_sees_no_values_of_variables() {
+        let catalog = example();
+        let config = json!({"Env": ["KEY=hunter2"], "Labels": {"smr.node": "", "own": ""}});
+        let json = json!({"Config": config, "ContainerConfig": config});
+        let inspect = |shows| catalog.inspection(&catalog.images()[0], json.clone(), shows);
+        assert!(!inspect(false).to_string().contains("hunter2"));
+        assert_eq!(inspect(true)["Config"], json!({"Env": ["KEY=hunter2"], "Labels": {"own": ""}}));
+    }
+}
