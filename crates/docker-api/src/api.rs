@@ -15,6 +15,7 @@ use smr_docker_spec::{ApiVersion, Query};
 
 use crate::{
     call::Call,
+    events::ObjectEvents,
     reply::{Failure, Reply},
     request_body::RequestBody,
     route,
@@ -28,14 +29,23 @@ pub struct DockerApi {
     pub(crate) control: Control,
     pub(crate) runtime: Runtime,
     pub(crate) engines: Arc<dyn EngineRelay>,
+    pub(crate) object_events: Arc<ObjectEvents>,
     pub(crate) image_configs: Arc<crate::inspect::ImageConfigs>,
     pub(crate) pulls: Arc<crate::images::RecentPulls>,
 }
 
 impl DockerApi {
-    /// Creates the API.
+    /// Creates the API, which records events until its last clone is dropped.
     pub fn new(control: Control, runtime: Runtime, engines: Arc<dyn EngineRelay>) -> Self {
-        Self { control, runtime, engines, image_configs: Arc::default(), pulls: Arc::default() }
+        let object_events = Arc::new(ObjectEvents::start(control.clone()));
+        Self {
+            object_events,
+            control,
+            runtime,
+            engines,
+            image_configs: Arc::default(),
+            pulls: Arc::default(),
+        }
     }
 
     /// Returns whether a path belongs to Docker's API, whether or not the cluster supports it.

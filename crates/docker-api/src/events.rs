@@ -1,5 +1,192 @@
 //! `docker events` for the whole cluster.
+//!
+//! Each request merges the event streams of all engines ([`engines`]) with the changes of objects
+//! ([`objects`]). An engine's events get the cluster's identities in [`translate`].
 
-use crate::route::Route;
+mod engines;
+mod objects;
+mod translate;
 
-pub(crate) const ROUTES: &[Route] = &[];
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{future::join_all, stream};
+use jiff::Timestamp;
+use smr_control::{Reflector, RelayBody, keyspace};
+use smr_docker_spec::{
+    Filters,
+    event::{Event, FILTERS, parse_time},
+};
+use smr_model::Health;
+use smr_state::KeyRange;
+use tokio::{
+    sync::{broadcast, mpsc},
+    task::JoinSet,
+};
+
+pub(crate) use self::objects::ObjectEvents;
+use self::{engines::EngineEvents, translate::Translator};
+use crate::{
+    call::Call,
+    reply::{self, Failure, Reply},
+    route::{Route, route},
+};
+
+pub(crate) const ROUTES: &[Route] = &[route!(GET "/events", Viewer, events)];
+
+/// How long the response waits for the engines. One that responds later repeats what was missed.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of events that wait for a slow client.
+const QUEUE: usize = 256;
+
+/// The state of one request.
+struct Subscription {
+    call: Call,
+    filters: Filters,
+    since: Option<Timestamp>,
+    until: Option<Timestamp>,
+    /// The time that separates past events from new ones.
+    start: Timestamp,
+    translator: Translator,
+    objects: broadcast::Receiver<Event>,
+    /// The nodes that are followed, and the tasks that do it.
+    nodes: BTreeSet<u64>,
+    tasks: JoinSet<()>,
+    from_engines: mpsc::Sender<(u64, Event)>,
+    client: mpsc::Sender<Bytes>,
+}
+
+async fn events(call: Call, _: RelayBody) -> Reply {
+    let filters = call.query.filters(FILTERS)?;
+    let (since, until) = (call.query.text("since"), call.query.text("until"));
+    let (since, until) = (parse_time(since)?, parse_time(until)?);
+    if since.zip(until).is_some_and(|(since, until)| since > until) {
+        return Err(Failure::invalid("`since` time cannot be after `until` time"));
+    }
+    call.api.catch_up().await;
+    let (mut past, objects) = call.api.object_events.subscribe();
+    let ((client, mut lines), (from_engines, engines)) =
+        (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+    let mut subscription = Subscription {
+        translator: Translator::new(&call)?,
+        start: Timestamp::now(),
+        nodes: BTreeSet::new(),
+        tasks: JoinSet::new(),
+        call,
+        filters,
+        since,
+        until,
+        objects,
+        from_engines,
+        client,
+    };
+    if since.is_none() && until.is_none() {
+        past.clear();
+    }
+    subscription.connect(&mut past).await?;
+    tokio::spawn(async move {
+        let client = subscription.client.clone();
+        tokio::select! {
+            () = client.closed() => {}
+            _ = subscription.run(past, engines) => {}
+        }
+    });
+    Ok(reply::stream("application/json", stream::poll_fn(move |context| lines.poll_recv(context))))
+}
+
+impl Subscription {
+    /// Follows the engines that are up, and adds their past events. Clients act once they have the
+    /// response's headers, and must see the events that follow.
+    async fn connect(&mut self, past: &mut Vec<Event>) -> Result<(), Failure> {
+        let health = self.call.control().node_health()?;
+        let mut nodes = self.members();
+        nodes.retain(|node| health.get(node).is_none_or(|it| it.state != Health::Down));
+        let range = (self.since.is_some() || self.until.is_some())
+            .then(|| (self.since, self.until.map_or(self.start, |until| until.min(self.start))));
+        let engines = nodes.into_iter().map(|node| self.engine(node));
+        let connected = join_all(engines.map(|mut engine| async move {
+            let events = match range {
+                Some((since, until)) => engine.past(since, until).await,
+                None => {
+                    engine.connect_now(CONNECT_TIMEOUT).await;
+                    Vec::new()
+                }
+            };
+            (engine, events)
+        }));
+        for (engine, events) in connected.await {
+            for event in events {
+                past.extend(self.translator.translate(engine.node, event).await);
+            }
+            self.follow(engine);
+        }
+        past.sort_by_key(|event| event.time);
+        Ok(())
+    }
+
+    /// Sends the past events, then new ones. Returns when the stream ends.
+    async fn run(
+        &mut self,
+        past: Vec<Event>,
+        mut engines: mpsc::Receiver<(u64, Event)>,
+    ) -> Option<()> {
+        for event in past {
+            self.send(&event).await?;
+        }
+        let remaining = self.until.map(|until| Timestamp::now().duration_until(until));
+        let remaining = remaining.map_or(Duration::MAX, |it| it.try_into().unwrap_or_default());
+        let mut end = std::pin::pin!(tokio::time::sleep(remaining));
+        let members = [KeyRange::prefix(keyspace::MEMBERS)];
+        let mut members = Reflector::new(self.call.control().store(), members);
+        while !remaining.is_zero() {
+            tokio::select! {
+                biased;
+                () = &mut end => break,
+                // A client that has fallen too far behind must start over.
+                event = self.objects.recv() => self.send(&event.ok()?).await?,
+                Some((node, event)) = engines.recv() => {
+                    self.translator.await_object(node, &event).await;
+                    // The creation of a container precedes its start.
+                    while let Ok(event) = self.objects.try_recv() {
+                        self.send(&event).await?;
+                    }
+                    if let Some(event) = self.translator.translate(node, event).await {
+                        self.send(&event).await?;
+                    }
+                }
+                () = members.changed() => {
+                    for node in self.members() {
+                        self.follow(self.engine(node));
+                    }
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn members(&self) -> BTreeSet<u64> {
+        let members = self.call.control().members().unwrap_or_default();
+        members.iter().map(|member| member.id).chain([self.call.control().node_id()]).collect()
+    }
+
+    fn engine(&self, node: u64) -> EngineEvents {
+        EngineEvents::new(self.call.clone(), node, self.since.unwrap_or(self.start))
+    }
+
+    /// Follows an engine, unless it is followed already.
+    fn follow(&mut self, engine: EngineEvents) {
+        if self.nodes.insert(engine.node) {
+            self.tasks.spawn(engine.follow(self.from_engines.clone()));
+        }
+    }
+
+    /// Sends an event if it is wanted. Returns `None` if the client has gone.
+    async fn send(&mut self, event: &Event) -> Option<()> {
+        let is_in_range = self.since.is_none_or(|since| event.time >= since)
+            && self.until.is_none_or(|until| event.time <= until);
+        if is_in_range && event.matches(&self.filters) {
+            self.client.send(event.to_line().into()).await.ok()?;
+        }
+        Some(())
+    }
+}

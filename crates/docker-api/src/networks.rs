@@ -44,7 +44,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    fn from_object(object: &Arc<DecryptedObject>) -> Option<Self> {
+    pub(crate) fn from_object(object: &Arc<DecryptedObject>) -> Option<Self> {
         let definition = &object.definition;
         let details = NetworkDetails::new(definition, object.created)?;
         let (group, name) = (definition.meta.group.clone(), definition.meta.name.clone());

@@ -1,0 +1,254 @@
+//! The events that come from changes of objects.
+//!
+//! A container that moves is created and destroyed on engines, but for clients it remains the same.
+//! So `create`, `rename` and `destroy` of a container of `docker run` are those of its object. The
+//! same goes for networks and volumes, which exist on several engines or on none yet.
+
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use jiff::Timestamp;
+use smr_control::{Change, Control, DecryptedObject, Reflector, keyspace};
+use smr_docker_spec::{event::Event, identity::docker_id, show::RequestSummary};
+use smr_model::{Health, Kind, ObjectKey, ReplicaKey, Spec};
+use smr_state::{EventKind, KeyRange, KeyValue};
+use tokio::sync::{Notify, broadcast};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::networks::Network;
+
+/// The number of past events, and of removed objects, that are kept.
+const HISTORY: usize = 1024;
+/// How long `destroy` waits for the container's node.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What events tell about the containers of one object.
+#[derive(Default)]
+pub(super) struct Subject {
+    /// The id, if `docker run` created it.
+    pub(super) id: Option<String>,
+    /// The name; empty if it is generated.
+    pub(super) name: String,
+    /// The labels as the user wrote them, and `image`. The engine's may contain rendered secrets.
+    pub(super) attributes: BTreeMap<String, String>,
+    /// The commands of its probes.
+    pub(super) probes: Vec<Vec<String>>,
+}
+
+impl Subject {
+    fn new(object: &DecryptedObject) -> Option<Self> {
+        let definition = &object.definition;
+        let Spec::Containers(spec, _) = &definition.spec else { return None };
+        let request = RequestSummary::new(definition);
+        let mut attributes = request.labels(definition, spec);
+        attributes.insert("image".to_owned(), request.image(spec));
+        Some(Self {
+            id: docker_id(definition).map(str::to_owned),
+            name: spec.engine_name.clone(),
+            attributes,
+            probes: spec
+                .readiness
+                .iter()
+                .chain(&spec.liveness)
+                .map(|it| it.command.clone())
+                .collect(),
+        })
+    }
+
+    /// Returns an event of a container of `docker run`.
+    fn event(&self, action: &str) -> Option<Event> {
+        let mut event = event("container", action, self.id.clone()?, self.attributes.clone());
+        event.attributes.insert("name".to_owned(), self.name.clone());
+        Some(event)
+    }
+}
+
+fn event(kind: &str, action: &str, id: String, attributes: BTreeMap<String, String>) -> Event {
+    Event {
+        kind: kind.to_owned(),
+        action: action.to_owned(),
+        id,
+        attributes,
+        time: Timestamp::now(),
+    }
+}
+
+/// The record of this node since its start. Dropping it stops the recording.
+pub(crate) struct ObjectEvents {
+    record: Arc<Record>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Record {
+    state: Mutex<State>,
+    events: broadcast::Sender<Event>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    past: VecDeque<Event>,
+    /// Includes removed objects, because an engine reports `die` after the removal.
+    subjects: HashMap<ObjectKey, Arc<Subject>>,
+    /// The keys of removed objects, oldest first.
+    removed: VecDeque<ObjectKey>,
+}
+
+impl ObjectEvents {
+    pub(crate) fn start(control: Control) -> Self {
+        let (state, events) = (Mutex::default(), broadcast::Sender::new(HISTORY));
+        let record = Arc::new(Record { state, events, changed: Notify::new() });
+        let task = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&record).run(control)));
+        Self { record, _task: task }
+    }
+
+    /// Returns the past events and a receiver of all later ones.
+    pub(super) fn subscribe(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
+        let state = self.record.state();
+        (state.past.iter().cloned().collect(), self.record.events.subscribe())
+    }
+
+    pub(super) fn subject(&self, key: &ObjectKey) -> Option<Arc<Subject>> {
+        self.record.state().subjects.get(key).cloned()
+    }
+
+    /// Waits until the object is known.
+    pub(super) async fn await_subject(&self, key: &ObjectKey) {
+        loop {
+            let changed = self.record.changed.notified();
+            if self.subject(key).is_some() {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+impl Record {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn run(self: Arc<Self>, control: Control) {
+        let mut changes = Reflector::new(control.store(), [KeyRange::prefix(keyspace::OBJECTS)]);
+        let mut removals = FuturesUnordered::<BoxFuture<'static, Event>>::new();
+        loop {
+            tokio::select! {
+                Some(event) = removals.next() => self.publish(Event { time: Timestamp::now(), ..event }),
+                change = changes.next() => match change {
+                    Change::One(batch) => {
+                        removals.extend(batch.events.iter().filter_map(|it| self.apply(&control, it)));
+                    }
+                    Change::Everything => {
+                        for object in control.objects().await.map(|it| it.objects).unwrap_or_default() {
+                            self.remember(object.key(), Subject::new(&object));
+                        }
+                    }
+                },
+            }
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Records a change. Returns the `destroy` event of a container, for when it is due.
+    fn apply(
+        &self,
+        control: &Control,
+        change: &smr_state::Event,
+    ) -> Option<BoxFuture<'static, Event>> {
+        let key = keyspace::parse_object(&change.kv.key)?;
+        let is_put = change.kind == EventKind::Put;
+        let decode = |kv: &KeyValue| control.decode(kv).ok();
+        let stored = if is_put { &change.kv } else { change.prev.as_ref()? };
+        match key.kind {
+            Kind::Network | Kind::Volume if !is_put || change.prev.is_none() => {
+                let action = if is_put { "create" } else { "destroy" };
+                self.publish(resource_event(Arc::new(decode(stored)?), action)?);
+            }
+            Kind::Containers if is_put => {
+                let subject = Subject::new(&decode(stored)?)?;
+                let previous = self.state().subjects.get(&key).cloned();
+                if change.prev.is_none() {
+                    subject.event("create").into_iter().for_each(|event| self.publish(event));
+                } else if let Some(previous) = previous.filter(|it| it.name != subject.name)
+                    && let Some(mut event) = subject.event("rename")
+                {
+                    event.attributes.insert("oldName".to_owned(), format!("/{}", previous.name));
+                    self.publish(event);
+                }
+                self.remember(key, Some(subject));
+            }
+            Kind::Containers => {
+                let event = self.forget_later(&key)?.event("destroy")?;
+                let replica = ReplicaKey::new(key.group, key.name, 1);
+                let removal =
+                    tokio::time::timeout(REMOVAL_TIMEOUT, removal(control.clone(), replica));
+                return Some(removal.map(|_| event).boxed());
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn remember(&self, key: ObjectKey, subject: Option<Subject>) {
+        let Some(subject) = subject else { return };
+        let mut state = self.state();
+        state.removed.retain(|removed| *removed != key);
+        state.subjects.insert(key, Arc::new(subject));
+    }
+
+    fn forget_later(&self, key: &ObjectKey) -> Option<Arc<Subject>> {
+        let mut state = self.state();
+        state.removed.push_back(key.clone());
+        if state.removed.len() > HISTORY
+            && let Some(oldest) = state.removed.pop_front()
+        {
+            state.subjects.remove(&oldest);
+        }
+        state.subjects.get(key).cloned()
+    }
+
+    fn publish(&self, event: Event) {
+        let mut state = self.state();
+        if state.past.len() == HISTORY {
+            state.past.pop_front();
+        }
+        state.past.push_back(event.clone());
+        // There may be no subscriber.
+        let _ = self.events.send(event);
+    }
+}
+
+/// Waits until no running node has the replica, so that `destroy` follows its `die`.
+async fn removal(control: Control, replica: ReplicaKey) {
+    let prefix = keyspace::statuses_of(&replica);
+    let mut changes = Reflector::new(control.store(), [KeyRange::prefix(prefix.clone())]);
+    loop {
+        changes.changed().await;
+        let health = control.node_health().unwrap_or_default();
+        let is_up = |(_, node)| health.get(&node).is_none_or(|it| it.state != Health::Down);
+        let statuses = control.store().list(&prefix).map(|it| it.kvs).unwrap_or_default();
+        if !statuses.iter().filter_map(|kv| keyspace::parse_status(&kv.key)).any(is_up) {
+            return;
+        }
+    }
+}
+
+fn resource_event(object: Arc<DecryptedObject>, action: &str) -> Option<Event> {
+    if let Spec::Volume(spec) = &object.definition.spec {
+        let meta = &object.definition.meta;
+        let name = match spec.engine_name.as_str() {
+            "" => format!("{}-{}", meta.group, meta.name),
+            name => name.to_owned(),
+        };
+        let driver = if spec.driver.is_empty() { "local" } else { &spec.driver };
+        return Some(event("volume", action, name, [("driver".into(), driver.into())].into()));
+    }
+    let Network { id, name, details, .. } = Network::from_object(&object)?;
+    let attributes = [("name".into(), name), ("type".into(), details.driver)];
+    Some(event("network", action, id, attributes.into()))
+}
