@@ -7,7 +7,7 @@ use futures_util::{
     SinkExt as _, StreamExt as _,
     stream::{BoxStream, SplitSink, SplitStream},
 };
-use smr_wire::{ExecControl, ExecQuery, Resize, routes};
+use smr_wire::{ExecControl, ExecQuery, PortQuery, Resize, routes};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -71,27 +71,32 @@ impl Client {
         self.open_session(routes::RUN, &replica_path(routes::RUN, group, replica), query).await
     }
 
+    /// Connects to a TCP port of a replica's container. The session's input and standard output are
+    /// the two directions of the connection.
+    ///
+    /// # Errors
+    /// As for [`exec`](Self::exec).
+    pub async fn connect_port(&self, group: &str, replica: &str, port: u16) -> Result<Exec, Error> {
+        let path = replica_path(routes::PORT, group, replica);
+        self.open_session(routes::PORT, &path, &PortQuery { port }).await
+    }
+
     async fn open_session(
         &self,
         route: &str,
         path: &str,
-        query: &ExecQuery,
-    ) -> Result<Exec, Error> {
-        let after = self.options().response;
-        tokio::time::timeout(after, self.connect_session(route, path, query))
-            .await
-            .map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?
-    }
-
-    async fn connect_session(
-        &self,
-        route: &str,
-        path: &str,
-        query: &ExecQuery,
+        query: &(impl serde::Serialize + Sync),
     ) -> Result<Exec, Error> {
         // Build a request only to encode the query the same way as everywhere else.
         let url = self.request(http::Method::GET, path).query(query).build();
         let url = url.map_err(|err| self.request_error(err))?.url().clone();
+        let after = self.options().response;
+        tokio::time::timeout(after, self.connect_session(route, url))
+            .await
+            .map_err(|_| Error::Timeout { url: self.url().to_owned(), after })?
+    }
+
+    async fn connect_session(&self, route: &str, url: reqwest::Url) -> Result<Exec, Error> {
         let unreachable = |err: Cause| transport_error(self.url(), err, true);
         let stream: Box<dyn Io> = match self.transport() {
             Transport::InProcess(connect) => Box::new(connect()),

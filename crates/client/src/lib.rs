@@ -10,6 +10,7 @@ mod connection;
 mod error;
 mod exec;
 mod fetch;
+mod files;
 mod forward;
 mod http_routes;
 mod images;

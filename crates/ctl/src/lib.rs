@@ -14,6 +14,7 @@ mod cert;
 mod cluster;
 pub mod context;
 mod convert;
+mod cp;
 mod dashboard;
 mod edit;
 pub mod events;
@@ -30,6 +31,7 @@ mod net;
 pub mod nodes;
 mod pack;
 mod placement;
+mod port_forward;
 mod ps;
 mod registry;
 mod remove;
@@ -121,6 +123,8 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Scale(args) => block_on(lifecycle::scale(settings, &args)),
         ClientCommand::Logs(args) => block_on(logs::logs(settings, args)),
         ClientCommand::Trace(args) => block_on(logs::trace(settings, args)),
+        ClientCommand::Cp(args) => block_on(cp::run(settings, args)),
+        ClientCommand::PortForward(args) => block_on(port_forward::run(settings, args)),
         ClientCommand::Exec(args) => block_on(exec::exec(settings, &args)),
         ClientCommand::Run(args) => block_on(exec::run(settings, args)),
         ClientCommand::Events(args) => block_on(events::run(settings, args)),

@@ -28,6 +28,15 @@ pub(crate) async fn with_replica<T>(
     }
 }
 
+/// Returns the one replica that the argument names or abbreviates.
+pub(crate) async fn resolve_replica(
+    settings: &Settings,
+    resource: &ObjectRef,
+) -> Result<ReplicaKey, Error> {
+    let find = async |client: &Client, group: &str, name: &str| client.replica(group, name).await;
+    Ok(with_replica(settings, resource, find).await?.status.key)
+}
+
 /// Works like `with_replica`, for commands that can also act on all replicas of an object.
 pub(crate) async fn with_replicas<T>(
     settings: &Settings,

@@ -76,6 +76,10 @@ Examples:
   smrctl run shop/app -- ./manage.py migrate
   smrctl run -i shop/db -- psql -h db < dump.sql")]
     Run(RunArgs),
+    /// Copy files between this machine and a container
+    Cp(super::CpArgs),
+    /// Forward local TCP ports to a container
+    PortForward(super::PortForwardArgs),
     /// Follow events, or wait for one
     Events(EventsArgs),
     /// Show and manage contexts (clusters and credentials)
