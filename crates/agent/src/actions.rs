@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    convert::{container_details, observed_container, problem},
+    convert::{container_details, engine_problem, observed_container, problem},
     image_source::{ImageSource, NeededImage, is_image_id, local_name},
     network::NodeNetwork,
     past_logs::PastLogs,
@@ -159,7 +159,7 @@ impl Executor {
             spec.image = name;
         }
         if role == smr_engine::Role::Main {
-            volumes::mount_declared(engine, &mut spec).await?;
+            volumes::mount_declared(engine, key, &mut spec).await?;
         }
         volumes::check_volumes_exist(engine, key, &spec).await?;
         self.volume_seeds.sync_before_start(engine, key, &mut spec).await;
@@ -180,6 +180,31 @@ impl Executor {
             spec_hash: hash,
             mounts: volumes::data_mounts(spec.mounts),
         })
+    }
+
+    /// Starts a kept container. An earlier attempt with an unknown result may have started it
+    /// already, and a short command must not run twice.
+    async fn resume(
+        &self,
+        id: &str,
+        last_start: Option<jiff::Timestamp>,
+    ) -> Result<ObservedContainer, ActionError> {
+        let inspect = async || {
+            let what = format!("container `{id}`");
+            let found = self.engine.inspect(id).await.map_err(|error| ActionError {
+                // Without an answer, it is unknown whether the container was started.
+                kind: ActionErrorKind::Unavailable,
+                ..problem(&error)
+            })?;
+            let gone = || problem(&smr_engine::Error::NotFound { what, source: None });
+            found.as_ref().map(observed_container).ok_or_else(gone)
+        };
+        let before = inspect().await?;
+        if before.started_at != last_start {
+            return Ok(before);
+        }
+        self.engine.start(id).await.map_err(|error| engine_problem(&error))?;
+        inspect().await
     }
 
     async fn execute(
@@ -216,6 +241,19 @@ impl Executor {
                 let _turn = acquire_permit(&self.operations).await?;
                 engine.start(&id).await.map_err(failed)?;
                 Ok(Outcome::Started)
+            }
+            Action::Resume { id, last_start } => {
+                let _turn = acquire_permit(&self.operations).await?;
+                self.resume(&id, last_start).await.map(Outcome::Resumed)
+            }
+            Action::Update { id, name, spec } => {
+                let _turn = acquire_permit(&self.operations).await?;
+                engine.rename(&id, &name).await.map_err(failed)?;
+                if let Some(mut spec) = spec {
+                    self.network.borrow().configure(key, &mut spec);
+                    engine.update(&id, &spec).await.map_err(|error| engine_problem(&error))?;
+                }
+                Ok(Outcome::Done)
             }
             Action::Stop { id, signal, timeout } => {
                 let _turn = acquire_permit(&self.stops).await?;

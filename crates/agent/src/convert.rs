@@ -65,6 +65,17 @@ pub(crate) fn problem(error: &Error) -> ActionError {
     problem
 }
 
+/// Like [`problem`], with only the engine's own message. Docker clients derive exit codes from it.
+pub(crate) fn engine_problem(error: &Error) -> ActionError {
+    let problem = problem(error);
+    match std::error::Error::source(error) {
+        Some(source) if problem.kind != ActionErrorKind::Unavailable => {
+            ActionError { message: error_chain(source), ..problem }
+        }
+        _ => problem,
+    }
+}
+
 /// Describes the process that holds a host port. `port` may be prefixed with an address.
 fn describe_port_holder(port: &str) -> Option<String> {
     let PortHolder { name, pid: process } =

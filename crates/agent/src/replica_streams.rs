@@ -49,6 +49,23 @@ fn engine_error(error: &smr_engine::Error) -> ApiError {
 }
 
 impl LocalReplicas {
+    /// Returns the engine's name of a replica's main container.
+    async fn main_name(&self, replica: &ReplicaKey) -> String {
+        match self
+            .control
+            .object(&replica.object())
+            .await
+            .ok()
+            .flatten()
+            .map(|it| it.definition.spec)
+        {
+            Some(smr_model::Spec::Containers(spec, _)) => {
+                smr_reconcile::container_name(replica, &spec)
+            }
+            _ => replica.generated_name(),
+        }
+    }
+
     /// Returns the id of the local managed container with this name.
     async fn container(&self, name: &str) -> Result<String, ApiError> {
         let found = self.engine.inspect(name).await.map_err(|e| engine_error(&e))?;
@@ -71,8 +88,9 @@ impl LocalReplicas {
         replica: &ReplicaKey,
         request: LogRequest,
     ) -> Result<BoxStream<'static, Result<smr_engine::Chunk, smr_engine::Error>>, ApiError> {
-        let name = replica.generated_name();
+        let name = self.main_name(replica).await;
         let current = self.engine.inspect(&name).await.map_err(|e| engine_error(&e))?;
+        let current = current.filter(|it| self.engine.owner().owns(&it.labels));
         let status = keyspace::status(replica, self.control.node_id());
         let status = self.control.store().get(&status).map_err(smr_control::Error::from)?;
         let status = status.and_then(|kv| serde_json::from_slice::<ReplicaStatus>(&kv.value).ok());
@@ -105,7 +123,7 @@ impl ReplicaStreams for LocalReplicas {
         _: bool,
     ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError> {
         let name = match query.container.as_deref() {
-            None | Some("main") => replica.generated_name(),
+            None | Some("main") => self.main_name(replica).await,
             Some("init") => replica.init_name(),
             Some(other) => {
                 let message = format!("unknown replica container `{other}`");
@@ -182,7 +200,7 @@ impl ReplicaStreams for LocalReplicas {
         _: bool,
     ) -> Result<ExecSession, ApiError> {
         let request = exec_request(query)?;
-        let id = self.container(&replica.generated_name()).await?;
+        let id = self.container(&self.main_name(replica).await).await?;
         let session = self.engine.exec(&id, request).await.map_err(|e| engine_error(&e))?;
         Ok(adapt_session(session))
     }

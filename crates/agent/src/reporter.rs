@@ -38,6 +38,8 @@ struct Batch {
     settled: u64,
     /// Sequence number of the last report in the batch.
     sequence: u64,
+    /// Whether a client waits for one of its reports.
+    is_awaited: bool,
 }
 
 impl Batch {
@@ -45,6 +47,7 @@ impl Batch {
         match item {
             Item::Report { report, sequence } => {
                 self.sequence = self.sequence.max(sequence);
+                self.is_awaited |= report.is_awaited;
                 self.events.extend(report.events);
                 self.statuses.insert(report.key, report.status);
             }
@@ -84,8 +87,11 @@ impl Reporter {
             while let Some(first) = inbox.recv().await {
                 let mut batch = Batch::default();
                 batch.add(first);
-                if !inbox.is_closed() {
-                    tokio::time::sleep(BATCH_DELAY).await;
+                let deadline = tokio::time::Instant::now() + BATCH_DELAY;
+                while !batch.is_awaited
+                    && let Ok(Some(item)) = tokio::time::timeout_at(deadline, inbox.recv()).await
+                {
+                    batch.add(item);
                 }
                 while let Ok(item) = inbox.try_recv() {
                     batch.add(item);
@@ -165,7 +171,7 @@ mod tests {
             message: String::new(),
         };
         let status = status.then(|| Box::new(ReplicaStatus::new(key.clone(), "n", 1, now)));
-        let report = ReplicaReport { key, status, events: vec![event] };
+        let report = ReplicaReport { key, status, events: vec![event], is_awaited: false };
         Item::Report { report, sequence: 0 }
     }
 

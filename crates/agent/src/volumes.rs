@@ -15,6 +15,7 @@ use crate::convert::{error_chain, problem};
 /// Adds named mounts for image-declared and anonymous volume paths that have no mount yet.
 pub(crate) async fn mount_declared(
     engine: &dyn ContainerEngine,
+    key: &ReplicaKey,
     spec: &mut EngineSpec,
 ) -> Result<(), ActionError> {
     let mut declared = engine.image_volumes(&spec.image).await.map_err(|it| problem(&it))?;
@@ -24,7 +25,7 @@ pub(crate) async fn mount_declared(
         let is_mounted = spec.mounts.iter().any(|mount| is_same_path(&mount.target, &target))
             || spec.tmpfs.keys().any(|path| is_same_path(path, &target));
         if !is_mounted {
-            let source = image_volume(&spec.name, &target);
+            let source = image_volume(&key.generated_name(), &target);
             spec.mounts.push(Mount { kind: MountKind::Volume, source, target, ..Mount::default() });
         }
     }

@@ -1,6 +1,6 @@
 //! Replicas that have finished: they keep a record on their node but no longer run.
 
-use smr_model::{Assignment, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_model::{Assignment, ReplicaKey, ReplicaStatus};
 use smr_state::KeyValue;
 
 use crate::{Control, Error, keyspace};
@@ -12,7 +12,7 @@ impl Control {
         let store = &self.inner.store;
         let Some(status) = store.get(&keyspace::status(replica, node))? else { return Ok(false) };
         let status: ReplicaStatus = read(status)?;
-        if !matches!(status.state, ReplicaState::Completed | ReplicaState::Failed) {
+        if !status.is_at_rest() {
             return Ok(false);
         }
         let assignment = store.get(&keyspace::assignment(replica))?;

@@ -68,6 +68,7 @@ mod registries;
 mod replicas;
 mod report;
 mod rollouts;
+mod runs;
 mod runtime;
 mod selector;
 mod steps;

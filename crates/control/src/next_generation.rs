@@ -1,17 +1,19 @@
 //! New generations from an existing definition: rolling restarts and rollbacks.
 
-use smr_model::{Kind, ObjectKey, ReplicaKey, Rollout, RolloutState};
+use smr_model::{Definition, Kind, ObjectKey, ReplicaKey, Rollout, RolloutState};
 use smr_state::{KeyValue, RangeQuery, Revision};
 use smr_wire::{ApplyAction, RestartResponse, RolloutResponse};
 
 use crate::{
     Actor, Control, DecryptedObject, Error,
     control::now,
+    documents::Documents,
     images::ResolvePolicy,
     ingress::Replacement,
     keyspace,
     propose::{HomePolicy, MAX_ATTEMPTS},
     pushed_images::pushed_digests_of,
+    runs::is_kept,
 };
 
 impl Control {
@@ -40,7 +42,10 @@ impl Control {
         let restart = |stored: &DecryptedObject| {
             let generation = stored.generation + 1;
             let mut inputs = stored.inputs.restarted(generation);
-            inputs.images.extend(pushed_digests_of(&stored.definition, &pushed));
+            // Another image would need another container.
+            if !is_kept(stored) {
+                inputs.images.extend(pushed_digests_of(&stored.definition, &pushed));
+            }
             Ok(DecryptedObject { generation, inputs, ..stored.clone() })
         };
         let (revision, generation) =
@@ -48,6 +53,35 @@ impl Control {
         let replicas = replicas.iter().map(ReplicaKey::generated_name).collect();
         let generation = Some(generation);
         Ok(RestartResponse { revision, replicas, generation, warnings: Vec::new() })
+    }
+
+    /// Replaces the definition of `seen` and returns the new generation. Unlike an apply, it keeps
+    /// the image digests, and fails with [`Error::Contended`] if the object has changed meanwhile.
+    pub async fn replace_definition(
+        &self,
+        seen: &DecryptedObject,
+        definition: Definition,
+        actor: &Actor,
+    ) -> Result<u64, Error> {
+        let (key, definitions) = (seen.key(), [definition]);
+        Documents::check(&definitions)?;
+        self.check_new_fields(&definitions)?;
+        let [definition] = definitions;
+        let replace = |stored: &DecryptedObject| {
+            if stored.revision != seen.revision {
+                return Err(Error::Contended { key: key.to_string() });
+            }
+            let generation = stored.generation + 1;
+            let inputs =
+                stored.inputs.next(generation, (&stored.definition, &definition), None, None);
+            Ok(DecryptedObject {
+                definition: definition.clone(),
+                generation,
+                inputs,
+                ..stored.clone()
+            })
+        };
+        Ok(self.next_generation(&key, "changed", "changed", actor, replace).await?.1)
     }
 
     /// Resolves an object's image tags again and starts a rollout if they differ from the running

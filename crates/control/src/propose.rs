@@ -524,7 +524,6 @@ impl Control {
         self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;
         let compare = self.reserve_engine_name(&key, &path, &mut step.ops)?;
         step.compares.extend(compare);
-        self.reserve_container_name(&object.definition, before, &mut step)?;
         Ok(step)
     }
 
@@ -540,7 +539,9 @@ impl Control {
         let value = object.encode(&self.inner.data_key)?;
         let mut ops = self.history_ops(&key, object.generation, &value, before)?;
         ops.push(Op::put(path.clone(), value));
-        Ok(Step::new(&path, before.map_or(0, |kv| kv.mod_revision), ops, event))
+        let mut step = Step::new(&path, before.map_or(0, |kv| kv.mod_revision), ops, event);
+        self.reserve_container_name(&object.definition, before, &mut step)?;
+        Ok(step)
     }
 
     /// Reserves the object's engine name in the same transaction, so that no other object can take

@@ -6,7 +6,8 @@ use std::{
 };
 
 use smr_model::{
-    Assignment, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus, Spec, natural_cmp,
+    Assignment, Kind, ObjectKey, Reason, ReplicaKey, ReplicaState, ReplicaStatus, RunRequest, Spec,
+    StopOptions, natural_cmp,
 };
 use smr_state::{KeyValue, Op, RangeQuery, Revision, Txn};
 use smr_wire::{
@@ -15,7 +16,7 @@ use smr_wire::{
 
 use crate::{
     Actor, Control, Error, control::now, endpoint_mode, events::Filter, keyspace,
-    node_states::NodeStates, placement::decode_assignment,
+    node_states::NodeStates, placement::decode_assignment, runs::is_kept,
 };
 
 /// Number of events shown with a replica.
@@ -83,10 +84,33 @@ impl Control {
         name: &str,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
+        if let Some(response) = self.restart_kept(group, name, actor).await? {
+            return Ok(response);
+        }
         let response = self.request_restart(group, name, actor).await?;
         // In this order a stopped replica gets one new container, not two.
         self.set_stopped(group, name, false, actor).await?;
         Ok(response)
+    }
+
+    /// Restarts a single kept container. Returns `None` if the name means anything else.
+    async fn restart_kept(
+        &self,
+        group: &str,
+        name: &str,
+        actor: &Actor,
+    ) -> Result<Option<RestartResponse>, Error> {
+        self.linearizable().await?;
+        let named = self.find_replica(group, name).await.ok().map(|status| status.key);
+        let requested = || ObjectKey::new(Kind::Containers, group, name);
+        let key = named.as_ref().map_or_else(requested, ReplicaKey::object);
+        let Some(object) = self.object(&key).await?.filter(is_kept) else { return Ok(None) };
+        let all = || self.replicas_of(&key, &object.definition.spec);
+        let replicas = named.map_or_else(all, |replica| Ok(vec![replica]))?;
+        let [replica] = &replicas[..] else { return Ok(None) };
+        self.request_run(replica, &RunRequest::Restart(StopOptions::default()), actor).await?;
+        let (revision, replicas) = (self.revision(), vec![replica.generated_name()]);
+        Ok(Some(RestartResponse { revision, replicas, ..RestartResponse::default() }))
     }
 
     async fn request_restart(
@@ -95,7 +119,6 @@ impl Control {
         name: &str,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
-        self.linearizable().await?;
         let replicas = match self.find_replica(group, name).await {
             Ok(status) => vec![status.key],
             Err(missing) => {

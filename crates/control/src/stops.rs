@@ -8,6 +8,7 @@ use crate::{
     Actor, Control, Error,
     cluster::{MAX_ATTEMPTS, encode, unchanged},
     keyspace,
+    runs::is_kept,
 };
 
 impl Control {
@@ -37,17 +38,17 @@ impl Control {
             let (before, seen) = self.record::<StoppedReplicas>(&path)?.unwrap_or_default();
             let mut after = before.clone();
             after.set(index, is_stopped);
-            if after == before {
+            let mut txn = Txn::new();
+            if !is_stopped && self.decode(&object).is_ok_and(|object| is_kept(&object)) {
+                txn = self.start_kept(txn, &replicas, &before)?;
+            }
+            if after == before && txn.then.is_empty() {
                 return Ok(StopResponse { revision: self.revision(), replicas, changed: false });
             }
             if is_stopped && let Some(node) = self.older_node(STOPPED_REPLICAS)? {
                 return Err(Error::OlderNodeCannotStop { key: Box::new(key), node });
             }
-            let write = if after == StoppedReplicas::default() {
-                Op::delete(path.clone())
-            } else {
-                Op::put(path.clone(), encode(&after))
-            };
+            let write = write_stops(path.clone(), &after);
             let verb = if is_stopped { "stop" } else { "start" };
             let event = self.event(
                 &format!("{verb}_requested"),
@@ -55,7 +56,7 @@ impl Control {
                 &format!("{verb} requested"),
                 actor,
             );
-            let txn = Txn::new()
+            let txn = txn
                 .when(unchanged(path, seen))
                 // A record that outlived its object would stop the next object of that name.
                 .when(unchanged(object_path, object.mod_revision))
@@ -67,5 +68,14 @@ impl Control {
             }
         }
         Err(Error::Contended { key: format!("{}/{group}/{name}", Kind::Containers) })
+    }
+}
+
+/// Returns the operation that stores the record, or deletes it if nothing is stopped.
+pub(crate) fn write_stops(path: String, stops: &StoppedReplicas) -> Op {
+    if *stops == StoppedReplicas::default() {
+        Op::delete(path)
+    } else {
+        Op::put(path, encode(stops))
     }
 }

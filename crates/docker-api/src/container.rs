@@ -165,6 +165,11 @@ impl DockerApi {
     /// Finds a container by id, name, `node/name` or a unique prefix of its id.
     pub(crate) async fn find_container(&self, reference: &str) -> Result<Container, Failure> {
         self.catch_up().await;
+        self.find_local_container(reference).await
+    }
+
+    /// Like [`find_container`](Self::find_container), from the local copy as it is.
+    pub(crate) async fn find_local_container(&self, reference: &str) -> Result<Container, Failure> {
         if is_full_id(reference)
             && let Some(container) = self.standalone_container(reference).await?
         {

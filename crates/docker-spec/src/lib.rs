@@ -7,6 +7,7 @@ pub mod event;
 mod filters;
 pub mod identity;
 pub mod images;
+pub mod lifecycle;
 pub mod network;
 mod query;
 pub mod resource;

@@ -104,7 +104,9 @@ pub fn collect(
             let volume = volumes.entry(located.source.clone()).or_default();
             volume.nodes.insert(located.node);
             volume.created = volume.created.or(Some(located.since));
-            volume.is_image_declared |= located.kind == VolumeOrigin::Image;
+            // `docker rm` records the volumes that it leaves behind as ordinary ones.
+            volume.is_image_declared |= located.kind == VolumeOrigin::Image
+                || located.source.starts_with(&format!("{}.", replica.generated_name()));
             volume.has_replica_data |= replica.group != GROUP;
             volume.users.extend(existing.get(&replica.object()).cloned());
         }

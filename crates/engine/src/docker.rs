@@ -29,6 +29,7 @@ mod relay_body;
 mod socket;
 mod sysctls;
 mod transfer;
+mod update;
 mod usage;
 mod volume_files;
 mod volumes;
@@ -259,6 +260,10 @@ impl ContainerEngine for DockerEngine {
 
     async fn join(&self, id: &str, spec: &EngineSpec, network: &str) -> Result<(), Error> {
         self.join_network(id, spec, network).await
+    }
+
+    async fn update(&self, id: &str, spec: &EngineSpec) -> Result<(), Error> {
+        self.update_container(id, spec).await
     }
 
     async fn exec_check(

@@ -123,6 +123,10 @@ pub trait ContainerEngine: ImageStore {
     /// Succeeds if it is already connected.
     async fn join(&self, id: &str, spec: &EngineSpec, network: &str) -> Result<(), Error>;
 
+    /// Gives a running or stopped container the limits and user-defined networks of `spec`. What
+    /// already matches is not touched. Fails with [`Error::NotOurs`] if it has another owner.
+    async fn update(&self, id: &str, spec: &EngineSpec) -> Result<(), Error>;
+
     /// Runs a command in a container to completion, without input. A command that exceeds `timeout`
     /// sets [`ExecOutcome::timed_out`]; an engine timeout is an error.
     async fn exec_check(

@@ -58,6 +58,8 @@ pub enum Operation {
     Rename,
     Remove,
     Join,
+    /// [`ContainerEngine::update`]
+    Update,
     ExecCheck,
     Exec,
     Logs,
@@ -323,6 +325,11 @@ impl ContainerEngine for MemoryEngine {
         self.begin_call(Operation::Join, id).await?;
         self.world().join(id, network);
         Ok(())
+    }
+
+    async fn update(&self, id: &str, spec: &EngineSpec) -> Result<(), Error> {
+        self.begin_call(Operation::Update, id).await?;
+        self.update_container(id, spec)
     }
 
     async fn exec_check(

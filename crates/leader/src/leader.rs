@@ -9,7 +9,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    drained, encryption, error::ControllerError, garbage_collection, health, members,
+    drained, encryption, error::ControllerError, finished, garbage_collection, health, members,
     options::Options, placement, service_addresses, term::Term,
 };
 
@@ -97,6 +97,7 @@ async fn run_controllers(term: Term) {
     controllers.spawn(named("health", health::run(term.clone())));
     controllers.spawn(named("members", members::run(term.clone())));
     controllers.spawn(named("cleaning", garbage_collection::run(term.clone())));
+    controllers.spawn(named("finished", finished::run(term.clone())));
     controllers.spawn(named("drained", drained::run(term.clone())));
     controllers.spawn(named("encryption", encryption::run(term.clone())));
     controllers.spawn(named("services", service_addresses::run(term.clone())));

@@ -15,6 +15,7 @@ mod disk_space;
 mod drained;
 mod encryption;
 mod error;
+mod finished;
 mod garbage_collection;
 mod health;
 mod leader;

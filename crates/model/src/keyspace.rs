@@ -13,6 +13,7 @@
 //! | `/smr/route-claim` | empty; its revision serializes the changes that claim a route, or port 80 or 443 | apply |
 //! | `/smr/restart/<group>/<name>/<index>` | token of the last restart request | users |
 //! | `/smr/replica-stop/<group>/<name>` | `StoppedReplicas`: replicas stopped by `smrctl stop` | users |
+//! | `/smr/run/<group>/<name>/<index>` | `RunState`: requested starts and stops of a kept container | users |
 //! | `/smr/replica/<group>/<name>/<index>` | `Assignment`: node or reason, generation | leader |
 //! | `/smr/rollout/<group>/<name>` | `Rollout`: from, to, state, updated replicas | leader; users by compare-and-set |
 //! | `/smr/service-address/<group>/<name>` | `ServiceAddresses`: the virtual address of an object in each of its networks; only for `endpoint: vip` | apply; leader |
@@ -62,6 +63,8 @@ pub const NODES: &str = "/smr/node/";
 pub const RESTARTS: &str = "/smr/restart/";
 /// Prefix of the per-object sets of stopped replicas.
 pub const STOPS: &str = "/smr/replica-stop/";
+/// Prefix of the run states of kept containers.
+pub const RUNS: &str = "/smr/run/";
 /// Prefix of replica assignments.
 pub const ASSIGNMENTS: &str = "/smr/replica/";
 /// Prefix of previous object definitions, by generation.
@@ -422,6 +425,21 @@ pub fn restarts_of(group: &str, name: &str) -> String {
 /// Parses a restart token key.
 pub fn parse_restart(key: &str) -> Option<ReplicaKey> {
     parse_replica(key.strip_prefix(RESTARTS)?)
+}
+
+/// Returns the key of a kept container's run state.
+pub fn run(replica: &ReplicaKey) -> String {
+    format!("{RUNS}{}", replica_path(replica))
+}
+
+/// Returns the key prefix of an object's run states.
+pub fn runs_of(group: &str, name: &str) -> String {
+    format!("{RUNS}{group}/{name}/")
+}
+
+/// Parses a key under [`RUNS`].
+pub fn parse_run(key: &str) -> Option<ReplicaKey> {
+    parse_replica(key.strip_prefix(RUNS)?)
 }
 
 /// Returns the key of a `containers` object's stopped replicas.

@@ -28,6 +28,7 @@ mod ports;
 mod redact;
 mod routes;
 mod run;
+mod run_state;
 mod schema;
 mod service_addresses;
 mod shape;
@@ -73,6 +74,7 @@ pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
     Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, Ulimit,
 };
+pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
 pub use smr_values::constraint;

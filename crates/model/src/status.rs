@@ -228,6 +228,9 @@ impl Reason {
     /// short.
     pub const CRASH_LOOP: &str = "CrashLoop";
 
+    /// Code of a kept container whose start the engine will never accept.
+    pub const START_REFUSED: &str = "StartRefused";
+
     /// Creates a reason.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self { code: code.into(), message: message.into() }
@@ -340,6 +343,12 @@ pub struct ReplicaStatus {
     /// Token of the last restart request that was carried out.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub restart_token: String,
+    /// Number of restarts that count towards `restartAttempts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_attempts: Option<u32>,
+    /// With `keepContainer`: the container's runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<crate::RunStatus>,
     /// Details of the container.
     #[serde(default, skip_serializing_if = "crate::ContainerFacts::is_empty")]
     pub container: crate::ContainerFacts,
@@ -380,6 +389,15 @@ impl ReplicaStatus {
         self.reason.as_ref().is_some_and(|reason| reason.code == Reason::CRASH_LOOP)
     }
 
+    /// Returns whether the replica stays on its node whatever happens to that node: it has
+    /// finished, or it keeps a container that is not running.
+    pub fn is_at_rest(&self) -> bool {
+        match &self.run {
+            Some(run) => self.state.is_inactive() && !run.is_left_behind,
+            None => matches!(self.state, ReplicaState::Completed | ReplicaState::Failed),
+        }
+    }
+
     /// Creates the initial status of a replica.
     pub fn new(key: ReplicaKey, node: impl Into<String>, node_id: u64, now: Timestamp) -> Self {
         Self {
@@ -405,6 +423,8 @@ impl ReplicaStatus {
             started_at: None,
             retry_at: None,
             restart_token: String::new(),
+            restart_attempts: None,
+            run: None,
             warnings: Vec::new(),
             container: crate::ContainerFacts::default(),
             ports: Vec::new(),

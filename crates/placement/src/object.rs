@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use jiff::Timestamp;
 use smr_model::{
     Assignment, Definition, Reason, ReplicaState, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
-    VolumeOrigin, VolumeSearch,
+    VolumeOrigin, VolumeSearch, is_in_place_change,
     spec::{ContainersSpec, Probe, UpdatePolicy},
 };
 use smr_reconcile::{data_on, has_named_volumes, pinning_volumes, shares_volumes};
@@ -121,6 +121,8 @@ pub(crate) struct ObservedStatus {
     pub(crate) has_container: bool,
     /// Whether its container has run, or has failed to start, and now waits for a user.
     pub(crate) is_idle: bool,
+    is_at_rest: bool,
+    is_kept: bool,
 }
 
 impl Object {
@@ -226,11 +228,12 @@ impl Object {
         is_idle.then(|| Request::from_spec(spec).into_idle())
     }
 
-    /// Returns whether a replica has finished on a node at this generation.
+    /// Returns whether a replica has finished on a node at this generation. A kept container
+    /// outlives generations.
     pub(crate) fn is_done(&self, index: u32, node: u64, generation: u64) -> bool {
         let observed = self.statuses.get(&index).and_then(|statuses| statuses.get(&node));
         observed
-            .is_some_and(|observed| observed.is_done() && observed.rollout.generation == generation)
+            .is_some_and(|it| it.is_done() && (it.is_kept || it.rollout.generation == generation))
     }
 }
 
@@ -242,7 +245,9 @@ impl PreviousGeneration {
         let other = (&current.definition, current.inputs_generation);
         let is_equivalent =
             is_equivalent_generation((&previous.definition, previous.inputs_generation), other);
-        let is_equal = previous.definition == current.definition && previous.home == current.home;
+        // A kept container would lose its files if a rename or a new limit moved it.
+        let is_equal = (previous.definition == current.definition && previous.home == current.home)
+            || is_in_place_change(&previous.definition, &current.definition);
         Some(Self {
             request,
             is_equivalent,
@@ -331,14 +336,21 @@ impl ObservedStatus {
         let rollout = RolloutReplicaStatus { generation, state, since, ready, reason };
         // While the engine is unreachable, the status has no engine state but keeps the id.
         let has_container = status.engine_state.is_some() || !status.container_id.is_empty();
-        let has_ended = status.exit_code.is_some() || status.reason.is_some();
+        let has_ended = status.exit_code.is_some() || status.state == ReplicaState::Failed;
         let is_idle = status.state.is_inactive() && has_ended;
-        Self { rollout, entered: status.since, has_container, is_idle }
+        Self {
+            rollout,
+            entered: status.since,
+            has_container,
+            is_idle,
+            is_at_rest: status.is_at_rest(),
+            is_kept: status.run.is_some(),
+        }
     }
 
-    /// Returns whether the replica has completed or failed for good.
+    /// Returns whether the replica has finished, or keeps a container that is not running.
     pub(crate) fn is_done(&self) -> bool {
-        matches!(self.rollout.state, ReplicaState::Completed | ReplicaState::Failed)
+        self.is_at_rest
     }
 }
 

@@ -20,8 +20,8 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    Definition, ReplicaState, Rollout, RolloutState, is_scale_only, spec::FailureAction,
-    spec::UpdatePolicy,
+    Definition, ReplicaState, Rollout, RolloutState, is_in_place_change, is_scale_only,
+    spec::FailureAction, spec::UpdatePolicy,
 };
 
 use judge::{Verdict, judge};
@@ -168,14 +168,14 @@ pub(crate) fn generation_of_new(
     if is_unconfirmed && retained.contains(&record.from) { record.from } else { generation }
 }
 
-/// Returns whether two generations differ only in the replica count or in what the object's name
-/// resolves to, so that the remaining replicas need no update.
+/// Returns whether two generations differ only in the replica count, in what the object's name
+/// resolves to, or in what kept containers change in place, so that the remaining replicas need no update.
 ///
 /// Each definition is paired with the last generation at which an input other than the definition
 /// changed: a restart of all replicas, or a looked-up object.
 #[must_use]
 pub(crate) fn is_equivalent_generation(one: (&Definition, u64), other: (&Definition, u64)) -> bool {
-    one.1 == other.1 && is_scale_only(one.0, other.0)
+    one.1 == other.1 && (is_scale_only(one.0, other.0) || is_in_place_change(one.0, other.0))
 }
 
 fn canary(policy: &UpdatePolicy) -> Option<usize> {

@@ -37,11 +37,12 @@ fn exponential(first: Duration, doublings: u32) -> Duration {
 
 /// Adds jitter: shortens `delay` by up to 10%, based on an FNV-1a hash of the salt and the attempt.
 fn jitter(delay: Duration, attempt: u32, salt: &str) -> Duration {
-    let hash = salt
-        .bytes()
-        .chain(attempt.to_le_bytes())
-        .fold(0xcbf2_9ce4_8422_2325u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
+    let hash = fnv1a(salt.bytes().chain(attempt.to_le_bytes()));
     delay - delay.mul_f64((hash % 1000) as f64 / 10_000.0)
+}
+
+pub(crate) fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
+    bytes.fold(0xcbf2_9ce4_8422_2325u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

@@ -38,6 +38,8 @@ pub enum Desired {
     Absent,
     /// The node should leave its containers untouched, for the given reason.
     Unchanged(Reason),
+    /// The replica runs elsewhere, and the node should keep its container stopped.
+    LeftBehind(Reason),
     /// The node should have a container of the given generation.
     Present {
         /// The generation.
@@ -61,6 +63,12 @@ impl Desired {
                 Self::Absent
             };
         };
+        if current.keep_container && assignment.node != Some(me) {
+            let to = assignment.node.map_or_else(|| "another node".to_owned(), &name);
+            let message =
+                format!("moved to {to}; this container is kept until the object is removed");
+            return Self::LeftBehind(Reason::new("Moved", message));
+        }
         let order = || assigned.map_or(UpdateOrder::StopFirst, handover_order);
         let transfering = |message| Reason::new("Transfering", message);
         let transfer = match handover(me, Some(assignment), runs_here, others, order) {
@@ -148,7 +156,9 @@ mod tests {
         };
         let found = match Desired::compute(&view, |node| format!("n{node}")) {
             Desired::Absent => "absent".to_owned(),
-            Desired::Unchanged(reason) => format!("unchanged: {}", reason.message),
+            Desired::Unchanged(reason) | Desired::LeftBehind(reason) => {
+                format!("unchanged: {}", reason.message)
+            }
             Desired::Present { generation, transfer, .. } => {
                 let waits = transfer.map(|it| format!(", {}", it.message)).unwrap_or_default();
                 format!("generation {generation}{waits}")

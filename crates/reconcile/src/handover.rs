@@ -106,6 +106,8 @@ pub fn handover(
 /// `start-first`, or `stop-first` for a replica that writes to a volume or runs to completion.
 pub fn handover_order(spec: &ContainersSpec) -> UpdateOrder {
     match explicit_order(spec) {
+        // There is only one container with its name or its files.
+        _ if spec.keep_container || !spec.engine_name.is_empty() => UpdateOrder::StopFirst,
         Some(order) => order,
         None if writes_to_volume(spec) || spec.restart != RestartPolicy::Always => {
             UpdateOrder::StopFirst

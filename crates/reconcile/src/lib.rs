@@ -50,10 +50,11 @@ pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
 pub use plan::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DATA_ELSEWHERE,
-    DesiredReplica, HOST_PORT_TAKEN, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX, Plan, PlannerState,
-    RenderedTarget, Replica, is_previous, needs_relist, plan, record_outcome,
+    DesiredReplica, HOST_PORT_TAKEN, KeptReplica, NOT_CLAIMED, Outcome, PREVIOUS_SUFFIX, Plan,
+    PlannerState, RenderedTarget, Replica, fixed_part, is_previous, needs_relist, plan,
+    record_outcome,
 };
-pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, render};
+pub use render::{NodeFacts, Probe, ProbeCheck, Rendered, container_name, render};
 pub use role::Role;
 pub use spread::local_indexes;
 pub use volume_names::{NamedVolume, has_named_volumes, named_volumes};

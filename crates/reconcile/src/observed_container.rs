@@ -6,7 +6,7 @@ use smr_model::{EngineState, Mount};
 use crate::container_details::ContainerDetails;
 
 /// The container state that planning needs.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedContainer {
     /// Container id.
     pub id: String,

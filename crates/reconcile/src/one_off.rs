@@ -19,6 +19,7 @@ pub struct OneOff {
     /// Generation of the object.
     pub generation: u64,
     locations: VolumeLocations,
+    replica_name: String,
 }
 
 impl OneOff {
@@ -39,6 +40,7 @@ impl OneOff {
         }
         let mut spec = target.rendered.main.clone();
         replica.locations.prepare(Role::Main, &mut spec);
+        spec.name = replica.status.key.generated_name();
         spec.ports.clear();
         // Proxies discover their backends by label.
         spec.labels.clear();
@@ -49,13 +51,13 @@ impl OneOff {
             target,
             generation: wanted.generation,
             locations: replica.locations.clone(),
+            replica_name: replica.status.key.generated_name(),
         })
     }
 
     /// Returns the volume claims to persist before the container starts, since it may be the first
     /// to write to the replica's volumes.
     pub fn claims(&self, now: Timestamp, container: &ObservedContainer) -> Vec<VolumeClaim> {
-        let rendered = &self.target.rendered;
-        self.locations.unclaimed(now, container, &rendered.main.name, &rendered.volumes)
+        self.locations.unclaimed(now, container, &self.replica_name, &self.target.rendered.volumes)
     }
 }

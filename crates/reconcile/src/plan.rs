@@ -4,6 +4,8 @@
 //! it. [`outcome`] records the outcome of an action in the replica, and then `plan` runs again.
 
 mod action;
+mod in_place;
+mod kept;
 mod observe;
 mod outcome;
 mod replace;
@@ -17,6 +19,8 @@ use jiff::Timestamp;
 use smr_model::{EngineState, Reason, ReplicaState};
 
 pub use action::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
+pub use in_place::fixed_part;
+pub use kept::KeptReplica;
 pub use observe::{ContainerSlot, needs_relist};
 pub use outcome::record_outcome;
 pub use replace::{PREVIOUS_SUFFIX, is_previous};
@@ -43,9 +47,11 @@ pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
     update_facts(replica);
     let mut planner = Planner::new(now, replica);
     planner.observe();
+    planner.note_last_run();
     planner.decide();
     planner.note_previous_serving();
     planner.report_ports();
+    planner.hide_left_behind();
     planner.finish()
 }
 
@@ -110,8 +116,11 @@ impl Planner<'_> {
             let probe_is_moot = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
                 && !self.replica.main.as_ref().is_some_and(can_respond);
             let stale = probe_is_moot
-                || self.replica.is_stopped
-                || desired.restart_token != self.replica.status.restart_token
+                || self.replica.must_stop()
+                || match &desired.kept {
+                    Some(kept) => self.probe_delays_kept(&desired, kept),
+                    None => desired.restart_token != self.replica.status.restart_token,
+                }
                 || desired.target.as_ref().is_ok_and(|t| t.main_hash != *hash);
             self.plan.cancel = stale && kind.is_cancellable();
             if *kind == ActionKind::RemoveOld
@@ -124,20 +133,22 @@ impl Planner<'_> {
         if self.engine_is_down() {
             return;
         }
+        match (&desired.kept, &desired.target) {
+            (Some(kept), _) => return self.decide_kept(&desired, kept),
+            // The definition is unknown, and the container may have to be kept.
+            (None, Err(reason)) if self.replica.status.run.is_some() => {
+                self.replica.status.reason = Some(reason.clone());
+                return;
+            }
+            (None, _) => self.replica.status.run = None,
+        }
         if self.replica.is_stopped {
             return self.stop(&desired);
         }
         if self.clear_stopped_container() {
             return;
         }
-        if let Some(problem) = self.replica.memory.problem.take() {
-            // A missing prerequisite makes the replica pending, not failed.
-            let state = match problem.code.as_str() {
-                MISSING_OBJECT | DATA_ELSEWHERE | NOT_CLAIMED => ReplicaState::Pending,
-                _ => ReplicaState::DaemonFailure,
-            };
-            self.enter(state, Some(problem));
-        }
+        self.show_problem();
         if desired.restart_token != self.replica.status.restart_token {
             self.reset_backoff_once(&format!("restart {}", desired.restart_token));
             if self.replica.main.is_some() || self.replica.init.is_some() {
@@ -149,6 +160,18 @@ impl Planner<'_> {
         match &desired.target {
             Ok(target) => self.converge(&desired, target),
             Err(reason) => self.without_target(reason),
+        }
+    }
+
+    /// Moves the failure of the last action into the status.
+    fn show_problem(&mut self) {
+        if let Some(problem) = self.replica.memory.problem.take() {
+            // A missing prerequisite makes the replica pending, not failed.
+            let state = match problem.code.as_str() {
+                MISSING_OBJECT | DATA_ELSEWHERE | NOT_CLAIMED => ReplicaState::Pending,
+                _ => ReplicaState::DaemonFailure,
+            };
+            self.enter(state, Some(problem));
         }
     }
 
@@ -210,8 +233,8 @@ impl Planner<'_> {
         }
     }
 
-    fn converge(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
-        // A corrected definition does not inherit the backoff of the broken one.
+    /// A corrected definition does not inherit the backoff of the broken one.
+    fn forget_failures_of_other(&mut self, target: &RenderedTarget) {
         if self.replica.memory.failed_hash != target.main_hash {
             self.replica.memory.failed_hash.clone_from(&target.main_hash);
             self.replica.memory.failures = 0;
@@ -222,6 +245,10 @@ impl Planner<'_> {
                 self.replica.status.retry_at = None;
             }
         }
+    }
+
+    fn converge(&mut self, desired: &DesiredReplica, target: &Arc<RenderedTarget>) {
+        self.forget_failures_of_other(target);
         if self.plan_previous(desired, target) {
             return;
         }
@@ -236,7 +263,7 @@ impl Planner<'_> {
                 return self.start_replacement(desired, target);
             }
             self.enter(ReplicaState::Created, None);
-            self.replica.status.quick_deaths = 0;
+            (self.replica.status.quick_deaths, self.replica.status.restart_attempts) = (0, None);
             return self.remove_all(true);
         }
         match main.state {

@@ -84,6 +84,8 @@ pub struct Rendered {
     pub liveness: Vec<Probe>,
     /// Restart policy of the main container.
     pub restart: RestartPolicy,
+    /// How often the restart policy restarts it; unlimited if `None`.
+    pub restart_attempts: Option<u32>,
     /// Whether an uninterrupted exit with code 0 completes the replica even under [`RestartPolicy::Always`].
     pub complete_on_success: bool,
     /// Grace period for stopping.
@@ -139,6 +141,11 @@ pub fn render(
     (rendered, scope.into_used())
 }
 
+/// Returns the name of a replica's main container in the engine.
+pub fn container_name(key: &ReplicaKey, spec: &ContainersSpec) -> String {
+    if spec.engine_name.is_empty() { key.generated_name() } else { spec.engine_name.clone() }
+}
+
 fn rendered(
     key: &ReplicaKey,
     definition: &Definition,
@@ -159,7 +166,7 @@ fn rendered(
     }
     let mut needs = BTreeSet::new();
     let mut main = container(key, "spec", spec, scope, &mut needs)?;
-    main.name = key.generated_name();
+    main.name = container_name(key, spec);
     for (name, value) in &definition.meta.labels {
         let value = scope.text(&format!("meta.labels.{name}"), value)?;
         main.labels.entry(name.clone()).or_insert(value);
@@ -197,6 +204,9 @@ fn rendered(
         readiness,
         liveness,
         restart: spec.restart,
+        restart_attempts: spec
+            .restart_attempts
+            .filter(|_| spec.restart == RestartPolicy::OnFailure),
         complete_on_success: spec.complete_on_success,
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),
         ports: smr_model::port_mappings(spec),

@@ -63,10 +63,11 @@ pub(crate) enum Effect {
 }
 
 /// The key prefixes that the controller needs.
-pub const PREFIXES: [&str; 9] = [
+pub const PREFIXES: [&str; 10] = [
     keyspace::OBJECTS,
     keyspace::STOPS,
     keyspace::RESTARTS,
+    keyspace::RUNS,
     keyspace::ASSIGNMENTS,
     keyspace::STATUSES,
     keyspace::HEALTH,

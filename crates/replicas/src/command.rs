@@ -74,4 +74,6 @@ pub struct Report {
     pub status: Option<Box<ReplicaStatus>>,
     /// Its events, oldest first.
     pub events: Vec<Event>,
+    /// Whether a client is probably waiting for it, so that it should be stored without delay.
+    pub is_awaited: bool,
 }

@@ -17,7 +17,7 @@ use smr_state::{EventKind, KeyValue};
 
 use crate::{
     Command, Infrastructure, Records, Report,
-    cluster::{Effect, dependency_view},
+    cluster::{Effect, dependency_view, read},
     engine::PULLING,
     node_state::NodeState,
     replica_entry::{ReplicaEntry, stopped_by},
@@ -179,6 +179,15 @@ impl<R: Records> Controller<R> {
             } else if let Some(replica) = keyspace::parse_restart(key) {
                 self.changed_revision = revision;
                 self.restart_requested(replica, event);
+            } else if let Some(replica) = keyspace::parse_run(key) {
+                self.changed_revision = revision;
+                self.dirty.insert(replica.clone());
+                match event.kind {
+                    EventKind::Put => {
+                        self.state.runs.extend(read(&event.kv).map(|it| (replica, it)))
+                    }
+                    EventKind::Delete => drop(self.state.runs.remove(&replica)),
+                }
             } else if let Some(object) = keyspace::parse_stop(key) {
                 self.changed_revision = revision;
                 self.dirty.extend(self.state.affected_by(&object));
@@ -290,7 +299,9 @@ impl<R: Records> Controller<R> {
             self.commands.push(Command::List(Duration::ZERO));
         }
         match &outcome {
-            Outcome::Started => self.commands.push(Command::List(LIST_DEBOUNCE)),
+            Outcome::Started | Outcome::Resumed(_) => {
+                self.commands.push(Command::List(LIST_DEBOUNCE))
+            }
             Outcome::Claimed(volumes) => self.state.cluster.set_locations(key, volumes.clone()),
             Outcome::Failed(problem)
                 if problem.kind == ActionErrorKind::NotFound
@@ -376,10 +387,11 @@ impl<R: Records> Controller<R> {
         if is_removed {
             tracing::info!(target: "smr_agent", replica = %key, "{key} was removed");
             events.push(event(key, now, "deleted", ""));
+            let is_awaited = entry.replica.status.run.is_some();
             self.remove(key);
             self.address_changes.insert(key.clone());
             self.wake_dependents(&key.group);
-            let report = Report { key: key.clone(), status: None, events };
+            let report = Report { key: key.clone(), status: None, events, is_awaited };
             return self.commands.push(Command::Report(report));
         }
         if let Some(action) = &action {
@@ -426,9 +438,22 @@ impl<R: Records> Controller<R> {
     pub(crate) fn report(&mut self, key: &ReplicaKey, events: Vec<Event>) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         let status = entry.replica.status.clone();
-        entry.reported = Some(status.clone());
+        let before = entry.reported.replace(status.clone());
+        // Clients wait for starts, exits and changes of kept containers, and for their creation.
+        let is_awaited = status.run.is_some()
+            && status.engine_state.is_some()
+            && before.is_none_or(|it| {
+                it.run != status.run
+                    || it.serving != status.serving
+                    || it.container_id != status.container_id
+            });
         let status = Some(Box::new(status));
-        self.commands.push(Command::Report(Report { key: key.clone(), status, events }));
+        self.commands.push(Command::Report(Report {
+            key: key.clone(),
+            status,
+            events,
+            is_awaited,
+        }));
     }
 
     /// Marks the replicas that wait for a dependency in `group` as dirty.
@@ -456,6 +481,7 @@ impl<R: Records> Controller<R> {
             key: key.clone(),
             status: Some(Box::new(entry.replica.status.clone())),
             events: Vec::new(),
+            is_awaited: false,
         };
         entries.map(report).collect()
     }

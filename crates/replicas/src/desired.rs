@@ -4,8 +4,8 @@ use std::{borrow::Cow, sync::Arc};
 
 use smr_model::{EngineSpec, Kind, ObjectKey, Reason, ReplicaKey, Spec, spec::Dependency};
 use smr_reconcile::{
-    DependencyState, Desired, DesiredReplica, NodeFacts, Rendered, RenderedTarget, ReplicaView,
-    VolumeLocations, dependencies, render,
+    DependencyState, Desired, DesiredReplica, KeptReplica, NodeFacts, Rendered, RenderedTarget,
+    ReplicaView, VolumeLocations, container_name, dependencies, fixed_part, render,
 };
 
 use crate::{
@@ -101,9 +101,20 @@ impl<R: Records> NodeState<R> {
             match Desired::compute(&view, |node| self.cluster.name(node)) {
                 Desired::Absent => return None,
                 Desired::Unchanged(reason) => return self.unchanged(key, reason),
+                Desired::LeftBehind(reason) => {
+                    let moved_as = Some(container_name(key, view.current));
+                    let kept = Some(KeptReplica { moved_as, ..KeptReplica::default() });
+                    return Some(DesiredReplica { kept, ..self.unchanged(key, reason)? });
+                }
                 Desired::Present { generation, order, transfer } => (generation, order, transfer),
             };
         let depends = assigned.map(|spec| spec.dependencies.clone()).unwrap_or_default();
+        let kept = assigned.filter(|spec| spec.keep_container).map(|spec| KeptReplica {
+            state: self.runs.get(key).cloned().unwrap_or_default(),
+            is_manual: spec.manual_start,
+            restart: self.version(&owner, &uid, generation).map_or(0, |it| R::view(it).restart),
+            moved_as: None,
+        });
         let target = self.target(records, key, &uid, generation)?;
         if let Ok(target) = &target {
             self.record_needs(target);
@@ -123,6 +134,7 @@ impl<R: Records> NodeState<R> {
             target,
             order,
             restart_token: self.restarts.get(key).cloned().unwrap_or_default(),
+            kept,
             dependencies: state,
             dependency_names: depends.iter().map(|d| format!("{}.{}", d.group, d.name)).collect(),
         })
@@ -180,6 +192,9 @@ impl<R: Records> NodeState<R> {
             (None, None) => rendered,
         };
         let ObjectView { restart, images, .. } = object;
+        // A kept container survives a restart of all replicas.
+        let restart =
+            Some(restart).filter(|_| object.containers().is_none_or(|it| !it.keep_container));
         let mut unpinned_hash = None;
         let target = rendered.map(|mut rendered| {
             let unpinned = (!images.is_empty()).then(|| digests(records, &rendered, restart).0);
@@ -256,11 +271,14 @@ fn unreadable_object(key: &ObjectKey) -> Reason {
 /// Returns the digests of the main and the init container.
 ///
 /// Changing the init container must recreate the main one, so the main digest includes the init
-/// digest. Both include `restart`, the generation of the last restart of all replicas.
-fn digests<R: Records>(records: &R, rendered: &Rendered, restart: u64) -> (String, String) {
+/// digest. Both include `restart`, the generation of the last restart of all replicas. It is `None`
+/// for a kept container, whose digest leaves out what is changed in place.
+fn digests<R: Records>(records: &R, rendered: &Rendered, restart: Option<u64>) -> (String, String) {
+    let is_kept = restart.is_none();
+    let restart = restart.map_or_else(|| "kept".to_owned(), |it| it.to_string());
     let fingerprint = |spec: &EngineSpec, init: &str| {
-        let mut spec = Cow::Borrowed(spec);
-        for (name, value) in [("init container", init), ("restart of all", &restart.to_string())] {
+        let mut spec = if is_kept { Cow::Owned(fixed_part(spec)) } else { Cow::Borrowed(spec) };
+        for (name, value) in [("init container", init), ("restart of all", &restart)] {
             if !matches!(value, "" | "0") {
                 spec.to_mut().labels.insert(name.to_owned(), value.to_owned());
             }

@@ -94,7 +94,7 @@ impl<R: Records> Controller<R> {
         listed_at: u64,
         containers: &[ListedContainer],
     ) -> bool {
-        self.rejoin(containers);
+        self.rejoin(containers, listed_at);
         let mut is_partial = false;
         let mut listed = BTreeSet::new();
         for container in containers {
@@ -163,8 +163,17 @@ impl<R: Records> Controller<R> {
         let id = &event.container;
         let Some(entry) = self.state.entries.get_mut(&key) else { return };
         let is_expected = entry.replica.is_changing();
+        let is_kept = part == ContainerSlot::Main && entry.replica.status.run.is_some();
         let Some(observed) = entry.replica.container_mut(part).as_mut() else { return };
         match event.change {
+            // The engine's start time identifies a run of a kept container. An event does not carry
+            // it, and may arrive after the next run has begun.
+            ContainerChange::Started if is_kept => {
+                if !is_expected && !observed.is_running() {
+                    self.commands.push(Command::InstallRoutes(id.clone()));
+                }
+            }
+            ContainerChange::Died(_) if is_kept && Some(event.time) < observed.started_at => return,
             ContainerChange::Started => {
                 // If the container is already known to be running, keep the more accurate observed
                 // data.

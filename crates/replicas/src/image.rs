@@ -116,6 +116,7 @@ mod tests {
             readiness: Vec::new(),
             liveness: Vec::new(),
             restart: smr_model::spec::RestartPolicy::Always,
+            restart_attempts: None,
             complete_on_success: false,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),

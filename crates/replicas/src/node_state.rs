@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, Spec, StoppedReplicas,
-    keyspace,
+    Definition, Kind, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, RunState, Spec,
+    StoppedReplicas, keyspace,
 };
 use smr_reconcile::{DependencyState, NodeFacts, Objects, Peer, Peers, RemoteStatus, is_job};
 use smr_state::KeyValue;
@@ -30,6 +30,8 @@ pub(crate) struct NodeState<R: Records> {
     pub(crate) unreadable: BTreeSet<ObjectKey>,
     /// The last restart request, by replica.
     pub(crate) restarts: BTreeMap<ReplicaKey, String>,
+    /// The requested starts and stops of kept containers.
+    pub(crate) runs: BTreeMap<ReplicaKey, RunState>,
     /// Stopped replicas, by object.
     stops: BTreeMap<ObjectKey, StoppedReplicas>,
     /// Assignments and the statuses of other nodes.
@@ -96,6 +98,7 @@ impl<R: Records> NodeState<R> {
             objects: BTreeMap::new(),
             unreadable: BTreeSet::new(),
             restarts: BTreeMap::new(),
+            runs: BTreeMap::new(),
             stops: BTreeMap::new(),
             cluster: Cluster::new(node_id),
             previous_generations: BTreeMap::new(),
@@ -125,6 +128,7 @@ impl<R: Records> NodeState<R> {
         self.objects.clear();
         self.unreadable.clear();
         self.restarts.clear();
+        self.runs.clear();
         self.stops.clear();
         self.previous_generations.clear();
         self.dependency_states.clear();
@@ -137,6 +141,8 @@ impl<R: Records> NodeState<R> {
             } else if let Some(replica) = keyspace::parse_restart(&kv.key) {
                 let request = String::from_utf8_lossy(&kv.value).into_owned();
                 self.restarts.insert(replica, request);
+            } else if let Some(replica) = keyspace::parse_run(&kv.key) {
+                self.runs.extend(read(kv).map(|state| (replica, state)));
             } else if let Some(object) = keyspace::parse_stop(&kv.key) {
                 self.set_stopped(object, Some(kv));
             } else {
@@ -146,7 +152,9 @@ impl<R: Records> NodeState<R> {
         // Any object may have changed, so invalidate all renderings.
         for entry in self.entries.values_mut() {
             entry.rendering = None;
-            if !self.restarts.contains_key(&entry.replica.status.key) {
+            if !self.restarts.contains_key(&entry.replica.status.key)
+                && entry.replica.status.run.is_none()
+            {
                 entry.replica.status.restart_token.clear();
             }
         }

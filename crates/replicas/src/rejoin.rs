@@ -12,7 +12,7 @@ use crate::{
 
 impl<R: Records> Controller<R> {
     /// Queues a reconnect for each listed container that is missing from a network.
-    pub(crate) fn rejoin(&mut self, containers: &[ListedContainer]) {
+    pub(crate) fn rejoin(&mut self, containers: &[ListedContainer], listed_at: u64) {
         let mut is_any_disconnected = false;
         for container in containers.iter().filter(|it| it.part != ContainerSlot::Init) {
             let key = &container.replica;
@@ -23,7 +23,10 @@ impl<R: Records> Controller<R> {
             else {
                 continue;
             };
-            let networks = if entry.replica.is_changing() {
+            // A kept container may be about to join a new network, or have joined it since the list.
+            let is_updating = entry.replica.has_pending_update()
+                || (entry.replica.status.run.is_some() && entry.changed_at > listed_at);
+            let networks = if entry.replica.is_changing() || is_updating {
                 Vec::new()
             } else {
                 self.state.disconnected_networks(container, &target)

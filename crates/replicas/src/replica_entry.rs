@@ -86,6 +86,9 @@ impl ReplicaEntry {
         if let Some(main) = self.replica.main.as_mut().filter(|main| main.id == observed.id) {
             main.details.clone_from(&observed.details);
         }
+        if self.replica.status.run.is_some() {
+            return;
+        }
         let main = self.replica.main.as_mut().filter(|main| main.id == observed.id);
         let is_starting = |state| matches!(state, EngineState::Created | EngineState::Running);
         if let Some(main) = main.filter(|main| is_starting(main.state))

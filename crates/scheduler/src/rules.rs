@@ -129,6 +129,8 @@ pub(crate) struct Rules {
     pub(crate) replaces: String,
     pub(crate) reschedule: Reschedule,
     pub(crate) grace: Duration,
+    /// Whether a move loses what the container wrote, so that balance is no reason for one.
+    pub(crate) keeps_container: bool,
     /// Whether volumes pin a replica to the node that has them.
     pub(crate) pinned: bool,
 }
@@ -192,6 +194,7 @@ impl Rules {
             max_per_node: placement.max_per_node.filter(|limit| *limit > 0),
             replaces: placement.replaces.clone(),
             reschedule: spec.reschedule,
+            keeps_container: spec.keep_container,
             grace: spec.reschedule_grace.map_or(Duration::ZERO, |it| it.0),
             pinned: spec.volumes.iter().any(|volume| {
                 !volume.movable

@@ -80,6 +80,8 @@ pub(crate) enum EngineOp {
         has_check: bool,
     },
     Start(String),
+    /// Start a kept container unless it was started after this time.
+    Resume(String, Option<Timestamp>),
     Stop(String),
     Rename {
         id: String,
@@ -103,6 +105,8 @@ impl EngineOp {
                 Self::Create { name, image, hash, generation, mounts, has_check }
             }
             Action::Start { id, .. } | Action::RestartOld { id } => Self::Start(id),
+            Action::Resume { id, last_start } => Self::Resume(id, last_start),
+            Action::Update { id, name, .. } => Self::Rename { id, name, image: None },
             Action::Stop { id, .. } => Self::Stop(id),
             Action::RenameOld { id, name, image } => Self::Rename { id, name, image: Some(image) },
             Action::RestoreName { id, name } => Self::Rename { id, name, image: None },
@@ -118,9 +122,11 @@ impl EngineOp {
         match self {
             Self::Pull(_) | Self::Create { .. } | Self::Noop => &[],
             Self::Remove(ids) => ids,
-            Self::Start(id) | Self::Stop(id) | Self::Rename { id, .. } | Self::Check(id) => {
-                std::slice::from_ref(id)
-            }
+            Self::Start(id)
+            | Self::Resume(id, _)
+            | Self::Stop(id)
+            | Self::Rename { id, .. }
+            | Self::Check(id) => std::slice::from_ref(id),
         }
     }
 }
@@ -210,7 +216,7 @@ impl Engine {
         let base = match op {
             EngineOp::Pull(_) => random.between(100, 1500),
             EngineOp::Create { .. } => random.between(20, 200),
-            EngineOp::Start(_) => random.between(50, 400),
+            EngineOp::Start(_) | EngineOp::Resume(..) => random.between(50, 400),
             EngineOp::Stop(_) | EngineOp::Remove(_) => random.between(50, 1500),
             EngineOp::Rename { .. } => random.between(5, 30),
             EngineOp::Check(_) => random.between(20, 500),
@@ -300,6 +306,14 @@ impl Engine {
                     Outcome::Started
                 }
             },
+            EngineOp::Resume(id, last_start) => {
+                if self.containers.get(id).is_some_and(|it| it.observed.started_at == *last_start) {
+                    self.apply(now, key, &EngineOp::Start(id.clone()));
+                }
+                self.containers
+                    .get(id)
+                    .map_or_else(not_found, |it| Outcome::Resumed(it.observed.clone()))
+            }
             EngineOp::Stop(id) => {
                 self.exit(now, id, 0);
                 Outcome::Stopped(self.containers.get(id).map(|it| it.observed.clone()))

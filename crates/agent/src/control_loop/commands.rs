@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use smr_engine::PullProgress;
 use smr_model::{EngineSpec, Reason, ReplicaKey};
-use smr_reconcile::{Action, ActionError, ActionErrorKind, Outcome};
+use smr_reconcile::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
 use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +86,10 @@ impl ControlLoop {
         self.cancels.insert(key.clone(), cancel.clone());
         let kind = action.kind();
         let started = match &action {
-            Action::Start { id, .. } | Action::RestartOld { id } => Some(id.clone()),
+            Action::Start { id, .. }
+            | Action::RestartOld { id }
+            | Action::Resume { id, .. }
+            | Action::Update { id, .. } => Some(id.clone()),
             _ => None,
         };
         let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.deps.routes));
@@ -113,10 +116,14 @@ impl ControlLoop {
                     message: "no longer needed".to_owned(),
                 }),
             };
-            if let (Some(id), Outcome::Started) = (started, &outcome)
+            if let (Some(id), Outcome::Started | Outcome::Resumed(_) | Outcome::Done) =
+                (started, &outcome)
                 && let Some(container) = executor.inspect(&id).await
             {
                 // Install the routes before the container's address is published.
+                if kind == ActionKind::Resume || kind == ActionKind::Update {
+                    routes.forget(&id);
+                }
                 routes.started(&container).await;
                 let _ = messages.send(Message::Started(Box::new(container)));
             }

@@ -95,9 +95,11 @@ impl ControlLoop {
             Role::OneOff => return None,
         };
         let addresses = container.addresses.iter();
+        // An `engineName` may look like the name of a previous container.
+        let suffix = container.name.strip_prefix(&owner.replica.generated_name());
         Some(ListedContainer {
             replica: owner.replica.clone(),
-            part: ContainerSlot::classify(role, &container.name),
+            part: ContainerSlot::classify(role, suffix.unwrap_or_default()),
             observed: observed_container(container),
             addresses: addresses.map(|(network, ip)| (network.clone(), ip.to_string())).collect(),
             images: self.images.digests(&container.image_id),

@@ -102,6 +102,7 @@ impl Control {
             ops.push(Op::delete_range(KeyRange::prefix(keyspace::history_of(key))));
             ops.push(Op::delete(keyspace::rollout(&key.group, &key.name)));
             ops.push(Op::delete(keyspace::stop(&key.group, &key.name)));
+            ops.push(Op::delete_range(KeyRange::prefix(keyspace::runs_of(&key.group, &key.name))));
         }
         if let Some((kind, name)) = engine_name(key) {
             let reserved = keyspace::engine_name(kind, &name);

@@ -41,17 +41,6 @@ pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
 }
 
 impl Call {
-    /// Removes those of a removed container's volumes that are anonymous and no longer used.
-    pub(crate) async fn remove_anonymous_volumes(&self, names: &[String]) -> Result<(), Failure> {
-        if !names.is_empty() {
-            let is_selected = |name: &str, it: &Volume| {
-                it.is_anonymous(name) && names.iter().any(|it| it == name)
-            };
-            self.prune_volumes(&is_selected).await?;
-        }
-        Ok(())
-    }
-
     /// Removes the selected volumes that can be removed, and returns their names.
     async fn prune_volumes(
         &self,

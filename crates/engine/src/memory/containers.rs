@@ -189,6 +189,30 @@ impl MemoryEngine {
         Ok(())
     }
 
+    pub(super) fn update_container(
+        &self,
+        id_or_name: &str,
+        spec: &EngineSpec,
+    ) -> Result<(), Error> {
+        let Some(id) = self.owned_id(id_or_name)? else { return Err(Self::not_found(id_or_name)) };
+        let (mut world, networks) = (self.world(), joined_networks(spec));
+        if let Some(missing) = networks.iter().find(|name| !world.networks.contains_key(*name)) {
+            return Err(Error::NotFound { what: format!("network `{missing}`"), source: None });
+        }
+        let Some(simulated) = world.containers.get_mut(&id) else { return Ok(()) };
+        (simulated.spec, simulated.networks) = (spec.clone(), networks.clone());
+        let container = &mut simulated.container;
+        container.addresses.retain(|name, _| networks.contains(name));
+        container.gateways.retain(|name, _| networks.contains(name));
+        let is_new =
+            |name: &String| container.is_running() && !container.addresses.contains_key(name);
+        for network in networks.into_iter().filter(is_new).collect::<Vec<_>>() {
+            world.join(&id, &network);
+        }
+        world.notify_change();
+        Ok(())
+    }
+
     pub(super) async fn wait_for(&self, id_or_name: &str) -> Result<i64, Error> {
         let mut changes = self.world().version.subscribe();
         loop {

@@ -128,3 +128,12 @@ const THROTTLE: &str = r#"[{"Path": "/dev/sda", "Rate": 1000}]"#;
 fn is_false(value: &bool) -> bool {
     !value
 }
+
+impl EngineOptions {
+    /// Resets the limits that an engine can change on an existing container.
+    pub fn clear_limits(&mut self) {
+        (self.pids_limit, self.memory_swap, self.cpu_shares) = (None, None, None);
+        self.cpuset.clear();
+        self.host_config.remove("MemorySwap");
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use jiff::Timestamp;
 use smr_model::{EngineSpec, RegistryAuth, ReplicaVolumes, VolumeClaim};
 
 use super::replica::RenderedTarget;
@@ -37,6 +38,22 @@ pub enum Action {
         role: Role,
         /// Container id.
         id: String,
+    },
+    /// Start a kept container, unless it has been started again since `last_start`.
+    Resume {
+        /// Container id.
+        id: String,
+        /// Start of its last known run.
+        last_start: Option<Timestamp>,
+    },
+    /// Change a kept container in place.
+    Update {
+        /// Container id.
+        id: String,
+        /// The name that it should have.
+        name: String,
+        /// The spec whose networks and limits it should have; `None` to only rename it.
+        spec: Option<Box<EngineSpec>>,
     },
     /// Stop a container without removing it.
     Stop {
@@ -124,6 +141,10 @@ pub enum ActionKind {
     Create(Role),
     /// [`Action::Start`]
     Start(Role),
+    /// [`Action::Resume`]
+    Resume,
+    /// [`Action::Update`]
+    Update,
     /// [`Action::Stop`]
     Stop,
     /// [`Action::RenameOld`]
@@ -153,6 +174,8 @@ impl ActionKind {
             Self::Pull(_) | Self::Readiness | Self::Liveness => true,
             Self::Create(_)
             | Self::Start(_)
+            | Self::Resume
+            | Self::Update
             | Self::Stop
             | Self::RenameOld
             | Self::RestoreName
@@ -172,6 +195,8 @@ impl Action {
             Self::Pull { role, .. } => ActionKind::Pull(*role),
             Self::Create { role, .. } => ActionKind::Create(*role),
             Self::Start { role, .. } => ActionKind::Start(*role),
+            Self::Resume { .. } => ActionKind::Resume,
+            Self::Update { .. } => ActionKind::Update,
             Self::Stop { .. } => ActionKind::Stop,
             Self::RenameOld { .. } => ActionKind::RenameOld,
             Self::RestoreName { .. } => ActionKind::RestoreName,
@@ -192,7 +217,10 @@ impl fmt::Display for Action {
         match self {
             Self::Pull { image, .. } => write!(f, "pull image `{image}`"),
             Self::Create { spec, .. } => write!(f, "create container `{}`", spec.name),
-            Self::Start { id, .. } => write!(f, "start container {}", short_id(id)),
+            Self::Start { id, .. } | Self::Resume { id, .. } => {
+                write!(f, "start container {}", short_id(id))
+            }
+            Self::Update { id, .. } => write!(f, "update container {}", short_id(id)),
             Self::Stop { id, .. } => write!(f, "stop container {}", short_id(id)),
             Self::RenameOld { id, .. } => {
                 write!(f, "keep container {} as the previous container", short_id(id))
@@ -256,6 +284,8 @@ pub enum Outcome {
     Created(ObservedContainer),
     /// The container was started.
     Started,
+    /// The kept container was started. Holds its state right afterwards.
+    Resumed(ObservedContainer),
     /// The container was stopped. Holds its observed state, or `None` if it no longer exists.
     Stopped(Option<ObservedContainer>),
     /// These containers were removed.

@@ -66,6 +66,7 @@ impl Replica {
             disconnected: None,
             order: UpdateOrder::StopFirst,
             restart_token: self.status.restart_token.clone(),
+            kept: None,
             dependencies: DependencyState::Solved,
             dependency_names: self.status.dependencies.clone(),
         }
@@ -95,6 +96,8 @@ impl Replica {
         self.busy.as_ref().is_some_and(|(kind, _)| match kind {
             ActionKind::Create(_)
             | ActionKind::Start(_)
+            | ActionKind::Resume
+            | ActionKind::Update
             | ActionKind::Stop
             | ActionKind::RenameOld
             | ActionKind::RestoreName
@@ -141,5 +144,6 @@ pub fn needs_relist(kind: ActionKind, outcome: &Outcome) -> bool {
     let is_rename = matches!(kind, ActionKind::RenameOld | ActionKind::RestoreName);
     problem.code == "Conflict"
         || problem.kind == ActionErrorKind::NotFound
+        || kind == ActionKind::Resume
         || (is_rename && problem.kind != ActionErrorKind::ImageMissing)
 }

@@ -82,6 +82,16 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                 container.started_at = Some(now);
             }
         }
+        Outcome::Resumed(mut container) => {
+            // An event may already have reported the end of this run.
+            let has_ended = |known: &ObservedContainer| {
+                known.has_exited() && known.finished_at > container.started_at
+            };
+            if let Some(known) = replica.main.take().filter(has_ended) {
+                container = ObservedContainer { started_at: container.started_at, ..known };
+            }
+            replica.main = Some(container);
+        }
         Outcome::Stopped(container) => replica.main = container,
         Outcome::Removed(ids) => {
             for slot in [&mut replica.main, &mut replica.init, &mut replica.previous] {
@@ -95,11 +105,11 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
             replica.memory.claim_at = None;
             replica.memory.failures = 0;
         }
-        Outcome::Done => record_success(replica, kind),
+        Outcome::Done => record_success(now, replica, kind),
     }
 }
 
-fn record_success(replica: &mut Replica, kind: ActionKind) {
+fn record_success(now: Timestamp, replica: &mut Replica, kind: ActionKind) {
     match kind {
         ActionKind::Pull(_) => {
             replica.memory.pulled = true;
@@ -114,18 +124,23 @@ fn record_success(replica: &mut Replica, kind: ActionKind) {
         ActionKind::RenameOld => replica.previous = replica.main.take(),
         ActionKind::RestoreName => replica.main = replica.previous.take(),
         ActionKind::RemoveVolumes => replica.locations.forget_image_volumes(),
+        ActionKind::Update => replica.record_update(now, None),
         // These have dedicated outcome variants.
         ActionKind::Stop
         | ActionKind::Remove
         | ActionKind::RestartOld
         | ActionKind::RemoveOld
         | ActionKind::Claim
+        | ActionKind::Resume
         | ActionKind::Create(_)
         | ActionKind::Start(_) => {}
     }
 }
 
 fn record_failure(now: Timestamp, replica: &mut Replica, kind: ActionKind, problem: ActionError) {
+    if kind == ActionKind::Update && problem.kind != ActionErrorKind::Cancelled {
+        return replica.record_update(now, Some(problem));
+    }
     let reason = Reason::new(problem.code, problem.message);
     match (problem.kind, kind) {
         (ActionErrorKind::Cancelled, _) => {}
@@ -180,6 +195,9 @@ fn record_failure(now: Timestamp, replica: &mut Replica, kind: ActionKind, probl
                 }
                 (ActionErrorKind::NotFound, ActionKind::RestoreName) => replica.previous = None,
                 (ActionErrorKind::NotFound, ActionKind::Start(Role::Init)) => replica.init = None,
+                // The result is unknown, and the next attempt checks it first.
+                (ActionErrorKind::Unavailable, ActionKind::Resume) => {}
+                (_, ActionKind::Resume) => replica.memory.start_refused = Some(reason.clone()),
                 (_, ActionKind::Start(role)) => {
                     let container = match role {
                         Role::Main => &replica.main,

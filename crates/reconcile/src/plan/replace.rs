@@ -107,7 +107,7 @@ impl Planner<'_> {
             && self.replica.main.as_ref().is_some_and(is_outdated)
         {
             self.replica.memory.replacing_hash.clone_from(&target.main_hash);
-            self.replica.status.quick_deaths = 0;
+            (self.replica.status.quick_deaths, self.replica.status.restart_attempts) = (0, None);
             self.enter(ReplicaState::Created, None);
         }
     }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{Reason, ReplicaState, ReplicaStatus, spec::UpdateOrder};
 
-use super::action::{Action, ActionKind};
+use super::{
+    action::{Action, ActionKind},
+    kept::KeptReplica,
+};
 use crate::{
     dependencies::DependencyState, observed_container::ObservedContainer, render::Rendered,
     volumes::VolumeLocations,
@@ -28,6 +31,8 @@ pub struct DesiredReplica {
     pub order: UpdateOrder,
     /// A token that changes with every restart request.
     pub restart_token: String,
+    /// Set if the replica keeps its container.
+    pub kept: Option<KeptReplica>,
     /// The state of its dependencies.
     pub dependencies: DependencyState,
     /// `<group>.<name>` of its dependencies, for tables.
@@ -102,6 +107,12 @@ pub struct PlannerState {
     pub(crate) interrupted: Option<String>,
     /// When to retry claiming the volumes of the running container.
     pub(crate) claim_at: Option<Timestamp>,
+    /// The engine's error for the last start of a kept container.
+    pub(crate) start_refused: Option<Reason>,
+    /// Digest of the settings that are being applied in place.
+    pub(crate) updating: String,
+    /// How often that has failed, and when to retry.
+    pub(crate) update_retry: Option<(u32, Timestamp)>,
 }
 
 impl PlannerState {

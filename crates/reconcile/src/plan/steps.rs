@@ -23,7 +23,7 @@ use crate::{
 /// Run time after which a container counts as healthy, so that its next crash resets the count.
 const HEALTHY_RUN_TIME: SignedDuration = SignedDuration::from_mins(10);
 /// Exit code of a process that was killed.
-const SIGKILL_EXIT_CODE: i64 = 137;
+pub(super) const SIGKILL_EXIT_CODE: i64 = 137;
 /// Number of consecutive quick crashes that counts as a crash loop.
 const CRASH_LOOP_THRESHOLD: u32 = 6;
 
@@ -174,7 +174,7 @@ impl<'a> Planner<'a> {
     pub(super) fn restart_done(&mut self, token: &str) {
         token.clone_into(&mut self.replica.status.restart_token);
         self.replica.status.retry_at = None;
-        self.replica.status.quick_deaths = 0;
+        (self.replica.status.quick_deaths, self.replica.status.restart_attempts) = (0, None);
         self.replica.memory = PlannerState::default();
         self.enter(ReplicaState::Restarting, None);
     }
@@ -252,7 +252,7 @@ impl<'a> Planner<'a> {
         let RenderedTarget { rendered, main_hash, .. } = &**target;
         let name = match (&rendered.init, role) {
             (Some(init), Role::Init) => &init.name,
-            _ => &rendered.main.name,
+            _ => &self.replica.status.key.generated_name(),
         };
         let mut claims =
             self.replica.locations.unclaimed(self.now, container, name, &rendered.volumes);
@@ -430,7 +430,7 @@ impl<'a> Planner<'a> {
         Some(Reason::new(Reason::CRASH_LOOP, message))
     }
 
-    fn record_exit(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
+    pub(super) fn record_exit(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let killed = self.replica.memory.kill.take();
         self.replica.status.ready = false;
         let interrupted = self.replica.memory.interrupted.take();
@@ -455,6 +455,15 @@ impl<'a> Planner<'a> {
         if std::mem::take(&mut self.replica.memory.exit_excused) {
             return;
         }
+        if let Some(limit) = target.rendered.restart_attempts {
+            let attempts = self.replica.status.restart_attempts.get_or_insert(0);
+            if *attempts >= limit {
+                let message =
+                    format!("{}; not restarted again after {limit} attempts", reason.message);
+                return self.enter(ReplicaState::Failed, Some(Reason { message, ..reason }));
+            }
+            *attempts += 1;
+        }
         let ran = match (main.started_at, main.finished_at) {
             (Some(start), Some(end)) => end.duration_since(start),
             _ => SignedDuration::ZERO,
@@ -478,6 +487,14 @@ impl<'a> Planner<'a> {
 }
 
 impl Replica {
+    /// Returns the signal and the grace period for a stop that a user requested.
+    pub(super) fn stop_settings(&self) -> (String, std::time::Duration) {
+        let target = self.wanted.as_ref().and_then(|desired| desired.target.as_ref().ok());
+        let options = self.kept().map(|kept| kept.state.stop.clone()).unwrap_or_default();
+        let signal = options.signal.or_else(|| Some(target?.rendered.main.stop_signal.clone()));
+        (signal.unwrap_or_default(), options.timeout.unwrap_or(self.stop_timeout()))
+    }
+
     /// Returns the stop timeout to use when the definition is no longer available.
     pub(super) fn stop_timeout(&self) -> std::time::Duration {
         self.last_stop_timeout.unwrap_or(std::time::Duration::from_secs(10))

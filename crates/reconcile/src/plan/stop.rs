@@ -21,8 +21,7 @@ impl Planner<'_> {
         }
         self.reset_backoff_once("stop");
         let hash = target.map(|target| target.main_hash.clone()).unwrap_or_default();
-        let signal = target.map(|it| it.rendered.main.stop_signal.clone()).unwrap_or_default();
-        let timeout = self.replica.stop_timeout();
+        let (signal, timeout) = self.replica.stop_settings();
         let main = self.replica.main.as_ref().filter(|main| main.is_running());
         let init = self.replica.init.as_ref().filter(|init| init.is_running());
         let others = init.into_iter().chain(&self.replica.previous);
@@ -46,7 +45,7 @@ impl Planner<'_> {
         self.enter(ReplicaState::Stopped, None);
         let status = &mut self.replica.status;
         status.generation = desired.generation;
-        (status.quick_deaths, status.retry_at) = (0, None);
+        (status.quick_deaths, status.restart_attempts, status.retry_at) = (0, None, None);
     }
 
     /// Removes the stopped container when the user starts the replica again, so that its exit does

@@ -38,6 +38,7 @@ fn rendered(image: &str) -> Rendered {
         readiness: Vec::new(),
         liveness: Vec::new(),
         restart: RestartPolicy::Always,
+        restart_attempts: None,
         complete_on_success: false,
         stop_timeout: Duration::from_secs(10),
         ports: Vec::new(),
@@ -58,6 +59,7 @@ fn wanted(rendered: Rendered) -> DesiredReplica {
         disconnected: None,
         order: UpdateOrder::StopFirst,
         restart_token: String::new(),
+        kept: None,
         dependencies: DependencyState::Solved,
         dependency_names: Vec::new(),
     }
@@ -121,6 +123,13 @@ impl Story {
                 Outcome::Created(ObservedContainer { mounts, ..self.seen(&hash.clone()) })
             }
             Action::Start { .. } | Action::RestartOld { .. } => Outcome::Started,
+            Action::Resume { .. } => {
+                self.advance(Duration::from_millis(1));
+                let (state, started_at) = (EngineState::Running, Some(self.now));
+                let main = self.replica.main.clone().unwrap();
+                let main = ObservedContainer { exit_code: None, finished_at: None, ..main };
+                Outcome::Resumed(ObservedContainer { state, started_at, ..main })
+            }
             Action::Stop { .. } => {
                 let mut seen = self.replica.main.clone().unwrap();
                 seen.state = EngineState::Exited;
@@ -132,6 +141,7 @@ impl Story {
             Action::RemoveOld { id, .. } => Outcome::Removed(vec![id.clone()]),
             Action::RenameOld { .. }
             | Action::RestoreName { .. }
+            | Action::Update { .. }
             | Action::Pull { .. }
             | Action::Readiness { .. }
             | Action::RemoveVolumes { .. }

@@ -115,5 +115,5 @@ fn should_spread(entry: &WorkloadEntry) -> bool {
     let spread = matches!(rules.mode, Mode::Uniform | Mode::Ranked(Strategy::Spread));
     let levelled =
         !rules.spread_over.is_empty() && matches!(rules.mode, Mode::Ranked(Strategy::Binpack));
-    (spread || levelled) && rules.reschedule != Reschedule::Never
+    (spread || levelled) && rules.reschedule != Reschedule::Never && !rules.keeps_container
 }

@@ -1,0 +1,234 @@
+//! Starts, stops and removals of kept containers.
+
+use smr_model::{
+    Assignment, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus,
+    ReplicaVolumes, RunIntent, RunRequest, RunState, Spec, StoppedReplicas, VolumeOrigin,
+    annotations::DOCKER_REQUEST, docker_names,
+};
+use smr_reconcile::image_volume;
+use smr_state::{Compare, Op, Revision, Txn};
+
+use crate::{
+    Actor, Control, DecryptedObject, Error,
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
+    control::now,
+    keyspace,
+    stops::write_stops,
+    volumes::put_or_delete,
+};
+
+impl Control {
+    /// Returns the run state of a replica and its revision, from the local copy.
+    pub fn run_state(&self, replica: &ReplicaKey) -> Result<(RunState, Revision), Error> {
+        Ok(self.record(&keyspace::run(replica))?.unwrap_or_default())
+    }
+
+    /// Returns the status of a replica on its assigned node, from the local copy.
+    pub fn assigned_status(&self, replica: &ReplicaKey) -> Result<Option<ReplicaStatus>, Error> {
+        let assignment = self.record::<Assignment>(&keyspace::assignment(replica))?;
+        let Some(node) = assignment.and_then(|(it, _)| it.node) else { return Ok(None) };
+        Ok(self.record(&keyspace::status(replica, node))?.map(|(status, _)| status))
+    }
+
+    /// Stores a request about a kept container and returns the resulting state. The caller must
+    /// have passed a read barrier. A start also ends a `smrctl stop`.
+    pub async fn request_run(
+        &self,
+        replica: &ReplicaKey,
+        request: &RunRequest,
+        actor: &Actor,
+    ) -> Result<RunState, Error> {
+        let (key, path) = (replica.object(), keyspace::run(replica));
+        let verb = match request {
+            RunRequest::Start => "start",
+            RunRequest::Restart(_) => "restart",
+            RunRequest::Stop(_) | RunRequest::LastRun => "stop",
+        };
+        for _ in 0..MAX_ATTEMPTS {
+            let object = self.require_object(&key).await?;
+            let (mut before, seen) = self.run_state(replica)?;
+            let stops_path = keyspace::stop(&key.group, &key.name);
+            let (mut stops, stops_seen) =
+                self.record::<StoppedReplicas>(&stops_path)?.unwrap_or_default();
+            let mut txn = Txn::new()
+                .when(unchanged(path.clone(), seen))
+                .when(unchanged(stops_path.clone(), stops_seen))
+                .when(unchanged(keyspace::object(&key), object.revision));
+            if verb != "stop" && stops.contains(replica.index) {
+                before.intent = RunIntent::Stop;
+                stops.set(Some(replica.index), false);
+                txn = txn.then(write_stops(stops_path, &stops));
+            }
+            let run = self.assigned_status(replica)?.and_then(|status| status.run);
+            let after = before.after(request, is_manual(&object), run.as_ref());
+            if after == before {
+                return Ok(after);
+            }
+            let subject = ObjectKey::new(Kind::Containers, &key.group, replica.generated_name());
+            let (kind, message) = (format!("{verb}_requested"), format!("{verb} requested"));
+            let txn = txn.then(Op::put(path.clone(), encode(&after)));
+            let event = self.event(&kind, subject, &message, actor);
+            if self.commit_with_event(txn, event).await?.is_some() {
+                return Ok(after);
+            }
+            self.linearizable().await?;
+        }
+        Err(Error::Contended { key: key.to_string() })
+    }
+
+    /// Adds to `txn` a start of each kept container that is stopped or was never started. One that
+    /// ran to its end is not run again.
+    pub(crate) fn start_kept(
+        &self,
+        mut txn: Txn,
+        replicas: &[ReplicaKey],
+        stops: &StoppedReplicas,
+    ) -> Result<Txn, Error> {
+        for replica in replicas {
+            let (mut state, seen) = self.run_state(replica)?;
+            let status = self.assigned_status(replica)?;
+            match status.as_ref().map(|it| it.state) {
+                Some(ReplicaState::Completed | ReplicaState::Failed) => continue,
+                _ if stops.contains(replica.index) => state.intent = RunIntent::Stop,
+                _ => {}
+            }
+            let run = status.and_then(|status| status.run);
+            let after = state.after(&RunRequest::Start, true, run.as_ref());
+            if after != state {
+                let path = keyspace::run(replica);
+                txn = txn.when(unchanged(path.clone(), seen)).then(Op::put(path, encode(&after)));
+            }
+        }
+        Ok(txn)
+    }
+
+    /// Deletes an object with `removeWhenDone`, and its anonymous volumes, if all its replicas have
+    /// exited for good. Returns `false` if a concurrent change requires another attempt.
+    pub async fn remove_if_done(&self, key: &ObjectKey, actor: &Actor) -> Result<bool, Error> {
+        let Some(object) = self.object(key).await? else { return Ok(true) };
+        let Spec::Containers(spec, _) = &object.definition.spec else { return Ok(true) };
+        if !spec.remove_when_done {
+            return Ok(true);
+        }
+        let (_, views) = self.replica_views(Some(&key.group), Some(&key.name))?;
+        if views.is_empty() || (!spec.is_global() && views.len() < spec.replica_count() as usize) {
+            return Ok(true);
+        }
+        let mut idle = Vec::new();
+        for view in views {
+            let (status, (state, seen)) = (&view.status, self.run_state(&view.status.key)?);
+            let stored = self.inner.store.get(&keyspace::status(&status.key, status.node_id))?;
+            // The status may be left from a deleted object with the same name.
+            let is_current = view.assignment.as_ref().is_some_and(|it| it.uid == object.uid)
+                && status.generation == object.generation
+                && stored.is_some_and(|kv| kv.mod_revision > object.generation_revision());
+            if !is_current || !state.is_done(spec.manual_start, status) {
+                return Ok(true);
+            }
+            idle.push(unchanged(keyspace::run(&status.key), seen));
+        }
+        self.delete_with_volumes(&object, true, idle, actor).await
+    }
+
+    /// Deletes the object of a single kept container as `docker rm` does: its anonymous volumes are
+    /// removed only with `with_volumes`. Returns `false` if the container is running or about to
+    /// start, unless `is_forced`. The caller must have passed a read barrier.
+    pub async fn remove_container(
+        &self,
+        key: &ObjectKey,
+        with_volumes: bool,
+        is_forced: bool,
+        actor: &Actor,
+    ) -> Result<bool, Error> {
+        let replica = ReplicaKey::new(&key.group, &key.name, 1);
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(object) = self.object(key).await? else { return Ok(true) };
+            let (state, seen) = self.run_state(&replica)?;
+            let run = self.assigned_status(&replica)?.and_then(|status| status.run);
+            let is_starting = state.intent != RunIntent::Stop
+                && state.has_pending_start(is_manual(&object), run.as_ref());
+            if !is_forced && (is_starting || run.is_some_and(|run| run.is_active())) {
+                return Ok(false);
+            }
+            let idle = vec![unchanged(keyspace::run(&replica), seen)];
+            if self.delete_with_volumes(&object, with_volumes, idle, actor).await? {
+                return Ok(true);
+            }
+            self.linearizable().await?;
+        }
+        Err(Error::Contended { key: key.to_string() })
+    }
+
+    /// Deletes an object if it is unchanged and `compares` hold, and returns whether it did.
+    ///
+    /// Nodes remove those volumes of a deleted object that are recorded as image-declared. So the
+    /// deletion rewrites the records, which works even if the node is down or the caller crashes.
+    async fn delete_with_volumes(
+        &self,
+        object: &DecryptedObject,
+        with_volumes: bool,
+        compares: Vec<Compare>,
+        actor: &Actor,
+    ) -> Result<bool, Error> {
+        let key = object.key();
+        let mut step = self.plan_delete(&key, keyspace::object(&key), object.revision, actor)?;
+        step.compares.extend(compares);
+        let mut volume_objects = Vec::new();
+        let request = object.definition.meta.annotations.get(DOCKER_REQUEST);
+        // A generated name that the client did not send.
+        let is_anonymous = |name: &str| {
+            name.len() == 64
+                && name.bytes().all(|digit| digit.is_ascii_hexdigit())
+                && request.is_some_and(|request| !request.contains(name))
+        };
+        for view in self.replica_views(Some(&key.group), Some(&key.name))?.1 {
+            let (status, path) = (&view.status, keyspace::location(&view.status.key));
+            let (before, seen) = self.record::<ReplicaVolumes>(&path)?.unwrap_or_default();
+            let mut after = before.clone();
+            for mount in status.container.mounts.iter().filter(|_| with_volumes) {
+                let declared = image_volume(&status.key.generated_name(), &mount.destination);
+                if mount.volume == declared || is_anonymous(&mount.volume) {
+                    volume_objects.push(docker_names::volume_key(&mount.volume));
+                    after.volumes.retain(|volume| volume.source != mount.volume);
+                    after.volumes.push(LocatedVolume {
+                        kind: VolumeOrigin::Image,
+                        source: mount.volume.clone(),
+                        mount_point: mount.destination.clone(),
+                        name: String::new(),
+                        node: status.node_id,
+                        since: now(),
+                    });
+                }
+            }
+            let declared = after.volumes.iter_mut().filter(|it| it.kind == VolumeOrigin::Image);
+            declared.filter(|_| !with_volumes).for_each(|it| it.kind = VolumeOrigin::Volume);
+            // A record of a bind mount describes no volume, and the id is never used again.
+            after.volumes.retain(|volume| volume.kind != VolumeOrigin::Bind || request.is_none());
+            if after != before {
+                step.compares.push(unchanged(path.clone(), seen));
+                step.add([put_or_delete(&path, &after)]);
+            }
+        }
+        if self.commit(vec![step], None).await?.conflict.is_some() {
+            return Ok(false);
+        }
+        for volume in volume_objects {
+            // Another container may use it. What is left over is an ordinary unused volume.
+            if self.object(&volume).await?.is_some()
+                && let Err(error) = self.delete(&volume, None, actor).await
+            {
+                tracing::debug!(%volume, %error, "an anonymous volume was not removed");
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn is_manual(object: &DecryptedObject) -> bool {
+    matches!(&object.definition.spec, Spec::Containers(spec, _) if spec.manual_start)
+}
+
+/// Returns whether the object's replicas keep their containers.
+pub(crate) fn is_kept(object: &DecryptedObject) -> bool {
+    matches!(&object.definition.spec, Spec::Containers(spec, _) if spec.keep_container)
+}

@@ -1,0 +1,131 @@
+//! Changes of an existing container. They edit its definition, which its node applies in place.
+
+use http::StatusCode;
+use serde_json::json;
+use smr_control::{Error, RelayBody};
+use smr_docker_spec::{identity::docker_id, lifecycle::apply_update};
+use smr_model::{ReplicaStatus, Spec, spec::ContainersSpec};
+
+use super::{ACTION_TIMEOUT, check_standalone, follower::Interruption};
+use crate::{
+    call::{Call, read_json},
+    container::Container,
+    reply::{Failure, Reply, empty, json},
+};
+
+/// The maximum number of attempts of a change that conflicts with concurrent ones.
+const MAX_ATTEMPTS: usize = 16;
+
+type Change<'a> = &'a (dyn Fn(&mut ContainersSpec) -> Result<(), Failure> + Sync);
+
+pub(super) async fn rename(call: Call, _: RelayBody) -> Reply {
+    let name = call.query.text("name").trim_start_matches('/');
+    let container = call.api.find_container(&call.name).await?;
+    check_standalone(&container, "rename", "edit")?;
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    if name.len() < 2
+        || !name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        || !name.chars().all(is_allowed)
+    {
+        return Err(Failure::invalid(format!(
+            "Error when allocating new name: Invalid container name (/{name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"
+        )));
+    }
+    if name == container.name {
+        return Err(Failure::invalid(
+            "Renaming a container with the same name as its current name",
+        ));
+    }
+    let rename = |spec: &mut ContainersSpec| {
+        name.clone_into(&mut spec.engine_name);
+        Ok(())
+    };
+    call.change_definition(&container, rename).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
+    let request = read_json(body).await?;
+    let container = call.api.find_container(&call.name).await?;
+    call.change_definition(&container, |spec| Ok(apply_update(&request, spec)?)).await?;
+    Ok(json(StatusCode::OK, &json!({ "Warnings": null })))
+}
+
+impl Call {
+    /// Changes the definition of a container of `docker run`, and waits until its node has applied
+    /// that. `change` runs again after a concurrent change. If the engine refuses, the change is
+    /// rolled back; if the node is down, it is applied when the node returns.
+    pub(crate) async fn change_definition(
+        &self,
+        container: &Container,
+        change: impl Fn(&mut ContainersSpec) -> Result<(), Failure> + Sync,
+    ) -> Result<(), Failure> {
+        check_standalone(container, "change", "edit")?;
+        let Some((before, after, error)) = self.apply_change(container, &change).await? else {
+            return Ok(());
+        };
+        let undo = |spec: &mut ContainersSpec| {
+            if *spec == after {
+                spec.clone_from(&before);
+            }
+            Ok(())
+        };
+        self.apply_change(container, &undo).await?;
+        Err(Failure::internal(format!("Cannot update container {}: {error}", container.id)))
+    }
+
+    /// Stores a change and waits for its result. If the engine refused it, returns the previous spec,
+    /// the new one and the error.
+    async fn apply_change(
+        &self,
+        container: &Container,
+        change: Change<'_>,
+    ) -> Result<Option<(ContainersSpec, ContainersSpec, String)>, Failure> {
+        let key = container.status.key.object();
+        for _ in 0..MAX_ATTEMPTS {
+            let removed = || Interruption::Removed.failure("change", container);
+            let stored = self.control().object(&key).await?.ok_or_else(removed)?;
+            let mut definition = stored.definition.clone();
+            let Spec::Containers(spec, _) = &mut definition.spec else { return Err(removed()) };
+            let before = (**spec).clone();
+            change(spec)?;
+            let after = (**spec).clone();
+            if after == before {
+                return Ok(None);
+            }
+            let mut follower = self.follow(container)?;
+            let generation = match self
+                .control()
+                .replace_definition(&stored, definition, &self.actor)
+                .await
+            {
+                Ok(generation) => generation,
+                Err(Error::Contended { .. }) => continue,
+                Err(Error::NameTaken { other, .. }) => {
+                    let holder = self.control().object(&other).await?;
+                    let id = holder.as_ref().and_then(|it| docker_id(&it.definition));
+                    return Err(Failure::conflict(format!(
+                        "Error when allocating new name: Conflict. The container name \"/{}\" is already in use by \
+                         container \"{}\". You have to remove (or rename) that container to be able to reuse that name.",
+                        after.engine_name,
+                        id.map_or_else(|| other.short(), str::to_owned)
+                    )));
+                }
+                Err(error) => return Err(error.into()),
+            };
+            let is_applied = |it: &ReplicaStatus| {
+                it.container_id.is_empty() || it.run.iter().any(|run| run.generation >= generation)
+            };
+            if !follower.has_node() {
+                return Ok(None);
+            }
+            let error = match follower.until(ACTION_TIMEOUT, &is_applied).await {
+                Ok(status) => status.run.map(|run| run.update_error).unwrap_or_default(),
+                Err(Interruption::Lost(_)) => String::new(),
+                Err(other) => return Err(other.failure("change", container)),
+            };
+            return Ok((!error.is_empty()).then_some((before, after, error)));
+        }
+        Err(Error::Contended { key: key.to_string() }.into())
+    }
+}

@@ -1,0 +1,185 @@
+//! Follows the status of a replica on its node.
+//!
+//! With `--rm`, the status that has the exit code is deleted moments after it was written. So every
+//! status is taken from the watch, instead of reading the current one after each change.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use smr_control::{Change, Control, Reflector, keyspace};
+use smr_model::{Assignment, Health, NodeHealth, Reason, ReplicaKey, ReplicaStatus};
+use smr_store::{KeyRange, RangeQuery};
+
+use crate::{container::Container, reply::Failure};
+
+/// Why a status will not come.
+#[derive(Debug)]
+pub(super) enum Interruption {
+    /// The replica was removed.
+    Removed,
+    /// Its node is down or no longer runs it, as the text says.
+    Lost(String),
+    /// The time is up. Holds the reason in the last status.
+    TimedOut(Option<Reason>),
+}
+
+impl Interruption {
+    pub(super) fn failure(self, verb: &str, container: &Container) -> Failure {
+        let prefix = format!("cannot {verb} container {}", container.name);
+        match self {
+            Self::Removed => Failure::conflict(format!("{prefix}: it was removed")),
+            Self::Lost(why) => {
+                Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("{prefix}: {why}"))
+            }
+            Self::TimedOut(reason) => {
+                let reason = reason.map(|it| format!(" ({})", it.message)).unwrap_or_default();
+                Failure::internal(format!("{prefix} in time{reason}; its node may still do it"))
+            }
+        }
+    }
+}
+
+/// The status of a replica on the node that it was assigned to when following began.
+pub(super) struct Follower {
+    control: Control,
+    key: ReplicaKey,
+    statuses: Reflector,
+    /// Changes of the object, the assignment and the health of nodes.
+    placement: Reflector,
+    node: Option<u64>,
+    /// The last status, even if it has been deleted.
+    pub(super) status: Option<ReplicaStatus>,
+    is_deleted: bool,
+}
+
+impl Follower {
+    pub(super) fn new(control: Control, key: ReplicaKey) -> Result<Self, Failure> {
+        let (store, revision) = (control.store(), control.revision());
+        let statuses =
+            Reflector::since(store, KeyRange::prefix(keyspace::statuses_of(&key)), revision);
+        let ranges = [
+            keyspace::object(&key.object()),
+            keyspace::assignment(&key),
+            keyspace::HEALTH.to_owned(),
+        ];
+        let placement = Reflector::new(store, ranges.map(KeyRange::prefix));
+        let mut follower =
+            Self { control, key, statuses, placement, node: None, status: None, is_deleted: false };
+        follower.node = follower.assignment().and_then(|it| it.node);
+        follower.read(revision)?;
+        Ok(follower)
+    }
+
+    pub(super) fn has_node(&self) -> bool {
+        self.node.is_some()
+    }
+
+    fn assignment(&self) -> Option<Assignment> {
+        Some(self.control.record(&keyspace::assignment(&self.key)).ok()??.0)
+    }
+
+    fn read(&mut self, revision: u64) -> Result<(), Failure> {
+        let Some(node) = self.node else { return Ok(()) };
+        let found =
+            self.control.scan(RangeQuery::key(keyspace::status(&self.key, node)).at(revision))?;
+        self.set(found.kvs.first().map_or(&[], |kv| &kv.value));
+        Ok(())
+    }
+
+    /// Takes a stored status, which is empty if there is none.
+    fn set(&mut self, value: &[u8]) {
+        self.is_deleted = value.is_empty() && self.status.is_some();
+        self.status = serde_json::from_slice(value).ok().or(self.status.take());
+    }
+
+    fn is_unreachable(&self, node: u64) -> bool {
+        let health = self.control.record::<NodeHealth>(&keyspace::health(node)).ok().flatten();
+        health.is_some_and(|(it, _)| it.state == Health::Down)
+            || matches!(self.control.store().get(&keyspace::removed(node)), Ok(Some(_)))
+    }
+
+    /// Returns why the node will not report on the replica any more, if that is so.
+    pub(super) fn loss(&self) -> Option<Interruption> {
+        let node = self.node?;
+        let name = self.status.as_ref().map_or_else(|| node.to_string(), |it| it.node.clone());
+        if self.is_unreachable(node) {
+            return Some(Interruption::Lost(format!("its node {name} is down")));
+        }
+        // After a move away from a live node, that node first reports the exit.
+        let has_left =
+            self.status.as_ref().is_none_or(|it| it.run.iter().any(|run| run.is_left_behind));
+        let has_moved = has_left && self.assignment().is_some_and(|it| it.node != self.node);
+        has_moved.then(|| Interruption::Lost(format!("it has moved away from node {name}")))
+    }
+
+    /// Waits until the status passes `test`, and returns it.
+    pub(super) async fn until(
+        &mut self,
+        timeout: Duration,
+        test: &(dyn Fn(&ReplicaStatus) -> bool + Sync),
+    ) -> Result<ReplicaStatus, Interruption> {
+        let mut expiry = std::pin::pin!(tokio::time::sleep(timeout));
+        loop {
+            if let Some(status) = self.status.as_ref().filter(|status| test(status)) {
+                return Ok(status.clone());
+            }
+            let object = keyspace::object(&self.key.object());
+            if self.is_deleted
+                || (self.status.is_none() && matches!(self.control.store().get(&object), Ok(None)))
+            {
+                return Err(Interruption::Removed);
+            }
+            if let Some(loss) = self.loss() {
+                return Err(loss);
+            }
+            tokio::select! {
+                () = self.advance() => {}
+                () = &mut expiry => {
+                    let reason = self.status.as_ref().and_then(|it| it.reason.clone());
+                    return Err(Interruption::TimedOut(reason.or_else(|| self.assignment()?.reason)));
+                }
+            }
+        }
+    }
+
+    /// Waits until no reachable node has a status of the replica, and so no container of it.
+    pub(super) async fn until_gone(&mut self) -> Result<(), Failure> {
+        loop {
+            let found = self
+                .control
+                .scan(RangeQuery::prefix(keyspace::statuses_of(&self.key)).keys_only())?;
+            let mut nodes = found.kvs.iter().filter_map(|kv| keyspace::parse_status(&kv.key));
+            if nodes.all(|(_, node)| self.is_unreachable(node)) {
+                return Ok(());
+            }
+            self.advance().await;
+        }
+    }
+
+    /// Applies the next change. Cancel-safe.
+    async fn advance(&mut self) {
+        let change = tokio::select! {
+            biased;
+            change = self.statuses.next() => Some(change),
+            () = self.placement.changed() => None,
+        };
+        let is_new = self.node.is_none();
+        self.node = self.node.or_else(|| self.assignment()?.node);
+        let Some(node) = self.node else { return };
+        match change {
+            Some(Change::One(batch)) if !is_new => {
+                let path = keyspace::status(&self.key, node);
+                for event in batch.events.iter().filter(|event| event.kv.key == path) {
+                    let is_put = event.kind == smr_state::EventKind::Put;
+                    self.set(if is_put { &event.kv.value } else { &[] });
+                }
+            }
+            None if !is_new => {}
+            _ => {
+                if self.read(self.control.revision()).is_err() {
+                    self.statuses.resync();
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Changes the networks and limits of an existing container.
+
+use std::collections::{BTreeSet, HashMap};
+
+use bollard::{
+    models::{
+        ContainerUpdateBody, EndpointSettings, HostConfig, NetworkConnectRequest,
+        NetworkDisconnectRequest,
+    },
+    query_parameters::InspectContainerOptions,
+};
+use smr_model::EngineSpec;
+
+use super::{
+    DockerEngine,
+    client::ApiVersion,
+    convert::{create_body, network_plan, sorted},
+    failure::OperationContext,
+};
+use crate::{error::Error, reference::is_name};
+
+impl DockerEngine {
+    pub(super) async fn update_container(&self, id: &str, spec: &EngineSpec) -> Result<(), Error> {
+        let context = OperationContext::container("update", id);
+        if !is_name(id) {
+            return Err(context.refused("invalid container name"));
+        }
+        let (connection, limit) = (&self.connection, self.connection.limits.write);
+        let found = connection
+            .call(&context, limit, |api| async move {
+                api.docker.inspect_container(id, None::<InspectContainerOptions>).await
+            })
+            .await?;
+        let config = found.config.unwrap_or_default();
+        if !self.owner.owns(&sorted(config.labels)) {
+            return Err(context.not_ours());
+        }
+        let wanted = create_body(spec, Default::default(), None, HashMap::new()).host_config;
+        let limits =
+            changed_limits(&found.host_config.unwrap_or_default(), wanted.unwrap_or_default());
+        if let Some(body) = limits.map_err(|reason| context.refused(reason))? {
+            let update = |api: std::sync::Arc<super::client::Api>| {
+                let body = body.clone();
+                async move { api.docker.update_container(id, body).await }
+            };
+            connection.call(&context, limit, update).await?;
+        }
+        let version = connection.api().await?.version.max(ApiVersion::MANY_NETWORKS);
+        let mut wanted = network_plan(spec, version).at_creation;
+        let mut joined = found.network_settings.and_then(|it| it.networks).unwrap_or_default();
+        // Whether a container is on the default bridge was decided at its creation. Its published
+        // ports may depend on it.
+        for networks in [&mut wanted, &mut joined] {
+            networks.retain(|name, _| !matches!(name.as_str(), "bridge" | "host" | "none"));
+        }
+        let implicit =
+            [id.get(..12).unwrap_or(id), &config.hostname.unwrap_or_default()].map(str::to_owned);
+        for (network, settings) in &joined {
+            if wanted
+                .get(network)
+                .is_some_and(|it| aliases(it, &implicit) == aliases(settings, &implicit))
+            {
+                wanted.remove(network);
+                continue;
+            }
+            let context = OperationContext::network("leave", network);
+            connection
+                .call(&context, limit, |api| async move {
+                    let request =
+                        NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
+                    api.docker.disconnect_network(network, request).await
+                })
+                .await?;
+        }
+        for (network, settings) in &wanted {
+            let context = OperationContext::network("join", network);
+            connection
+                .call(&context, limit, |api| async move {
+                    let endpoint_config = Some(settings.clone());
+                    let request =
+                        NetworkConnectRequest { container: id.to_owned(), endpoint_config };
+                    api.docker.connect_network(network, request).await
+                })
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the aliases that a user chose. Engines add the `implicit` ones, and the node adds
+/// generated ones only while its resolver is off.
+fn aliases<'a>(settings: &'a EndpointSettings, implicit: &[String]) -> BTreeSet<&'a String> {
+    let all = settings.aliases.iter().flatten();
+    all.filter(|alias| !implicit.contains(alias) && !alias.ends_with(".private")).collect()
+}
+
+/// Returns the request that changes the limits from `current` to `wanted`, if they differ. The
+/// engine reads 0 as "unchanged", so most limits cannot be removed.
+fn changed_limits(
+    current: &HostConfig,
+    wanted: HostConfig,
+) -> Result<Option<ContainerUpdateBody>, String> {
+    let change = |name: &str, current: Option<i64>, wanted: Option<i64>| match (
+        current.unwrap_or(0).max(0),
+        wanted,
+    ) {
+        (1.., None) => Err(format!("the engine cannot remove `{name}` from an existing container")),
+        (current, wanted) => Ok(wanted.filter(|wanted| *wanted != current)),
+    };
+    let memory = change("memory", current.memory, wanted.memory)?;
+    // At creation the engine allows as much swap as memory. It refuses a limit above that sum.
+    let swap = wanted.memory_swap.or(memory.map(|memory| memory.saturating_mul(2)));
+    let is_swap_changed = swap != current.memory_swap
+        && (current.memory_swap != Some(-1) || wanted.memory_swap.is_some());
+    let body = ContainerUpdateBody {
+        memory,
+        memory_swap: swap.filter(|_| is_swap_changed),
+        memory_reservation: change(
+            "memoryReservation",
+            current.memory_reservation,
+            wanted.memory_reservation,
+        )?,
+        nano_cpus: change("cpus", current.nano_cpus, wanted.nano_cpus)?,
+        cpu_shares: change("cpuShares", current.cpu_shares, wanted.cpu_shares)?,
+        pids_limit: change("pidsLimit", current.pids_limit, wanted.pids_limit).unwrap_or(Some(-1)),
+        cpuset_cpus: wanted.cpuset_cpus.filter(|cpus| current.cpuset_cpus.as_ref() != Some(cpus)),
+        ..ContainerUpdateBody::default()
+    };
+    Ok((body != ContainerUpdateBody::default()).then_some(body))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changed_limits_are_sent_and_swap_follows_memory() {
+        let limits =
+            |memory, pids_limit| HostConfig { memory, pids_limit, ..HostConfig::default() };
+        let current = HostConfig { memory_swap: Some(20), ..limits(Some(10), Some(5)) };
+        assert_eq!(changed_limits(&current, limits(Some(10), Some(5))), Ok(None));
+        let body = changed_limits(&current, limits(Some(30), None)).unwrap().unwrap();
+        assert_eq!(
+            (body.memory, body.memory_swap, body.pids_limit),
+            (Some(30), Some(60), Some(-1))
+        );
+        assert!(changed_limits(&current, limits(None, Some(5))).unwrap_err().contains("`memory`"));
+    }
+}

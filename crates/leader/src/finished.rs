@@ -1,0 +1,66 @@
+//! Deletes objects with `removeWhenDone` once their replicas have exited for good. The leader does
+//! it, so that it happens even if the client or the node that it asked is gone.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::future::join_all;
+use smr_control::{Actor, Change, Error, Reflector, keyspace};
+use smr_model::{ObjectKey, ReplicaState};
+use smr_store::{KeyRange, KeyValue, RangeQuery};
+
+use crate::{error::ControllerError, term::Term};
+
+/// Delay after a failed write.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Maximum number of concurrent deletions.
+const MAX_DELETIONS: usize = 64;
+
+/// Runs until the term is over.
+pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
+    let actor = Actor::node(term.control().node_name());
+    let mut changes = Reflector::new(term.store(), [KeyRange::prefix(keyspace::STATUSES)]);
+    let mut candidates = BTreeSet::new();
+    loop {
+        let mut change =
+            if candidates.is_empty() { Some(changes.next().await) } else { changes.try_next() };
+        while let Some(next) = change {
+            match next {
+                Change::One(batch) => {
+                    candidates.extend(batch.events.iter().filter_map(|it| candidate(&it.kv)));
+                }
+                Change::Everything => {
+                    let all = term.store().range(&RangeQuery::prefix(keyspace::STATUSES))?;
+                    candidates.extend(all.kvs.iter().filter_map(candidate));
+                }
+            }
+            change = changes.try_next();
+        }
+        let keys: Vec<ObjectKey> =
+            std::iter::from_fn(|| candidates.pop_first()).take(MAX_DELETIONS).collect();
+        let removals = keys.iter().map(|key| term.control().remove_if_done(key, &actor));
+        let mut has_failed = false;
+        for (result, key) in join_all(removals).await.into_iter().zip(&keys) {
+            match result {
+                Ok(true) => {}
+                Err(error @ Error::Damaged { .. }) => {
+                    tracing::warn!(object = %key, %error, "cannot check whether `{key}` is done");
+                }
+                Ok(false) | Err(_) => has_failed |= candidates.insert(key.clone()),
+            }
+        }
+        if has_failed {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns the object of a status if the replica is inactive or gone.
+fn candidate(kv: &KeyValue) -> Option<ObjectKey> {
+    #[derive(serde::Deserialize)]
+    struct Summary {
+        state: ReplicaState,
+    }
+    let (replica, _) = keyspace::parse_status(&kv.key)?;
+    let summary = serde_json::from_slice::<Summary>(&kv.value).ok();
+    summary.is_none_or(|it| it.state.is_inactive()).then(|| replica.object())
+}
