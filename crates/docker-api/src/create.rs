@@ -1,5 +1,160 @@
 //! `docker create`: schedules a container.
+//!
+//! The object is stored first, and removed again if no node fits or the engine refuses it. Only the
+//! leader's scheduler can decide between concurrent requests for the last room, and a dry run before
+//! it would cost time in proportion to the size of the cluster.
 
-use crate::route::Route;
+mod lookups;
+mod outcome;
 
-pub(crate) const ROUTES: &[Route] = &[];
+use http::StatusCode;
+use serde_json::{Value, json};
+use smr_control::{Error, RelayBody};
+use smr_docker_spec::{
+    create::{ContainerRequest, check_name, generated_name},
+    identity::{container_key, docker_id},
+};
+use smr_model::ObjectKey;
+
+use crate::{
+    call::{Call, read_json},
+    ids::random_id,
+    reply::{Failure, Reply, json},
+    route::{Route, route},
+};
+
+pub(crate) const ROUTES: &[Route] = &[route!(POST "/containers/create", Operator, create)];
+
+/// How many generated names are tried.
+const MAX_NAME_ATTEMPTS: usize = 6;
+
+/// The error for a container that fits no node. Scripts for classic Swarm look for its first words.
+fn no_resources(reason: &str) -> Failure {
+    Failure::internal(format!("no resources available to schedule container: {reason}"))
+}
+
+async fn create(call: Call, body: RelayBody) -> Reply {
+    let request = ContainerRequest::parse(&read_json(body).await?, call.query.text("platform"))?;
+    // A handler is dropped when its client disconnects. The task still ends with a whole container or
+    // with none.
+    let task = tokio::spawn(async move { call.create_container(request).await });
+    let (id, warnings) = task.await.map_err(|error| Failure::internal(error.to_string()))??;
+    Ok(json(StatusCode::CREATED, &json!({ "Id": id, "Warnings": warnings })))
+}
+
+impl Call {
+    /// Returns the id of the new container, and warnings.
+    async fn create_container(
+        &self,
+        mut request: ContainerRequest,
+    ) -> Result<(String, Vec<String>), Failure> {
+        let id = random_id()?;
+        let name = Some(self.query.text("name")).filter(|name| !name.is_empty());
+        let name = name.map(check_name).transpose()?;
+        let image = self.find_image(&request.image).await?;
+        let Some(image) = image else { return Err(self.missing_image(request, &id, name).await) };
+        request.set_image(&image.reference, &image.config, &image.nodes)?;
+        request.spec.registry_auth = self.pull_credentials(&request.image).unwrap_or_default();
+        let home = self.look_up(&mut request, name).await?;
+        // Refuse what can be refused before volumes are created for it.
+        if !request.volumes.is_empty() {
+            request.to_definition(&id, &generated_name(&id, 0), home)?;
+            if let Some(name) = name
+                && let Some(holder) = self.control().object_with_container_name(name)?
+            {
+                return Err(self.name_conflict(name, &holder).await);
+            }
+        }
+        let mut new_volumes = Vec::new();
+        let created = async {
+            self.create_volumes(&mut request, &mut new_volumes).await?;
+            self.store(&request, &id, name, home).await?;
+            self.api.wait_until_created(&id).await
+        };
+        match created.await {
+            Ok(warnings) => Ok((id, [request.warnings, warnings].concat())),
+            Err(failure) => {
+                self.discard(&id, new_volumes).await;
+                Err(failure)
+            }
+        }
+    }
+
+    /// Stores the object under the requested name, or under a generated one that is free.
+    async fn store(
+        &self,
+        request: &ContainerRequest,
+        id: &str,
+        requested: Option<&str>,
+        home: u64,
+    ) -> Result<(), Failure> {
+        let mut attempt = 0;
+        loop {
+            let name = requested.map_or_else(|| generated_name(id, attempt), str::to_owned);
+            let definition = request.to_definition(id, &name, home)?;
+            attempt += 1;
+            match self.control().apply_definitions(vec![definition], None, false, &self.actor).await
+            {
+                Ok(_) => return Ok(()),
+                Err(Error::NameTaken { .. })
+                    if requested.is_none() && attempt < MAX_NAME_ATTEMPTS => {}
+                Err(Error::NameTaken { other, .. }) => {
+                    return Err(self.name_conflict(&name, &other).await);
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Removes what a failed request has stored. Whether a write that timed out took effect is not
+    /// known, so this is tried after any failure.
+    async fn discard(&self, id: &str, volumes: Vec<ObjectKey>) {
+        for key in std::iter::once(container_key(id)).chain(volumes) {
+            match self.control().delete(&key, None, &self.actor).await {
+                // Another container may have begun to use a volume.
+                Ok(_) | Err(Error::NoObject { .. } | Error::InUse { .. }) => {}
+                Err(error) => {
+                    return tracing::warn!(%key, %error, "failed to remove the object of a refused container");
+                }
+            }
+        }
+    }
+
+    /// Returns Docker's error for a name that `holder` has.
+    pub(crate) async fn name_conflict(&self, name: &str, holder: &ObjectKey) -> Failure {
+        let object = self.control().object(holder).await.ok().flatten();
+        let id = object.as_ref().and_then(|it| docker_id(&it.definition));
+        let id = id.map_or_else(|| holder.short(), str::to_owned);
+        Failure::conflict(format!(
+            "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". You have to remove \
+             (or rename) that container to be able to reuse that name."
+        ))
+    }
+
+    /// Returns the error after which the client pulls the image, and directs that pull to the node that
+    /// would get the container.
+    async fn missing_image(
+        &self,
+        mut request: ContainerRequest,
+        id: &str,
+        name: Option<&str>,
+    ) -> Failure {
+        let image = request.image.clone();
+        let planned = async {
+            request.set_image(&image, &Value::Null, &[]).ok()?;
+            let home = self.look_up(&mut request, name).await.ok()?;
+            let definition = request.to_definition(id, &generated_name(id, 0), home).ok()?;
+            let body = serde_json::to_string(&definition).ok()?;
+            let plan = self.control().plan(&body, "request", &self.actor).await.ok()?;
+            plan.replicas.into_iter().find(|replica| replica.key == definition.key())?.node_id
+        };
+        if let Some(node) = planned.await {
+            self.expect_pull(&image, node);
+        }
+        let has_tag = image.rsplit('/').next().is_some_and(|last| last.contains(':'));
+        Failure::not_found(format!(
+            "No such image: {image}{}",
+            if has_tag { "" } else { ":latest" }
+        ))
+    }
+}

@@ -3,6 +3,7 @@
 //! Start reading at [`identity`], which says which object a Docker container is. This crate does no
 //! I/O; routes and streams are in `smr-docker-api`.
 
+pub mod create;
 pub mod event;
 mod filters;
 pub mod identity;

@@ -1,0 +1,104 @@
+//! Finds the networks, containers, images and volumes that a `create` request names.
+
+use http::StatusCode;
+use smr_docker_spec::{
+    create::{ContainerRequest, Neighbor, replaced_id},
+    identity::container_key,
+    volume::Volume,
+};
+use smr_model::{ObjectKey, Spec, docker_names::volume_key, is_on_one_node};
+
+use super::no_resources;
+use crate::{call::Call, reply::Failure};
+
+/// Turns "not found" into `None`. A 404 from `create` would make the client pull the image.
+fn optional<T>(found: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match found {
+        Err(failure) if failure.status == StatusCode::NOT_FOUND => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+impl Call {
+    /// Completes the request, and returns the node whose host paths it means. Changes nothing.
+    pub(super) async fn look_up(
+        &self,
+        request: &mut ContainerRequest,
+        name: Option<&str>,
+    ) -> Result<u64, Failure> {
+        for requested in request.networks.clone() {
+            let missing = || Failure::invalid(format!("network {} not found", requested.name));
+            let network =
+                optional(self.api.find_network(&requested.name).await)?.ok_or_else(missing)?;
+            request.join(&requested, network.reference)?;
+        }
+        for reference in request.references.clone() {
+            let found = optional(self.api.find_container(&reference.target).await)?;
+            let neighbor = found.as_ref().map(|it| Neighbor {
+                name: &it.name,
+                object: (it.spec().replica_count() == 1 && !it.spec().is_global())
+                    .then(|| it.object.key()),
+                node: it.status.node_id,
+                mounts: &it.status.container.mounts,
+            });
+            request.resolve(&reference, neighbor.as_ref())?;
+        }
+        for affinity in request.image_affinities.clone() {
+            let nodes = self.find_image(&affinity.target).await?.map(|image| image.nodes);
+            if !request.prefer_image(&affinity, &nodes.unwrap_or_default()) {
+                return Err(no_resources(&format!("no node has the image {}", affinity.target)));
+            }
+        }
+        if let Some(key) = name.and_then(replaced_id).map(container_key)
+            && let Some(previous) = self.control().object(&key).await?
+            && let Spec::Containers(spec, _) = &previous.definition.spec
+            && request.replace(&key.name, spec)
+            && let Some(node) = self.node_of(&key)?
+        {
+            return Ok(node);
+        }
+        Ok(self.control().node_id())
+    }
+
+    /// Creates the volumes that do not exist, and adds their objects to `created`.
+    pub(super) async fn create_volumes(
+        &self,
+        request: &mut ContainerRequest,
+        created: &mut Vec<ObjectKey>,
+    ) -> Result<(), Failure> {
+        if request.volumes.is_empty() {
+            return Ok(());
+        }
+        let known = self.api.volumes().await?;
+        for volume in request.volumes.clone() {
+            let existing = known.get(&volume.name);
+            if let Some(existing) = existing
+                && let Some(node) = self.future_node(existing)?
+            {
+                request.require_node(node);
+            }
+            if existing.is_some_and(|it| it.object.is_some() || it.is_image_declared) {
+                continue;
+            }
+            let (options, labels) = (volume.options.clone(), volume.labels.clone());
+            let name = self.ensure_volume(&volume.name, &volume.driver, options, labels).await?;
+            created.extend(existing.is_none().then(|| volume_key(&name)));
+            request.mount(&volume, name);
+        }
+        Ok(())
+    }
+
+    /// Returns the node that a volume is about to be on. The scheduler follows only data that was
+    /// written, and Compose creates all containers that share a volume before it starts any.
+    fn future_node(&self, volume: &Volume) -> Result<Option<u64>, Failure> {
+        let is_unwritten =
+            volume.nodes.is_empty() && is_on_one_node(&volume.driver, &volume.options);
+        volume.users.first().filter(|_| is_unwritten).map_or(Ok(None), |user| self.node_of(user))
+    }
+
+    /// Returns the node of an object's first replica.
+    fn node_of(&self, object: &ObjectKey) -> Result<Option<u64>, Failure> {
+        let (_, views) = self.control().replica_views(Some(&object.group), Some(&object.name))?;
+        Ok(views.into_iter().find_map(|view| view.assignment?.node))
+    }
+}

@@ -1,0 +1,214 @@
+//! Converts the request of `docker create` to a `containers` definition.
+//!
+//! [`ContainerRequest::parse`] converts what needs no knowledge of the cluster, and lists the image,
+//! networks, volumes and containers that the request names. The caller looks these up, passes them
+//! back, and ends with [`ContainerRequest::to_definition`].
+//!
+//! No field is dropped silently: it acts, is refused, or is named in a warning.
+
+mod fields;
+mod mounts;
+mod names;
+mod network;
+mod placement;
+mod process;
+mod resources;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use smr_model::{
+    DEFAULT_PREFIX, Definition, Meta, MountedPath, ObjectKey, Severity, Spec, annotations,
+    spec::{ContainersSpec, Placement},
+};
+
+use self::fields::Fields;
+pub use self::{
+    mounts::RequestedVolume,
+    names::{check_name, generated_name, replaced_id},
+    network::RequestedNetwork,
+};
+use crate::{InvalidRequest, identity::container_key};
+
+type Result<T = ()> = std::result::Result<T, InvalidRequest>;
+
+fn invalid<T>(message: impl Into<String>) -> Result<T> {
+    Err(InvalidRequest(message.into()))
+}
+
+/// A request for a container, partly converted.
+#[derive(Debug, Clone, Default)]
+pub struct ContainerRequest {
+    /// The image as the client named it.
+    pub image: String,
+    /// The networks to pass to [`join`](Self::join), the primary one first.
+    pub networks: Vec<RequestedNetwork>,
+    /// The volumes that must exist, to pass to [`mount`](Self::mount).
+    pub volumes: Vec<RequestedVolume>,
+    /// The containers to pass to [`resolve`](Self::resolve).
+    pub references: Vec<Reference>,
+    /// The images to pass to [`prefer_image`](Self::prefer_image).
+    pub image_affinities: Vec<Reference>,
+    /// What was accepted but has no effect.
+    pub warnings: Vec<String>,
+    /// The specification so far, without its placement.
+    pub spec: ContainersSpec,
+    placement: Placement,
+    /// The request as it is stored.
+    text: String,
+    /// Whether a rule of the user, or another container, decides the node.
+    has_required_node: bool,
+    /// Whether a user is waiting for the output of a container that does not outlive the command.
+    is_one_off: bool,
+    /// Whether the health check has only timings, and takes its command from the image.
+    inherits_health_command: bool,
+}
+
+/// Another container, or an image, that a request names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reference {
+    /// Its name or id.
+    pub target: String,
+    purpose: Purpose,
+}
+
+/// What a request wants of another container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Purpose {
+    /// Its network namespace.
+    Network,
+    /// Its PID namespace.
+    Pid,
+    /// Its IPC namespace.
+    Ipc,
+    /// To reach it under another name.
+    Link { alias: String },
+    /// Its mounts.
+    Volumes { read_only: bool },
+    /// To run on its node, or not to.
+    Affinity { anti: bool, soft: bool },
+}
+
+/// A container that a [`Reference`] names.
+#[derive(Debug, Clone)]
+pub struct Neighbor<'a> {
+    /// Its name on its engine.
+    pub name: &'a str,
+    /// Its object, if that has no other replica.
+    pub object: Option<ObjectKey>,
+    /// Its node; 0 if it has none.
+    pub node: u64,
+    /// Its mounts.
+    pub mounts: &'a [MountedPath],
+}
+
+impl ContainerRequest {
+    /// Converts the body of a request. `platform` is the query parameter, and may be empty.
+    pub fn parse(body: &Value, platform: &str) -> Result<Self> {
+        if body.is_null() {
+            return invalid("config cannot be empty in order to create a container");
+        }
+        let mut config = Fields::new("", body)?;
+        let mut host = config.object("HostConfig")?;
+        let mut request =
+            Self { image: config.text("Image")?, text: body.to_string(), ..Self::default() };
+        if request.image.is_empty() {
+            return invalid("no image specified");
+        }
+        (request.spec.keep_container, request.spec.manual_start) = (true, true);
+        request.placement.platforms.extend((!platform.is_empty()).then(|| platform.to_owned()));
+        request.read_variables_and_labels(&mut config)?;
+        request.read_process(&mut config, &mut host)?;
+        request.read_lifecycle(&mut config, &mut host)?;
+        request.read_resources(&mut host)?;
+        request.read_isolation(&mut host)?;
+        request.read_networks(&mut config, &mut host)?;
+        request.read_mounts(&mut config, &mut host)?;
+        request.warnings.extend(config.unused().chain(host.unused()));
+        Ok(request)
+    }
+
+    /// Sets the image. `reference` is its name or full id, `config` its `Config`, and `nodes` have it.
+    pub fn set_image(&mut self, reference: &str, config: &Value, nodes: &[u64]) -> Result {
+        let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
+        let (image, tag) = match name.rsplit_once(':') {
+            Some((image, tag)) if !tag.contains('/') => (image, tag),
+            _ => (name, ""),
+        };
+        self.spec.image = image.to_owned();
+        self.spec.tag = if digest.is_empty() { tag } else { digest }.to_owned();
+        // No other node can pull an id, and copying an image takes longer than most commands run.
+        if self.is_one_off || image == "sha256" {
+            self.restrict_to(nodes, false, true);
+        }
+        self.inherit_health_command(config)
+    }
+
+    /// Completes a reference with the container that it names, or `None` if there is none.
+    pub fn resolve(&mut self, reference: &Reference, found: Option<&Neighbor<'_>>) -> Result {
+        let target = &reference.target;
+        let neighbor = match (found, &reference.purpose) {
+            (found, &Purpose::Affinity { anti, soft }) => {
+                self.add_container_affinity(target, found, anti, soft);
+                return Ok(());
+            }
+            (Some(neighbor), _) => neighbor,
+            // On a network of the user's, Docker resolves a link when it is used.
+            (None, Purpose::Link { alias }) if self.has_user_network() => {
+                self.link(target, alias);
+                return Ok(());
+            }
+            (None, Purpose::Link { .. }) => {
+                return invalid(format!(
+                    "could not get container for {target}: No such container: {target}"
+                ));
+            }
+            (None, _) => return invalid(format!("No such container: {target}")),
+        };
+        let mode = format!("container:{}", neighbor.name);
+        // Compose links to every container of a service, and these may be on several nodes.
+        let mut is_soft = false;
+        match &reference.purpose {
+            Purpose::Network => self.spec.network_mode = mode,
+            Purpose::Pid => self.spec.engine.pid_mode = mode,
+            Purpose::Ipc => self.spec.engine.ipc_mode = mode,
+            Purpose::Link { alias } => {
+                self.link(neighbor.name, alias);
+                is_soft = self.compose_project().is_some();
+            }
+            Purpose::Volumes { read_only } => self.inherit_mounts(neighbor, *read_only)?,
+            Purpose::Affinity { .. } => {}
+        }
+        self.add_container_affinity(target, Some(neighbor), false, is_soft);
+        Ok(())
+    }
+
+    /// Returns the definition. `home` is the node whose paths, devices and loopback address the
+    /// request means.
+    pub fn to_definition(&self, id: &str, name: &str, home: u64) -> Result<Definition> {
+        let mut spec = self.spec.clone();
+        name.clone_into(&mut spec.engine_name);
+        spec.placement = Some(self.final_placement(home));
+        network::default_hostname(&mut spec, id);
+        let annotations = BTreeMap::from([
+            (annotations::DOCKER_ID.to_owned(), id.to_owned()),
+            (annotations::DOCKER_REQUEST.to_owned(), self.text.clone()),
+        ]);
+        let ObjectKey { group, name, .. } = container_key(id);
+        let definition = Definition {
+            prefix: DEFAULT_PREFIX.to_owned(),
+            meta: Meta { group, name, annotations, ..Meta::default() },
+            spec: Spec::Containers(Box::new(spec), None),
+        };
+        let problems = smr_model::validate(&definition);
+        match problems.iter().find(|problem| problem.severity == Severity::Error) {
+            Some(error) if error.path == "meta.annotations" => {
+                invalid(format!("the container's configuration {}; {}", error.message, error.hint))
+            }
+            Some(error) => invalid(error.to_string().trim_start_matches("spec.")),
+            None => Ok(definition),
+        }
+    }
+}

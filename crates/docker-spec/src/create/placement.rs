@@ -1,0 +1,249 @@
+//! Where a container runs: the rules of classic Swarm, and what follows from the other options.
+//!
+//! `docker run` has no flag for placement, so rules arrive as variables (`-e constraint:disk==ssd`) or
+//! as labels.
+
+use std::net::IpAddr;
+
+use smr_model::{
+    constraint::{Affinity, Attribute, Constraint},
+    spec::{ContainersSpec, Placement, Reschedule, Strategy, VolumeType},
+};
+
+use super::{ContainerRequest, Neighbor, Purpose, Reference, Result, invalid};
+use crate::InvalidRequest;
+
+const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+
+/// The kinds of rules, each with the label that holds a JSON list of them.
+const KINDS: [(&str, &str); 4] = [
+    ("constraint", "com.docker.swarm.constraints"),
+    ("affinity", "com.docker.swarm.affinities"),
+    ("reschedule", "com.docker.swarm.reschedule-policies"),
+    ("whitelist", "com.docker.swarm.whitelists"),
+];
+
+/// The kind of a rule, and its expression.
+type Rule = (&'static str, String);
+
+pub(super) fn rule_in_variable(variable: &str) -> Option<Rule> {
+    let (prefix, expression) = variable.split_once(':')?;
+    let (kind, _) = KINDS.iter().find(|(kind, _)| *kind == prefix)?;
+    Some((kind, expression.to_owned()))
+}
+
+pub(super) fn rules_in_label(key: &str, value: &str) -> Result<Vec<Rule>> {
+    if key.starts_with("io.smr.constraint.") {
+        return Ok(vec![("constraint", value.to_owned())]);
+    }
+    let Some((kind, _)) = KINDS.iter().find(|(_, label)| *label == key) else {
+        return Ok(Vec::new());
+    };
+    match serde_json::from_str::<Vec<String>>(value) {
+        Ok(list) => Ok(list.into_iter().map(|expression| (*kind, expression)).collect()),
+        Err(_) => invalid(format!("the label {key} must be a JSON list of strings")),
+    }
+}
+
+/// A rule of the form `KEY OPERATOR [~]VALUE`.
+struct Expression<'a> {
+    key: &'a str,
+    operator: &'a str,
+    is_soft: bool,
+    value: &'a str,
+}
+
+impl<'a> Expression<'a> {
+    fn parse(text: &'a str) -> Result<Self> {
+        const SIGNS: [char; 4] = ['=', '!', '<', '>'];
+        let Some((key, rest)) = text.find(SIGNS).map(|at| text.split_at(at)) else {
+            return invalid(format!("One of operator ==, != is expected in '{text}'"));
+        };
+        let (operator, value) = rest.split_at(rest.len() - rest.trim_start_matches(SIGNS).len());
+        let (key, value) = (key.trim(), value.trim());
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-/".contains(c);
+        if key.is_empty() || !key.chars().all(is_allowed) {
+            return invalid(format!("Key '{key}' is invalid"));
+        }
+        let is_soft = value.starts_with('~');
+        Ok(Self { key, operator, is_soft, value: value.strip_prefix('~').unwrap_or(value) })
+    }
+}
+
+fn marks(anti: bool, soft: bool) -> String {
+    format!("{}{}", if soft { "~" } else { "" }, if anti { "!" } else { "" })
+}
+
+fn host_paths(spec: &ContainersSpec) -> impl Iterator<Item = &str> {
+    let binds = spec.volumes.iter().filter(|volume| volume.kind == VolumeType::Bind);
+    binds.map(|volume| volume.host_path.as_str())
+}
+
+impl ContainerRequest {
+    pub(super) fn read_rules(&mut self, rules: &[Rule]) -> Result {
+        /// Half of what a definition may have, which leaves room for the rules that are added.
+        const MAX_RULES: usize = 32;
+        if rules.len() > MAX_RULES {
+            return invalid(format!("a container can have at most {MAX_RULES} placement rules"));
+        }
+        let mut policies = Vec::new();
+        for (kind, text) in rules {
+            if *kind == "reschedule" {
+                policies.push(text.as_str());
+                continue;
+            }
+            let rule = Expression::parse(text)?;
+            match *kind {
+                "constraint" if rule.key == "reschedule" => policies.push(rule.value),
+                "affinity" => self.read_affinity(&rule)?,
+                "whitelist" => {
+                    let choices: Vec<String> = rule.value.split('|').map(regex::escape).collect();
+                    let value = &format!("/^({})$/", choices.join("|"));
+                    self.read_constraint(&Expression { value, ..rule })?;
+                }
+                _ => self.read_constraint(&rule)?,
+            }
+        }
+        policies.dedup();
+        self.spec.reschedule = match policies[..] {
+            [] | ["on-node-failure"] => Reschedule::OnNodeFailure,
+            ["always"] => Reschedule::Always,
+            ["never" | "off"] => Reschedule::Never,
+            [policy] => {
+                return invalid(format!(
+                    "invalid reschedule policy: {policy}; use on-node-failure, always or never"
+                ));
+            }
+            _ => return invalid("too many reschedule policies"),
+        };
+        Ok(())
+    }
+
+    fn read_constraint(&mut self, rule: &Expression<'_>) -> Result {
+        let Expression { key, operator, is_soft, value } = *rule;
+        let is_attribute = Attribute::parse(key).is_ok()
+            || ["node.", "engine."].iter().any(|prefix| key.starts_with(prefix));
+        let prefix = if is_attribute { "" } else { "labels." };
+        let text = format!("{prefix}{key}{operator}{}{value}", marks(false, is_soft));
+        let refused = |error| InvalidRequest(format!("invalid constraint '{text}': {error}"));
+        self.placement.constraints.push(text.parse::<Constraint>().map_err(refused)?.to_string());
+        self.has_required_node |= !is_soft;
+        Ok(())
+    }
+
+    fn read_affinity(&mut self, rule: &Expression<'_>) -> Result {
+        let (anti, soft) = (rule.operator == "!=", rule.is_soft);
+        if !matches!(rule.operator, "=" | "==" | "!=") {
+            return invalid(format!("One of operator ==, != is expected after '{}'", rule.key));
+        }
+        let text = format!("{}label.{}=={}", marks(anti, soft), rule.key, rule.value);
+        if text.parse::<Affinity>().is_err() {
+            return invalid(format!("Value '{}' is invalid", rule.value));
+        }
+        let purpose = Purpose::Affinity { anti, soft };
+        let reference = Reference { target: rule.value.to_owned(), purpose };
+        match rule.key {
+            "container" => self.references.push(reference),
+            "image" => self.image_affinities.push(reference),
+            _ => {
+                self.placement.affinity.push(text);
+                self.has_required_node |= !anti && !soft;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds an affinity to a container, or to those whose names match `pattern` if none was found.
+    pub(super) fn add_container_affinity(
+        &mut self,
+        pattern: &str,
+        found: Option<&Neighbor<'_>>,
+        anti: bool,
+        soft: bool,
+    ) {
+        self.has_required_node |= !anti && !soft;
+        let target = match found {
+            Some(Neighbor { object: Some(key), .. }) => {
+                format!("containers/{}/{}", key.group, key.name)
+            }
+            Some(neighbor) => return self.restrict_to(&[neighbor.node], anti, soft),
+            None => format!("label.smr.engineName=={pattern}"),
+        };
+        let rule = marks(anti, soft) + &target;
+        if !self.placement.affinity.contains(&rule) {
+            self.placement.affinity.push(rule);
+        }
+    }
+
+    /// Completes an affinity to an image with the nodes that have it. Returns whether any node can
+    /// satisfy it.
+    pub fn prefer_image(&mut self, affinity: &Reference, nodes: &[u64]) -> bool {
+        let Purpose::Affinity { anti, soft } = affinity.purpose else { return true };
+        self.restrict_to(nodes, anti, soft);
+        self.has_required_node |= !anti && !soft;
+        anti || soft || !nodes.is_empty()
+    }
+
+    /// Requires the node that will have the data of a volume.
+    pub fn require_node(&mut self, node: u64) {
+        self.restrict_to(&[node], false, false);
+    }
+
+    /// Adds a constraint for or against these nodes, unless there are none.
+    pub(super) fn restrict_to(&mut self, nodes: &[u64], anti: bool, soft: bool) {
+        let mut ids: Vec<String> = nodes.iter().map(u64::to_string).collect();
+        ids.sort_unstable();
+        // One form for any number of nodes, so that rules that exclude each other reach the scheduler,
+        // which explains them.
+        let operator = if anti { "!=" } else { "==" };
+        let rule = format!("node.id{operator}{}/^({})$/", marks(false, soft), ids.join("|"));
+        if !nodes.is_empty() && !self.placement.constraints.contains(&rule) {
+            self.placement.constraints.push(rule);
+        }
+    }
+
+    /// Makes this the successor of the container whose object has this name and specification.
+    /// Returns whether they mount a common host path, whose data is on the node of that container.
+    pub fn replace(&mut self, object: &str, previous: &ContainersSpec) -> bool {
+        object.clone_into(&mut self.placement.replaces);
+        host_paths(&self.spec).any(|path| host_paths(previous).any(|other| other == path))
+    }
+
+    pub(super) fn compose_project(&self) -> Option<&str> {
+        self.spec.labels.get(COMPOSE_PROJECT).map(String::as_str)
+    }
+
+    pub(super) fn final_placement(&self, home: u64) -> Placement {
+        let (spec, mut placement) = (&self.spec, self.placement.clone());
+        // The limits in a Compose file often add up to more than a machine has, and Docker runs it.
+        placement.reserve_limits = self.compose_project().is_none();
+        let has_limits = spec.cpus.is_some() || spec.memory.is_some();
+        // Packing containers that reserve nothing would put all of them on one node.
+        if spec.memory_reservation.is_none() && !(placement.reserve_limits && has_limits) {
+            placement.strategy = Some(Strategy::Spread);
+        }
+        let project =
+            self.compose_project().map(|name| format!("~label.{COMPOSE_PROJECT}=={name}"));
+        placement.affinity.extend(project.filter(|rule| rule.parse::<Affinity>().is_ok()));
+        let bound = smr_model::ports(spec).unwrap_or_default().into_iter();
+        let mut bound = bound.filter_map(|port| port.host_ip.parse::<IpAddr>().ok());
+        let address = bound.find(|address| !address.is_unspecified());
+        let needs_home = host_paths(spec).next().is_some()
+            || !spec.devices.is_empty()
+            || spec.engine.host_config.contains_key("DeviceRequests");
+        if self.has_required_node {
+            return placement;
+        }
+        match address {
+            _ if needs_home => placement.constraints.push(format!("node.id=={home}")),
+            // A preference, because a node does not report all its addresses.
+            Some(address) if !address.is_loopback() => {
+                placement.constraints.push(format!("node.ip==~{address}"));
+            }
+            // A preference, because the container may have to run where its volumes are.
+            Some(_) => placement.constraints.push(format!("node.id==~{home}")),
+            None => {}
+        }
+        placement
+    }
+}
