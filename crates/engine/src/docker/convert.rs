@@ -93,7 +93,9 @@ pub(super) fn create_body(
     mode: Option<String>,
     endpoints: HashMap<String, EndpointSettings>,
 ) -> ContainerCreateBody {
-    let is_one_off = Ownership::from_labels(&labels).is_some_and(|own| own.role == Role::OneOff);
+    let ownership = Ownership::from_labels(&labels);
+    let is_one_off = ownership.as_ref().is_some_and(|own| own.role == Role::OneOff);
+    let replica = ownership.map_or_else(|| spec.name.clone(), |own| own.replica.generated_name());
     let mut all_labels: HashMap<String, String> = spec.labels.clone().into_iter().collect();
     for (key, value) in labels {
         // The labels for scripts have common names, and ownership does not depend on them.
@@ -130,14 +132,14 @@ pub(super) fn create_body(
         stop_signal: non_empty_text(&spec.stop_signal),
         stop_timeout: spec.stop_timeout.map(|t| t.as_secs_f64().ceil() as i64),
         healthcheck: spec.healthcheck.as_ref().map(health_config),
-        host_config: Some(host_config(spec, mode)),
+        host_config: Some(host_config(spec, mode, &replica)),
         networking_config: (!endpoints.is_empty())
             .then_some(NetworkingConfig { endpoints_config: Some(endpoints) }),
         ..Default::default()
     }
 }
 
-fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
+fn host_config(spec: &EngineSpec, mode: Option<String>, replica: &str) -> HostConfig {
     let mut bindings: HashMap<String, Option<Vec<ApiPortBinding>>> = HashMap::new();
     for port in &spec.ports {
         let Some(host) = port.host else { continue };
@@ -162,7 +164,7 @@ fn host_config(spec: &EngineSpec, mode: Option<String>) -> HostConfig {
         publish_all_ports: options.publish_all.then_some(true),
         port_bindings: (!bindings.is_empty()).then_some(bindings),
         binds: mounts::binds(spec),
-        mounts: mounts::mounts(spec),
+        mounts: mounts::mounts(spec, replica),
         dns: non_empty_list(&spec.dns),
         dns_search: non_empty_list(&spec.dns_search),
         // May contain `ndots`, which makes single-label names try the search domains first. The

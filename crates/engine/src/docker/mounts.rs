@@ -24,13 +24,13 @@ pub(super) fn binds(spec: &EngineSpec) -> Option<Vec<String>> {
 }
 
 /// Returns all other mounts. In this form, a missing host directory is an error and a missing
-/// volume is created.
-pub(super) fn mounts(spec: &EngineSpec) -> Option<Vec<api::Mount>> {
+/// volume is created. `replica` is the generated name, whatever the container is called.
+pub(super) fn mounts(spec: &EngineSpec, replica: &str) -> Option<Vec<api::Mount>> {
     let mount = |mount: &Mount| {
         // Only image-declared volumes have such names. The label identifies them for removal.
         let of_image = mount.kind == MountKind::Volume
-            && mount.source.strip_prefix(&spec.name).is_some_and(|rest| rest.starts_with('.'));
-        let labels = HashMap::from([(IMAGE_VOLUME.to_owned(), spec.name.clone())]);
+            && mount.source.strip_prefix(replica).is_some_and(|rest| rest.starts_with('.'));
+        let labels = HashMap::from([(IMAGE_VOLUME.to_owned(), replica.to_owned())]);
         let volume = MountVolumeOptions {
             labels: of_image.then_some(labels),
             // A seeded volume must not be initialized from the image.
@@ -90,7 +90,7 @@ pub(super) fn required_directories(spec: &EngineSpec) -> Option<Vec<api::Mount>>
     };
     let plain = |mount: &Mount| Mount { selinux: String::new(), ..mount.clone() };
     let wanted = spec.mounts.iter().filter(known).map(plain).collect();
-    mounts(&EngineSpec { mounts: wanted, ..Default::default() })
+    mounts(&EngineSpec { mounts: wanted, ..Default::default() }, &spec.name)
 }
 
 /// Returns a container's volume and bind mounts, except those of its file volume.
@@ -128,7 +128,10 @@ mod tests {
             ..Default::default()
         };
         let first = spec(mount(MountKind::Bind, "/srv/a", false));
-        assert_eq!((binds(&first), mounts(&first)), (Some(vec!["/srv/a:/data".to_owned()]), None));
+        assert_eq!(
+            (binds(&first), mounts(&first, "g-a-1")),
+            (Some(vec!["/srv/a:/data".to_owned()]), None)
+        );
         let labelled = |mount| Mount { selinux: "Z".to_owned(), read_only: true, ..mount };
         let known = spec(labelled(mount(MountKind::Bind, "/srv/a", true)));
         assert_eq!(binds(&known).unwrap(), ["/srv/a:/data:ro,Z"]);
@@ -146,7 +149,7 @@ mod tests {
             mount(MountKind::Volume, "a", false),
         ] {
             let spec = spec(mount);
-            assert_eq!((binds(&spec), mounts(&spec).map(|it| it.len())), (None, Some(1)));
+            assert_eq!((binds(&spec), mounts(&spec, "g-a-1").map(|it| it.len())), (None, Some(1)));
         }
     }
 
@@ -154,11 +157,11 @@ mod tests {
     fn volumes_of_images_are_marked() {
         let labels = |source: &str| {
             let mounts = vec![mount(MountKind::Volume, source, false)];
-            let spec = EngineSpec { name: "g-a-1".to_owned(), mounts, ..Default::default() };
+            let spec = EngineSpec { name: "web".to_owned(), mounts, ..Default::default() };
             mounts_of(&spec).volume_options.and_then(|options| options.labels)
         };
         assert!(labels("g-a-1.data").unwrap().contains_key(IMAGE_VOLUME));
-        assert_eq!(labels("g-a-12"), None);
+        assert_eq!((labels("g-a-12"), labels("web.data")), (None, None));
     }
 
     #[test]
@@ -177,6 +180,6 @@ mod tests {
     }
 
     fn mounts_of(spec: &EngineSpec) -> api::Mount {
-        mounts(spec).unwrap().remove(0)
+        mounts(spec, "g-a-1").unwrap().remove(0)
     }
 }
