@@ -54,13 +54,17 @@ impl DockerApi {
             keyspace::statuses_of(&replica),
         ];
         let mut changes = Reflector::new(self.control.store(), watched.map(KeyRange::prefix));
+        let is_absent =
+            || self.control.store().get(&keyspace::object(&key)).is_ok_and(|kv| kv.is_none());
         // The write may have been acknowledged before it reached the local copy.
-        self.control.linearizable().await?;
+        if is_absent() {
+            self.control.linearizable().await?;
+        }
         let start = Instant::now();
         let (mut deadline, mut is_pulling, mut last) =
             (start + CREATE_TIMEOUT, false, String::new());
         while timeout_at(deadline, changes.changed()).await.is_ok() {
-            if self.control.store().get(&keyspace::object(&key)).is_ok_and(|kv| kv.is_none()) {
+            if is_absent() {
                 return Err(Failure::conflict(
                     "the container was removed while it was being created",
                 ));
