@@ -175,6 +175,12 @@ impl DockerApi {
         {
             return Ok(container);
         }
+        if let Some(key) = self.control.object_with_container_name(reference)?
+            && let Some(object) = self.control.object(&key).await?
+            && let Some(container) = self.containers_of(Arc::new(object))?.pop()
+        {
+            return Ok(container);
+        }
         // Decoding every status is slow in a large cluster, so look at the objects first.
         let mut named = Vec::new();
         for object in self.control.objects().await?.objects {

@@ -20,6 +20,7 @@ use smr_model::spec::NetworkRef;
 use crate::{
     call::Call,
     container::Container,
+    exec::exec_id,
     networks::Network,
     reply::{Failure, Reply, json},
     route::{Route, route},
@@ -47,6 +48,8 @@ pub(crate) struct ImageConfigs(Mutex<BTreeMap<String, Arc<Value>>>);
 pub(crate) struct Surroundings {
     pub(crate) nodes: BTreeMap<u64, NodeSummary>,
     networks: Vec<Network>,
+    /// The ids that tags are recorded with.
+    image_ids: BTreeSet<String>,
     is_masked: bool,
 }
 
@@ -55,18 +58,24 @@ impl Surroundings {
         Ok(Self {
             nodes: call.api.node_summaries()?,
             networks: call.api.networks().await?,
+            image_ids: call.control().tagged_images()?.into_values().map(|it| it.digest).collect(),
             is_masked: !call.actor.role.may_change(),
         })
     }
 
     pub(crate) fn view<'a>(&'a self, container: &'a Container) -> ContainerView<'a> {
         let definition = &container.object.definition;
+        // An engine with another image store has its own id for a copy of the image.
+        let status = &container.status;
+        let image_id =
+            self.image_ids.get(&status.image_digest).unwrap_or(&status.container.image_id);
         ContainerView {
+            image_id,
             id: &container.id,
             name: &container.name,
             definition,
             spec: container.spec(),
-            status: &container.status,
+            status,
             created: container.created(),
             node: self.nodes.get(&container.status.node_id),
             networks: self.networks_of(container),
@@ -181,6 +190,9 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
             let target = format!("/containers/{}/json", container.status.container_id);
             reported = call.ask_engine(container.status.node_id, &target, ENGINE_TIMEOUT).await;
         }
+    }
+    for id in reported.get_mut("ExecIDs").and_then(Value::as_array_mut).into_iter().flatten() {
+        *id = exec_id(id.as_str().unwrap_or_default(), container.status.node_id).into();
     }
     Ok(json(StatusCode::OK, &show::inspect(&surroundings.view(&container), reported, &image)))
 }

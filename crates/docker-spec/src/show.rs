@@ -42,6 +42,8 @@ pub struct ContainerView<'a> {
     pub spec: &'a ContainersSpec,
     /// The replica's status.
     pub status: &'a ReplicaStatus,
+    /// The id that clients know its image by; empty while it has no container.
+    pub image_id: &'a str,
     /// When it was created.
     pub created: Timestamp,
     /// Its node, if it has one.

@@ -168,8 +168,7 @@ fn has_image(view: &ContainerView<'_>, image: &str) -> bool {
         Some((_, digest)) => digest == status.image_digest,
         None => {
             full_image_name(image) == full_image_name(&view.spec.image_reference())
-                || (image.len() >= 4
-                    && digits(&status.container.image_id).starts_with(&digits(image)))
+                || (image.len() >= 4 && digits(view.image_id).starts_with(&digits(image)))
         }
     }
 }

@@ -131,12 +131,20 @@ struct Load {
 impl Load {
     fn add(&mut self, status: &ReplicaStatus, spec: &ContainersSpec) {
         self.total += 1;
-        match ContainerState::new(status) {
+        let state = ContainerState::new(status);
+        match state {
             ContainerState::Paused => self.paused += 1,
             state => self.running += u64::from(state.is_running()),
         }
-        self.cpu_millis = self.cpu_millis.saturating_add(spec.cpu_reservation.map_or(0, |it| it.0));
-        self.memory = self.memory.saturating_add(spec.memory_reservation.map_or(0, |it| it.0));
+        // As for the scheduler, a kept container reserves nothing while it is stopped.
+        if spec.keep_container && state == ContainerState::Exited && status.state.is_inactive() {
+            return;
+        }
+        let reserves_limits = spec.placement.as_ref().is_some_and(|it| it.reserve_limits);
+        let cpus = spec.cpu_reservation.or(spec.cpus.filter(|_| reserves_limits));
+        let memory = spec.memory_reservation.or(spec.memory.filter(|_| reserves_limits));
+        self.cpu_millis = self.cpu_millis.saturating_add(cpus.map_or(0, |it| it.0));
+        self.memory = self.memory.saturating_add(memory.map_or(0, |it| it.0));
     }
 }
 

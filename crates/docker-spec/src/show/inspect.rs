@@ -62,6 +62,9 @@ pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Valu
             ("Node", view.node.map_or(Value::Null, |node| node.to_json())),
         ],
     );
+    if !view.image_id.is_empty() || !is_reported {
+        response["Image"] = view.image_id.into();
+    }
     if request.is_object() || !is_reported {
         response["Created"] = view.created.to_string().into();
     }
@@ -108,6 +111,7 @@ fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
             ("Memory", spec.memory.map_or(0, |it| it.0).into()),
             ("NanoCpus", spec.cpus.map_or(0, |it| it.0.saturating_mul(1_000_000)).into()),
             ("PidsLimit", spec.engine.pids_limit.into()),
+            ("MemoryReservation", spec.memory_reservation.map_or(0, |it| it.0).into()),
             ("Privileged", spec.privileged.into()),
         ],
     );
@@ -126,7 +130,6 @@ fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
     object(vec![
         ("Id", view.id.into()),
         ("State", state),
-        ("Image", status.container.image_id.as_str().into()),
         ("Driver", view.node.map_or("", |node| &node.status.driver).into()),
         ("Platform", "linux".into()),
         ("HostConfig", host_config),
@@ -168,6 +171,10 @@ fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, 
         ("Env", list_or_null(variables(view, image))),
         ("Labels", text_map(labels)),
     ];
+    let hostname = &view.spec.engine.hostname;
+    if hostname.contains("((") {
+        fields.push(("Hostname", hostname.replace("(( .node ))", &view.status.node).into()));
+    }
     for key in ["AttachStdin", "AttachStdout", "AttachStderr"] {
         fields.push((key, (request[key] == true).into()));
     }
@@ -263,11 +270,6 @@ fn adjust_host_config(view: &ContainerView<'_>, config: &mut Value, sent: &Value
         fields.extend(
             HOST_CONFIG_MODES.into_iter().filter(is_shared).map(|key| (key, sent[key].clone())),
         );
-        // The memory limit of `docker run` is also reserved for scheduling.
-        let is_implied = spec.memory_reservation == spec.memory
-            && sent["MemoryReservation"].as_u64().unwrap_or(0) == 0;
-        let reservation = spec.memory_reservation.filter(|_| !is_implied);
-        fields.push(("MemoryReservation", reservation.map_or(0, |it| it.0).into()));
     }
     set(config, fields);
 }

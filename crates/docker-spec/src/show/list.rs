@@ -22,7 +22,7 @@ pub fn list_row(view: &ContainerView<'_>, now: Timestamp) -> Value {
         ("Id", view.id.into()),
         ("Names", vec![format!("/{}", view.name)].into()),
         ("Image", view.image().into()),
-        ("ImageID", status.container.image_id.as_str().into()),
+        ("ImageID", view.image_id.into()),
         ("Command", command_text(view.command_line()).into()),
         ("Created", view.created.as_second().into()),
         ("Ports", view.listed_ports().iter().map(|it| port(view, it)).collect()),

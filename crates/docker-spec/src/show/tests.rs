@@ -62,6 +62,7 @@ impl Sample {
             definition: &self.definition,
             spec,
             status: &self.status,
+            image_id: &self.status.container.image_id,
             created: Timestamp::UNIX_EPOCH,
             node: Some(&self.node),
             networks: vec![JoinedNetwork {
@@ -81,9 +82,9 @@ fn reported() -> Value {
     json!({
         "Id": "e".repeat(64), "Name": "/docker-web-1", "Path": "rendered", "Args": ["rendered"],
         "State": {"Status": "running", "Running": true, "Health": {"Log": [{"Output": "hunter2"}]}},
-        "HostConfig": {"Dns": ["10.10.1.1"], "RestartPolicy": {"Name": "no"}, "MemoryReservation": 1024},
+        "HostConfig": {"Dns": ["10.10.1.1"], "RestartPolicy": {"Name": "no"}},
         "Config": {
-            "Env": ["A=rendered"], "Cmd": ["rendered"], "Entrypoint": ["rendered"],
+            "Hostname": "rendered", "Env": ["A=rendered"], "Cmd": ["rendered"], "Entrypoint": ["rendered"],
             "Labels": {"managed": "smr", "name": "docker-web-1", "token": "rendered"},
             "Healthcheck": {"Test": ["CMD", "rendered"], "Retries": 3},
         },
@@ -98,7 +99,7 @@ fn reported() -> Value {
 fn values_come_from_the_definition_and_viewers_see_none() {
     let spec = json!({
         "image": "app", "envs": ["A=(( lookup \"secret/a\" ))", "B=hunter2"], "args": ["-p", "hunter2"],
-        "labels": {"token": "(( .token ))"}, "healthcheck": {"command": ["check", "hunter2"]},
+        "hostname": "(( .token ))", "labels": {"token": "(( .token ))"}, "healthcheck": {"command": ["check", "hunter2"]},
     });
     let request = json!({"Env": ["B=hunter2"], "Cmd": ["hunter2"], "Healthcheck": {"Test": ["CMD-SHELL", "hunter2"]}});
     let image = json!({"Env": ["B=1", "PATH=/bin"], "Entrypoint": ["/entry.sh"], "Cmd": ["serve"]});
@@ -125,7 +126,7 @@ fn values_come_from_the_definition_and_viewers_see_none() {
 
 #[test]
 fn a_client_reads_back_what_it_sent_with_the_clusters_ids() {
-    let spec = json!({"image": "app", "memory": 1024, "memoryReservation": 1024, "envs": ["A=(( \"$((\" ))1))"]});
+    let spec = json!({"image": "app", "envs": ["A=(( \"$((\" ))1))"]});
     let labels = json!({"name": "mine", "sum": "$((1))"});
     let host = json!({"Dns": [], "AutoRemove": true, "RestartPolicy": {"Name": "unless-stopped"}});
     let sample =
@@ -135,7 +136,7 @@ fn a_client_reads_back_what_it_sent_with_the_clusters_ids() {
     assert_eq!((&shown["Config"]["Labels"], &shown["Config"]["Image"]), (&labels, &json!("app")));
     assert_eq!(shown["Config"]["Env"], json!(["A=$((1))"]));
     let expected = json!({
-        "Dns": [], "AutoRemove": true, "MemoryReservation": 0, "NetworkMode": "bridge",
+        "Dns": [], "AutoRemove": true, "NetworkMode": "bridge",
         "RestartPolicy": {"Name": "unless-stopped", "MaximumRetryCount": 0},
     });
     assert_eq!(shown["HostConfig"], expected);
@@ -253,7 +254,7 @@ fn each_filter_accepts_and_rejects() {
 #[test]
 fn info_adds_up_the_nodes_that_are_ready() {
     let sample = Sample::new(
-        json!({"image": "app", "memoryReservation": "512MiB", "cpuReservation": "500m"}),
+        json!({"image": "app", "memory": "512MiB", "placement": {"reserveLimits": true}, "cpuReservation": "500m"}),
         None,
     );
     let down = NodeSummary { failure: Some("no response".into()), ..sample.node.clone() };
