@@ -1,1 +1,4 @@
 //! The unmodified `docker` command runs the cluster.
+
+#[path = "docker/see.rs"]
+mod see;

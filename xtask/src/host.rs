@@ -14,15 +14,22 @@ use crate::{apt, paths::dev, run::say};
 
 /// Docker's default socket.
 const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
+/// The default socket of a cluster's Docker API.
+const CLUSTER_SOCKET: &str = "/run/smr/docker.sock";
 
-/// Returns the socket from `DOCKER_HOST`, or the default one.
+/// Returns the socket from `DOCKER_HOST`, or the default one. After `smrctl env` that variable
+/// names the cluster, so its previous value counts.
 pub(crate) fn socket() -> Result<PathBuf> {
-    match std::env::var("DOCKER_HOST") {
-        Ok(host) if !host.is_empty() => host
-            .strip_prefix("unix://")
-            .map(PathBuf::from)
-            .with_context(|| format!("DOCKER_HOST is `{host}`; only `unix://PATH` is served here")),
-        _ => Ok(PathBuf::from(DEFAULT_SOCKET)),
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let mut host = variable("DOCKER_HOST");
+    if host.is_some() && host == variable("SMR_DOCKER_HOST") {
+        host = variable("SMR_PREVIOUS_DOCKER_HOST");
+    }
+    let Some(host) = host else { return Ok(DEFAULT_SOCKET.into()) };
+    match host.strip_prefix("unix://") {
+        Some(CLUSTER_SOCKET) => Ok(DEFAULT_SOCKET.into()),
+        Some(path) => Ok(path.into()),
+        None => bail!("DOCKER_HOST is `{host}`; only `unix://PATH` is served here"),
     }
 }
 

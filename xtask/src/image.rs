@@ -72,6 +72,7 @@ fn load(file: &Path) -> Result<()> {
     let docker = host::engine(None)?;
     let client = |arguments: &[&str]| {
         let mut command = Command::new("docker");
+        command.env_remove("DOCKER_TLS_VERIFY").env_remove("DOCKER_CONTEXT");
         command.args(["-H", &format!("unix://{}", docker.socket().display())]).args(arguments);
         output(&mut command)
     };

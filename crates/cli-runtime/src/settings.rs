@@ -129,6 +129,17 @@ impl Settings {
         }
     }
 
+    /// Returns the sockets on which a node of this machine would serve Docker's API. A node that
+    /// may not write to the configured directory uses its data directory.
+    pub fn docker_sockets(&self) -> Vec<PathBuf> {
+        let file = std::env::var_os("SMR_CONFIG").filter(|path| !path.is_empty());
+        let (file, host) = (file.unwrap_or_else(|| smr_config::DEFAULT_PATH.into()), self.host());
+        // Users who may use the socket often cannot read the file.
+        let config = smr_config::Config::load(Path::new(&file), &host);
+        let config = config.unwrap_or_else(|_| smr_config::Config::defaults(&host));
+        vec![config.docker_api.socket, config.data.dir.join("docker.sock")]
+    }
+
     /// Returns the host facts that configuration defaults depend on.
     pub fn host(&self) -> smr_config::Host {
         let hostname = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();

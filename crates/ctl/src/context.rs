@@ -36,6 +36,8 @@ pub fn run(settings: &Settings, args: ContextArgs) -> Outcome {
         Some(ContextCommand::Import(args)) => import(settings, &args),
         Some(ContextCommand::Remove(args)) => {
             settings.contexts.remove(&args.name)?;
+            // `env` may have copied its key.
+            let _ = std::fs::remove_dir_all(crate::env::certificate_dir(settings, &args.name));
             settings.printer.line(format_args!("context removed: {}", args.name))?;
             Ok(DONE)
         }

@@ -17,6 +17,7 @@ mod convert;
 mod cp;
 mod dashboard;
 mod edit;
+mod env;
 pub mod events;
 mod exec;
 mod explain;
@@ -64,6 +65,7 @@ use smr_wire::GitopsAction;
 pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
     match command {
         ClientCommand::Context(args) => context::run(settings, args),
+        ClientCommand::Env(args) => env::run(settings, &args),
         ClientCommand::Explain(args) if args.path.contains('/') => {
             block_on(placement::explain(settings, &args.path, args.output.output))
         }

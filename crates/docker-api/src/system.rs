@@ -68,7 +68,12 @@ async fn ping(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn version(call: Call, _: RelayBody) -> Reply {
-    let reported = call.ask_engine(call.control().node_id(), "/version", ENGINE_TIMEOUT).await;
+    // Connecting to an engine begins with this request. If the node's engine socket leads here,
+    // asking it would never end.
+    let (node, mut reported) = (call.control().node_id(), Value::Null);
+    if call.api.node_summaries()?.get(&node).is_some_and(|it| it.status.engine_ready) {
+        reported = call.ask_engine(node, "/version", ENGINE_TIMEOUT).await;
+    }
     let (own, engine) = (smr_wire::program_version(), call.api.engine_version());
     Ok(json(StatusCode::OK, &show::cluster_version(reported, own, &engine)))
 }

@@ -84,6 +84,8 @@ Examples:
     Events(EventsArgs),
     /// Show and manage contexts (clusters and credentials)
     Context(ContextArgs),
+    /// Point the `docker` command at the cluster
+    Env(super::EnvArgs),
     /// Show CPU and memory usage of replicas or nodes
     #[command(after_help = "\
 Examples:

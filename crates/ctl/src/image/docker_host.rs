@@ -1,77 +1,73 @@
-//! Finds the engine that the user's `docker` command connects to.
+//! Finds the user's engine: the one that `docker` connects to, or did before `smrctl env`.
 
-use std::{env, path::Path};
+use std::{
+    io::{Read as _, Write as _},
+    os::unix::net::UnixStream,
+    path::Path,
+    time::Duration,
+};
 
-use ring::digest::{SHA256, digest};
-use serde::Deserialize;
 use smr_cli_runtime::error::Error;
+
+use crate::env::{
+    docker_config::{DEFAULT_CONTEXT, DockerConfig},
+    variables::{Lookup, original, variable},
+};
 
 /// The default engine address.
 const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
-
-/// A reference to an engine.
-#[derive(Debug, PartialEq, Eq)]
-enum EngineRef {
-    /// An engine address.
-    Address(String),
-    /// The name of a Docker context.
-    Context(String),
-}
+/// How long a socket has to say what it is.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the engine address from `DOCKER_HOST`, the current Docker context or the default socket,
-/// in that order.
+/// in that order. Those that lead to a cluster are skipped.
 pub(super) fn find(home: &Path) -> Result<String, Error> {
-    let set = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
-    let dir = set("DOCKER_CONFIG").map_or_else(|| home.join(".docker"), Into::into);
-    let config = std::fs::read_to_string(dir.join("config.json")).ok();
-    let address =
-        match selected_engine(set("DOCKER_HOST"), set("DOCKER_CONTEXT"), config.as_deref()) {
-            EngineRef::Address(address) => address,
-            EngineRef::Context(name) => {
-                let id = hex::encode(digest(&SHA256, name.as_bytes()));
-                let path = dir.join("contexts/meta").join(id).join("meta.json");
-                let text = std::fs::read_to_string(&path)
-                    .map_err(|source| Error::Read { path: path.clone(), source })?;
-                address_in(&text).ok_or_else(|| {
-                    let message = format!("Docker context `{name}` has no engine endpoint");
-                    Error::usage(message, "choose another one with `docker context use`")
-                })?
-            }
-        };
-    ensure_supported(address)
+    let address = select(&variable, &|| DockerConfig::read(home), &is_cluster)?;
+    ensure_supported(address, original("DOCKER_TLS_VERIFY", &variable).is_some())
 }
 
-fn selected_engine(
-    host: Option<String>,
-    context: Option<String>,
-    config: Option<&str>,
-) -> EngineRef {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Config {
-        current_context: Option<String>,
+fn select(
+    lookup: Lookup<'_>,
+    config: &dyn Fn() -> Result<DockerConfig, Error>,
+    is_cluster: &dyn Fn(&str) -> bool,
+) -> Result<String, Error> {
+    if let Some(host) = original("DOCKER_HOST", lookup).filter(|host| !is_cluster(host)) {
+        return Ok(host);
     }
-    if let Some(host) = host {
-        return EngineRef::Address(host);
+    // Like `docker`, continue without a file that cannot be read.
+    let Ok(config) = config() else { return Ok(DEFAULT_HOST.to_owned()) };
+    let name = original("DOCKER_CONTEXT", lookup).unwrap_or_else(|| config.current().to_owned());
+    let name = config.replaced_by(&name)?.unwrap_or(name);
+    if name == DEFAULT_CONTEXT {
+        return Ok(DEFAULT_HOST.to_owned());
     }
-    let configured = || serde_json::from_str::<Config>(config?).ok()?.current_context;
-    match context.or_else(configured) {
-        Some(name) if !name.is_empty() && name != "default" => EngineRef::Context(name),
-        _ => EngineRef::Address(DEFAULT_HOST.to_owned()),
+    match config.context(&name)?["Endpoints"]["docker"]["Host"].as_str() {
+        None | Some("") => Err(Error::usage(
+            format!("Docker context `{name}` has no engine endpoint"),
+            "choose another one with `docker context use`",
+        )),
+        Some(host) if is_cluster(host) => Ok(DEFAULT_HOST.to_owned()),
+        Some(host) => Ok(host.to_owned()),
     }
 }
 
-/// Extracts the engine address from a Docker context's `meta.json`.
-fn address_in(text: &str) -> Option<String> {
-    let context: serde_json::Value = serde_json::from_str(text).ok()?;
-    let host = context.pointer("/Endpoints/docker/Host")?.as_str()?;
-    (!host.is_empty()).then(|| host.to_owned())
+/// Returns whether a node serves this socket. A user may have selected it without `smrctl env`.
+fn is_cluster(address: &str) -> bool {
+    let ping = || {
+        let mut stream = UnixStream::connect(address.strip_prefix("unix://")?).ok()?;
+        stream.set_read_timeout(Some(PING_TIMEOUT)).ok()?;
+        stream
+            .write_all(b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n")
+            .ok()?;
+        let mut head = String::new();
+        stream.take(4096).read_to_string(&mut head).ok().map(|_| head)
+    };
+    ping().is_some_and(|head| head.lines().any(|line| line.eq_ignore_ascii_case("server: smr")))
 }
 
 /// Rejects transports that only the `docker` command supports, such as SSH and TLS.
-fn ensure_supported(address: String) -> Result<String, Error> {
+fn ensure_supported(address: String, with_tls: bool) -> Result<String, Error> {
     let is_known = ["unix://", "tcp://", "http://"].iter().any(|it| address.starts_with(it));
-    let with_tls = env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
     if (address.starts_with("unix://") || !with_tls) && is_known {
         return Ok(address);
     }
@@ -86,25 +82,33 @@ fn ensure_supported(address: String) -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::env::docker_config::tests as docker_config;
 
     #[test]
-    fn the_engine_is_the_one_that_docker_uses() {
-        let text = |text: &str| Some(text.to_owned());
-        let config = Some(r#"{"currentContext": "rootless", "auths": {}}"#);
-        let named_so = selected_engine(text("tcp://h:1"), text("other"), config);
-        assert_eq!(named_so, EngineRef::Address("tcp://h:1".into()));
-        assert_eq!(
-            selected_engine(None, text("other"), config),
-            EngineRef::Context("other".into())
-        );
-        assert_eq!(selected_engine(None, None, config), EngineRef::Context("rootless".into()));
-        let usual = EngineRef::Address(DEFAULT_HOST.into());
-        assert_eq!(selected_engine(None, text("default"), config), usual);
-        assert_eq!(selected_engine(None, None, Some("{}")), usual);
-        let meta =
-            r#"{"Name": "a", "Endpoints": {"docker": {"Host": "unix:///run/user/1/docker.sock"}}}"#;
-        assert_eq!(address_in(meta).as_deref(), Some("unix:///run/user/1/docker.sock"));
-        assert_eq!(address_in("{}"), None);
-        assert!(ensure_supported("ssh://me@host".into()).is_err());
+    fn the_engine_is_the_one_that_docker_uses_unless_that_is_a_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = |variables: &[(&str, &str)]| {
+            let lookup =
+                |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+            let config = || DockerConfig::read_from(dir.path().to_owned());
+            select(&lookup, &config, &|host| host == "unix:///by-hand").ok()
+        };
+        assert_eq!(engine(&[]).unwrap(), DEFAULT_HOST);
+        let mut config = docker_config::with_own_context(dir.path(), "rootless", "unix:///mine");
+        let evaluated = [("DOCKER_HOST", "tcp://n:1443"), ("SMR_DOCKER_HOST", "tcp://n:1443")];
+        for _ in 0..2 {
+            assert_eq!(engine(&[]).unwrap(), "unix:///mine");
+            assert_eq!(
+                engine(&[("DOCKER_HOST", "tcp://h:1"), ("DOCKER_CONTEXT", "x")]).unwrap(),
+                "tcp://h:1"
+            );
+            assert_eq!(engine(&[("DOCKER_CONTEXT", "default")]).unwrap(), DEFAULT_HOST);
+            assert_eq!(engine(&[("DOCKER_CONTEXT", "missing")]), None);
+            assert_eq!(engine(&[("DOCKER_HOST", "unix:///by-hand")]).unwrap(), "unix:///mine");
+            assert_eq!(engine(&evaluated).unwrap(), "unix:///mine");
+            docker_config::select(&mut config).unwrap();
+        }
+        assert!(ensure_supported("ssh://me@host".into(), false).is_err());
+        assert!(ensure_supported("tcp://h:1".into(), true).is_err());
     }
 }

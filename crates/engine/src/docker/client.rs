@@ -234,6 +234,11 @@ async fn negotiate(
     };
     let newest = ApiVersion(API_DEFAULT_VERSION.major_version, API_DEFAULT_VERSION.minor_version);
     let reported = docker.version().await?;
+    // A node that took a cluster for its engine would pass every request on to itself.
+    if reported.components.iter().flatten().any(|component| component.name == "smr") {
+        let message = "this is the Docker API of a cluster, not an engine; set `docker.host` to the socket of dockerd";
+        return Err(ApiError::IOError { err: std::io::Error::other(message) });
+    }
     let min_version = reported.min_api_version.as_deref().and_then(ApiVersion::parse);
     let offered = reported.api_version.as_deref().and_then(ApiVersion::parse);
     let version = offered.ok_or(ApiError::APIVersionParseError {})?.min(newest);

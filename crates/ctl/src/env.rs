@@ -1,0 +1,114 @@
+//! `env`: points the `docker` command at the cluster, and back.
+
+pub(crate) mod docker_config;
+pub(crate) mod variables;
+
+use std::{
+    net::{IpAddr, UdpSocket},
+    os::unix::net::UnixStream,
+    path::{Path, PathBuf},
+};
+
+use smr_cli_runtime::{
+    args::{EnvArgs, EnvShell},
+    error::Error,
+    outcome::{DONE, Outcome},
+    settings::Settings,
+};
+use smr_pki::{Context, ExposeSecret as _, write_private};
+
+use self::{
+    docker_config::{CONTEXT, DockerConfig},
+    variables::variable,
+};
+
+/// How `docker` reaches the cluster.
+struct Endpoint {
+    /// The address in Docker's format.
+    host: String,
+    /// The context whose certificate authenticates the user; `None` for the socket.
+    context: Option<Context>,
+}
+
+pub(crate) fn run(settings: &Settings, args: &EnvArgs) -> Outcome {
+    if args.default {
+        return change_default(settings, args);
+    }
+    let changes = if args.unset {
+        variables::restore(&variable)
+    } else {
+        let Endpoint { host, context } = endpoint(settings, args)?;
+        let mut certificates = None;
+        if let Some(context) = context {
+            let dir = certificate_dir(settings, context.name());
+            write_certificates(&context, &dir)?;
+            certificates = Some(std::path::absolute(&dir).unwrap_or(dir).display().to_string());
+        }
+        variables::point_at(&host, certificates, &variable)
+    };
+    let is_fish = variable("SHELL").is_some_and(|path| path.ends_with("/fish"));
+    let shell = args.shell.unwrap_or(if is_fish { EnvShell::Fish } else { EnvShell::Sh });
+    settings.printer.text(&variables::script(&changes, shell))?;
+    if settings.printer.is_terminal() {
+        settings.printer.note("note: these take effect with `eval $(smrctl env ...)`");
+    }
+    Ok(DONE)
+}
+
+fn change_default(settings: &Settings, args: &EnvArgs) -> Outcome {
+    let mut config = DockerConfig::read(&settings.home)?;
+    if args.unset {
+        let current = config.remove_cluster()?;
+        settings.printer.line(format_args!("the current Docker context is `{current}`"))?;
+        return Ok(DONE);
+    }
+    let Endpoint { host, context } = endpoint(settings, args)?;
+    let previous = config.select_cluster(&host, context.as_ref())?;
+    settings
+        .printer
+        .line(format_args!("the current Docker context is `{CONTEXT}`: the cluster at {host}"))?;
+    settings.printer.note(format_args!(
+        "`docker --context {previous}` reaches the engine, and `smrctl env --default --unset` undoes this"
+    ));
+    for name in ["DOCKER_HOST", "DOCKER_CONTEXT"].into_iter().filter(|it| variable(it).is_some()) {
+        settings
+            .printer
+            .note(format_args!("note: {name} is set and overrides the current context"));
+    }
+    Ok(DONE)
+}
+
+/// Chooses the socket if it leads where `smrctl` goes. The socket is for administrators, so a
+/// context that the user names, which may have another role, is never replaced by it.
+fn endpoint(settings: &Settings, args: &EnvArgs) -> Result<Endpoint, Error> {
+    let context = settings.context();
+    let is_local = context.as_ref().map_or(true, |context| is_this_machine(context.host()));
+    if is_local && !args.tls && settings.context.is_none() {
+        let mut sockets = settings.docker_sockets().into_iter();
+        if let Some(socket) = sockets.find(|path| UnixStream::connect(path).is_ok()) {
+            return Ok(Endpoint { host: format!("unix://{}", socket.display()), context: None });
+        }
+    }
+    let context = context?;
+    Ok(Endpoint {
+        host: context.api_url().replacen("https://", "tcp://", 1),
+        context: Some(context),
+    })
+}
+
+fn is_this_machine(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| UdpSocket::bind((ip, 0)).is_ok())
+}
+
+/// Returns the directory for the copy of a context's credentials that `docker` reads.
+pub(crate) fn certificate_dir(settings: &Settings, context: &str) -> PathBuf {
+    settings.home.join(".smrctl/docker").join(context)
+}
+
+/// Writes the credentials under the file names that `docker` expects.
+fn write_certificates(context: &Context, dir: &Path) -> Result<(), Error> {
+    let credentials = context.credentials()?;
+    write_private(&dir.join("ca.pem"), credentials.authorities().to_pem().as_bytes())?;
+    write_private(&dir.join("cert.pem"), credentials.certificate_pem().as_bytes())?;
+    Ok(write_private(&dir.join("key.pem"), credentials.key().to_pem().expose_secret().as_bytes())?)
+}
