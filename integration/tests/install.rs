@@ -23,6 +23,9 @@ fn answers(machine: &Machine, commands: &str, smrctl: &str) {
     machine.ok(&page::commands("Say hello"));
     let output = machine.ok(commands);
     assert!(output.ends_with("hello\n"), "{output}");
+    // The host reaches Docker's API, also if the node is a container.
+    let names = machine.ok("docker --host unix:///run/smr/docker.sock ps --format '{{.Names}}'");
+    assert_eq!(names, "hello-web-1\n");
     // The example uses the same port.
     machine.ok(&format!("{smrctl} remove containers/hello/web --wait"));
     let example = std::fs::canonicalize(EXAMPLE).unwrap();

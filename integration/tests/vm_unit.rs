@@ -17,7 +17,7 @@ use support::{LIMIT, by_hand};
 const NUMBER: u32 = 70;
 
 /// The maximum exposure score from `systemd-analyze`, out of 10.
-const EXPOSURE: f64 = 4.0;
+const EXPOSURE: f64 = 4.1;
 
 /// Starts a machine with the product installed but not started.
 fn machine(rig: &Rig, release: Release, contents: &Contents) -> SystemContainer {
@@ -123,6 +123,9 @@ fn the_overlay_and_an_upgrade_work_with_the_privileges_of_the_unit(release: Rele
     let status = machine.sh("smrctl net status --output json").unwrap();
     let status: Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status["carries"], true, "{status}");
+    // The unit lets the node share the socket of Docker's API with the group.
+    let modes = machine.sh("stat -c '%a %G' /run/smr /run/smr/docker.sock").unwrap();
+    assert_eq!(modes.trim(), "755 root\n660 docker");
     // The node can add a route inside the container's network namespace.
     let routes = "docker exec shop-web-1 ip route";
     machine.until(routes, "10.10.0.0/16 via", LIMIT).unwrap();

@@ -25,6 +25,10 @@
         machine.succeed("smr status")
         assert before == machine.succeed("docker ps --quiet --no-trunc")
 
+    with subtest("the docker command sees the cluster"):
+        machine.succeed("test \"$(stat -c '%a %G' /run/smr/docker.sock)\" = '660 docker'")
+        machine.succeed("docker --host unix:///run/smr/docker.sock ps | grep hello-web-1")
+
     with subtest("nothing is open that was not asked for"):
         machine.succeed("ss --listening --tcp --no-header '( sport = 1443 )' | grep 127.0.0.1")
         machine.fail("iptables --list-rules nixos-fw | grep -E 'dport (1443|9212|51820) '")

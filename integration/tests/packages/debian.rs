@@ -36,6 +36,7 @@ fn the_binary_is_installed_where_the_unit_allows_replacing_it() {
 
     let unit = read("usr/lib/systemd/system/smr.service");
     assert!(unit.contains("\nExecStart=/usr/lib/smr/smr start"), "{unit}");
+    assert!(unit.contains("\nRuntimeDirectory=smr\n"), "{unit}");
     let writes = unit.lines().find(|line| line.starts_with("ReadWritePaths=")).unwrap();
     assert!(writes.contains("/usr/lib/smr"), "{writes}");
     for name in ["smr", "smrctl", "smrmgr"] {

@@ -213,6 +213,18 @@ fn binds(config: &Config, file: Option<&Path>) -> Vec<String> {
             binds.push(bind);
         }
     }
+    with_docker_api(binds, config)
+}
+
+/// Adds the directory of the socket for Docker's API, so that the host can reach it.
+fn with_docker_api(mut binds: Vec<String>, config: &Config) -> Vec<String> {
+    let dir =
+        config.docker_api.socket.parent().filter(|dir| dir.has_root() && dir.parent().is_some());
+    if let Some(dir) = dir.filter(|_| config.docker_api.enabled)
+        && !binds.iter().any(|bind| bind.split(':').nth(1).map(Path::new) == Some(dir))
+    {
+        binds.push(format!("{0}:{0}", dir.display()));
+    }
     binds
 }
 
@@ -255,7 +267,7 @@ pub(crate) async fn upgrade(
         image: image.to_owned(),
         arguments: state.arguments.clone(),
         environment: state.environment.clone(),
-        binds: state.binds.clone(),
+        binds: with_docker_api(state.binds.clone(), config),
         has_tun: Path::new(TUN_DEVICE).exists(),
     };
     settings.printer.note(format_args!("stopping the node; its containers keep running"));
@@ -310,5 +322,7 @@ mod tests {
             both("/srv/token".to_owned()),
         ];
         assert_eq!(binds[..4], expected);
+        assert_eq!(binds.last().unwrap(), "/run/smr:/run/smr");
+        assert_eq!(with_docker_api(binds.clone(), &config), binds, "an upgrade adds it once");
     }
 }
