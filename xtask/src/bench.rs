@@ -5,6 +5,7 @@ mod api;
 mod dashboard;
 mod deploy;
 mod dns;
+mod docker;
 mod failover;
 mod gitops;
 mod hosts;
@@ -39,7 +40,7 @@ const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
 /// The names of all benchmarks.
 const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
-                     overlay, vip, ingress, http, dns, gitops and dashboard";
+                     overlay, vip, ingress, http, dns, docker, gitops and dashboard";
 
 /// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
 /// Swarm.
@@ -53,6 +54,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "ingress" => ingress::ingress(rest),
         "http" => http::http(rest),
         "dns" => dns::dns(),
+        "docker" => docker::docker(rest),
         "dashboard" => dashboard::dashboard(),
         "deploy" => deploy::deploy(&lab()?),
         "restart" => restart::restart(&lab()?),

@@ -33,7 +33,7 @@ pub(super) fn remove(docker: &Docker, ids: &[String]) -> Result<()> {
 }
 
 /// Calls `work` `count` times in parallel, on keep-alive connections.
-fn in_parallel<T: Send>(
+pub(super) fn in_parallel<T: Send>(
     docker: &Docker,
     count: usize,
     work: impl Fn(&mut Connection, usize) -> Result<T> + Sync,
