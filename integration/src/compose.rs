@@ -38,24 +38,35 @@ impl Version {
 
     /// Returns the binary of this version, downloading it on first use.
     pub fn program(self) -> Result<PathBuf> {
-        let (folder, suite) = match self {
-            Self::Older => ("compose", "trixie"),
-            Self::Newer => ("compose-forky", "forky"),
+        self.plugin("compose")
+    }
+
+    /// Returns the buildx plugin of the same Debian release (0.13 or 0.29), downloading it on first
+    /// use.
+    pub fn buildx(self) -> Result<PathBuf> {
+        self.plugin("buildx")
+    }
+
+    fn plugin(self, name: &str) -> Result<PathBuf> {
+        let (suffix, suite) = match self {
+            Self::Older => ("", "trixie"),
+            Self::Newer => ("-forky", "forky"),
         };
-        let home = cache_dir().join(folder);
-        let program = home.join("tree").join(PLUGIN);
+        let (home, package) =
+            (cache_dir().join(format!("{name}{suffix}")), format!("docker-{name}"));
+        let program = home.join("tree").join(PLUGIN).with_file_name(&package);
         fs::create_dir_all(&home).with_context(|| format!("create `{}`", home.display()))?;
         // One process downloads while the others wait for the lock.
         let lock = File::create(home.join("lock"))?;
         lock.lock()?;
         if !program.exists() {
-            fetch(&home, suite)?;
+            fetch(&home, suite, &package)?;
         }
         Ok(program)
     }
 }
 
-fn fetch(home: &Path, suite: &str) -> Result<()> {
+fn fetch(home: &Path, suite: &str, package: &str) -> Result<()> {
     let work = home.join("work");
     let _ = fs::remove_dir_all(&work);
     for dir in ["lists/partial", "cache/archives/partial"] {
@@ -82,7 +93,7 @@ fn fetch(home: &Path, suite: &str) -> Result<()> {
         run(&mut command)
     };
     apt(&["update"])?;
-    apt(&["download", "docker-compose"])?;
+    apt(&["download", package])?;
     let packages = fs::read_dir(&work)?.flatten().map(|entry| entry.path());
     let package = packages.into_iter().find(|path| path.extension().is_some_and(|it| it == "deb"));
     let package = package.context("apt-get has downloaded no package")?;

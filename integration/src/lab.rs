@@ -90,7 +90,7 @@ impl Lab {
         Self::start_in(DockerVersion::of_host(number)?, &[], wire)
     }
 
-    fn start_in(
+    pub(crate) fn start_in(
         version: Option<DockerVersion>,
         folders: &[&str],
         wire: impl FnOnce(u32) -> Result<()>,

@@ -129,6 +129,24 @@ impl Rig {
         Ok(Self { hosts, routers: Vec::new(), switch })
     }
 
+    /// Like [`require`](Self::require), with one host for each of these Docker versions.
+    ///
+    /// # Panics
+    /// If the rig fails to start although the prerequisites are met.
+    pub fn require_on(versions: &[crate::DockerVersion]) -> Option<Self> {
+        let start = || -> Result<Self> {
+            let switch = Switch::start()?;
+            let host = |(number, version): (u32, &_)| {
+                let lab = Lab::start_in(Some(*version), &[], |holder| switch.plug(number, holder))?;
+                Ok(Host { number, lab })
+            };
+            let hosts = (1..).zip(versions).map(host).collect::<Result<_>>()?;
+            Ok(Self { hosts, routers: Vec::new(), switch })
+        };
+        let start = || start().unwrap_or_else(|error| panic!("cannot start a rig: {error:#}"));
+        Lab::is_supported(PROGRAMS).then(start)
+    }
+
     /// Returns the hosts in order.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts

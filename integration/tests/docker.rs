@@ -2,3 +2,5 @@
 
 #[path = "docker/see.rs"]
 mod see;
+#[path = "docker/images.rs"]
+mod images;
