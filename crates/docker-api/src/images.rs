@@ -12,7 +12,6 @@ mod remove;
 mod tags;
 mod transfer;
 
-pub(crate) use find::ClusterImage;
 use http::StatusCode;
 pub(crate) use recent_pulls::RecentPulls;
 use serde_json::Value;

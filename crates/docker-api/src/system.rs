@@ -127,7 +127,10 @@ async fn disk_usage(call: Call, _: RelayBody) -> Reply {
             item.retain(|key, _| key != "Description" && key != "Options");
         }
     }
-    let images = collect("Images");
+    let mut images = collect("Images");
+    for tags in images.iter_mut().filter_map(|it| it.get_mut("RepoTags")?.as_array_mut()) {
+        tags.retain(|tag| tag.as_str().and_then(smr_model::copied_digest).is_none());
+    }
     let usage = json!({
         "LayersSize": layers, "Images": images, "Containers": rows, "Volumes": volumes, "BuildCache": cache,
     });

@@ -44,8 +44,8 @@ impl Call {
             request.resolve(&reference, neighbor.as_ref())?;
         }
         for affinity in request.image_affinities.clone() {
-            let nodes = self.find_image(&affinity.target).await?.map(|image| image.nodes);
-            if !request.prefer_image(&affinity, &nodes.unwrap_or_default()) {
+            let nodes = self.nodes_with_image(&affinity.target).await?;
+            if !request.prefer_image(&affinity, &nodes) {
                 return Err(no_resources(&format!("no node has the image {}", affinity.target)));
             }
         }

@@ -21,8 +21,6 @@ const GRACE: Duration = Duration::from_millis(3);
 /// An image that at least one node has.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterImage {
-    /// The id, which is the same on whichever node is asked.
-    pub(crate) id: String,
     /// What a definition calls it: the requested name, or the full id if that was an id.
     pub(crate) reference: String,
     /// Nodes that have it. Those that answer slowly may be missing.
@@ -47,9 +45,8 @@ impl Call {
             let nodes = found.iter().map(|image| image.node).collect();
             match found.into_iter().min_by_key(EngineImage::rank) {
                 Some(mut image) => {
-                    let id = recorded.unwrap_or_else(|| image.cluster_id());
                     let config = image.json["Config"].take();
-                    return Ok(Some(ClusterImage { id, reference: name, nodes, config }));
+                    return Ok(Some(ClusterImage { reference: name, nodes, config }));
                 }
                 None if recorded.is_none() => return Ok(None),
                 None => {}
@@ -62,7 +59,14 @@ impl Call {
         }
         let config = self.ask_holder(&catalog, image, "json").await?["Config"].take();
         let nodes = image.nodes.iter().copied().collect();
-        Ok(Some(ClusterImage { id: image.id.clone(), reference: name, nodes, config }))
+        Ok(Some(ClusterImage { reference: name, nodes, config }))
+    }
+
+    /// Returns all nodes that have an image. Unlike [`find_image`](Self::find_image), it waits for slow
+    /// ones.
+    pub(crate) async fn nodes_with_image(&self, reference: &str) -> Result<Vec<u64>, Failure> {
+        let catalog = self.catalog(false).await?;
+        Ok(catalog.find(reference)?.into_iter().flat_map(|image| &image.nodes).copied().collect())
     }
 
     /// Inspects a tag or an id on all nodes, until no outstanding answer can change the result.
