@@ -52,7 +52,9 @@ impl Replica {
                     .is_ok_and(|target| target.main_hash != container.spec_hash)
         };
         let main = self.main.as_ref().filter(running).filter(is_outdated);
-        main.or(self.previous.as_ref().filter(running)).map(|container| container.id.as_str())
+        let previous = self.previous.as_ref().filter(running);
+        main.or(previous.filter(|it| it.id != self.status.superseded_container_id))
+            .map(|container| container.id.as_str())
     }
 }
 
@@ -156,6 +158,7 @@ impl Planner<'_> {
     ) -> bool {
         previous.state == EngineState::Exited
             && !self.replica.status.ready
+            && previous.id != self.replica.status.superseded_container_id
             && target.rendered.restart == RestartPolicy::Always
             && self.replica.memory.previous_restart_failed.as_ref() != Some(&previous.id)
     }
@@ -232,8 +235,17 @@ impl Planner<'_> {
         if main_serves || previous_may_serve {
             return;
         }
-        replica.status.ports.clone_from(&target.rendered.ports);
-        replica.status.route_ports.clone_from(&target.rendered.route_ports);
+        let (status, rendered) = (&mut replica.status, &target.rendered);
+        // If the successor fails now, the previous container would get clients at the new ports.
+        let is_changed =
+            status.ports != rendered.ports || status.route_ports != rendered.route_ports;
+        match replica.previous.as_ref().filter(|it| is_outdated(it)) {
+            Some(previous) if is_changed => status.superseded_container_id.clone_from(&previous.id),
+            None if replica.engine_down.is_none() => status.superseded_container_id.clear(),
+            _ => {}
+        }
+        status.ports.clone_from(&rendered.ports);
+        status.route_ports.clone_from(&rendered.route_ports);
     }
 
     /// Notes in the status reason whether the previous container is still serving.

@@ -113,10 +113,23 @@ fn the_status_has_the_ports_of_the_container_that_serves() {
     while let Some(action) = story.plan().action {
         let expected = if story.replica.serving() == Some(&old) { 80 } else { 90 };
         assert_eq!(reported(&story), expected, "before {:?}", action.kind());
+        if action.kind() == ActionKind::RemoveOld {
+            // After a power loss at this point, the previous container must not serve port 90.
+            let mut rebooted = Replica::new(story.replica.status.clone());
+            rebooted.wanted = listening("b", 90);
+            let exited = |it| ObservedContainer { state: EngineState::Exited, ..it };
+            rebooted.main = story.replica.main.clone().map(exited);
+            rebooted.previous = story.replica.previous.clone().map(exited);
+            let next = plan(story.now, &mut rebooted).action;
+            assert_eq!(next.map(|it| it.kind()), Some(ActionKind::RemoveOld));
+            rebooted.previous.clone_from(&story.replica.previous);
+            assert_eq!(rebooted.serving(), None);
+        }
         let outcome = story.good_outcome(&action);
         story.record_outcome(&action, outcome);
     }
     assert_eq!(reported(&story), 90);
+    assert_eq!(story.replica.status.superseded_container_id, "");
 }
 
 #[test]
