@@ -4,6 +4,7 @@
 
 mod consensus;
 mod encryption;
+mod expiry;
 mod leaving;
 mod nodes;
 mod placing;
