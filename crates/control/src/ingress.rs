@@ -9,6 +9,7 @@ mod certificates;
 mod claims;
 mod default_mode;
 mod shared_ports;
+mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,6 +115,7 @@ impl Control {
         let claimants: BTreeSet<ObjectKey> = claimants.map(|it| it.wanted.key()).collect();
         claims::check(&claimants, &all)?;
         let mut warnings = certificates::check(request, &all, now())?;
+        warnings.extend(self.terms_warning(request, objects.iter().map(|it| &it.definition))?);
         warnings.extend(self.shared_port_warnings(request, &all)?);
         Ok(Admission { seen, claimants, warnings })
     }

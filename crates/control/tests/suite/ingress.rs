@@ -229,3 +229,13 @@ async fn a_stored_object_keeps_its_port_mode_until_it_names_another() {
     assert_eq!(modes(&it, "old", "85>91>host", "").await, "host");
     assert_eq!(modes(&it, "old", "85>91", "").await, "host");
 }
+
+#[tokio::test]
+async fn only_the_first_public_route_names_the_terms_of_the_ca() {
+    let it = founded().await;
+    let route = |name: &str, route: &str| object(name, &format!("routes: [{route}]"));
+    assert!(apply(&it, &route("a", "a.test, {host: a.org, tls: 'off'}")).await.is_empty());
+    let warnings = apply(&it, &route("b", "b.org")).await;
+    assert!(warnings[0].contains("`b.org` accepts the terms of service of Let's Encrypt"));
+    assert!(apply(&it, &route("c", "c.org")).await.is_empty());
+}
