@@ -115,6 +115,7 @@ fields! {
         working_dir: String,
         x_ports as "x-ports": RawValue,
         x_routes as "x-routes": List<RouteEntry>,
+        x_smr as "x-smr": RawValue,
     }
 }
 

@@ -6,6 +6,10 @@ use smr_model::{SourceName, parse};
 
 /// Converts the first service. Returns its valid `spec`, and all warnings and notes.
 fn converted(files: &[&str], is_standalone: bool) -> (Value, String) {
+    try_convert(files, is_standalone).unwrap_or_else(|errors| panic!("{errors}"))
+}
+
+fn try_convert(files: &[&str], is_standalone: bool) -> Result<(Value, String), String> {
     let paths: Vec<std::path::PathBuf> =
         (0..files.len()).map(|n| format!("{n}.yaml").into()).collect();
     let texts = files.iter().map(|text| text.as_bytes().to_vec());
@@ -14,13 +18,15 @@ fn converted(files: &[&str], is_standalone: bool) -> (Value, String) {
     let (project, mut report) = load(&paths, &options, &files);
     let options = ConvertOptions { is_standalone, ..ConvertOptions::default() };
     let definitions = convert(&project, options, &files, &mut report);
-    assert!(!report.has_errors(), "{:?}", report.issues);
+    if report.has_errors() {
+        return Err(report.issues.iter().map(ToString::to_string).collect());
+    }
     let first = definitions.iter().find(|it| it.kind == "containers").expect("a service");
     let lines: Vec<&str> = first.lines.iter().map(|it| it.text.as_str()).collect();
     let parsed = parse(&lines.join("\n"), &SourceName::new("converted"));
     assert!(!parsed.has_errors(), "{:?}", parsed.issues);
     let messages = report.issues.iter().chain(&report.notes).map(|it| format!("{it}\n"));
-    (json!(parsed.documents[0].definition)["spec"].take(), messages.collect())
+    Ok((json!(parsed.documents[0].definition)["spec"].take(), messages.collect()))
 }
 
 fn service(fields: &str) -> String {
@@ -153,5 +159,27 @@ fn convert_writes_no_route_that_is_incomplete_or_could_not_be_applied() {
             messages.contains(message) && messages.is_empty() == message.is_empty(),
             "{messages}"
         );
+    }
+}
+
+#[test]
+fn apply_follows_traefiks_labels_on_request_unless_a_setting_would_be_lost() {
+    let request = "x-smr: {labels: traefik}\n";
+    let (spec, messages) = applied(&format!("{request}{TRAEFIK}"));
+    assert_eq!((spec["routes"].as_array().map(Vec::len), messages.as_str()), (Some(2), ""));
+    assert_eq!(spec["routes"], converted(&[&service(TRAEFIK)], true).0["routes"]);
+    assert_eq!(
+        applied(&format!("{request}environment: [VIRTUAL_HOST=a.test]")).0.get("routes"),
+        None
+    );
+    for (fields, message) in [
+        (
+            format!("{request}{TRAEFIK}\n  traefik.http.routers.web.middlewares: sso@file"),
+            "`sso@file`",
+        ),
+        ("x-smr: {labels: caddy}".to_owned(), "unknown setting"),
+    ] {
+        let errors = try_convert(&[&service(&fields)], false).unwrap_err();
+        assert!(errors.contains(message), "{errors}");
     }
 }

@@ -35,6 +35,7 @@ fn may_be_one_off(service: &Service) -> bool {
         && service.expose.as_ref().is_none_or(|it| it.0.is_empty())
         && service.x_routes.as_ref().is_none_or(|it| it.0.is_empty())
         && service.x_ports.is_none()
+        && service.x_smr.is_none()
         && service.healthcheck.is_none()
 }
 

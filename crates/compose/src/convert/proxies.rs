@@ -52,14 +52,23 @@ impl ProxySettings {
 
 /// Returns the service's settings for another proxy, if it has any.
 pub(super) fn find(service: &Service) -> Option<ProxySettings> {
+    let labels = labels(service);
+    traefik(&labels)
+        .or_else(|| caddy(&labels))
+        .or_else(|| nginx_proxy(service.environment.as_ref()?))
+}
+
+/// Returns the service's settings for Traefik, if it has any.
+pub(super) fn find_traefik(service: &Service) -> Option<ProxySettings> {
+    traefik(&labels(service))
+}
+
+fn labels(service: &Service) -> Settings<'_> {
     let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
     let labels = deployed.into_iter().chain(&service.labels).map(|it| &it.value.0);
     // Traefik ignores the case of label names.
     let labels = labels.flat_map(Pairs::with_values).map(|(name, it)| (name.to_lowercase(), it));
-    let labels: Settings<'_> = labels.collect();
-    traefik(&labels)
-        .or_else(|| caddy(&labels))
-        .or_else(|| nginx_proxy(service.environment.as_ref()?))
+    labels.collect()
 }
 
 /// Returns the settings whose names begin with `prefix`, without it.

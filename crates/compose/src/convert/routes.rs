@@ -95,7 +95,10 @@ impl Converter<'_> {
         let written = service.x_routes.iter().flat_map(|it| &it.0);
         let mut items: Vec<_> = written.map(|it| item(&it.0, &it.location)).collect();
         items.extend(more.iter().map(|it| item(&shortest_form(it), &it.location)));
-        if service.x_routes.is_none() && more.is_empty() {
+        if service.x_smr.is_some() {
+            let requested = self.routes_of_traefik(name, service);
+            items.extend(requested.iter().map(|it| item(&shortest_form(it), &it.location)));
+        } else if service.x_routes.is_none() && more.is_empty() {
             let adopted = self.routes_of_other_proxies(name, service);
             items.extend(adopted.iter().map(|it| item(&shortest_form(it), &it.location)));
         }
@@ -104,6 +107,32 @@ impl Converter<'_> {
             let location = service.x_routes.as_ref().map_or(&first, |it| &it.location);
             spec.put("routes", items, location);
         }
+    }
+
+    /// Returns the routes in Traefik's labels, which `x-smr: {labels: traefik}` asks for.
+    fn routes_of_traefik(&mut self, name: &str, service: &Service) -> Vec<Located<Route>> {
+        let Some(option) = &service.x_smr else { return Vec::new() };
+        if option.0 != json!({"labels": "traefik"}) {
+            let hint = "the only setting is `x-smr: {labels: traefik}`";
+            self.error(name, "x-smr", &option.location, "unknown setting", hint);
+            return Vec::new();
+        }
+        // Like Traefik, ignore a service without routers: the option may come from a shared anchor.
+        let Some(mut found) = proxies::find_traefik(service) else { return Vec::new() };
+        // Leaving out a middleware could remove a password check.
+        if !found.untranslated.is_empty() {
+            let words: Vec<String> = found.untranslated.into_iter().collect();
+            let message = format!("routes have no equivalent for `{}`", words.join("`, `"));
+            let hint = "remove that from Traefik's labels, or write `x-routes` instead of `x-smr`";
+            self.error(name, found.field, &found.location, &message, hint);
+            return Vec::new();
+        }
+        let listed = listed_ports(service);
+        for route in &mut found.routes {
+            choose_port(route, &listed);
+        }
+        let located = |value| Located { location: found.location.clone(), value };
+        found.routes.into_iter().map(located).collect()
     }
 
     /// Reports the routes that another proxy would read from the service, and returns those to write
