@@ -280,3 +280,11 @@ export function streamProblem({ live, hasOpened, at, retry }, atNode) {
   return `Showing data from ${new Date(at).toLocaleTimeString()}: ` +
     (atNode ? "the node is not responding. Retrying." : "the dashboard is not responding. Retrying. If `smrctl dashboard` has exited, restart it and open the new link.");
 }
+
+/** Describes the certificate of a route. @param {Api.RouteCertificate} certificate @returns {{level: Level, state: string, text: string}} */
+export function certificateState({ source, notAfter, problem }) {
+  const valid = notAfter && `until ${notAfter.slice(0, 10)}${source === "internal" ? " (cluster CA)" : source === "certkey" ? " (certkey)" : ""}`;
+  const why = problem && `${problem.message}${problem.nextTry ? `; next try ${new Date(problem.nextTry).toLocaleString()}` : ""}`;
+  if (valid) return why ? { level: "warn", state: "valid", text: `${valid}; renewal failed: ${why}` } : { level: "good", state: "valid", text: valid };
+  return why ? { level: "bad", state: "missing", text: why } : { level: "busy", state: "pending", text: "" };
+}

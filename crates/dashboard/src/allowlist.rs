@@ -27,6 +27,7 @@ const RULES: &[Rule] = &[
     rule(Method::GET, "events", &["resource", "limit", "stale"]),
     rule(Method::GET, "gitops/*/*", &["stale"]),
     rule(Method::GET, "volumes", &["stale"]),
+    rule(Method::GET, "routes", &["stale"]),
     rule(Method::GET, "network", &[]),
     rule(Method::GET, "network/trace/*", &[]),
     rule(Method::GET, "health", &[]),
@@ -104,6 +105,7 @@ mod tests {
     #[test]
     fn routes_that_pages_need_are_allowed() {
         assert!(passes(Method::GET, "objects/containers/shop/web", "", true));
+        assert!(passes(Method::GET, "routes", "", true));
         assert!(passes(Method::GET, "objects", "kind=secret&names=true", false));
         assert!(passes(Method::POST, "rollouts/shop/web/undo", "to=3", false));
         assert!(passes(Method::DELETE, "objects/containers/shop/web", "", false));

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { path, read, withQuery } from "./address.js";
 import { points, processors, together } from "./curve.js";
 import { pattern, plain } from "./log.js";
-import { gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, stateOf, streamProblem, withAbove, workloads } from "./model.js";
+import { certificateState, gitopsTree, levelOf, matches, natural, needs, ranges, reuse, size, stateOf, streamProblem, withAbove, workloads } from "./model.js";
 
 const NOW = Date.parse("2026-01-31T10:00:00Z");
 const before = (seconds) => new Date(NOW - seconds * 1000).toISOString();
@@ -142,4 +142,13 @@ test("a WebSocket that never opens is told apart from a node that is gone", () =
   assert.match(streamProblem({ ...failed, hasOpened: true }, true), /the node is not responding/);
   assert.match(streamProblem(failed, false), /the dashboard is not responding/);
   assert.equal(streamProblem({ ...failed, retry: 0 }, true), "");
+});
+
+test("a certificate shows its expiry, or why there is none", () => {
+  const shown = (certificate) => Object.values(certificateState({ source: "acme", ...certificate }));
+  const [notAfter, problem] = ["2027-03-03T10:00:00Z", { code: "no_address", message: "a.org has no address" }];
+  assert.deepEqual(shown({}), ["busy", "pending", ""]);
+  assert.deepEqual(shown({ problem }), ["bad", "missing", "a.org has no address"]);
+  assert.deepEqual(shown({ notAfter, source: "internal" }), ["good", "valid", "until 2027-03-03 (cluster CA)"]);
+  assert.deepEqual(shown({ notAfter, problem }), ["warn", "valid", "until 2027-03-03; renewal failed: a.org has no address"]);
 });

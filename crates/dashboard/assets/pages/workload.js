@@ -2,7 +2,7 @@
 
 import { goBack, remove, restart, restartReplica, rollout, runCommand, scale } from "../actions.js";
 import { h } from "../dom.js";
-import { fullName, levelOf, reasonOf, shortName, stateOf } from "../model.js";
+import { certificateState, fullName, levelOf, reasonOf, shortName, stateOf } from "../model.js";
 import { ago, answered, bar, button, choose, link, nothing, pill, table, tabs, to } from "../parts.js";
 import { may } from "../session.js";
 import { ask, lists } from "../store.js";
@@ -47,6 +47,7 @@ export function workload(address, known) {
     serviceAddresses(work),
     ports(work),
     routes(work),
+    certificates(work),
     usedByWorkload(work),
     tabs(view, VIEWS, ["containers", group, name]),
     view === "" && known.needs.filter((need) => need.kind === "containers" && need.group === group && need.name === name && need.state !== "paused").slice(0, 5).map((need) => needRow(need, known)),
@@ -84,6 +85,19 @@ function routes(work) {
     h("span", { class: "address" }, `${tls === "off" ? "http" : "https"}://${host}${path ?? ""}`),
     redirect ? ` redirects to ${redirect}` : target ? ` forwards to ${target}` : null,
   ]));
+}
+
+/** Renders the certificate of each host, or why it has none. @param {Workload} work */
+function certificates(work) {
+  if (!work.object?.definition.spec.routes?.length) return null;
+  // Poll, because certificates are not part of the stream.
+  const { data } = ask("routes", `${work.object.revision} ${Math.floor(Date.now() / 5000)}`);
+  const own = (/** @type {Api.RouteList | undefined} */ (data)?.items ?? []).filter(({ object }) => object.group === work.group && object.name === work.name);
+  return [...new Map(own.map((route) => [route.host, route.certificate]))].map(([host, certificate]) => {
+    if (!certificate) return null;
+    const { level, state, text } = certificateState(certificate);
+    return h("p", { class: "dim facts-line", key: host }, "Certificate for ", h("span", { class: "address" }, host), " ", pill(level, state), " ", text);
+  });
 }
 
 /** Renders the progress of a rollout. @param {Workload} work */
