@@ -49,6 +49,8 @@ pub enum Warning {
     NotForwarding(String),
     /// IPv6 forwarding is disabled.
     NotForwardingIpv6,
+    /// IPv6 forwarding is disabled, although replicas behind published ports have IPv6 addresses.
+    RelayingIpv6,
     /// A node is not on-link, and there is no route to its subnet.
     NoRoute {
         /// The subnet.
@@ -81,6 +83,11 @@ impl fmt::Display for Warning {
                 f,
                 "IPv6 forwarding is disabled, and enabling it turns off interface autoconfiguration: set \
                  `net.ipv6.conf.all.forwarding = 1` if the host does not need autoconfiguration"
+            ),
+            Self::RelayingIpv6 => write!(
+                f,
+                "replicas do not see the addresses of IPv6 clients that connect to this node. {}",
+                Self::NotForwardingIpv6
             ),
             Self::NoRoute { subnet, gateway } => write!(
                 f,

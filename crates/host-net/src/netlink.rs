@@ -122,6 +122,7 @@ impl Message {
 #[derive(Debug)]
 pub(crate) struct Netlink {
     socket: Socket,
+    port_id: u32,
     sequence: u32,
 }
 
@@ -136,13 +137,18 @@ impl Netlink {
 
     fn open(family: isize) -> io::Result<Self> {
         let mut socket = Socket::new(family)?;
-        socket.bind_auto()?;
+        let port_id = socket.bind_auto()?.port_number();
         socket.connect(&SocketAddr::new(0, 0))?;
         socket.set_rx_buf_sz(1_i32 << 20)?;
         // The rules for thousands of services are sent as one batch. This needs `CAP_NET_ADMIN`,
         // without which no change would succeed anyway.
         let _ = setsockopt(&socket, SndBufForce, &MAX_SEND_BYTES);
-        Ok(Self { socket, sequence: 0 })
+        Ok(Self { socket, port_id, sequence: 0 })
+    }
+
+    /// Returns the ID that the kernel puts into notifications about this socket's changes.
+    pub(crate) fn port_id(&self) -> u32 {
+        self.port_id
     }
 
     /// Sends messages in one datagram. Returns the first error with the index of the rejected
@@ -220,6 +226,7 @@ pub(crate) struct Header {
     pub(crate) kind: u16,
     flags: u16,
     sequence: u32,
+    pub(crate) port_id: u32,
 }
 
 /// Iterates over the messages in one datagram.
@@ -230,6 +237,7 @@ pub(crate) fn split_messages(mut bytes: &[u8]) -> impl Iterator<Item = (Header, 
             kind: u16::from_ne_bytes(bytes.get(4..6)?.try_into().ok()?),
             flags: u16::from_ne_bytes(bytes.get(6..8)?.try_into().ok()?),
             sequence: u32::from_ne_bytes(bytes.get(8..12)?.try_into().ok()?),
+            port_id: u32::from_ne_bytes(bytes.get(12..16)?.try_into().ok()?),
         };
         let body = bytes.get(HEADER_LEN..len)?;
         bytes = bytes.get(len.next_multiple_of(4)..).unwrap_or_default();

@@ -114,6 +114,7 @@ pub(crate) struct RuleInfo {
 }
 
 /// One change. All changes in a [`commit`] are applied atomically.
+#[derive(Debug)]
 pub(crate) struct Change(Message);
 
 fn header(family: Family) -> Vec<u8> {

@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::{
     cleanup::Translations,
     foreign::Accepted,
-    plan::{HostSupport, PortPlan, has_v6_targets},
+    plan::{Difference, HostSupport, PortPlan, has_v6_targets},
 };
 use crate::{
     EnsureOutcome, HostError, Warning,
@@ -35,8 +35,11 @@ use crate::{
     firewall::{self, commit, nft_error},
     ip::{HairpinPorts, Link, RouteNetlink, TransitRoutes},
     netlink::Netlink,
-    nft::{self, Family, Ruleset},
-    reconcile::{POLL_INTERVAL, debounce, listen_to_firewall, listen_to_routes, next_notification},
+    nft::{self, Family},
+    reconcile::{
+        POLL_INTERVAL, debounce, listen_to_firewall, listen_to_routes, next_foreign_notification,
+        next_notification,
+    },
     sysctl,
 };
 
@@ -78,9 +81,13 @@ enum State {
 struct Installed {
     routing: PortRouting,
     support: HostSupport,
-    ruleset: Ruleset,
-    translations: Translations,
     accepted: Accepted,
+}
+
+impl Installed {
+    fn plan(&self) -> PortPlan<'_> {
+        PortPlan::new(&self.routing, self.support)
+    }
 }
 
 impl fmt::Debug for PortRules {
@@ -137,28 +144,27 @@ impl PortRules {
             foreign::ensure(&mut self.socket, &self.name, &accepted, &mut outcome).await?;
         }
         outcome.warnings.extend(foreign::firewalld_warning(&mut self.socket));
-        let ruleset = table::ruleset(&plan);
-        self.write_table(&ruleset, before.as_ref().map(|it| &it.ruleset), &mut outcome)?;
-        let translations = Translations::new(&plan);
-        let known = before.as_ref().map(|before| &before.translations);
-        if known != Some(&translations) {
-            purge_conntrack(&translations, known, &own_addresses).await;
-        }
-        let installed =
-            Installed { routing: routing.clone(), support, ruleset, translations, accepted };
+        let before = before.as_deref().map(Installed::plan);
+        let difference = before.and_then(|before| Difference::between(&before, &plan));
+        let only = difference.as_ref();
+        let (before, changed) =
+            (before.map(|it| PortPlan { only, ..it }), PortPlan { only, ..plan });
+        self.write_table(&changed, before.as_ref(), &mut outcome)?;
+        purge_conntrack(&changed, before.as_ref(), &own_addresses).await;
+        let installed = Installed { routing: routing.clone(), support, accepted };
         self.state = State::Installed(Box::new(installed));
         Ok(outcome)
     }
 
     fn write_table(
         &mut self,
-        ruleset: &Ruleset,
-        before: Option<&Ruleset>,
+        plan: &PortPlan<'_>,
+        before: Option<&PortPlan<'_>>,
         outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
         let name = &self.name;
         if let Some(before) = before {
-            let changes = ruleset.changes_from(name, before);
+            let changes = table::ruleset(plan).changes_from(name, &table::ruleset(before));
             if changes.is_empty() {
                 return Ok(());
             }
@@ -168,6 +174,7 @@ impl PortRules {
                 return Ok(());
             }
         }
+        let ruleset = table::ruleset(&PortPlan { only: None, ..*plan });
         let changes = ruleset.replace_all(name, &table::CHAINS);
         commit(&mut self.socket, &format!("create table `inet {name}`"), changes)?;
         outcome.changes.push(format!("firewall table `inet {name}` created"));
@@ -193,8 +200,10 @@ impl PortRules {
             return std::future::pending().await;
         }
         loop {
+            // Verifying lists all rules, which would delay the next change after each of our own.
+            let own = self.socket.port_id();
             let notified = tokio::select! {
-                result = next_notification(&mut self.firewall_changes) => result,
+                result = next_foreign_notification(&mut self.firewall_changes, own) => result,
                 result = next_notification(&mut self.route_changes) => result,
                 () = sleep_until(self.verify_at) => Ok(()),
             };
@@ -216,7 +225,7 @@ impl PortRules {
     /// Compares the table, and restores routes and foreign rules. Returns whether anything differed.
     async fn verify(&mut self) -> Result<bool, HostError> {
         let State::Installed(installed) = &self.state else { return Ok(true) };
-        let is_intact = installed.ruleset.is_intact(&mut self.socket, &self.name);
+        let is_intact = table::ruleset(&installed.plan()).is_intact(&mut self.socket, &self.name);
         if !is_intact.map_err(|source| nft_error("list the rules for published ports", source))? {
             self.state = State::Unknown;
             return Ok(true);
@@ -250,6 +259,9 @@ async fn ensure_routes(
         outcome.warnings.extend(conflict.map(Warning::TransitRangeInUse));
         support.is_range_free = conflict.is_none();
         support.forwards_v6 = sysctl::forwards_ipv6(&path.device);
+        if !support.forwards_v6 && path.keeps_client_address && has_v6_targets(routing) {
+            outcome.warnings.push(Warning::RelayingIpv6);
+        }
     }
     let plan = PortPlan::new(routing, support);
     if let Some(path) = plan.transit.filter(|path| path.keeps_client_address) {
@@ -271,12 +283,19 @@ async fn ensure_routes(
 }
 
 async fn purge_conntrack(
-    translations: &Translations,
-    before: Option<&Translations>,
+    plan: &PortPlan<'_>,
+    before: Option<&PortPlan<'_>>,
     own_addresses: &BTreeSet<IpAddr>,
 ) {
+    let (changed, before) = (Translations::new(plan), before.map(Translations::new));
+    let before = before.as_ref();
     let purge = async {
-        translations.delete_untranslated(before, own_addresses)?;
+        changed.delete_untranslated(before, own_addresses)?;
+        if before.is_some_and(|before| before.is_subset(&changed)) {
+            return Ok(());
+        }
+        // A removed target can still serve other ports, whose connections must stay.
+        let translations = Translations::new(&PortPlan { only: None, ..*plan });
         let pending = translations.delete_stale(before, &Handshakes::default())?;
         if !pending.is_empty() {
             sleep(HANDSHAKE_TIMEOUT).await;
@@ -301,7 +320,9 @@ async fn remove(
         let action = format!("delete table `inet {name}`");
         commit(socket, &action, vec![nft::delete_table(Family::Inet, name)])?;
         outcome.changes.push(format!("firewall table `inet {name}` deleted"));
-        purge_conntrack(&Translations::default(), None, &BTreeSet::new()).await;
+        let empty = PortRouting::default();
+        purge_conntrack(&PortPlan::new(&empty, HostSupport::default()), None, &BTreeSet::new())
+            .await;
     }
     foreign::ensure(socket, name, &Accepted::default(), outcome).await?;
     ip.ensure_transit_routes(TransitRoutes::default(), outcome).await

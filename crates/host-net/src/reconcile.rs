@@ -139,6 +139,21 @@ pub(crate) async fn next_notification(socket: &mut TokioSocket) -> io::Result<()
     }
 }
 
+/// Waits for a notification about a change that the socket with the ID `own` did not make.
+pub(crate) async fn next_foreign_notification(
+    socket: &mut TokioSocket,
+    own: u32,
+) -> io::Result<()> {
+    loop {
+        let mut buffer = Vec::with_capacity(1 << 16);
+        match socket.recv(&mut buffer).await {
+            Ok(()) if split_messages(&buffer).all(|(header, _)| header.port_id == own) => {}
+            Err(error) if error.raw_os_error() != Some(105) => return Err(error),
+            _ => return Ok(()),
+        }
+    }
+}
+
 /// Waits for a change to the neighbours of a link. Never returns if there is no socket.
 async fn next_neighbour_change(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()> {
     let Some(socket) = socket else { return std::future::pending().await };

@@ -43,7 +43,7 @@ pub(super) struct Translations(BTreeSet<(u8, Arrival, SocketAddr)>);
 impl Translations {
     pub(super) fn new(plan: &PortPlan<'_>) -> Self {
         let mut all = BTreeSet::new();
-        for &port in plan.routing.ports.keys() {
+        for (port, _) in plan.ports() {
             let HostPort { transport, number } = port;
             for is_v4 in [true, false] {
                 for (arrival, slots) in [
@@ -56,10 +56,15 @@ impl Translations {
                 }
             }
         }
-        all.extend(plan.routing.replicas.iter().map(|((transport, from), to)| {
+        all.extend(plan.replicas().map(|((transport, from), to)| {
             (protocol_number(*transport), Arrival::Replica((*from).into()), (*to).into())
         }));
         Self(all)
+    }
+
+    /// Returns whether `other` has all of these translations.
+    pub(super) fn is_subset(&self, other: &Self) -> bool {
+        self.0.is_subset(&other.0)
     }
 
     /// Returns the UDP ports that lead somewhere, each with whether that is for IPv4.

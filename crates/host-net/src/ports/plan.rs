@@ -1,12 +1,14 @@
 //! The desired forwarding of ports, reduced to what this host can do.
 
 use std::{
-    collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr, SocketAddrV4},
 };
 
 use ipnet::IpNet;
-use smr_mesh::{HostPort, PortRouting, PortTarget, PortTargets, Transit, TransitPath};
+use smr_mesh::{
+    HostPort, PortForwarding, PortRouting, PortTarget, PortTargets, Transit, TransitPath, Transport,
+};
 
 /// A [`PortRouting`] together with the transit that is usable on this host.
 #[derive(Debug, Clone, Copy)]
@@ -15,6 +17,45 @@ pub(super) struct PortPlan<'a> {
     pub(super) transit: Option<&'a TransitPath>,
     /// Whether IPv6 clients are forwarded between nodes.
     pub(super) has_transit_v6: bool,
+    /// If set, [`ports`](Self::ports) and [`replicas`](Self::replicas) return only these.
+    pub(super) only: Option<&'a Difference>,
+}
+
+/// The ports and transit addresses in which two plans differ.
+///
+/// Building the rules of a thousand ports takes much longer than the kernel needs to change one. The
+/// rules of two plans are therefore built and compared only for their difference.
+#[derive(Debug)]
+pub(super) struct Difference {
+    ports: BTreeSet<HostPort>,
+    replicas: BTreeSet<(Transport, SocketAddrV4)>,
+}
+
+impl Difference {
+    /// Returns `None` if the rules of any port can differ.
+    pub(super) fn between(one: &PortPlan<'_>, other: &PortPlan<'_>) -> Option<Self> {
+        let common = |it: &PortPlan<'_>| (it.routing.node, it.transit.is_some(), it.has_transit_v6);
+        if common(one) != common(other) {
+            return None;
+        }
+        let (one, other) = (one.routing, other.routing);
+        let mut ports = differing_keys(&one.ports, &other.ports);
+        ports.extend(one.used_by_others.symmetric_difference(&other.used_by_others));
+        ports.extend(one.paused.union(&other.paused));
+        Some(Self { ports, replicas: differing_keys(&one.replicas, &other.replicas) })
+    }
+}
+
+fn differing_keys<K: Ord + Copy, V: PartialEq>(
+    one: &BTreeMap<K, V>,
+    other: &BTreeMap<K, V>,
+) -> BTreeSet<K> {
+    if one == other {
+        return BTreeSet::new();
+    }
+    let changed =
+        one.iter().filter(|(key, value)| other.get(key) != Some(value)).map(|(key, _)| key);
+    changed.chain(other.keys().filter(|key| !one.contains_key(key))).copied().collect()
 }
 
 /// What this host allows for transit.
@@ -31,7 +72,21 @@ impl<'a> PortPlan<'a> {
         let has_transit_v6 = support.forwards_v6
             && transit.is_some_and(|path| path.keeps_client_address)
             && has_v6_targets(routing);
-        Self { routing, transit, has_transit_v6 }
+        Self { routing, transit, has_transit_v6, only: None }
+    }
+
+    /// Returns the published ports.
+    pub(super) fn ports(&self) -> impl Iterator<Item = (HostPort, &'a PortForwarding)> {
+        let all = self.routing.ports.iter().map(|(port, forwarding)| (*port, forwarding));
+        all.filter(|(port, _)| self.only.is_none_or(|only| only.ports.contains(port)))
+    }
+
+    /// Returns the transit addresses of local replicas, each with the container's address.
+    pub(super) fn replicas(
+        &self,
+    ) -> impl Iterator<Item = (&'a (Transport, SocketAddrV4), &'a SocketAddrV4)> {
+        let all = self.routing.replicas.iter();
+        all.filter(|(from, _)| self.only.is_none_or(|only| only.replicas.contains(from)))
     }
 
     fn targets(&self, port: HostPort, is_v4: bool) -> Option<&'a PortTargets> {
@@ -75,19 +130,74 @@ impl<'a> PortPlan<'a> {
 
     /// Returns the addresses of the local replicas behind published ports.
     pub(super) fn local_replicas(&self) -> BTreeSet<IpAddr> {
-        let targets = self.routing.ports.values().flat_map(|port| [&port.v4, &port.v6]);
-        let replicas = targets.flat_map(|targets| {
+        // Most addresses repeat for each port, so inserting is much faster than collecting.
+        let mut replicas = BTreeSet::new();
+        for targets in self.routing.ports.values().flat_map(|port| [&port.v4, &port.v6]) {
             let local = targets.entry.iter().filter_map(|target| match target {
                 PortTarget::Local(replica) => Some(replica),
                 PortTarget::Node(_) => None,
             });
-            local.chain(&targets.forwarded)
-        });
-        replicas.map(SocketAddr::ip).collect()
+            replicas.extend(local.chain(&targets.forwarded).map(SocketAddr::ip));
+        }
+        replicas
     }
 }
 
 /// Returns whether any port has a target for IPv6 clients.
 pub(super) fn has_v6_targets(routing: &PortRouting) -> bool {
     routing.ports.values().any(|port| port.v6 != PortTargets::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use smr_mesh::NodeNumber;
+
+    use super::{super::table::ruleset, *};
+
+    /// Returns a plan with one port for each choice. The bits of a choice select its properties.
+    fn routing(choices: &[u8]) -> PortRouting {
+        let transit = TransitPath {
+            device: "smr0".to_owned(),
+            source: [10, 10, 1, 0].into(),
+            keeps_client_address: true,
+            peers: [].into(),
+        };
+        let mut routing = PortRouting { transit: Some(transit), ..PortRouting::default() };
+        for (number, choice) in (8080..).zip(choices) {
+            let port = HostPort { transport: Transport::Tcp, number };
+            let has = |bit: u8| choice >> bit & 1 == 1;
+            let replica = SocketAddrV4::new([172, 17, 0, choice >> 7].into(), 80);
+            let remote = PortTarget::Node(NodeNumber::from_id(2));
+            let mut forwarding = PortForwarding::default();
+            forwarding.v4.entry.extend(has(0).then_some(PortTarget::Local(replica.into())));
+            forwarding.v4.forwarded.extend(has(1).then_some(SocketAddr::V4(replica)));
+            forwarding.v6.entry.extend(has(2).then_some(remote));
+            routing.ports.extend(has(3).then_some((port, forwarding)));
+            routing.used_by_others.extend(has(4).then_some(port));
+            routing.paused.extend(has(5).then_some(port));
+            let from = (Transport::Tcp, SocketAddrV4::new([240, 0, 32, 0].into(), number));
+            routing.replicas.extend(has(6).then_some((from, replica)));
+        }
+        routing
+    }
+
+    proptest! {
+        #[test]
+        fn the_difference_yields_the_same_changes_as_the_whole_plans(
+            choices: [u8; 4], index in 0..4_usize, bit in 0..8_u8
+        ) {
+            let mut changed = choices;
+            changed[index] ^= 1 << bit;
+            let support = HostSupport { is_range_free: true, forwards_v6: true };
+            let routings = [routing(&choices), routing(&changed)];
+            let [before, after] = routings.each_ref().map(|it| PortPlan::new(it, support));
+            let changes = |only| {
+                let [before, after] = [before, after].map(|it| ruleset(&PortPlan { only, ..it }));
+                format!("{:?}", after.changes_from("table", &before))
+            };
+            let difference = Difference::between(&before, &after);
+            prop_assert_eq!(changes(difference.as_ref()), changes(None));
+        }
+    }
 }

@@ -221,7 +221,7 @@ fn chain_name(kind: &str, port: HostPort) -> String {
 /// Adds the chains of each port, and the sets that lead to them.
 fn add_ports(table: &mut Ruleset, plan: &PortPlan<'_>) {
     let [mut entry, mut forwarded, mut unserved, mut waiting] = [const { Elements::new() }; 4];
-    for (&port, forwarding) in &plan.routing.ports {
+    for (port, forwarding) in plan.ports() {
         let slots = [true, false].map(|is_v4| plan.forwarded_slots(port, is_v4));
         let rules: Vec<Rule> =
             slots.into_iter().filter_map(|slots| balance(port, forwarding, slots)).collect();
@@ -282,7 +282,7 @@ fn balance(port: HostPort, forwarding: &PortForwarding, slots: Vec<SocketAddr>) 
 
 /// Adds the sets that describe other nodes and what their proxies may reach.
 fn add_node_sets(table: &mut Ruleset, plan: &PortPlan<'_>) {
-    let replicas = plan.routing.replicas.iter().map(|((transport, from), to)| {
+    let replicas = plan.replicas().map(|((transport, from), to)| {
         let port = port_key(HostPort { transport: *transport, number: from.port() });
         ([from.ip().octets().to_vec(), port].concat(), Value::Endpoint((*to).into()))
     });
