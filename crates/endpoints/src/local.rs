@@ -24,6 +24,8 @@ pub struct ExposedPorts {
     pub ingress: Vec<PortMapping>,
     /// The container port of each route, by host and path.
     pub routes: BTreeMap<String, u16>,
+    /// The container's IPv6 addresses, by network name.
+    pub addresses_v6: BTreeMap<String, String>,
 }
 
 impl ExposedPorts {
@@ -31,8 +33,11 @@ impl ExposedPorts {
     pub fn from_status(status: &ReplicaStatus) -> Option<Self> {
         let ingress: Vec<_> = status.ports.iter().filter(|it| it.is_ingress()).cloned().collect();
         let has_ports = !ingress.is_empty() || !status.route_ports.is_empty();
-        (has_ports && !status.serving.is_empty())
-            .then(|| Self { ingress, routes: status.route_ports.clone() })
+        (has_ports && !status.serving.is_empty()).then(|| Self {
+            ingress,
+            routes: status.route_ports.clone(),
+            addresses_v6: status.serving_v6.clone(),
+        })
     }
 }
 

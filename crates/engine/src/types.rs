@@ -106,6 +106,8 @@ pub struct Container {
     pub labels: BTreeMap<String, String>,
     /// Its addresses by network name. Set only while running.
     pub addresses: BTreeMap<String, IpAddr>,
+    /// Its IPv6 addresses by network name, on networks with an IPv6 gateway. Set only while running.
+    pub addresses_v6: BTreeMap<String, IpAddr>,
     /// The host's addresses by network name, for networks that have one. Set only while running.
     pub gateways: BTreeMap<String, IpAddr>,
     /// Its host PID. Set only while running, and only from `inspect`.

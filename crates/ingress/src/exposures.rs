@@ -31,6 +31,7 @@ pub(crate) struct ExposedObject {
 pub(crate) struct ExposedReplica {
     /// Empty unless the replica is ready.
     pub(crate) serving: Addresses,
+    pub(crate) has_ipv6: bool,
     pub(crate) ports: ContainerPorts,
 }
 
@@ -68,6 +69,7 @@ struct StoredSpec {
 #[serde(rename_all = "camelCase", default)]
 struct StoredStatus {
     serving: Addresses,
+    serving_v6: Addresses,
     ports: Vec<PortMapping>,
     route_ports: BTreeMap<String, u16>,
 }
@@ -171,6 +173,10 @@ fn parse_object(kv: &KeyValue) -> Option<ExposedObject> {
 fn parse_replica(kv: &KeyValue) -> Option<ExposedReplica> {
     let status = serde_json::from_slice::<StoredStatus>(&kv.value).ok()?;
     let ports = ContainerPorts::new(&status.ports, status.route_ports);
-    (ports != ContainerPorts::default())
-        .then_some(ExposedReplica { serving: status.serving, ports })
+    let has_ipv6 = !status.serving_v6.is_empty();
+    (ports != ContainerPorts::default()).then_some(ExposedReplica {
+        serving: status.serving,
+        has_ipv6,
+        ports,
+    })
 }

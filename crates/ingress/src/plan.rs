@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{SocketAddr, SocketAddrV4},
+    sync::Arc,
     time::Duration,
 };
 
@@ -35,7 +36,7 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backend {
     /// The replica.
-    pub replica: ReplicaKey,
+    pub replica: Arc<ReplicaKey>,
     /// The container's address, or a transit address if it runs on another node.
     pub address: SocketAddr,
 }

@@ -2,7 +2,9 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    net::{IpAddr, SocketAddr, SocketAddrV4},
+    str::FromStr,
+    sync::Arc,
     time::Duration,
 };
 
@@ -115,8 +117,13 @@ impl Planner {
                 continue;
             }
             let ports = ContainerPorts::new(&exposed.ingress, exposed.routes.clone());
-            let (key, serving) = (key.clone(), serving.clone());
-            ready.push(ReadyReplica { key, node: self.node, serving, ports, local_address });
+            let local_address_v6 = default_route_address(&exposed.addresses_v6, local.networks);
+            ready.push(ReadyReplica {
+                local_address,
+                local_address_v6,
+                has_ipv6: local_address_v6.is_some(),
+                ..ReadyReplica::new(key, self.node, serving.clone(), ports)
+            });
         }
         for ((key, node), stored) in &exposures.replicas {
             if *node == self.node || stored.serving.is_empty() || exposures.down.contains(node) {
@@ -130,8 +137,9 @@ impl Planner {
                 ));
                 continue;
             }
-            let (key, serving, ports) = (key.clone(), stored.serving.clone(), stored.ports.clone());
-            ready.push(ReadyReplica { key, node: *node, serving, ports, local_address: None });
+            let replica =
+                ReadyReplica::new(key, *node, stored.serving.clone(), stored.ports.clone());
+            ready.push(ReadyReplica { has_ipv6: stored.has_ipv6, ..replica });
         }
         ready.sort();
         ready
@@ -159,39 +167,61 @@ impl Planner {
         replicas: impl Iterator<Item = &'a ReadyReplica>,
         local: &LocalState<'_>,
     ) -> PortPlan {
-        let container_port = |replica: &ReadyReplica| replica.ports.published.get(&host).copied();
-        let serving = replicas.filter_map(|replica| Some((replica, container_port(replica)?)));
+        let serving = replicas.filter_map(|it| Some((it, *it.ports.published.get(&host)?)));
         let serving = prefer_reachable(serving.collect(), local);
-        let local_target = |replica: &ReadyReplica| {
-            let address = SocketAddr::from((replica.local_address?, container_port(replica)?));
-            Some((replica.name_hash(), address))
+        let targets = |address| self.port_targets(name, host, port.has_affinity, &serving, address);
+        let v4 = targets(|replica| replica.local_address.map(IpAddr::V4));
+        let mut v6 = targets(|replica| replica.local_address_v6.map(IpAddr::V6));
+        // The relay reaches all replicas, so it is better than sending all clients to some of them.
+        if !serving.iter().all(|(replica, _)| replica.has_ipv6) {
+            v6.entry = Vec::new();
+        }
+        let forwarding = PortForwarding {
+            name: format!("{}/{}", name.0, name.1),
+            v4,
+            v6,
+            has_affinity: port.has_affinity,
+            allow: port.allow.clone(),
         };
-        let entry = serving.iter().map(|(replica, _)| match local_target(replica) {
-            Some((hash, address)) => (hash, PortTarget::Local(address)),
-            None => (replica.name_hash(), PortTarget::Node(NodeNumber::from_id(replica.node))),
-        });
-        let mut forwarded: Vec<_> =
-            serving.iter().filter_map(|(replica, _)| local_target(replica)).collect();
+        PortPlan { forwarding, backends: backends(&serving), proxy_protocol: port.proxy_protocol }
+    }
+
+    /// Returns the slots for clients of one IP version. `address` returns a local replica's address
+    /// of that version.
+    fn port_targets(
+        &self,
+        name: &ObjectName,
+        host: HostPort,
+        has_affinity: bool,
+        serving: &[(&ReadyReplica, u16)],
+        address: fn(&ReadyReplica) -> Option<IpAddr>,
+    ) -> PortTargets {
+        let (mut entry, mut forwarded) = (Vec::with_capacity(serving.len()), Vec::new());
+        for &(replica, port) in serving {
+            let hash = replica.name_hash;
+            if replica.node != self.node {
+                entry.push((hash, PortTarget::Node(NodeNumber::from_id(replica.node))));
+            } else if let Some(address) = address(replica) {
+                entry.push((hash, PortTarget::Local((address, port).into())));
+                forwarded.push((hash, SocketAddr::new(address, port)));
+            }
+        }
         if forwarded.is_empty() {
             // A replica gets its stop signal once all nodes know that it left, which can be long
             // before its drain ends. Nodes that still forward count on those that left last.
+            let local_target = |replica: &ReadyReplica| {
+                let port = *replica.ports.published.get(&host)?;
+                Some((replica.name_hash, SocketAddr::new(address(replica)?, port)))
+            };
             let own = self.draining.iter().filter(|(it, _)| object_of(&it.key) == as_refs(name));
             let own = own.filter_map(|(replica, until)| Some((local_target(replica)?, *until)));
             let last = own.clone().map(|(_, until)| until).max();
             forwarded.extend(own.filter(|(_, until)| Some(*until) == last).map(|(it, _)| it));
         }
-        let v4 = PortTargets {
-            entry: slots::fill(&entry.collect::<Vec<_>>(), port.has_affinity),
-            forwarded: slots::fill(&forwarded, port.has_affinity),
-        };
-        let forwarding = PortForwarding {
-            name: format!("{}/{}", name.0, name.1),
-            v4,
-            has_affinity: port.has_affinity,
-            allow: port.allow.clone(),
-            ..PortForwarding::default()
-        };
-        PortPlan { forwarding, backends: backends(&serving), proxy_protocol: port.proxy_protocol }
+        PortTargets {
+            entry: slots::fill(&entry, has_affinity),
+            forwarded: slots::fill(&forwarded, has_affinity),
+        }
     }
 
     /// Returns the transit addresses of the ready and draining local replicas.
@@ -274,13 +304,13 @@ fn prefer_reachable<'a>(
 
 fn backends(replicas: &[(&ReadyReplica, u16)]) -> Vec<Backend> {
     let backend = |(replica, port): &(&ReadyReplica, u16)| Backend {
-        replica: replica.key.clone(),
+        replica: Arc::clone(&replica.key),
         address: replica.socket_address(*port).into(),
     };
     replicas.iter().map(backend).collect()
 }
 
-fn default_route_address(addresses: &Addresses, networks: &[String]) -> Option<Ipv4Addr> {
+fn default_route_address<A: FromStr>(addresses: &Addresses, networks: &[String]) -> Option<A> {
     networks.iter().find_map(|network| addresses.get(network)?.parse().ok())
 }
 

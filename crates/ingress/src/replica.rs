@@ -2,7 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{Ipv4Addr, SocketAddrV4},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddrV4},
+    sync::Arc,
 };
 
 use smr_mesh::{HostPort, NodeNumber, Transit, Transport};
@@ -49,19 +50,39 @@ pub(crate) fn by_host_port(ports: &[Port]) -> impl Iterator<Item = (HostPort, In
 /// A replica that accepts clients.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReadyReplica {
-    pub(crate) key: ReplicaKey,
+    pub(crate) key: Arc<ReplicaKey>,
+    /// A hash of the replica's name, which survives recreation and moves.
+    pub(crate) name_hash: u64,
     pub(crate) node: u64,
     pub(crate) serving: Addresses,
     pub(crate) ports: ContainerPorts,
     /// The address to connect to, if the replica runs on this node.
     pub(crate) local_address: Option<Ipv4Addr>,
+    /// The same for IPv6 clients.
+    pub(crate) local_address_v6: Option<Ipv6Addr>,
+    /// Whether the kernel of its node can forward IPv6 clients to it.
+    pub(crate) has_ipv6: bool,
 }
 
 impl ReadyReplica {
-    /// Returns a hash of the replica's name, which survives recreation and moves.
-    pub(crate) fn name_hash(&self) -> u64 {
-        let ReplicaKey { group, name, index } = &self.key;
-        stable_hash([group.as_bytes(), name.as_bytes(), &index.to_be_bytes()])
+    /// Creates a replica without local addresses.
+    pub(crate) fn new(
+        key: &ReplicaKey,
+        node: u64,
+        serving: Addresses,
+        ports: ContainerPorts,
+    ) -> Self {
+        let ReplicaKey { group, name, index } = key;
+        Self {
+            key: Arc::new(key.clone()),
+            name_hash: stable_hash([group.as_bytes(), name.as_bytes(), &index.to_be_bytes()]),
+            node,
+            serving,
+            ports,
+            local_address: None,
+            local_address_v6: None,
+            has_ipv6: false,
+        }
     }
 
     /// Returns the address at which this node's own sockets reach a container port.
@@ -78,7 +99,7 @@ impl ReadyReplica {
     /// The container's addresses are part of the hash: when a new container takes over the replica,
     /// proxies see a new backend and stop reusing their connections to the old one.
     pub(crate) fn transit_address(&self, port: u16) -> SocketAddrV4 {
-        let (name, port) = (self.name_hash().to_be_bytes(), port.to_be_bytes());
+        let (name, port) = (self.name_hash.to_be_bytes(), port.to_be_bytes());
         let addresses = self.serving.values().map(String::as_bytes);
         let hash = stable_hash([&name[..], &port].into_iter().chain(addresses));
         let target = NodeNumber::from_id(self.node);

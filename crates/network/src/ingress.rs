@@ -10,11 +10,12 @@ mod taken_ports;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use smr_agent::{EngineStatus, HostPorts, Networks};
-use smr_control::Reflector;
+use smr_control::{Reflector, Report};
 use smr_endpoints::LocalEndpoints;
 use smr_engine::Network;
 use smr_ingress::{Exposures, LocalState, Plan, Planner};
 use smr_mesh::{NodeNumber, PortRouting, TransitPath};
+use smr_model::{Event, Kind, ObjectKey};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -110,6 +111,7 @@ impl Ingress {
                 status.problems.extend(plan.problems);
                 shared.set_problems("ingress", status.problems);
                 shared.set_ports(status.ports);
+                self.record(status.events);
                 self.applied.exposed_objects.send_replace(plan.objects);
             }
             self.applied.ingress.set_applied(local.version, exposures.revision());
@@ -128,6 +130,19 @@ impl Ingress {
                 () = ports.wait_for_drift() => true,
             };
         }
+    }
+
+    /// Stores events in the background, because rules must not wait for a quorum.
+    fn record(&self, events: Vec<Event>) {
+        if events.is_empty() {
+            return;
+        }
+        let control = self.context.control.clone();
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            if let Err(error) = control.report(Report { events, ..Report::default() }).await {
+                tracing::warn!(%error, "cannot record that a port is taken");
+            }
+        }));
     }
 
     /// Returns the kernel's plan without the published ports.
@@ -163,6 +178,7 @@ impl Ingress {
 struct Status {
     ports: Vec<smr_wire::NetworkPort>,
     problems: Vec<String>,
+    events: Vec<Event>,
     /// Whether a problem may go away without any event that this node sees.
     needs_retry: bool,
 }
@@ -171,7 +187,20 @@ impl Status {
     fn merge(&mut self, other: Self) {
         self.ports.extend(other.ports);
         self.problems.extend(other.problems);
+        self.events.extend(other.events);
         self.needs_retry |= other.needs_retry;
+    }
+
+    /// Adds the event that another program has a port of a `containers` object.
+    fn add_conflict(&mut self, group: &str, name: &str, reason: &str) {
+        self.events.push(Event {
+            revision: 0,
+            kind: "port_taken".to_owned(),
+            object: ObjectKey::new(Kind::Containers, group, name),
+            time: jiff::Timestamp::now(),
+            node: String::new(),
+            message: reason.to_owned(),
+        });
     }
 
     fn add_temporary_problem(&mut self, problem: String) {

@@ -26,6 +26,8 @@ pub struct ListedContainer {
     pub observed: ObservedContainer,
     /// Addresses by network name.
     pub addresses: BTreeMap<String, String>,
+    /// IPv6 addresses by network name.
+    pub addresses_v6: BTreeMap<String, String>,
     /// Digests of its image, if they are known.
     pub images: Option<Vec<String>>,
 }
@@ -98,7 +100,7 @@ impl<R: Records> Controller<R> {
         let mut is_partial = false;
         let mut listed = BTreeSet::new();
         for container in containers {
-            let ListedContainer { replica, part, observed, addresses, images } = container;
+            let ListedContainer { replica, part, observed, addresses, images, .. } = container;
             listed.insert((replica, *part));
             let (entry, _) = self.state.entry(replica, now);
             if let Some(images) = images
@@ -117,6 +119,7 @@ impl<R: Records> Controller<R> {
                 changed = true;
             }
             changed |= entry.set_addresses(&observed.id, addresses.clone());
+            changed |= entry.set_addresses_v6(container);
             changed |= entry.replica.apply_listed(*part, Some(observed.clone()), self.was_down);
             if changed {
                 self.dirty.insert(replica.clone());

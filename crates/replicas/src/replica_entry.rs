@@ -28,6 +28,8 @@ pub(crate) struct ReplicaEntry {
     pub(crate) dependency_groups: BTreeSet<String>,
     /// Addresses of its containers, by id.
     pub(crate) addresses: BTreeMap<String, Addresses>,
+    /// IPv6 addresses of the containers in `addresses`, by id.
+    addresses_v6: BTreeMap<String, Addresses>,
     /// The addresses last published through
     /// [`Controller::take_address_changes`](crate::Controller::take_address_changes).
     pub(crate) published_addresses: BTreeMap<String, Addresses>,
@@ -60,6 +62,7 @@ impl ReplicaEntry {
             changed_at: 0,
             dependency_groups: BTreeSet::new(),
             addresses: BTreeMap::new(),
+            addresses_v6: BTreeMap::new(),
             published_addresses: BTreeMap::new(),
             images: BTreeMap::new(),
             stopping: BTreeSet::new(),
@@ -76,13 +79,17 @@ impl ReplicaEntry {
         }
         let serving = self.replica.serving().filter(|id| !self.stopping.contains(*id));
         let addresses = serving.and_then(|id| self.addresses.get(id));
+        self.addresses_v6.retain(|id, _| self.addresses.contains_key(id));
+        let addresses_v6 = serving.and_then(|id| self.addresses_v6.get(id));
         self.replica.status.serving = addresses.cloned().unwrap_or_default();
+        self.replica.status.serving_v6 = addresses_v6.cloned().unwrap_or_default();
     }
 
     /// Applies the observed state of a started container before the start's outcome arrives.
     pub(crate) fn started(&mut self, container: &ListedContainer) {
         let observed = &container.observed;
         self.set_addresses(&observed.id, container.addresses.clone());
+        self.set_addresses_v6(container);
         if let Some(main) = self.replica.main.as_mut().filter(|main| main.id == observed.id) {
             main.details.clone_from(&observed.details);
         }
@@ -105,6 +112,12 @@ impl ReplicaEntry {
             self.replica.status.addresses.clone_from(&addresses);
         }
         self.addresses.insert(id.to_owned(), addresses.clone()) != Some(addresses)
+    }
+
+    /// Sets a container's IPv6 addresses and returns whether they changed.
+    pub(crate) fn set_addresses_v6(&mut self, container: &ListedContainer) -> bool {
+        let (id, addresses) = (container.observed.id.clone(), &container.addresses_v6);
+        self.addresses_v6.insert(id, addresses.clone()).unwrap_or_default() != *addresses
     }
 }
 

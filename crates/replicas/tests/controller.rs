@@ -309,6 +309,7 @@ fn an_unwanted_container_is_removed() {
         part: ContainerSlot::Main,
         observed: container("", EngineState::Running),
         addresses: BTreeMap::new(),
+        addresses_v6: BTreeMap::new(),
         images: None,
     };
     node.controller.apply_container_list(node.now, node.controller.change_counter(), &[found]);

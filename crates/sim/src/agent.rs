@@ -238,6 +238,7 @@ impl Agent {
                 part: ContainerSlot::classify(Role::Main, &container.name),
                 observed: container.observed.clone(),
                 addresses: container.addresses(),
+                addresses_v6: BTreeMap::new(),
                 images: None,
             })
         });

@@ -1,6 +1,6 @@
 //! Translates the engine's events and container lists for the controller.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use smr_engine::{Container, EngineEvent, EngineEventKind, Error, Role};
@@ -94,14 +94,15 @@ impl ControlLoop {
             Role::Init => smr_reconcile::Role::Init,
             Role::OneOff => return None,
         };
-        let addresses = container.addresses.iter();
         // An `engineName` may look like the name of a previous container.
         let suffix = container.name.strip_prefix(&owner.replica.generated_name());
+        let as_text = |(network, ip): (&String, &IpAddr)| (network.clone(), ip.to_string());
         Some(ListedContainer {
             replica: owner.replica.clone(),
             part: ContainerSlot::classify(role, suffix.unwrap_or_default()),
             observed: observed_container(container),
-            addresses: addresses.map(|(network, ip)| (network.clone(), ip.to_string())).collect(),
+            addresses: container.addresses.iter().map(as_text).collect(),
+            addresses_v6: container.addresses_v6.iter().map(as_text).collect(),
             images: self.images.digests(&container.image_id),
         })
     }

@@ -329,6 +329,7 @@ pub(super) fn from_summary(summary: &ContainerSummary) -> Container {
         ownership: Ownership::from_labels(&labels),
         labels,
         addresses: addresses(networks),
+        addresses_v6: addresses_v6(networks),
         gateways: gateways(networks),
         mounts: mounts::mounted(summary.mounts.as_deref()),
         ports: ports::listed_ports(summary.ports.as_deref()),
@@ -399,6 +400,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         ownership: Ownership::from_labels(&labels),
         labels,
         addresses: addresses(networks),
+        addresses_v6: addresses_v6(networks),
         gateways: gateways(networks),
         pid: state.pid.and_then(|pid| u32::try_from(pid).ok()).filter(|pid| *pid != 0),
         health: health(check.status),
@@ -439,6 +441,16 @@ fn addresses(
     networks: Option<&HashMap<String, EndpointSettings>>,
 ) -> BTreeMap<String, std::net::IpAddr> {
     first_addresses(networks, |e| [&e.ip_address, &e.global_ipv6_address])
+}
+
+/// Without a gateway, the container could not reply to clients outside its network.
+fn addresses_v6(
+    networks: Option<&HashMap<String, EndpointSettings>>,
+) -> BTreeMap<String, std::net::IpAddr> {
+    let gateways = first_addresses(networks, |e| [&e.ipv6_gateway, &None]);
+    let mut addresses = first_addresses(networks, |e| [&e.global_ipv6_address, &None]);
+    addresses.retain(|network, _| gateways.contains_key(network));
+    addresses
 }
 
 fn gateways(

@@ -53,6 +53,17 @@ impl Cluster {
         local.replicas.insert(key, addresses);
     }
 
+    /// Gives a replica that listens on port 80 the address `fd17::INDEX`.
+    fn add_ipv6(&mut self, name: &str, index: u32, node: u64) {
+        let key = ReplicaKey::new("shop", name, index);
+        let addresses = Addresses::from([("bridge".to_owned(), format!("fd17::{index}"))]);
+        let local = self.local.get_mut(&node).unwrap();
+        let ports = ExposedPorts { addresses_v6: addresses.clone(), ..exposed(80) };
+        let status = json!({"serving": local.replicas[&key], "servingV6": addresses, "ports": ports.ingress});
+        local.set_exposed(&key, Some(ports));
+        self.put(keyspace::status(&key, node), &status);
+    }
+
     fn plan(&mut self, node: u64) -> Plan {
         let local = LocalState {
             endpoints: self.local.entry(node).or_default(),
@@ -88,7 +99,11 @@ impl Cluster {
 fn exposed(port: u16) -> ExposedPorts {
     let mapping = json!({"container": port.to_string(), "host": "8080", "mode": "ingress"});
     let ingress = vec![serde_json::from_value(mapping).unwrap()];
-    ExposedPorts { ingress, routes: [(HOST.to_owned(), port)].into() }
+    ExposedPorts {
+        ingress,
+        routes: [(HOST.to_owned(), port)].into(),
+        addresses_v6: Addresses::new(),
+    }
 }
 
 fn container(index: u8, port: u16) -> SocketAddr {
@@ -97,6 +112,27 @@ fn container(index: u8, port: u16) -> SocketAddr {
 
 fn node(id: u64) -> PortTarget {
     PortTarget::Node(NodeNumber::from_id(id))
+}
+
+#[test]
+fn ipv6_clients_are_forwarded_only_while_all_replicas_have_ipv6() {
+    let mut cluster = Cluster::default();
+    let v6 = |cluster: &mut Cluster, node| cluster.plan(node).ports[&PORT].forwarding.v6.clone();
+    let first: SocketAddr = "[fd17::1]:80".parse().unwrap();
+    cluster.define("web", None);
+    cluster.start("web", 1, 1, 80);
+    cluster.start("web", 2, 2, 80);
+    assert_eq!(v6(&mut cluster, 1), PortTargets::default());
+    cluster.add_ipv6("web", 1, 1);
+    assert_eq!(v6(&mut cluster, 1), PortTargets { entry: vec![], forwarded: vec![first] });
+    assert_eq!(v6(&mut cluster, 2), PortTargets::default());
+    cluster.add_ipv6("web", 2, 2);
+    assert_eq!(v6(&mut cluster, 1).entry, [PortTarget::Local(first), node(2)]);
+    assert_eq!(v6(&mut cluster, 3).entry, [node(1), node(2)]);
+
+    // Other nodes still forward to a replica that is being drained.
+    cluster.local.get_mut(&1).unwrap().set_exposed(&ReplicaKey::new("shop", "web", 1), None);
+    assert_eq!(v6(&mut cluster, 1), PortTargets { entry: vec![node(2)], forwarded: vec![first] });
 }
 
 #[test]

@@ -22,6 +22,7 @@ struct Failure {
     reason: String,
     /// Whether the port belongs to a program that may come back for it.
     is_foreign: bool,
+    is_reported: bool,
     last_seen: Instant,
 }
 
@@ -50,6 +51,12 @@ impl BindAttempts {
         }
     }
 
+    /// Returns whether another program has the port, once per conflict.
+    pub(super) fn take_new_conflict(&mut self, port: HostPort) -> bool {
+        let failure = self.0.get_mut(&port).filter(|failure| failure.is_foreign);
+        failure.is_some_and(|failure| !std::mem::replace(&mut failure.is_reported, true))
+    }
+
     /// Forgets the ports that are no longer wanted.
     pub(super) fn retain(&mut self, is_wanted: impl Fn(&HostPort) -> bool) {
         self.0.retain(|port, _| is_wanted(port));
@@ -74,7 +81,12 @@ impl Failure {
             None if is_used => format!("port {port} is used by another program on this node"),
             None => format!("port {port} cannot be opened on this node ({error})"),
         };
-        Self { reason, is_foreign: is_used && !is_ours, last_seen: Instant::now() }
+        Self {
+            reason,
+            is_foreign: is_used && !is_ours,
+            is_reported: false,
+            last_seen: Instant::now(),
+        }
     }
 }
 
@@ -87,9 +99,10 @@ mod tests {
         // Nothing listens on port 0, so the holder is unknown and counts as another program.
         let port = HostPort { transport: Transport::Tcp, number: 0 };
         let mut attempts = BindAttempts::default();
-        for _ in 0..2 {
+        for round in 0..2 {
             let used = attempts.bind::<()>(port, || Err(io::ErrorKind::AddrInUse.into()));
             assert!(used.unwrap_err().contains("is used by another program"));
+            assert_eq!(attempts.take_new_conflict(port), round == 0);
             tokio::time::advance(FREE_TIME / 2).await;
             assert!(attempts.bind(port, || Ok(())).is_err(), "the program may be restarting");
         }

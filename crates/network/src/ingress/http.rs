@@ -102,6 +102,12 @@ impl HttpServer {
                 self.listening.remove(&port);
                 PortServer::Container
             } else if let Err(reason) = self.listen(port) {
+                if self.attempts.take_new_conflict(port) {
+                    let objects: BTreeSet<_> = plan.routes.iter().map(|it| &it.object).collect();
+                    for (group, name) in objects {
+                        status.add_conflict(group, name, &reason);
+                    }
+                }
                 status.add_temporary_problem(format!(
                     "{reason}, so routes are served there only by the other nodes"
                 ));

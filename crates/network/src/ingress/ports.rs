@@ -21,7 +21,8 @@ use crate::{NetworkContext, overlay::error_chain};
 /// The relay sockets and kernel rules of the published ports.
 pub(super) struct PublishedPorts {
     rules: Result<PortRules, HostError>,
-    relays: BTreeMap<HostPort, Relay>,
+    /// Each relay with the plan that it serves.
+    relays: BTreeMap<HostPort, (Relay, Option<PortPlan>)>,
     attempts: BindAttempts,
     /// The last plan for the kernel.
     routing: PortRouting,
@@ -89,37 +90,30 @@ impl PublishedPorts {
             Transport::Tcp => smr_proxy::Transport::Tcp,
             Transport::Udp => smr_proxy::Transport::Udp,
         };
-        let relay = match self.relays.entry(port) {
+        let (relay, served) = match self.relays.entry(port) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 match self.attempts.bind(port, || Relay::bind(transport, port.number)) {
-                    Ok(relay) => entry.insert(relay),
+                    Ok(relay) => entry.insert((relay, None)),
                     Err(reason) => {
                         let object = &plan.forwarding.name;
+                        if self.attempts.take_new_conflict(port)
+                            && let Some((group, name)) = object.split_once('/')
+                        {
+                            status.add_conflict(group, name, &reason);
+                        }
                         status.add_temporary_problem(format!(
-                        "{reason}, so `containers/{object}` is published only on the other nodes"
-                    ));
+                            "{reason}, so `containers/{object}` is published only on the other nodes"
+                        ));
                         return PortServer::Nothing;
                     }
                 }
             }
         };
-        relay.set(RelayConfig {
-            backends: plan
-                .backends
-                .iter()
-                .map(|backend| smr_proxy::Backend {
-                    address: backend.address,
-                    id: backend.replica.generated_name(),
-                })
-                .collect(),
-            allow: plan.forwarding.allow.clone(),
-            has_affinity: plan.forwarding.has_affinity,
-            proxy_protocol: plan.proxy_protocol.map(|version| match version {
-                ProxyProtocol::V1 => smr_proxy::ProxyProtocol::V1,
-                ProxyProtocol::V2 => smr_proxy::ProxyProtocol::V2,
-            }),
-        });
+        if served.as_ref() != Some(plan) {
+            relay.set(relay_config(plan));
+            *served = Some(plan.clone());
+        }
         if plan.proxy_protocol.is_some() { PortServer::Relay } else { PortServer::Kernel }
     }
 
@@ -163,6 +157,25 @@ impl PublishedPorts {
             tracing::warn!(error = %error_chain(&error), "cannot watch the rules for published ports");
             tokio::time::sleep(RETRY_DELAY).await;
         }
+    }
+}
+
+fn relay_config(plan: &PortPlan) -> RelayConfig {
+    RelayConfig {
+        backends: plan
+            .backends
+            .iter()
+            .map(|backend| smr_proxy::Backend {
+                address: backend.address,
+                id: backend.replica.generated_name(),
+            })
+            .collect(),
+        allow: plan.forwarding.allow.clone(),
+        has_affinity: plan.forwarding.has_affinity,
+        proxy_protocol: plan.proxy_protocol.map(|version| match version {
+            ProxyProtocol::V1 => smr_proxy::ProxyProtocol::V1,
+            ProxyProtocol::V2 => smr_proxy::ProxyProtocol::V2,
+        }),
     }
 }
 

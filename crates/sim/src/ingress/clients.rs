@@ -227,7 +227,7 @@ impl World {
         }
         self.nodes.values().filter(|it| mirror.members.contains_key(&it.id)).find_map(|node| {
             let backends = node.ingress.plan.routes.iter().flat_map(|it| &it.backends);
-            let routed: BTreeSet<_> = backends.map(|it| &it.replica).collect();
+            let routed: BTreeSet<_> = backends.map(|it| &*it.replica).collect();
             let closed =
                 serving.iter().find(|it| self.connect_to_port(node, &it.name, 0).is_none());
             let message = match closed {
