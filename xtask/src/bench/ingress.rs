@@ -129,8 +129,9 @@ fn compare(rig: &Rig, (client, client_address): &(u32, String), rounds: Rounds) 
             Ok(())
         })?;
     }
-    let [ours, peer] = timed("measuring new connections", || {
-        rounds.medians([local.url(), haproxy_url], |url| {
+    // Docker's port is the same kernel NAT without our rules, so it shows what can be reached.
+    let [ours, peer, limit] = timed("measuring new connections", || {
+        rounds.medians([local.url(), haproxy_url, docker.url()], |url| {
             let requests = traffic::wrk(client, url, "Connection: close", rounds.seconds)?;
             Ok(requests / f64::from(rounds.seconds))
         })
@@ -140,6 +141,12 @@ fn compare(rig: &Rig, (client, client_address): &(u32, String), rounds: Rounds) 
         format!("{ours:.0}/s"),
         format!("HAProxy: {peer:.0}/s"),
         format!("ratio {}", verdict_at_least(ours / peer, 1.5)),
+    ]);
+    rows.push(vec![
+        "new connections".to_owned(),
+        format!("{ours:.0}/s"),
+        format!("Docker's port: {limit:.0}/s"),
+        format!("ratio {:.2}", ours / limit),
     ]);
     println!("\nmedian of {} alternating rounds of {} s\n", rounds.count, rounds.seconds);
     table(&["", "smr", "baseline", "result"], &rows);
