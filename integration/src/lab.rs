@@ -231,6 +231,7 @@ impl Lab {
             // In Swarm mode, dockerd would otherwise query a registry for each task, and the lab
             // has none.
             .env("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE", "1")
+            .env(crate::firewalld::BUS_VARIABLE, crate::firewalld::bus_address(self))
             .stdout(out.try_clone()?)
             .stderr(out);
         if let Some(programs) = &self.programs {
@@ -372,7 +373,7 @@ fn missing() -> Vec<String> {
     missing
 }
 
-fn on_path(program: &str) -> bool {
+pub(crate) fn on_path(program: &str) -> bool {
     let path = std::env::var("PATH").unwrap_or_default();
     path.split(':').any(|folder| Path::new(folder).join(program).exists())
 }

@@ -13,6 +13,8 @@ mod firewall;
 mod ports;
 #[path = "ingress/routes.rs"]
 mod routes;
+#[path = "ingress/tls.rs"]
+mod tls;
 
 use std::{net::SocketAddr, process::Command, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Counts the requests through all nodes while replicas are replaced and nodes restart or fail.
 
 use std::{
-    io::{self, Read as _, Write as _},
+    io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
     sync::{
         Mutex,
@@ -13,17 +13,18 @@ use std::{
 
 use smr_integration::{Cluster, Rig, enter_network, in_network, pace, wait};
 
-use super::{LIMIT, PATIENCE, rig_with_client, socket_address, wait_for_text};
+use super::{LIMIT, PATIENCE, rig_with_client, socket_address, tls::TlsClient, wait_for_text};
 
-/// The published port and the port of the node's proxy.
-const PORTS: [u16; 2] = [8080, 80];
+/// The published port and the ports of the node's proxy.
+const PORTS: [u16; 3] = [8080, 80, 443];
 
 /// Returns web servers that close their port on the stop signal and finish accepted requests.
 fn app(version: usize, replicas: usize) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: app}}\nspec:\n  \
          image: busybox\n  tag: latest\n  replicas: {replicas}\n  spread: {{spread: uniform}}\n  \
-         ports: [{{container: '8000', host: '8080', mode: ingress}}]\n  routes: [{{host: shop.test, tls: 'off'}}]\n  \
+         ports: [{{container: '8000', host: '8080', mode: ingress}}]\n  \
+         routes: [{{host: shop.test, tls: 'off'}}, secure.test]\n  \
          envs: ['VERSION={version}']\n  entrypoint: [sh, -c]\n  \
          args: ['mkdir -p /www/cgi-bin && cd /www/cgi-bin && printf \"#!/bin/sh\\nsleep 0.5; echo; echo served\\n\" > slow \
          && echo served > ../fast && chmod +x * || exit 1; httpd -f -p 8000 -h /www & \
@@ -38,18 +39,25 @@ fn deploy(cluster: &Cluster<'_>, version: usize, replicas: usize) {
     cluster.wait_running("all web servers", "shop-app-", LIMIT, |it| it.len() == replicas).unwrap();
 }
 
-fn request(address: SocketAddr, path: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+fn request(tls: &TlsClient, address: SocketAddr, path: &str) -> io::Result<String> {
+    if address.port() == 443 {
+        return exchange(tls.connect(address, "secure.test")?, "secure.test", path);
+    }
+    let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n");
+    exchange(stream, "shop.test", path)
+}
+
+fn exchange(mut stream: impl Read + Write, host: &str, path: &str) -> io::Result<String> {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut text = String::new();
     stream.read_to_string(&mut text).map(|_| text)
 }
 
 /// The shared state and results of the clients. They never retry.
-#[derive(Default)]
 struct Load {
+    tls: TlsClient,
     is_ended: AtomicBool,
     answered: AtomicUsize,
     failed: Mutex<Vec<String>>,
@@ -65,6 +73,11 @@ impl Drop for Running<'_> {
 }
 
 impl Load {
+    fn new(cluster: &Cluster<'_>) -> Self {
+        let tls = TlsClient::trusting(cluster);
+        Self { tls, is_ended: false.into(), answered: 0.into(), failed: Mutex::default() }
+    }
+
     /// Starts a client for each host, port and path, once all of them are served.
     fn start<'scope>(
         &'scope self,
@@ -77,7 +90,8 @@ impl Load {
         for address in hosts.iter().flat_map(|host| PORTS.map(|it| socket_address(rig, *host, it)))
         {
             wait_for_text("served", || {
-                in_network(client, || request(address, "/fast")).map_err(|it| it.to_string())
+                in_network(client, || request(&self.tls, address, "/fast"))
+                    .map_err(|it| it.to_string())
             });
             for &path in paths {
                 scope.spawn(move || self.send_requests(client, address, path));
@@ -91,7 +105,7 @@ impl Load {
         while !self.is_ended.load(Ordering::Relaxed) {
             // Pace the clients, or the test would only measure CPU starvation of the nodes.
             pace(Duration::from_millis(50));
-            match request(address, path) {
+            match request(&self.tls, address, path) {
                 Ok(text) if text.contains("served") => {
                     self.answered.fetch_add(1, Ordering::Relaxed);
                 }
@@ -125,7 +139,7 @@ fn no_request_through_any_node_is_lost_while_replicas_and_nodes_change() {
     let mut cluster = Cluster::form(&rig, "").unwrap();
     cluster.wait_voters(3).unwrap();
     deploy(&cluster, 0, 3);
-    let load = Load::default();
+    let load = Load::new(&cluster);
     thread::scope(|scope| {
         let _running = load.start(scope, (&rig, client), &[1, 2, 3], &["/fast", "/cgi-bin/slow"]);
         let check = |when: &str| {
@@ -163,7 +177,7 @@ fn a_node_without_power_costs_only_the_connections_that_it_carried() {
     deploy(&cluster, 0, 3);
     let lost = cluster.leader(1).unwrap();
     let survivors: Vec<u32> = (1..=3).filter(|host| *host != lost).collect();
-    let load = Load::default();
+    let load = Load::new(&cluster);
     thread::scope(|scope| {
         let _running = load.start(scope, (&rig, client), &survivors, &["/fast"]);
         load.wait_answered(20);

@@ -11,34 +11,39 @@ use std::{
 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use smr_integration::{Cluster, Rig, in_network, pace, wait};
+use smr_integration::{Cluster, Firewalld, Rig, in_network, pace, wait};
 
 use super::{
-    CLIENT, LIMIT, PATIENCE, firewall::Opened, idle_containers, rig_with_client, socket_address,
-    wait_for_net_status,
+    CLIENT, LIMIT, PATIENCE, curl, firewall::Opened, idle_containers, rig_with_client,
+    socket_address, wait_for_net_status, wait_for_text,
 };
 
 /// The container port that answers with the replica's number and the client's address.
 const WHO: u16 = 70;
 /// The container port that returns what it receives.
 const ECHO: u16 = 7;
+/// Publishes [`WHO`] on port 7000.
+const PORTS: &str = "ports: [{container: '70', host: '7000', mode: ingress}, \
+                     {container: '70/udp', host: '7000', mode: ingress}]";
+const DUAL_STACK: &str = "networks: [{name: dual}]";
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts the servers of [`WHO`] and [`ECHO`] in a replica's network namespace.
 fn serve(rig: &Rig, host: u32, container: &str, replica: u32) {
-    let any = Ipv4Addr::UNSPECIFIED;
+    let any = Ipv6Addr::UNSPECIFIED;
     let (who, udp, echo) = in_network(rig[host].container_pid(container).unwrap(), || {
         let bind = |port| TcpListener::bind((any, port)).unwrap();
         (bind(WHO), UdpSocket::bind((any, WHO)).unwrap(), bind(ECHO))
     });
     thread::spawn(move || {
         while let Ok((mut stream, client)) = who.accept() {
-            let _ = write!(stream, "{replica} {}", client.ip());
+            let _ = write!(stream, "{replica} {}", client.ip().to_canonical());
         }
     });
     thread::spawn(move || {
         while let Ok((_, client)) = udp.recv_from(&mut [0; 8]) {
-            let _ = udp.send_to(format!("{replica} {}", client.ip()).as_bytes(), client);
+            let _ =
+                udp.send_to(format!("{replica} {}", client.ip().to_canonical()).as_bytes(), client);
         }
     });
     thread::spawn(move || {
@@ -85,10 +90,54 @@ fn reach_both(who: &str, namespace: u32, address: SocketAddr) -> BTreeSet<String
 
 /// Returns the host's rules and routes, without the values of counters.
 fn host_state(rig: &Rig, host: u32) -> String {
-    let script =
-        "nft --stateless list ruleset; iptables-legacy -S; ip rule; ip -4 route show table all";
+    let script = "nft --stateless list ruleset; iptables-legacy -S; ip rule; ip -6 rule; ip -4 route show table all";
     String::from_utf8(rig[host].command("sh").args(["-c", script]).output().unwrap().stdout)
         .unwrap()
+}
+
+fn wait_for_host_states(rig: &Rig, before: [String; 3]) {
+    for (host, before) in (1..=3).zip(before) {
+        wait(&format!("the former rules on host {host}"), LIMIT, || {
+            let now = host_state(rig, host);
+            if now == before { Ok(()) } else { Err(format!("before:\n{before}\nnow:\n{now}")) }
+        })
+        .unwrap();
+    }
+}
+
+fn shell(namespace: u32, script: &str) {
+    let run = || std::process::Command::new("sh").args(["-c", script]).status();
+    assert!(in_network(namespace, run).unwrap().success(), "{script}");
+}
+
+/// Gives the client and the hosts the addresses `fd77::NUMBER`, and each engine the network `dual`.
+fn add_ipv6(rig: &Rig, client: u32, hosts: &[u32]) {
+    let machines = hosts.iter().map(|host| (*host, rig[*host].namespace()));
+    for (number, namespace) in machines.chain([(CLIENT, client)]) {
+        shell(namespace, &format!("ip -6 address add fd77::{number}/64 dev eth0 nodad"));
+    }
+    let network =
+        json!({"Name": "dual", "EnableIPv6": true, "IPAM": {"Config": [{"Subnet": "fd17::/64"}]}});
+    for host in hosts {
+        rig[*host].docker().call("POST", "/networks/create", Some(&network)).unwrap();
+    }
+}
+
+fn address_v6(host: u32) -> SocketAddr {
+    format!("[fd77::{host}]:7000").parse().unwrap()
+}
+
+/// Returns the name of an object's container on a host.
+fn running_on(cluster: &Cluster<'_>, object: &str, host: u32) -> String {
+    let running = cluster.running(&format!("shop-{object}-")).unwrap();
+    running.into_iter().find(|(_, at)| *at == host).unwrap().0
+}
+
+/// Starts the servers in all replicas of an object.
+fn serve_all(rig: &Rig, cluster: &Cluster<'_>, object: &str) {
+    for (container, host) in cluster.running(&format!("shop-{object}-")).unwrap() {
+        serve(rig, host, &container, host);
+    }
 }
 
 #[test]
@@ -147,13 +196,94 @@ fn every_node_answers_with_the_clients_address_behind_firewalls() {
     wait_for_net_status(&cluster, 3, "tcp dport 443 accept");
 
     cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
-    for (host, before) in (1..=3).zip(before) {
-        wait(&format!("the former rules on host {host}"), LIMIT, || {
-            let now = host_state(&rig, host);
-            if now == before { Ok(()) } else { Err(format!("before:\n{before}\nnow:\n{now}")) }
+    wait_for_host_states(&rig, before);
+}
+
+#[test]
+fn ipv6_clients_keep_their_address_where_replicas_have_ipv6() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    add_ipv6(&rig, client, &[1, 2, 3]);
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let outside = BTreeSet::from([format!("fd77::{CLIENT}")]);
+    let keeps_address = |host| {
+        wait(&format!("the client's address through host {host}"), LIMIT, || {
+            let seen = reach_both("outside", client, address_v6(host));
+            if seen == outside { Ok(()) } else { Err(format!("{seen:?}")) }
+        })
+        .unwrap();
+    };
+    // Each engine runs a replica in one of the two rounds.
+    for (name, hosts) in [("old", [1, 2]), ("new", [2, 3])] {
+        cluster[1]
+            .apply(&idle_containers(name, &hosts, &format!("{DUAL_STACK}\n  {PORTS}")))
+            .unwrap();
+        serve_all(&rig, &cluster, name);
+        for host in 1..=3 {
+            keeps_address(host);
+            reach_both("host 3", rig[3].namespace(), address_v6(host));
+        }
+        let replica = rig[2].container_pid(&running_on(&cluster, name, 2)).unwrap();
+        reach_both("a replica", replica, address_v6(2));
+        reach_both("host 2", rig[2].namespace(), address_v6(2));
+        reach_both("host 2", rig[2].namespace(), address_v6(1));
+        if name == "old" {
+            cluster[1].ok(&["remove", "containers/shop/old"]).unwrap();
+            cluster.wait_running("no replica", "shop-old-", LIMIT, |it| it.is_empty()).unwrap();
+        }
+    }
+
+    // A node that does not forward IPv6 uses its relay, and names the setting.
+    shell(rig[1].namespace(), "echo 0 > /proc/sys/net/ipv6/conf/all/forwarding");
+    wait_for_net_status(&cluster, 1, "net.ipv6.conf.all.forwarding = 1");
+    assert!(reach_both("outside", client, address_v6(1)).is_disjoint(&outside));
+}
+
+#[test]
+fn ports_pass_firewalld_and_routes_name_its_command() {
+    if !Firewalld::is_installed() {
+        return eprintln!("skipped: firewalld is not installed; see docs/dev/testing.md");
+    }
+    let Some((rig, client)) = rig_with_client() else { return };
+    let firewalls = [1, 2, 3].map(|host| Firewalld::start(&rig[host]).unwrap());
+    add_ipv6(&rig, client, &[1, 2, 3]);
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let web = |more: &str| idle_containers("web", &[1, 2], &format!("{DUAL_STACK}\n  {more}"));
+    let exposed = "ports: [{container: '70'}, {container: '70/udp'}]";
+    cluster[1].apply(&web(exposed)).unwrap();
+    let before = [1, 2, 3].map(|host| host_state(&rig, host));
+    let reach_all = || {
+        for host in 1..=3 {
+            let seen = reach_both("outside", client, socket_address(&rig, host, 7000));
+            assert_eq!(seen, [rig.address_of(CLIENT)].into());
+            assert_eq!(
+                reach_both("outside", client, address_v6(host)),
+                [format!("fd77::{CLIENT}")].into()
+            );
+        }
+    };
+    cluster[1].apply(&web(PORTS)).unwrap();
+    serve_all(&rig, &cluster, "web");
+    reach_all();
+    cluster[1].apply(&web(exposed)).unwrap();
+    wait_for_host_states(&rig, before);
+
+    let redirect = "routes: [{host: a.test, redirect: b.test, tls: 'off'}]";
+    cluster[1].apply(&web(&format!("{PORTS}\n  {redirect}"))).unwrap();
+    let command = "firewall-cmd --permanent --add-port=80/tcp && firewall-cmd --reload";
+    for (host, firewall) in (1..).zip(&firewalls) {
+        let get = || curl(client, &rig, host, &["-w", "%{redirect_url}", "http://a.test/"]);
+        wait_for_net_status(&cluster, host, command);
+        assert!(get().is_err(), "firewalld blocks the port");
+        firewall.run(command).unwrap();
+        wait_for_text("b.test", get);
+        wait("the warning to disappear", LIMIT, || {
+            let status = cluster[host].ok(&["net", "status", "-o", "json"]).unwrap();
+            if status.contains(command) { Err(status) } else { Ok(()) }
         })
         .unwrap();
     }
+    // The reloads flushed Docker's rules, and ours among them.
+    reach_all();
 }
 
 /// `SMR_TRANSFER_MB` and `SMR_IDLE_SECONDS` lengthen this test.
@@ -183,6 +313,9 @@ fn connections_survive_restarts_and_ports_yield_to_other_programs() {
 
     // The other program keeps its port on node 2, whose replica still serves the other nodes.
     wait_for_net_status(&cluster, 2, &format!("(PID {})", std::process::id()));
+    wait_for_text("port_taken", || {
+        cluster[1].ok(&["events", "--no-follow", "-o", "json"]).map_err(|error| error.to_string())
+    });
     let _to_foreign = connect(socket_address(&rig, 2, 7000));
     assert_eq!(foreign.accept().unwrap().1.ip().to_string(), rig.address_of(CLIENT));
     let idle = connect(socket_address(&rig, 1, 7000));
@@ -191,11 +324,7 @@ fn connections_survive_restarts_and_ports_yield_to_other_programs() {
     let addresses = format!("PROXY TCP4 {} {} ", rig.address_of(CLIENT), rig[3].address());
     assert!(header.starts_with(&addresses), "{header}");
 
-    let address = "ip -6 address add fd77::$0/64 dev eth0 nodad";
-    for (namespace, number) in [(client, "9"), (rig[3].namespace(), "3")] {
-        let add = || std::process::Command::new("sh").args(["-c", address, number]).status();
-        assert!(in_network(namespace, add).unwrap().success());
-    }
+    add_ipv6(&rig, client, &[3]);
     let header = first_line(&connect("[fd77::3]:7001".parse().unwrap()));
     assert!(header.starts_with("PROXY TCP6 fd77::9 fd77::3 "), "{header}");
 

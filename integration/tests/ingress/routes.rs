@@ -3,14 +3,17 @@
 use std::{
     fs,
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpListener,
-    process::{Command, Stdio},
+    net::{SocketAddr, TcpListener},
     thread,
 };
 
-use smr_integration::{Cluster, in_network};
+use smr_integration::{Cluster, in_network, wait};
 
-use super::{LIMIT, curl, idle_containers, rig_with_client, wait_for_net_status, wait_for_text};
+use super::{
+    LIMIT, curl, idle_containers, rig_with_client, socket_address,
+    tls::{TlsClient, TlsStream},
+    wait_for_net_status, wait_for_text,
+};
 
 /// nginx on node 2 only, on Docker's default bridge. It answers with what it knows of the request.
 const SHOP: &str = "
@@ -95,16 +98,12 @@ fn every_node_serves_a_host_name_over_https() {
     });
 }
 
-#[test]
-fn a_websocket_stays_open_while_other_replicas_are_replaced() {
-    let Some((rig, client)) = rig_with_client() else { return };
-    let cluster = Cluster::form(&rig, "").unwrap();
-    let chat = |nodes: &[u32]| idle_containers("chat", nodes, "routes: [chat.test]");
-    cluster[1].apply(&chat(&[1])).unwrap();
-    let pid = rig[1].container_pid("shop-chat-1").unwrap();
+/// Accepts one WebSocket in a container's network namespace, and echoes its bytes.
+fn echo_one_websocket(pid: u32) {
     let server = in_network(pid, || TcpListener::bind("0.0.0.0:80").unwrap());
     thread::spawn(move || {
         let (stream, _) = server.accept().unwrap();
+        drop(server);
         let mut reader = BufReader::new(&stream);
         reader.by_ref().lines().map_while(Result::ok).find(String::is_empty);
         let upgrade =
@@ -112,32 +111,57 @@ fn a_websocket_stays_open_while_other_replicas_are_replaced() {
         (&stream).write_all(upgrade.as_bytes()).unwrap();
         io::copy(&mut reader, &mut &stream)
     });
-    let root = export_root(&cluster);
-    wait_for_text("308", || curl(client, &rig, 3, &["-w", "%{http_code}", "http://chat.test/"]));
-    let mut tls = Command::new("timeout");
-    tls.args(["300", "openssl", "s_client", "-quiet", "-verify_return_error", "-CAfile", &root]);
-    tls.args(["-servername", "chat.test", "-connect", &format!("{}:443", rig[3].address())]);
-    let mut tls =
-        in_network(client, || tls.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
-    let mut input = tls.stdin.take().unwrap();
-    let mut lines = BufReader::new(tls.stdout.take().unwrap()).lines().map(Result::unwrap);
+}
+
+fn open_websocket(client: &TlsClient, address: SocketAddr) -> io::Result<BufReader<TlsStream>> {
     let upgrade = "GET / HTTP/1.1\r\nHost: chat.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
                    Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
-    input.write_all(upgrade.as_bytes()).unwrap();
-    assert!(lines.next().unwrap().contains(" 101 "));
-    lines.find(String::is_empty).unwrap();
-    for nodes in [&[1, 2, 3][..], &[1, 3], &[1]] {
-        cluster[1].apply(&chat(nodes)).unwrap();
-        cluster
-            .wait_running("the replicas", "shop-chat-", LIMIT, |it| it.len() == nodes.len())
-            .unwrap();
-        assert_eq!(rig[1].container_pid("shop-chat-1").unwrap(), pid, "the first replica stays");
-        writeln!(input, "{nodes:?}").unwrap();
-        assert_eq!(lines.next().unwrap(), format!("{nodes:?}"));
-    }
-    // `timeout` passes SIGTERM on to the client.
-    let _ = Command::new("kill").arg(tls.id().to_string()).status();
-    tls.wait().unwrap();
+    let mut socket = BufReader::new(client.connect(address, "chat.test")?);
+    socket.get_mut().write_all(upgrade.as_bytes())?;
+    let lines = socket.by_ref().lines().map_while(Result::ok);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let is_upgraded = head.first().is_some_and(|status| status.contains(" 101 "));
+    if is_upgraded { Ok(socket) } else { Err(io::Error::other(head.join("\n"))) }
+}
+
+#[test]
+fn a_websocket_stays_open_while_other_replicas_are_replaced() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    // A rolling update waits for approval before it replaces the last of three replicas.
+    let chat = |nodes: &[u32], version: u32| {
+        let more =
+            format!("routes: [chat.test]\n  envs: [VERSION={version}]\n  update: {{canary: 2}}");
+        idle_containers("chat", nodes, &more)
+    };
+    let pid = |host: u32| rig[host].container_pid(&format!("shop-chat-{host}")).ok();
+    cluster[1].apply(&chat(&[1, 2, 3], 1)).unwrap();
+    let tls = TlsClient::trusting(&cluster);
+    let mut sockets = [1, 2, 3].map(|host| {
+        // Only this replica listens, so the proxy retries until it finds it.
+        echo_one_websocket(pid(host).unwrap());
+        let open =
+            || open_websocket(&tls, socket_address(&rig, 3, 443)).map_err(|it| it.to_string());
+        (host, pid(host), wait("a WebSocket", LIMIT, || in_network(client, open)).unwrap())
+    });
+
+    let file = cluster[1].file("chat.yaml", &chat(&[1, 2, 3], 2)).unwrap();
+    cluster[1].ok(&["apply", &file]).unwrap();
+    wait("two new replicas", LIMIT, || {
+        let is_replaced =
+            |(host, old, _): &&(u32, _, _)| pid(*host).is_some_and(|new| Some(new) != *old);
+        let (replaced, running) =
+            (sockets.iter().filter(is_replaced).count(), cluster.running("shop-chat-").unwrap());
+        if (replaced, running.len()) == (2, 3) {
+            Ok(())
+        } else {
+            Err(format!("{replaced} of {running:?}"))
+        }
+    })
+    .unwrap();
+    let (kept, _, socket) = sockets.iter_mut().find(|(host, old, _)| pid(*host) == *old).unwrap();
+    writeln!(socket.get_mut(), "still on host {kept}").unwrap();
+    assert_eq!(socket.lines().next().unwrap().unwrap(), format!("still on host {kept}"));
 }
 
 #[test]
