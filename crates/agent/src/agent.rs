@@ -81,6 +81,7 @@ pub struct Agent {
     settled: watch::Receiver<u64>,
     local_endpoints: watch::Receiver<Arc<LocalEndpoints>>,
     networks: watch::Receiver<Networks>,
+    all_networks: watch::Receiver<Networks>,
     network_changes: watch::Receiver<()>,
     needed_networks: watch::Receiver<BTreeSet<String>>,
     host_ports: watch::Receiver<HostPorts>,
@@ -163,7 +164,16 @@ impl Agent {
         };
         let control_loop = ControlLoop::new(controller, deps);
         let one_offs = OneOffs(messages.clone());
+        let (all_networks_tx, all_networks) = watch::channel(Networks::new());
+        let follow_networks = stop.clone().run_until_cancelled_owned(crate::all_networks::run(
+            Arc::clone(&engine),
+            engine_status.clone(),
+            network_changes.clone(),
+            networks.clone(),
+            all_networks_tx,
+        ));
         let tasks = vec![
+            tokio::spawn(async { follow_networks.await.unwrap_or_default() }),
             tokio::spawn(monitor::run(engine, messages, stop.clone())),
             tokio::spawn(reconciler.run(desired_rx, stop.clone())),
             tokio::spawn(lister.run(queries, stop.clone())),
@@ -179,6 +189,7 @@ impl Agent {
             settled,
             local_endpoints,
             networks,
+            all_networks,
             network_changes,
             needed_networks,
             host_ports,
@@ -214,6 +225,11 @@ impl Agent {
     /// Subscribes to the engine's networks as last listed.
     pub fn networks(&self) -> watch::Receiver<Networks> {
         self.networks.clone()
+    }
+
+    /// Like [`networks`](Self::networks), including those that other programs created.
+    pub fn all_networks(&self) -> watch::Receiver<Networks> {
+        self.all_networks.clone()
     }
 
     /// Returns a receiver that wakes when any program creates or removes a network of the engine.

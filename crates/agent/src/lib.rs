@@ -8,6 +8,7 @@
 
 mod actions;
 mod agent;
+mod all_networks;
 mod container_routes;
 mod control_loop;
 mod convert;

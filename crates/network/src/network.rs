@@ -149,7 +149,7 @@ impl Network {
         let ingress = Ingress {
             context: context.clone(),
             local: agent.local_endpoints(),
-            networks: agent.networks(),
+            networks: agent.all_networks(),
             engine: agent.engine_status(),
             docker_ports: agent.published_ports(),
             taken_ports,
