@@ -40,7 +40,9 @@ fn outcome(view: &ReplicaView) -> Option<Result<Vec<String>, Failure>> {
         "Conflict" => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    Some(Err(Failure::new(code, format!("{} (on {})", reason.message, status.node))))
+    // That hint is for the authors of YAML files.
+    let message = reason.message.replace("; change the definition", "");
+    Some(Err(Failure::new(code, format!("{message} (on {})", status.node))))
 }
 
 impl DockerApi {

@@ -4,15 +4,17 @@ use smr_model::is_container_name;
 
 use super::{Result, invalid};
 
-const ADJECTIVES: &str = "agile amber ancient bold brave breezy bright brisk calm candid cheerful clever cosmic cozy crisp \
-    curious daring deft earnest fair fleet frosty gentle glad golden hardy hearty humble jaunty keen kind lively lucky \
-    mellow merry mighty misty modest nimble noble patient placid plucky polite proud quick quiet rapid rustic sandy \
-    serene silver sleek snowy spry steady sturdy sunny swift tidy vivid warm wise witty";
+const ADJECTIVES: &str = "\
+    agile amber ancient bold brave breezy bright brisk calm candid cheerful clever cosmic cozy crisp curious \
+    daring deft earnest fair fleet frosty gentle glad golden hardy hearty humble jaunty keen kind lively lucky \
+    mellow merry mighty misty modest nimble noble patient placid plucky polite proud quick quiet rapid rustic \
+    sandy serene silver sleek snowy spry steady sturdy sunny swift tidy vivid warm wise witty";
 
-const ANIMALS: &str = "albatross badger beaver bison bobcat caribou cheetah condor cougar coyote crane curlew dolphin egret \
-    falcon ferret finch gannet gazelle gecko gibbon hare heron ibex ibis iguana jackal jaguar kestrel koala lemur \
-    leopard llama lynx magpie manatee marmot marten moose narwhal newt ocelot oriole osprey otter panda pelican plover \
-    puffin quail raven robin salmon seal sparrow stork swan tapir tern toucan walrus wombat wren zebra";
+const ANIMALS: &str = "\
+    albatross badger beaver bison bobcat caribou cheetah condor cougar coyote crane curlew dolphin egret falcon \
+    ferret finch gannet gazelle gecko gibbon hare heron ibex ibis iguana jackal jaguar kestrel koala lemur \
+    leopard llama lynx magpie manatee marmot marten moose narwhal newt ocelot oriole osprey otter panda pelican \
+    plover puffin quail raven robin salmon seal sparrow stork swan tapir tern toucan walrus wombat wren zebra";
 
 /// Returns a name such as `brisk_otter` for the container with this id. Later attempts, after a name
 /// was taken, give other names with a number.

@@ -41,11 +41,13 @@ fn check(body: Value, expected: &Value) {
 #[test]
 fn what_a_client_sends_without_flags_sets_nothing() {
     let body = json!({
-        "Hostname": "", "AttachStdout": false, "Env": null, "Cmd": null, "Volumes": {}, "Entrypoint": null, "Labels": {},
+        "Hostname": "", "AttachStdout": false, "Env": null, "Cmd": null, "Volumes": {}, "Entrypoint": null,
+        "Labels": {},
         "HostConfig": {
             "Binds": null, "LogConfig": {"Type": "", "Config": {}}, "NetworkMode": "default", "PortBindings": {},
             "RestartPolicy": {"Name": "no", "MaximumRetryCount": 0}, "ConsoleSize": [0, 0], "Dns": [], "Isolation": "",
-            "BlkioWeightDevice": [], "KernelMemory": 0, "MemorySwap": 0, "MemorySwappiness": -1, "OomKillDisable": false,
+            "BlkioWeightDevice": [], "KernelMemory": 0, "MemorySwap": 0, "MemorySwappiness": -1,
+            "OomKillDisable": false,
             "PidsLimit": 0, "MaskedPaths": null,
         },
         "NetworkingConfig": {"EndpointsConfig": {"default": {"IPAMConfig": null, "MacAddress": "", "GwPriority": 0}}},
@@ -86,7 +88,8 @@ fn images_commands_and_health_checks() {
 
 #[test]
 fn limits_are_reserved_and_packed_except_for_compose() {
-    let host = json!({"Memory": 1 << 30, "NanoCpus": 500_000_000, "MemorySwap": -1, "MemorySwappiness": 0, "MaskedPaths": []});
+    let host = json!({"Memory": 1 << 30, "NanoCpus": 500_000_000, "MemorySwap": -1, "MemorySwappiness": 0,
+    "MaskedPaths": []});
     let extra = json!({"MaskedPaths": [], "MemorySwap": -1, "MemorySwappiness": 0});
     check(
         json!({"HostConfig": host}),
@@ -166,7 +169,9 @@ fn classic_rules_leave_the_environment() {
     ];
     let expected = json!({
         "envs": ["A=constraint:b"], "reschedule": "never",
-        "placement/constraints": ["labels.storage==ssd", "node.kernel!=~3.*", "node==/^(a\\.b|c)$/", "node.role==worker"],
+        "placement/constraints": [
+            "labels.storage==ssd", "node.kernel!=~3.*", "node==/^(a\\.b|c)$/", "node.role==worker",
+        ],
         "placement/affinity": ["label.tier==web", "~!label.smr.engineName==redis*"],
     });
     check(
@@ -177,7 +182,9 @@ fn classic_rules_leave_the_environment() {
 
 #[test]
 fn a_one_off_command_runs_once_and_where_its_image_is() {
-    let expected = json!({"reschedule": "never", "removeWhenDone": true, "placement/constraints": ["node.id==~/^(2)$/"]});
+    let expected = json!({
+        "reschedule": "never", "removeWhenDone": true, "placement/constraints": ["node.id==~/^(2)$/"],
+    });
     check(json!({"AttachStdout": true, "HostConfig": {"AutoRemove": true}}), &expected);
 }
 
