@@ -1,6 +1,10 @@
 //! The unmodified `docker` command runs the cluster.
 
-#[path = "docker/see.rs"]
-mod see;
+#[path = "docker/create.rs"]
+mod create;
 #[path = "docker/images.rs"]
 mod images;
+#[path = "docker/see.rs"]
+mod see;
+#[path = "docker/story.rs"]
+mod story;
