@@ -22,8 +22,14 @@ const LOST_EXIT_CODE: i64 = 255;
 const HOST_CONFIG_AS_SENT: &[&str] = &[
     "AutoRemove",
     "Binds",
+    "BlkioDeviceReadBps",
+    "BlkioDeviceReadIOps",
+    "BlkioDeviceWriteBps",
+    "BlkioDeviceWriteIOps",
+    "BlkioWeightDevice",
     "ConsoleSize",
     "ContainerIDFile",
+    "Devices",
     "Dns",
     "DnsOptions",
     "DnsSearch",
@@ -32,6 +38,7 @@ const HOST_CONFIG_AS_SENT: &[&str] = &[
     "Mounts",
     "PortBindings",
     "PublishAllPorts",
+    "Ulimits",
     "VolumeDriver",
     "VolumesFrom",
 ];
