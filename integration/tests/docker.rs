@@ -2,6 +2,10 @@
 
 #[path = "docker/create.rs"]
 mod create;
+#[path = "docker/cases.rs"]
+mod cases;
+#[path = "docker/clients.rs"]
+mod clients;
 #[path = "docker/images.rs"]
 mod images;
 #[path = "docker/see.rs"]

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::run::{output, say, timed};
 
-/// A program and the package that provides it.
+/// A program, or the absolute path of a library, and the package that provides it.
 pub(crate) type Tool = (&'static str, &'static str);
 
 /// Tools for building the current binary and that of the last release.
@@ -70,6 +70,8 @@ pub(crate) const TESTS: &[Tool] = &[
     ("chromium", "chromium"),
     ("chromedriver", "chromium-driver"),
     ("tsc", "node-typescript"),
+    ("script", "bsdutils"),
+    ("/usr/lib/python3/dist-packages/docker", "python3-docker"),
 ];
 
 /// Installs missing tools and prints their packages. Without root, fails with the command to run.

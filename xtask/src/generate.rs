@@ -67,6 +67,13 @@ pub(crate) const GENERATED: &[Generated] = &[
         writer: Writer::Test,
     },
     Generated {
+        what: "differences from Docker",
+        file: "docs/docker.md",
+        package: "smr-integration",
+        test: "the_manual_lists_the_current_differences",
+        writer: Writer::Test,
+    },
+    Generated {
         what: "reference of the command line, man pages",
         file: "docs/man",
         package: "smr-cli",
@@ -103,7 +110,8 @@ pub(crate) fn problems() -> Vec<String> {
         }
         let folder = package.strip_prefix("smr-").unwrap_or(package);
         let needle = format!("fn {test}(");
-        let sources = crate::tidy::rust_files(&root().join("crates").join(folder));
+        let parent = if folder == "integration" { root() } else { root().join("crates") };
+        let sources = crate::tidy::rust_files(&parent.join(folder));
         let found = |path: &Path| std::fs::read_to_string(path).is_ok_and(|t| t.contains(&needle));
         if !sources.iter().any(|path| found(path)) {
             problems.push(format!("{what}: package `{package}` has no test `{test}`"));

@@ -13,6 +13,7 @@ mod compression;
 mod deb;
 mod dependencies;
 mod dist;
+mod docker_cases;
 mod down;
 mod generate;
 mod histories;
@@ -61,6 +62,8 @@ Developer commands; run as `cargo xtask COMMAND`.
                        whole clusters on simulated time; docs/dev/simulation.md
   projects [NAME...]   projects of Compose files with Compose on one host and with smr on three (all)
   stories [NAME...]    what people do with the dashboard, in a real browser over real nodes (all)
+  docker-cases record [NAME...]
+                       record what Docker 20.10, 26 and 28 do for these cases or topics (new and changed ones)
   histories            that data stay where they are: 2,000 seeds, 200 histories on three real hosts,
                        and a database that loses its engine, its node and its power
   bench NAME           deploy, restart, api, idle, store, raft, schedule, failover, spread,
@@ -87,6 +90,7 @@ fn main() -> ExitCode {
         ["dist", rest @ ..] => dist::dist(rest),
         ["vm-test", rest @ ..] => vm_test::vm_test(rest),
         ["sim", rest @ ..] => sim::sim(rest),
+        ["docker-cases", "record", names @ ..] => docker_cases::record(names),
         ["histories"] => histories::histories(),
         ["projects", names @ ..] => projects::projects(names),
         ["stories", names @ ..] => stories::stories(names),

@@ -1,0 +1,223 @@
+//! Commands recorded against real engines give the same results on a cluster.
+//!
+//! `docs/dev/testing.md` describes how to add a case and how to record it.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::print_stderr, reason = "recording takes minutes")]
+
+#[path = "replay/case.rs"]
+mod case;
+#[path = "replay/differences.rs"]
+mod differences;
+#[path = "replay/mask.rs"]
+mod mask;
+#[path = "replay/proxy.rs"]
+mod proxy;
+#[path = "replay/recording.rs"]
+mod recording;
+#[path = "replay/run.rs"]
+mod run;
+#[path = "replay/shape.rs"]
+mod shape;
+
+use std::{
+    collections::BTreeSet, fmt::Write as _, fs, os::unix::fs::symlink, path::Path, process::Command,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use smr_integration::{Cluster, DockerPrograms, DockerVersion, Lab, Registry, Rig};
+
+use self::{
+    case::Case,
+    recording::{Expectation, Recording},
+    run::{KILLED, Target},
+};
+
+/// The API version that the cluster announces.
+const API_VERSION: &str = "1.44";
+
+/// The engines that cases are recorded against, each with its closest API version.
+const ENGINES: [(DockerVersion, &str); 3] = [
+    (DockerVersion::V20, "1.41"),
+    (DockerVersion::V26, API_VERSION),
+    (DockerVersion::V28, API_VERSION),
+];
+
+/// The user and password of the registry on `localhost:5000`.
+const REGISTRY_USER: (&str, &str) = ("ann", "secret");
+
+/// Flags of `docker run` that have no case, with the reason.
+const FLAGS_WITHOUT_CASE: &[(&str, &str)] = &[(
+    "--use-api-socket",
+    "mounts the machine's own `/var/run/docker.sock`, which is outside the lab",
+)];
+
+/// The line in `docs/docker.md` after which the text is generated.
+const GENERATED: &str = "<!-- Generated from integration/tests/docker/cases/differences.txt -->\n";
+
+/// Returns the client for all cases. With one version, only the server can cause a difference.
+fn client() -> Result<DockerPrograms> {
+    DockerVersion::V28.programs(&|line| eprintln!("{line}"))
+}
+
+#[test]
+fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
+    // The engines are fixed, because the list of differences has to be exact.
+    let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28]) else {
+        return Ok(());
+    };
+    let (all, recording, known) = (case::load()?, Recording::load()?, differences::load()?);
+    let cases = case::selected(&all)?.unwrap_or_else(|| all.iter().collect());
+
+    // Both hosts have a registry on `localhost`, with the same content.
+    let Some(_first) = Registry::require(&rig[1], Some(REGISTRY_USER)) else { return Ok(()) };
+    fs::create_dir(rig[2].dir().join("registry"))?;
+    symlink(rig[1].dir().join("registry/storage"), rig[2].dir().join("registry/storage"))?;
+    let _second = Registry::require(&rig[2], Some(REGISTRY_USER));
+
+    // Unknown names go to a closed port of the rig instead of the machine's resolver.
+    let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
+    let endpoints = [1, 2].map(|host| (&*rig[host], cluster[host].docker_socket())).into();
+    let target = Target { endpoints, client: &client()?, api_version: API_VERSION };
+    let (mut found, mut report) = (Vec::new(), String::new());
+    for (case, observations) in cases.iter().zip(target.run(&cases)?) {
+        let expectations =
+            recording.get(case).with_context(|| format!("`{}` is not recorded", case.name))?;
+        for (number, (expected, actual)) in (1..).zip(expectations.iter().zip(&observations)) {
+            let lines = expected.differences(actual).into_iter();
+            let lines: Vec<_> = lines.map(|it| format!("{}:{number} {it}", case.name)).collect();
+            let unknown: Vec<_> =
+                lines.iter().filter(|it| !differences::is_known(&known, it)).collect();
+            if !unknown.is_empty() {
+                writeln!(report, "\n$ {}", expected.command)?;
+                for (engines, output) in &expected.outputs {
+                    writeln!(report, "Docker {engines}: {output:?}")?;
+                }
+                unknown.iter().try_for_each(|line| writeln!(report, "  {line}"))?;
+            }
+            found.extend(lines);
+        }
+    }
+    if cases.len() == all.len() {
+        for pattern in differences::unused(&known, &found) {
+            writeln!(report, "\nlisted, but no longer a difference: {pattern}")?;
+        }
+    }
+    ensure!(report.is_empty(), "the results do not agree with `differences.txt`:\n{report}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "writes the recording; run by `cargo xtask docker-cases record`"]
+fn record_cases_against_real_engines() -> Result<()> {
+    let (all, mut recording, client) = (case::load()?, Recording::load()?, client()?);
+    let changed = || all.iter().filter(|case| recording.get(case).is_none()).collect();
+    let cases: Vec<&Case> = case::selected(&all)?.unwrap_or_else(changed);
+    for case in &cases {
+        let new =
+            |command: &String| Expectation { command: command.clone(), ..Expectation::default() };
+        recording.0.insert(case.name.clone(), case.commands.iter().map(new).collect());
+    }
+    let mut unfinished = BTreeSet::new();
+    for setup in cases.iter().map(|case| &case.engine_setup).collect::<BTreeSet<_>>() {
+        let cases: Vec<&Case> =
+            cases.iter().copied().filter(|it| it.engine_setup == *setup).collect();
+        for (engine, api_version) in ENGINES {
+            eprintln!("recording {} cases against Docker {engine}", cases.len());
+            let lab = Lab::start_on(engine)?;
+            let _registry = Registry::require(&lab, Some(REGISTRY_USER)).context("no registry")?;
+            let socket = lab.docker().socket().to_owned();
+            let mut prepare = lab.command("sh");
+            prepare.args(["-c", setup]).env("DOCKER_HOST", format!("unix://{}", socket.display()));
+            client.put_on_path(prepare.env_remove("DOCKER_CONTEXT"));
+            ensure!(prepare.status()?.success(), "`{setup}` failed");
+            let target = Target { endpoints: vec![(&lab, socket)], client: &client, api_version };
+            for (case, observations) in cases.iter().zip(target.run(&cases)?) {
+                if observations.iter().any(|it| it.output.code == KILLED) {
+                    unfinished.insert(&case.name);
+                }
+                let expectations = recording.0.get_mut(&case.name).into_iter().flatten();
+                expectations
+                    .zip(observations)
+                    .for_each(|(it, seen)| it.add(&engine.to_string(), seen));
+            }
+        }
+    }
+    recording.0.retain(|name, _| !unfinished.contains(name));
+    recording.save(&all)?;
+    ensure!(unfinished.is_empty(), "not recorded, because a command did not end: {unfinished:?}");
+    Ok(())
+}
+
+#[test]
+fn every_case_is_recorded() -> Result<()> {
+    let (cases, recording) = (case::load()?, Recording::load()?);
+    let missing: Vec<_> =
+        cases.iter().filter(|it| recording.get(it).is_none()).map(|it| &it.name).collect();
+    ensure!(missing.is_empty(), "run `cargo xtask docker-cases record` for {missing:?}");
+    ensure!(cases.len() >= 150, "only {} cases", cases.len());
+    Ok(())
+}
+
+#[test]
+fn every_flag_of_run_and_every_command_has_a_case() -> Result<()> {
+    if !Lab::is_supported(&[]) {
+        return Ok(());
+    }
+    let client = client()?;
+    let nowhere = tempfile::tempdir()?;
+    let help = |command: &str| -> Result<String> {
+        // Without an engine to ask, the client hides nothing.
+        let mut docker = Command::new("docker");
+        docker.env_clear().env("PATH", std::env::var("PATH")?).env("HOME", nowhere.path());
+        docker.env("DOCKER_HOST", format!("unix://{}/none.sock", nowhere.path().display()));
+        client.put_on_path(&mut docker);
+        Ok(String::from_utf8(docker.args([command, "--help"]).output()?.stdout)?)
+    };
+    let commands: Vec<String> = case::load()?.into_iter().flat_map(|case| case.commands).collect();
+    let (mut checked, mut missing) = (0, Vec::new());
+
+    let starts =
+        commands.iter().filter(|it| it.contains("docker run ") || it.contains("docker create "));
+    let words: BTreeSet<&str> = starts.flat_map(|command| command.split([' ', '='])).collect();
+    for line in help("run")?.lines().filter(|line| line.trim_start().starts_with('-')) {
+        let Some(flag) = line.split(' ').find(|word| word.starts_with("--")) else { continue };
+        checked += 1;
+        if !words.contains(flag) && FLAGS_WITHOUT_CASE.iter().all(|(it, _)| *it != flag) {
+            missing.push(flag.to_owned());
+        }
+    }
+    for group in ["container", "image", "network", "volume", "system"] {
+        let text = help(group)?;
+        let lines = text.lines().skip_while(|line| *line != "Commands:").skip(1);
+        for name in lines.map_while(|line| line.split_whitespace().next()) {
+            checked += 1;
+            let mut forms = vec![format!("docker {group} {name} ")];
+            if group == "container"
+                || group == "system"
+                || (group == "image" && !["ls", "rm", "inspect"].contains(&name))
+            {
+                forms.push(format!("docker {name} "));
+            }
+            if !commands.iter().any(|it| forms.iter().any(|form| format!("{it} ").contains(form))) {
+                missing.push(format!("{group} {name}"));
+            }
+        }
+    }
+    ensure!(checked > 140, "found only {checked} flags and commands in the client's help");
+    ensure!(missing.is_empty(), "no case for {missing:?}");
+    Ok(())
+}
+
+#[test]
+fn the_manual_lists_the_current_differences() -> Result<()> {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/docker.md");
+    let text = fs::read_to_string(&page)?;
+    let (written, _) = text.split_once(GENERATED).context("the page has no generated part")?;
+    let current = format!("{written}{GENERATED}{}", differences::tables(&differences::load()?)?);
+    if std::env::var_os("SMR_REGENERATE").is_some() {
+        return Ok(fs::write(page, current)?);
+    }
+    ensure!(text == current, "`docs/docker.md` is out of date; run `cargo xtask generate`");
+    Ok(())
+}
