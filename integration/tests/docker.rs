@@ -12,3 +12,7 @@ mod images;
 mod see;
 #[path = "docker/story.rs"]
 mod story;
+#[path = "docker/compose.rs"]
+mod compose;
+#[path = "docker/networks_volumes.rs"]
+mod networks_volumes;

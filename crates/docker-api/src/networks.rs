@@ -1,5 +1,7 @@
 //! `docker network`.
 
+mod connection;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use http::StatusCode;
@@ -27,6 +29,8 @@ pub(crate) const ROUTES: &[Route] = &[
     route!(GET "/networks/{}", Viewer, inspect),
     route!(POST "/networks/create", Operator, create),
     route!(POST "/networks/prune", Operator, prune),
+    route!(POST "/networks/{}/connect", Operator, connection::connect),
+    route!(POST "/networks/{}/disconnect", Operator, connection::disconnect),
     route!(DELETE "/networks/{}", Operator, remove),
 ];
 

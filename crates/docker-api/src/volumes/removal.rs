@@ -33,33 +33,23 @@ pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
 pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
     let filters = call.query.filters(&["all", "label", "label!"])?;
     let takes_named = flag_filter(&filters, "all")?.unwrap_or(call.version < PRUNES_ANONYMOUS_ONLY);
-    let is_selected = |name: &str, volume: &Volume| {
-        (takes_named || volume.is_anonymous(name)) && filters.matches_labels(&volume.labels)
-    };
-    let deleted = call.prune_volumes(&is_selected).await?;
+    call.control().barrier().await?;
+    let mut deleted = Vec::new();
+    for (name, volume) in call.api.volumes().await? {
+        let is_selected =
+            (takes_named || volume.is_anonymous(&name)) && filters.matches_labels(&volume.labels);
+        if is_selected && volume.is_prunable() {
+            match call.remove_volume(&name, &volume).await {
+                Ok(()) => deleted.push(name),
+                Err(failure) if failure.status.is_client_error() => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
     Ok(json(StatusCode::OK, &json!({ "VolumesDeleted": deleted, "SpaceReclaimed": 0 })))
 }
 
 impl Call {
-    /// Removes the selected volumes that can be removed, and returns their names.
-    async fn prune_volumes(
-        &self,
-        is_selected: &(dyn Fn(&str, &Volume) -> bool + Sync),
-    ) -> Result<Vec<String>, Failure> {
-        self.control().barrier().await?;
-        let mut deleted = Vec::new();
-        for (name, volume) in self.api.volumes().await? {
-            if volume.is_prunable() && is_selected(&name, &volume) {
-                match self.remove_volume(&name, &volume).await {
-                    Ok(()) => deleted.push(name),
-                    Err(failure) if failure.status.is_client_error() => {}
-                    Err(failure) => return Err(failure),
-                }
-            }
-        }
-        Ok(deleted)
-    }
-
     async fn remove_volume(&self, name: &str, volume: &Volume) -> Result<(), Failure> {
         let refused = |reason: String| Failure::conflict(format!("remove {name}: {reason}"));
         if !volume.users.is_empty() {
