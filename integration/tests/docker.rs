@@ -1,5 +1,7 @@
 //! The unmodified `docker` command runs the cluster.
 
+#[path = "docker/compose.rs"]
+mod compose;
 #[path = "docker/create.rs"]
 mod create;
 #[path = "docker/cases.rs"]
@@ -8,11 +10,9 @@ mod cases;
 mod clients;
 #[path = "docker/images.rs"]
 mod images;
+#[path = "docker/networks_volumes.rs"]
+mod networks_volumes;
 #[path = "docker/see.rs"]
 mod see;
 #[path = "docker/story.rs"]
 mod story;
-#[path = "docker/compose.rs"]
-mod compose;
-#[path = "docker/networks_volumes.rs"]
-mod networks_volumes;

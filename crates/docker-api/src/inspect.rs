@@ -181,10 +181,16 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
         image = call.image_config(node, id).await;
     }
     // Only the status says whether a restart follows, and it is written shortly after the exit.
-    if reported["State"]["Status"] == "exited" && container.state() == ContainerState::Running {
-        let known = container.status.started_at;
-        let is_newer =
-            |it: &Container| it.state() != ContainerState::Running || it.status.started_at != known;
+    // A short run can end before the status even shows its start.
+    let is_before_exit =
+        |it: &Container| matches!(it.state(), ContainerState::Created | ContainerState::Running);
+    if reported["State"]["Status"] == "exited" && is_before_exit(&container) {
+        let exits = |it: &Container| it.status.run.as_ref().map(|run| run.exits);
+        let (known_start, known_exits) = (container.status.started_at, exits(&container));
+        let is_newer = |it: &Container| match known_exits {
+            Some(_) => !is_before_exit(it) || exits(it) != known_exits,
+            None => !is_before_exit(it) || it.status.started_at != known_start,
+        };
         container = call.api.await_status(container, EXIT_TIMEOUT, &is_newer).await;
         if container.state() == ContainerState::Running {
             let target = format!("/containers/{}/json", container.status.container_id);

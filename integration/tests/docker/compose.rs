@@ -189,10 +189,7 @@ fn both_versions_of_compose_build_scale_watch_and_attach() {
 
         tools.ok(one, "exec -T app touch /anonymous/file");
         tools.ok(one, "up -d --force-recreate --scale worker=1");
-        assert_eq!(
-            tools.ok(one, "ps --format {{.Service}}"),
-            "app\nsidecar\nworker"
-        );
+        assert_eq!(tools.ok(one, "ps --format {{.Service}}"), "app\nsidecar\nworker");
         assert_eq!(tools.ok(one, "exec -T app ls /anonymous"), "file");
         for line in [
             "restart worker",

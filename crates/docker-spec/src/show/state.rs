@@ -41,7 +41,7 @@ impl ContainerState {
         let will_restart = matches!(
             status.state,
             ReplicaState::Dead | ReplicaState::Backoff | ReplicaState::Restarting
-        );
+        ) || status.run.as_ref().is_some_and(|run| run.is_restart_due);
         match status.engine_state {
             Some(EngineState::Created) => Self::Created,
             _ if is_lost(status) => Self::Exited,
