@@ -16,3 +16,5 @@ mod networks_volumes;
 mod see;
 #[path = "docker/story.rs"]
 mod story;
+#[path = "docker/reach.rs"]
+mod reach;

@@ -4,8 +4,9 @@
 //! certificate renewals and proxied user requests. [`Listener`] is the server, which dispatches to
 //! a [`Service`]. Start reading at `peers.rs` and `listener.rs`.
 //!
-//! There are three connections per peer, to avoid head-of-line blocking: one for consensus and
-//! pings, one for snapshots and one for user requests. Calls to a peer that is down fail
+//! There are four connections per peer, to avoid head-of-line blocking: one for consensus and
+//! pings, one for snapshots, one for other calls and one for proxied user requests.
+//! Calls to a peer that is down fail
 //! immediately; it is redialed after a short backoff, or as soon as it makes contact.
 //!
 //! This crate makes no cluster decisions: [`Service::membership`] decides which nodes are members,

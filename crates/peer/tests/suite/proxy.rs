@@ -173,3 +173,35 @@ async fn a_user_connection_is_spliced_to_the_other_node() {
     assert!(answer.starts_with("HTTP/1.1 101"), "{answer}");
     assert!(answer.ends_with("\r\n\r\nHELLO"), "{answer}");
 }
+
+#[tokio::test]
+async fn only_the_certificate_of_a_node_reaches_the_api() {
+    let cluster = Cluster::new();
+    let node = node(&cluster);
+    for role in Role::ALL.into_iter().filter(|role| !role.is_node()) {
+        let subject = smr_pki::Subject::user("kim", role).unwrap();
+        let material = cluster.material(&subject, jiff::Timestamp::now());
+        let timeouts = smr_peer::Timeouts::default();
+        let peers = crate::fixture::peers(1, &material, crate::fixture::CLUSTER, timeouts);
+        peers.set_members([(2, node.address().to_string())].into());
+        let request = Request::get("/api/engine/containers/json").body(full("")).unwrap();
+        assert!(peers.proxy(2, &kim(), request).await.is_err(), "{role}");
+    }
+}
+
+#[tokio::test]
+async fn responses_that_are_not_read_do_not_block_others() {
+    const SIZE: usize = 4 << 20;
+    let cluster = Cluster::new();
+    let node = node(&cluster);
+    let peers = ready(&cluster, &node);
+    let all = async {
+        let mut responses = Vec::new();
+        for _ in 0..10 {
+            let request = Request::put("/api/echo").body(full(vec![0; SIZE])).unwrap();
+            responses.push(peers.proxy(2, &kim(), request).await.unwrap());
+        }
+        responses.pop().unwrap().into_body().collect().await.unwrap().to_bytes().len()
+    };
+    assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(30), all).await, Ok(SIZE));
+}
