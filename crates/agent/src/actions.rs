@@ -167,6 +167,9 @@ impl Executor {
             .create(&spec, &ownership)
             .await
             .map_err(|it| volumes::creation_error(key, &spec, it))?;
+        if role == smr_engine::Role::Main {
+            crate::kept_files::restore(&self.control, engine, key, &id).await?;
+        }
         // A container that is not started at once is not inspected otherwise.
         let details = self.inspect(&id).await.as_ref().map(container_details).unwrap_or_default();
         Ok(ObservedContainer {

@@ -19,6 +19,7 @@ mod host;
 mod image_digests;
 mod image_source;
 mod infrastructure;
+mod kept_files;
 mod log_filter;
 mod monitor;
 mod network;

@@ -45,6 +45,7 @@ mod images;
 mod in_use;
 mod ingress;
 mod inventory;
+mod kept_files;
 mod lookup_impact;
 mod lookups;
 mod members;
@@ -89,6 +90,7 @@ pub use explain::ClusterView;
 pub use generation_inputs::GenerationInputs;
 pub use gitops::{PendingRequest, read_definitions};
 pub use history::KEPT_GENERATIONS;
+pub use kept_files::{KeptArchive, MAX_KEPT_FILES_BYTES};
 pub use members::RemovedMember;
 pub use network::{
     HostReservations, LeaseError, Listening, NetworkHandle, NetworkState, OverlayNetwork,

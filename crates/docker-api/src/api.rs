@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use hyper::{body::Body as _, upgrade::OnUpgrade};
+use hyper::upgrade::OnUpgrade;
 use percent_encoding::percent_decode_str;
 use smr_control::{Actor, Control, EngineRelay, RelayBody, Runtime, TUNNEL, TUNNEL_BODY_LENGTH};
 use smr_docker_spec::{ApiVersion, Query};
@@ -19,7 +19,7 @@ use crate::{
     reply::{Failure, Reply},
     request_body::RequestBody,
     route,
-    stream_end::{Ended, HandlesEnd, until_ended},
+    stream_end::{Ended, HandlesEnd, is_long, until_ended},
     unsupported,
 };
 
@@ -79,8 +79,7 @@ impl DockerApi {
         }
         tracing::debug!(%method, path = uri.path(), status = status.as_u16(), "answered");
         record_metrics(method.as_str(), uri.path(), status, start.elapsed());
-        let is_stream = response.body().size_hint().exact().is_none();
-        if is_stream && response.extensions().get::<HandlesEnd>().is_none() {
+        if is_long(response.body()) && response.extensions().get::<HandlesEnd>().is_none() {
             response = response.map(|body| until_ended(body, ended));
         }
         *response.version_mut() = http::Version::HTTP_11;

@@ -21,6 +21,7 @@ mod images;
 mod inspect;
 mod lifecycle;
 mod networks;
+mod put_files;
 mod relay;
 mod reply;
 mod request_body;

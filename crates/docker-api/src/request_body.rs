@@ -16,7 +16,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, SizeHint};
 use smr_control::{RelayBody, RelayError};
 
-use crate::stream_end::{Ended, until_ended};
+use crate::stream_end::{Ended, is_long, until_ended};
 
 /// The maximum time to spend on discarding.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ pub(crate) struct RequestBody {
 
 impl RequestBody {
     pub(crate) fn new(mut body: RelayBody, headers: &HeaderMap, ended: &Ended) -> Self {
-        if body.size_hint().exact().is_none() {
+        if is_long(&body) {
             body = until_ended(body, ended.clone());
         }
         Self { body: Arc::new(Mutex::new(body)), has_expect: headers.contains_key(header::EXPECT) }

@@ -11,6 +11,7 @@ use smr_docker_spec::ApiVersion;
 use crate::{
     call::{Call, read_body},
     container::Container,
+    put_files::put_files,
     relay::Format,
     reply::{Failure, Reply},
     route::{Route, route},
@@ -28,7 +29,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route!(GET "/containers/{}/export", Operator, export),
     route!(GET "/containers/{}/archive", Operator, archive),
     route!(HEAD "/containers/{}/archive", Operator, archive),
-    route!(PUT "/containers/{}/archive", Operator, archive),
+    route!(PUT "/containers/{}/archive", Operator, put_files),
 ];
 
 /// The first version whose content type tells whether a stream is multiplexed.

@@ -100,6 +100,7 @@ impl Control {
             let tokens = keyspace::restarts_of(&key.group, &key.name);
             ops.push(Op::delete_range(KeyRange::prefix(tokens)));
             ops.push(Op::delete_range(KeyRange::prefix(keyspace::history_of(key))));
+            ops.push(Op::delete_range(KeyRange::prefix(crate::kept_files::prefix(key))));
             ops.push(Op::delete(keyspace::rollout(&key.group, &key.name)));
             ops.push(Op::delete(keyspace::stop(&key.group, &key.name)));
             ops.push(Op::delete_range(KeyRange::prefix(keyspace::runs_of(&key.group, &key.name))));

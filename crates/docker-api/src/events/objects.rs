@@ -241,10 +241,7 @@ async fn removal(control: Control, replica: ReplicaKey) {
 fn resource_event(object: Arc<DecryptedObject>, action: &str) -> Option<Event> {
     if let Spec::Volume(spec) = &object.definition.spec {
         let meta = &object.definition.meta;
-        let name = match spec.engine_name.as_str() {
-            "" => format!("{}-{}", meta.group, meta.name),
-            name => name.to_owned(),
-        };
+        let name = spec.name_on_engine(&meta.group, &meta.name);
         let driver = if spec.driver.is_empty() { "local" } else { &spec.driver };
         return Some(event("volume", action, name, [("driver".into(), driver.into())].into()));
     }
