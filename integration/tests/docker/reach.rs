@@ -98,7 +98,8 @@ impl<'a> User<'a> {
     fn create(node: &'a Client, role: &str) -> Self {
         let created = node
             .program("smr")
-            .args(["user", "create", role, "--role", role, "--save", "--data-dir", "data"])
+            .args(["user", "create", role, "--role", role, "--save", "--data-dir"])
+            .arg(node.dir().join("data"))
             .output()
             .unwrap();
         assert!(created.status.success(), "{created:?}");
@@ -328,7 +329,7 @@ fn streams_end_or_continue_when_a_node_is_lost() {
                 .unwrap()
                 .success()
         );
-        if is_cut { rig.heal() } else { cluster.node(holder).restart() }.unwrap();
+        if is_cut { rig.join(holder) } else { cluster.node(holder).restart() }.unwrap();
         cluster.wait_ready().unwrap();
         let shown = events.shows(&format!("exec_start: true {missed}"));
         assert_eq!(shown.matches("exec_start: sh -c echo without-leader").count(), 1, "{shown}");
@@ -345,4 +346,45 @@ fn streams_end_or_continue_when_a_node_is_lost() {
         assert_eq!(stream.exit_code(), Some(1));
         stream.shows("the node is stopping");
     }
+}
+
+#[test]
+fn files_put_before_the_first_start_follow_a_container_or_tie_it_to_its_node() {
+    let Some(rig) = Rig::require(3) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    let node = &cluster[1];
+    let events =
+        Background::docker(node, &["events", "--since", "1", "--filter", "container=small"]);
+    let mut attached = Vec::new();
+    for (name, content) in [("small", SECRET.to_owned()), ("large", "x".repeat(2 << 20))] {
+        let create = ["create", "--name", name, "--stop-signal=KILL", "-e", "constraint:node==~n3"];
+        let command = ["busybox", "sh", "-c", "echo out; exec sleep 600"];
+        node.docker_ok(&[&create[..], &command].concat()).unwrap();
+        node.docker_ok(&["cp", &node.file(name, &content).unwrap(), &format!("{name}:/config")])
+            .unwrap();
+        attached.push(Background::docker(node, &["start", "--attach", name]));
+    }
+    for stream in &attached {
+        stream.shows("out");
+    }
+    let node_of = |name| node.docker_ok(&["inspect", "--format", "{{.Node.Name}}", name]).unwrap();
+    assert_eq!((node_of("small").as_str(), node_of("large").as_str()), ("n3", "n3"));
+
+    rig.cut(3).unwrap();
+    for stream in &mut attached {
+        assert_ne!(stream.exit_code(), Some(0));
+    }
+    let moved = wait("the file on another node", 2 * LIMIT, || {
+        node.docker_ok(&["exec", "small", "cat", "/config"]).map_err(|error| error.to_string())
+    });
+    assert_eq!(moved.unwrap(), SECRET);
+    assert_eq!(node_of("large"), "n3");
+
+    node.docker_ok(&["rm", "--force", "small"]).unwrap();
+    let shown = events.shows("container destroy");
+    let actions = shown.lines().filter_map(|line| line.split(' ').nth(2));
+    let actions: Vec<_> =
+        actions.filter(|it| ["create", "start", "die", "destroy"].contains(it)).collect();
+    assert_eq!(actions, ["create", "start", "start", "die", "destroy"], "{shown}");
 }

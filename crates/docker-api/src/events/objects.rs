@@ -13,7 +13,7 @@ use std::{
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use jiff::Timestamp;
 use smr_control::{Change, Control, DecryptedObject, Reflector, keyspace};
-use smr_docker_spec::{event::Event, identity::docker_id, show::RequestSummary};
+use smr_docker_spec::{event::Event, identity::docker_id, network::CLUSTER, show::RequestSummary};
 use smr_model::{Health, Kind, ObjectKey, ReplicaKey, Spec};
 use smr_state::{EventKind, KeyRange, KeyValue};
 use tokio::sync::{Notify, broadcast};
@@ -245,7 +245,9 @@ fn resource_event(object: Arc<DecryptedObject>, action: &str) -> Option<Event> {
         let driver = if spec.driver.is_empty() { "local" } else { &spec.driver };
         return Some(event("volume", action, name, [("driver".into(), driver.into())].into()));
     }
-    let Network { id, name, details, .. } = Network::from_object(&object)?;
+    // Clients know the cluster's default network as the predefined `bridge`.
+    let network = Network::from_object(&object).filter(|it| it.reference.name != CLUSTER);
+    let Network { id, name, details, .. } = network?;
     let attributes = [("name".into(), name), ("type".into(), details.driver)];
     Some(event("network", action, id, attributes.into()))
 }
