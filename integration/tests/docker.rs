@@ -1,20 +1,20 @@
 //! The unmodified `docker` command runs the cluster.
 
-#[path = "docker/compose.rs"]
-mod compose;
-#[path = "docker/create.rs"]
-mod create;
 #[path = "docker/cases.rs"]
 mod cases;
 #[path = "docker/clients.rs"]
 mod clients;
+#[path = "docker/compose.rs"]
+mod compose;
+#[path = "docker/create.rs"]
+mod create;
 #[path = "docker/images.rs"]
 mod images;
 #[path = "docker/networks_volumes.rs"]
 mod networks_volumes;
+#[path = "docker/reach.rs"]
+mod reach;
 #[path = "docker/see.rs"]
 mod see;
 #[path = "docker/story.rs"]
 mod story;
-#[path = "docker/reach.rs"]
-mod reach;
