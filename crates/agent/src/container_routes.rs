@@ -37,6 +37,9 @@ pub trait RouteInstaller: Send + Sync {
     /// Installs routes idempotently. Returns one result per route, in order.
     async fn ensure(&self, routes: Vec<RequiredRoute>) -> Vec<Result<(), String>>;
 
+    /// Removes routes, as far as they exist.
+    async fn remove(&self, _routes: Vec<RequiredRoute>) {}
+
     /// Replaces the list of current route problems, one message each.
     fn set_problems(&self, problems: Vec<String>);
 }
@@ -70,6 +73,15 @@ impl ContainerRoutes {
     /// Installs the routes of a newly started container.
     pub(crate) async fn started(&self, container: &Container) {
         self.ensure(std::slice::from_ref(container)).await;
+    }
+
+    /// Removes the routes of a container that is about to join a network. The engine refuses an
+    /// address that an existing route covers, and the route of `cluster` covers all overlay networks.
+    pub(crate) async fn suspend(&self, container: &Container) {
+        let routes = ways(container, &self.network.borrow());
+        if let Some(installer) = self.interior.as_ref().filter(|_| !routes.is_empty()) {
+            installer.remove(routes).await;
+        }
     }
 
     /// Reinstalls, in the background, the routes of a container that another client may have

@@ -69,12 +69,25 @@ pub enum ContainerRouteError {
 
 /// Adds or replaces routes inside containers. Returns one result per route, in order.
 pub async fn ensure(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRouteError>> {
+    set_all(routes, true).await
+}
+
+/// Removes routes that [`ensure`] added. Returns one result per route, in order.
+pub async fn remove(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRouteError>> {
+    set_all(routes, false).await
+}
+
+async fn set_all(
+    routes: Vec<ContainerRoute>,
+    is_wanted: bool,
+) -> Vec<Result<(), ContainerRouteError>> {
     let processes: Vec<u32> = routes.iter().map(|route| route.process).collect();
     let (sender, receiver) = tokio::sync::oneshot::channel();
     // Use a dedicated thread: one that has switched network namespaces cannot be reused.
     let thread = std::thread::Builder::new().name("inside".to_owned());
     let started = thread.spawn(move || {
-        let _ = sender.send(routes.iter().map(add_in_namespace).collect());
+        let _ =
+            sender.send(routes.iter().map(|route| set_in_namespace(route, is_wanted)).collect());
     });
     let outcomes = match started {
         Ok(_) => receiver.await.map_err(|_| io::ErrorKind::Other),
@@ -92,8 +105,8 @@ pub async fn own_addresses() -> Result<BTreeSet<IpAddr>, ContainerRouteError> {
     Ok(found.into_iter().map(|(_, net)| net.addr()).collect())
 }
 
-/// Moves the calling thread into the container's network namespace and adds the route.
-fn add_in_namespace(route: &ContainerRoute) -> Result<(), ContainerRouteError> {
+/// Moves the calling thread into the container's network namespace and adds or removes the route.
+fn set_in_namespace(route: &ContainerRoute, is_wanted: bool) -> Result<(), ContainerRouteError> {
     let runtime = || -> io::Result<tokio::runtime::Runtime> {
         let network = File::open(format!("/proc/{}/ns/net", route.process))?;
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -101,7 +114,7 @@ fn add_in_namespace(route: &ContainerRoute) -> Result<(), ContainerRouteError> {
     };
     let runtime = runtime()
         .map_err(|source| ContainerRouteError::Enter { process: route.process, source })?;
-    runtime.block_on(with_netlink(async |kernel| add(&kernel, route).await))
+    runtime.block_on(with_netlink(async |kernel| set(&kernel, route, is_wanted).await))
 }
 
 /// Runs `work` with a netlink socket, which stays bound to the calling thread's current network
@@ -118,7 +131,11 @@ async fn with_netlink<T>(
     done
 }
 
-async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRouteError> {
+async fn set(
+    kernel: &Handle,
+    route: &ContainerRoute,
+    is_wanted: bool,
+) -> Result<(), ContainerRouteError> {
     let ContainerRoute { process, address, range, gateway } = *route;
     // Stream the list: a container can give itself any number of addresses.
     let listed = kernel.address().get().execute();
@@ -143,6 +160,10 @@ async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRou
         .output_interface(link)
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .build();
+    if !is_wanted {
+        let action = format!("remove route `{range}` for process `{process}`");
+        return kernel.route().del(message).execute().await.map_err(|it| netlink_error(action, it));
+    }
     let added = kernel.route().add(message).replace().execute().await;
     added.map_err(|error| {
         netlink_error(format!("add route `{range}` for process `{process}`"), error)

@@ -98,6 +98,12 @@ impl ControlLoop {
             if let Some(drain) = drain {
                 drain.wait().await;
             }
+            if let Action::Update { id, spec: Some(spec), .. } = &action
+                && let Some(container) = executor.inspect(id).await
+                && spec.networks.iter().any(|it| !container.addresses.contains_key(&it.network))
+            {
+                routes.suspend(&container).await;
+            }
             let report = |progress: PullProgress| {
                 let (key, progress) = (key.clone(), progress.to_string());
                 let _ = messages.send(Message::PullProgress { key, progress });
@@ -116,8 +122,8 @@ impl ControlLoop {
                     message: "no longer needed".to_owned(),
                 }),
             };
-            if let (Some(id), Outcome::Started | Outcome::Resumed(_) | Outcome::Done) =
-                (started, &outcome)
+            let is_started = matches!(outcome, Outcome::Started | Outcome::Resumed(_));
+            if let Some(id) = started.filter(|_| is_started || kind == ActionKind::Update)
                 && let Some(container) = executor.inspect(&id).await
             {
                 // Install the routes before the container's address is published.

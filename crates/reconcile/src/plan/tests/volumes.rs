@@ -110,9 +110,9 @@ fn the_location_of_a_running_container_is_recorded_without_a_restart() {
 #[test]
 fn an_image_volume_passes_to_the_next_container_and_is_removed_with_the_object() {
     let mut image_only = rendered("db");
-    image_only.main.name = "shop-db-1".to_owned();
-    let name = image_volume("shop-db-1", "/data");
-    assert_eq!(name, "shop-db-1.data");
+    image_only.main.name = "Renamed".to_owned();
+    let name = image_volume("shop-web-1", "/data");
+    assert_eq!(name, "shop-web-1.data");
     let mut story = Story::new(image_only);
     let create = story.plan().action.unwrap();
     // The engine driver mounts image-declared volumes.
