@@ -10,6 +10,8 @@ mod compose;
 mod create;
 #[path = "docker/images.rs"]
 mod images;
+#[path = "docker/life.rs"]
+mod life;
 #[path = "docker/networks_volumes.rs"]
 mod networks_volumes;
 #[path = "docker/reach.rs"]

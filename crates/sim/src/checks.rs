@@ -204,6 +204,11 @@ impl World {
             ReplicaKey::new(&name.0, &name.1, 0)..=ReplicaKey::new(&name.0, &name.1, u32::MAX);
         for (key, (it, _)) in mirror.assignments.range(range) {
             let Some(id) = it.node else { continue };
+            // A start that a user requested is not retried.
+            let status = mirror.statuses.get(key).and_then(|by_node| by_node.get(&id));
+            if status.is_some_and(|(it, _)| it.run.iter().any(|run| !run.start_error.is_empty())) {
+                continue;
+            }
             if !members.contains(&id) {
                 return fail(format!("{key} is assigned to n{id}, which is not a member"));
             }
@@ -221,7 +226,6 @@ impl World {
                     "expected one container of {key} on n{id}, found {running:?}"
                 ));
             }
-            let status = mirror.statuses.get(key).and_then(|by_node| by_node.get(&id));
             if !status.is_some_and(|(it2, _)| it2.ready && it2.generation == it.generation) {
                 return fail(format!("the status of {key} on n{id} is incorrect: {status:?}"));
             }
@@ -243,8 +247,9 @@ impl World {
         }
         for (key, by_node) in &mirror.statuses {
             let assigned = mirror.assignments.get(key).and_then(|(it, _)| it.node);
-            for id in by_node.keys() {
-                if assigned != Some(*id) && !may_stay(key, mirror) {
+            for (id, (status, _)) in by_node {
+                let is_left_behind = is_kept(key, mirror) && status.state.is_inactive();
+                if assigned != Some(*id) && !may_stay(key, mirror) && !is_left_behind {
                     let it = mirror.assignments.get(key).map(|(it, _)| it);
                     return fail(format!(
                         "n{id} has a status for {key}, which is not assigned to it: {it:?}"
@@ -257,7 +262,8 @@ impl World {
                 let Some(labels) = &container.labels else { continue };
                 let key = &labels.replica;
                 let assigned = mirror.assignments.get(key).and_then(|(it, _)| it.node);
-                if assigned != Some(node.id) && !may_stay(key, mirror) {
+                let is_left_behind = is_kept(key, mirror) && !container.observed.is_running();
+                if assigned != Some(node.id) && !may_stay(key, mirror) && !is_left_behind {
                     let id = node.id;
                     return fail(format!(
                         "n{id} has a container of {key}, which is not assigned to it"
@@ -285,4 +291,10 @@ fn may_stay(key: &ReplicaKey, mirror: &Mirror) -> bool {
     };
     let wanted = mirror.object_at(&key.object(), &it.uid, it.generation).and_then(Object::spec);
     wanted.is_some_and(|it| it.image != "app")
+}
+
+/// Returns whether a replica exists and keeps its containers, also on nodes that it has left.
+fn is_kept(key: &ReplicaKey, mirror: &Mirror) -> bool {
+    let spec = mirror.objects.get(&key.object()).and_then(Object::spec);
+    spec.is_some_and(|spec| spec.keep_container) && mirror.assignments.contains_key(key)
 }

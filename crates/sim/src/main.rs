@@ -11,7 +11,7 @@ use std::{process::ExitCode, time::Instant};
 use smr_sim::{Bug, Options, run};
 
 const HELP: &str = "\
-smr-sim [--seeds N] [--steps M] [--seed S] [--nodes K] [--trace] [--calm] [--bug NAME]
+smr-sim [--seeds N] [--steps M] [--seed S] [--nodes K] [--trace] [--calm] [--kept] [--bug NAME]
 
 Simulates seeds 0 to N-1 (or from S on) for M steps each; stops at the first failure and prints its trace.
 --trace prints the full trace of one seed. --bug injects a known bug.";
@@ -33,6 +33,7 @@ fn parse() -> Option<Arguments> {
             "--seed" => arguments.first = words.next()?.parse().ok()?,
             "--nodes" => arguments.options.nodes = Some(words.next()?.parse().ok()?),
             "--trace" => arguments.options.trace = true,
+            "--kept" => arguments.options.kept = true,
             "--calm" => arguments.options.calm = true,
             "--bug" => {
                 let name = words.next()?;

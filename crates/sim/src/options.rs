@@ -15,6 +15,8 @@ pub struct Options {
     pub trace: bool,
     /// Whether to disable injected faults. Containers still crash.
     pub calm: bool,
+    /// Whether half of the definitions keep their containers.
+    pub kept: bool,
     /// A bug to inject.
     pub bug: Option<Bug>,
 }

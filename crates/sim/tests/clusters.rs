@@ -63,6 +63,12 @@ fn clusters_without_faults_reach_the_desired_state() {
 }
 
 #[test]
+fn clusters_with_kept_containers_keep_their_invariants() {
+    let options = |seed| Options { seed, steps: 300, kept: true, ..Options::default() };
+    (200..212).map(options).map(run).for_each(holds);
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     let options = || Options { seed: 7, steps: 150, trace: true, ..Options::default() };
     let (one, other) = (run(options()), run(options()));

@@ -12,6 +12,7 @@ mod failures;
 mod images;
 mod infrastructure;
 mod inventory;
+mod kept;
 mod lifecycle;
 mod moves;
 mod overlays;

@@ -276,3 +276,24 @@ async fn a_replica_on_a_down_node_does_not_satisfy_dependencies() {
     pair.health(2, Health::Ready).await;
     pair.until_only_on(&web(), 1).await;
 }
+
+#[tokio::test]
+async fn a_kept_container_stays_behind_stopped_until_its_object_is_removed() {
+    let pair = Pair::start().await;
+    let key = ReplicaKey::new("shop", "web", 1);
+    pair.apply(&containers("web", "1", 1, "keepContainer: true"), |_| 1).await;
+    pair.until_only_on(&key, 1).await;
+    let first = pair.one.id("shop-web-1");
+    for node in [2, 1] {
+        pair.assign(|_| node).await;
+        let is_in = |node, state| pair.status(&key, node).is_some_and(|it| it.state == state);
+        let has_moved =
+            |_: &_| is_in(node, ReplicaState::Running) && is_in(3 - node, ReplicaState::Stopped);
+        pair.one.until("it has moved", has_moved).await;
+        let runs = [&pair.one, &pair.two]
+            .map(|it| it.engine.container("shop-web-1").unwrap().is_running());
+        assert_eq!((runs, pair.one.id("shop-web-1")), ([node == 1, node == 2], first.clone()));
+    }
+    pair.one.remove(smr_model::Kind::Containers, "shop", "web").await;
+    pair.two.until_engine("the old container is removed", |it| it.names().is_empty()).await;
+}

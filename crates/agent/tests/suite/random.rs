@@ -27,12 +27,13 @@ fn object(numbers: &mut Numbers) -> String {
     let name = NAMES[numbers.below(4) as usize];
     let tag = ["1", "2"][numbers.below(2) as usize];
     let replicas = 1 + numbers.below(4) as u32;
-    let spec = match numbers.below(5) {
+    let spec = match numbers.below(7) {
         0 => "envs: ['V=(( lookup \"secret/shop/s:key\" ))']".to_owned(),
         1 => "envs: ['V=(( lookup \"configuration/shop/c:key\" ))']".to_owned(),
         // Depend only on an earlier name, to avoid cycles.
         2 if name != "a" => "dependencies: [{group: shop, name: a, timeout: 100ms}]".to_owned(),
         3 => "stopTimeout: 100ms\nlabels: {x: '(( .index ))'}".to_owned(),
+        4 | 5 => format!("keepContainer: true\npidsLimit: {}", 10 + numbers.below(3)),
         _ => String::new(),
     };
     containers(name, tag, replicas, &spec)
@@ -113,7 +114,11 @@ async fn wanted(node: &Node) -> BTreeMap<String, String> {
         for index in 1..=spec.replica_count() {
             let replica = ReplicaKey::new(&key.group, &key.name, index);
             let (rendered, _) = render(&replica, definition, &objects, &facts, updated[key]);
-            let rendered = rendered.unwrap_or_else(|reason| panic!("{reason:?}"));
+            let mut rendered = rendered.unwrap_or_else(|reason| panic!("{reason:?}"));
+            if spec.keep_container {
+                rendered.main = smr_reconcile::fixed_part(&rendered.main);
+                rendered.main.labels.insert("restart of all".to_owned(), "kept".to_owned());
+            }
             wanted.insert(replica.generated_name(), node.control.fingerprint(&rendered.main));
         }
     }

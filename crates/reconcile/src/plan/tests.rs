@@ -6,6 +6,7 @@ use smr_model::{EngineSpec, ImageState, ReplicaKey, ReplicaStatus, spec::UpdateO
 
 mod delays;
 mod histories;
+mod kept;
 mod readiness;
 mod replace;
 mod stop;

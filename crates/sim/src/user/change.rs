@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use smr_model::{
     Availability, DEFAULT_PREFIX, Definition, GoDuration, Kind, Member, Meta, NodeRole,
-    NodeSettings, ObjectKey, ReplicaKey, RolloutState, Spec,
+    NodeSettings, ObjectKey, ReplicaKey, RolloutState, RunState, Spec,
     spec::{
         ContainersSpec, FailureAction, Placement, Port, Probe, Strategy, UpdateOrder, UpdatePolicy,
         Volume, VolumeType,
@@ -62,6 +62,7 @@ impl World {
         match random.below(100) {
             0..20 => {
                 let mut spec = spec(random);
+                spec.keep_container = self.options.kept && random.chance(500);
                 self.clients.expose_at_random(&mut spec);
                 Change::Apply(name, Box::new(spec))
             }
@@ -267,9 +268,14 @@ impl Change {
             }
             Self::Restart(name, index) => {
                 let key = ReplicaKey::new(GROUP, *name, *index);
-                stored(name)?;
+                let is_kept = stored(name)?.spec()?.keep_container;
                 mirror.assignments.get(&key)?;
                 let txn = Txn::new().when(Compare::exists(keyspace::object(&object(name))));
+                if is_kept {
+                    // Any higher number requests a start.
+                    let state = RunState { starts: now, ..RunState::default() };
+                    return Some(txn.then(Op::put(keyspace::run(&key), json(&state))));
+                }
                 Some(txn.then(Op::put(keyspace::restart(&key), format!("token {now}"))))
             }
         }
@@ -283,6 +289,7 @@ fn delete(name: &str, seen: u64) -> Txn {
         .when(unchanged(path.clone(), seen))
         .then(Op::delete(path))
         .then(Op::delete_range(KeyRange::prefix(keyspace::restarts_of(GROUP, name))))
+        .then(Op::delete_range(KeyRange::prefix(keyspace::runs_of(GROUP, name))))
         .then(Op::delete_range(KeyRange::prefix(keyspace::history_of(&key))))
         .then(Op::delete(keyspace::rollout(GROUP, name)))
 }
