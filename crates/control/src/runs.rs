@@ -201,7 +201,10 @@ impl Control {
                 }
             }
             let declared = after.volumes.iter_mut().filter(|it| it.kind == VolumeOrigin::Image);
-            declared.filter(|_| !with_volumes).for_each(|it| it.kind = VolumeOrigin::Volume);
+            // A volume that the client named is never removed, whatever its name looks like.
+            let is_named = |name: &str| request.is_some_and(|request| request.contains(name));
+            let kept = declared.filter(|it| !with_volumes || is_named(&it.source));
+            kept.for_each(|it| it.kind = VolumeOrigin::Volume);
             // A record of a bind mount describes no volume, and the id is never used again.
             after.volumes.retain(|volume| volume.kind != VolumeOrigin::Bind || request.is_none());
             if after != before {

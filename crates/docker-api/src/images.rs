@@ -64,7 +64,7 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
 async fn history(call: Call, _: RelayBody) -> Reply {
     let (catalog, image) = call.named_image().await?;
     let steps = call.ask_holder(&catalog, &image, "history").await?;
-    Ok(json(StatusCode::OK, &catalog.history(&image, steps)))
+    Ok(json(StatusCode::OK, &catalog.history(&image, steps, call.actor.role.may_change())))
 }
 
 impl Call {

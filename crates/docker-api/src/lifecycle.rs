@@ -14,8 +14,9 @@ use http::{Method, StatusCode};
 use smr_control::RelayBody;
 use smr_docker_spec::lifecycle::{SIGKILL, ends_container, signal_number, stop_options};
 use smr_model::{
-    EngineState, Reason, ReplicaState, ReplicaStatus, RunRequest, RunStatus, StopOptions,
-    spec::RestartPolicy,
+    Availability, EngineState, Reason, ReplicaState, ReplicaStatus, RunRequest, RunStatus,
+    StopOptions,
+    spec::{Reschedule, RestartPolicy},
 };
 
 use self::follower::{Follower, Interruption};
@@ -182,6 +183,25 @@ impl Call {
         answer.map(drop).map_err(rename)
     }
 
+    /// Refuses to start a container that a drain would move at once. Its command would be
+    /// interrupted, and run again on the next node without its files.
+    fn check_not_drained(&self, container: &Container) -> Result<(), Failure> {
+        let (name, node) = (&container.name, &container.status.node);
+        let is_drained =
+            self.control().node_view(node).is_ok_and(|it| it.availability == Availability::Drain);
+        let is_at_rest = matches!(
+            container.status.engine_state,
+            Some(EngineState::Created | EngineState::Exited)
+        );
+        if is_drained && is_at_rest && container.spec().reschedule != Reschedule::Never {
+            return Err(Failure::conflict(format!(
+                "cannot start container {name}: its node `{node}` is drained; run `smrctl node uncordon {node}`, or \
+                 create a new container"
+            )));
+        }
+        Ok(())
+    }
+
     async fn start_kept(
         &self,
         container: &Container,
@@ -193,6 +213,7 @@ impl Call {
         if let Some(loss) = follower.loss() {
             return Err(loss.failure("start", container));
         }
+        self.check_not_drained(container)?;
         let state = self.control().request_run(key, &request, &self.actor).await?;
         let is_handled = |run: &RunStatus| run.starts >= Some(state.starts);
         if container.status.run.as_ref().is_some_and(is_handled) {

@@ -240,7 +240,8 @@ impl VolumeLocations {
 fn is_image_volume(mount: &Mount, container: &str) -> bool {
     let is_anonymous =
         mount.source.len() == 64 && mount.source.chars().all(|c| c.is_ascii_hexdigit());
-    is_anonymous || mount.source == image_volume(container, &mount.target)
+    // An image cannot declare a read-only volume, so a user has mounted this one by name.
+    (is_anonymous && !mount.read_only) || mount.source == image_volume(container, &mount.target)
 }
 
 /// Returns the mount source as engines report it, without a trailing slash.

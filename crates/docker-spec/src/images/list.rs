@@ -124,7 +124,7 @@ impl Catalog {
         json["Id"] = json!(image.id);
         json["RepoTags"] = json!(image.tags);
         json["RepoDigests"] = json!(self.repo_digests(image));
-        // A commit stores the variables of its container, which viewers may not see.
+        // A commit stores the variables and the command of its container, which viewers may not see.
         for field in ["Config", "ContainerConfig"] {
             let Some(config) = json.get_mut(field) else { continue };
             hide_cleared_labels(config);
@@ -134,14 +134,26 @@ impl Catalog {
                     variable.as_str().and_then(|it| it.split('=').next()).unwrap_or_default();
                 *variable = format!("{name}={MASK}").into();
             }
+            for command in ["/Cmd", "/Entrypoint", "/Healthcheck/Test"] {
+                let words = config.pointer_mut(command).and_then(Value::as_array_mut);
+                words
+                    .into_iter()
+                    .flatten()
+                    .filter(|_| !shows_values)
+                    .for_each(|it| *it = MASK.into());
+            }
         }
         json
     }
 
     /// Gives the steps in an engine's history of an image the ids and tags that they have in the
     /// cluster.
-    pub fn history(&self, image: &Image, mut steps: Value) -> Value {
+    pub fn history(&self, image: &Image, mut steps: Value, shows_values: bool) -> Value {
         for (index, step) in steps.as_array_mut().into_iter().flatten().enumerate() {
+            // The command of a step includes variables and build arguments.
+            if let Some(command) = step.get_mut("CreatedBy").filter(|_| !shows_values) {
+                *command = MASK.into();
+            }
             let id = step["Id"].as_str().unwrap_or_default();
             let parent = || self.images().iter().find(|other| self.has_digest(other, id));
             let known = if index == 0 { Some(image) } else { parent() };

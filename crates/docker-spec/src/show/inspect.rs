@@ -279,6 +279,14 @@ fn adjust_host_config(view: &ContainerView<'_>, config: &mut Value, sent: &Value
         );
     }
     set(config, fields);
+    // The options of a volume driver may contain a password.
+    let mounts = config.get_mut("Mounts").and_then(Value::as_array_mut).filter(|_| view.is_masked);
+    for mount in mounts.into_iter().flatten() {
+        let options = mount.pointer_mut("/VolumeOptions/DriverConfig/Options");
+        let values =
+            options.and_then(Value::as_object_mut).into_iter().flat_map(|it| it.values_mut());
+        values.for_each(|value| *value = MASK.into());
+    }
 }
 
 fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_reported: bool) {
