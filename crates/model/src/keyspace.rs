@@ -14,6 +14,7 @@
 //! | `/smr/restart/<group>/<name>/<index>` | token of the last restart request | users |
 //! | `/smr/replica-stop/<group>/<name>` | `StoppedReplicas`: replicas stopped by `smrctl stop` | users |
 //! | `/smr/run/<group>/<name>/<index>` | `RunState`: requested starts and stops of a kept container | users |
+//! | `/smr/put/<group>/<name>/<number>` | encrypted archives that a Docker client put into a container before its first start | users |
 //! | `/smr/replica/<group>/<name>/<index>` | `Assignment`: node or reason, generation | leader |
 //! | `/smr/rollout/<group>/<name>` | `Rollout`: from, to, state, updated replicas | leader; users by compare-and-set |
 //! | `/smr/service-address/<group>/<name>` | `ServiceAddresses`: the virtual address of an object in each of its networks; only for `endpoint: vip` | apply; leader |
@@ -34,6 +35,7 @@
 //! | `/smr/inventory/<id>` | `Inventory`: networks and volumes that are missing on a node or differ from their definitions | agent of that node |
 //! | `/smr/volumes/<id>` | `NodeVolumes`: the named volumes of a node's engine, and results of volume searches | agent of that node; `volume forget` marks volumes to ignore |
 //! | `/smr/image/<name>` | `PushedImage`: the image behind a tag that was pushed to the cluster | image push |
+//! | `/smr/pulled-image/<name>` | `PushedImage`: the image behind a tag that `docker pull` fetched | Docker clients |
 //! | `/smr/node-settings/<id>`, `/smr/cluster/settings` | availability, labels; voters, rebalance, down_after | administrators |
 //! | `/smr/token/<id>`, `/smr/certificate/<serial>`, `/smr/revoked/<serial>` | join tokens (without their keys), issued and revoked certificates | administrators, join, nodes |
 //! | `/smr/site/<host>` | the certificate of a route's host, the order in progress with its challenge, and past attempts; keys are encrypted | leader |
