@@ -18,6 +18,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_model::ObjectRef;
+use smr_wire::Code;
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::{DONE, Outcome, replica::resolve_replica};
@@ -100,6 +101,15 @@ async fn upload(
         match put(path, stream::iter([Ok(Bytes::from_static(&[0; 1024]))]).boxed()).await {
             Ok(()) if names_contents(&local.to_string_lossy()) => name = ".".into(),
             Ok(()) => name = local.file_name().unwrap_or_default().into(),
+            // After any other error it may still be a directory, whose files must not be replaced.
+            Err(error)
+                if !matches!(
+                    error.code(),
+                    Some(Code::NotFound | Code::BadRequest | Code::Conflict)
+                ) =>
+            {
+                return Err(error.into());
+            }
             Err(error) if path.ends_with('/') && !metadata.is_dir() => return Err(error.into()),
             Err(error) => {
                 let path = Path::new(path);

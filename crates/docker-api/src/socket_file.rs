@@ -5,7 +5,8 @@ use std::{
     fs::{self, DirBuilder, Permissions},
     io,
     os::unix::fs::{
-        DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _, chown,
+        DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _,
+        PermissionsExt as _, chown,
     },
     path::{Path, PathBuf},
 };
@@ -34,7 +35,10 @@ impl SocketFile {
             fs::set_permissions(directory, Permissions::from_mode(0o755))?;
         }
         // Two nodes that start at once must not take each other's socket for a stale one.
-        let lock = fs::File::open(directory)?;
+        // Any user could lock the directory, so the lock is a private file.
+        let mut lock = fs::File::options();
+        let lock =
+            lock.create(true).append(true).mode(0o600).open(path.with_added_extension("lock"))?;
         lock.try_lock().map_err(io::Error::from)?;
         let address = SockAddr::unix(path)?;
         if is_stale(path, &address)? {
@@ -62,7 +66,10 @@ impl SocketFile {
     pub fn group_id(name: &str, engine_socket: &Path) -> io::Result<Option<u32>> {
         if name.is_empty() {
             let socket = fs::metadata(engine_socket).ok();
-            return Ok(socket.filter(|it| it.mode() & 0o020 != 0).map(|it| it.gid()));
+            // The users of a rootless engine are not root on the node, and must not become it.
+            return Ok(socket
+                .filter(|it| it.uid() == 0 && it.mode() & 0o020 != 0)
+                .map(|it| it.gid()));
         }
         if let Ok(id) = name.parse() {
             return Ok(Some(id));

@@ -21,6 +21,14 @@ pub fn container_key(id: &str) -> ObjectKey {
     ObjectKey::new(Kind::Containers, GROUP, format!("c{}", short_id(id)))
 }
 
+/// Returns whether a key has the form of [`container_key`]. A Compose project may have the same group.
+pub fn is_container_key(key: &ObjectKey) -> bool {
+    let digits = key.name.strip_prefix('c').unwrap_or_default();
+    key.group == GROUP
+        && digits.len() == SHORT_ID
+        && digits.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
 /// Returns the id of an object that a Docker client created, or `None` for any other object.
 pub fn docker_id(definition: &Definition) -> Option<&str> {
     let id = definition.meta.annotations.get(annotations::DOCKER_ID)?;

@@ -6,13 +6,13 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use smr_model::{
     Definition, NodeVolumes, ObjectKey, ReplicaKey, ReplicaVolumes, Spec, VolumeOrigin,
-    docker_names::{self, GROUP},
+    docker_names,
     spec::{VolumeSpec, VolumeType},
 };
 
 use crate::{
     Filters, InvalidRequest,
-    identity::{docker_id, is_full_id},
+    identity::{docker_id, is_container_key, is_full_id},
     resource,
 };
 
@@ -107,7 +107,7 @@ pub fn collect(
             // `docker rm` records the volumes that it leaves behind as ordinary ones.
             volume.is_image_declared |= located.kind == VolumeOrigin::Image
                 || located.source.starts_with(&format!("{}.", replica.generated_name()));
-            volume.has_replica_data |= replica.group != GROUP;
+            volume.has_replica_data |= !is_container_key(&replica.object());
             volume.users.extend(existing.get(&replica.object()).cloned());
         }
     }
@@ -189,11 +189,11 @@ mod tests {
             let (source, since) = (source.to_owned(), Timestamp::UNIX_EPOCH);
             let (mount_point, name) = ("/a".to_owned(), String::new());
             let volumes = vec![LocatedVolume { kind, source, mount_point, name, node: 2, since }];
-            (ReplicaKey::new(group, "gone", 1), ReplicaVolumes { volumes })
+            (ReplicaKey::new(group, "c0123456789ab", 1), ReplicaVolumes { volumes })
         };
         let records = [
             record("shop", VolumeOrigin::Volume, "written"),
-            record(GROUP, VolumeOrigin::Image, "c.a"),
+            record(docker_names::GROUP, VolumeOrigin::Image, "c.a"),
         ];
         let list = NodeVolumes {
             revision: 1,

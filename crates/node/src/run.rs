@@ -257,6 +257,7 @@ async fn serve(
         control: control.clone(),
         engine: Arc::clone(&workloads.engine),
         peers: peer_network.peers.clone(),
+        streams: smr_runtime::OpenStreams::default(),
     });
     let network = &workloads.network;
     let apis =

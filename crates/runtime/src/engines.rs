@@ -3,7 +3,10 @@
 
 mod tunnel;
 
-use std::sync::Arc;
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use async_trait::async_trait;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
@@ -18,6 +21,25 @@ const PREFIX: &str = "/api/engine";
 /// Marks a response that comes from the other node instead of its engine. Its value is the reason.
 const RELAY_ERROR: HeaderName = HeaderName::from_static("smr-relay-error");
 
+/// The maximum number of open requests to one other node. Its connection has 1,024 streams, and a
+/// request above that would wait without a timeout.
+const MAX_STREAMS: usize = 1000;
+/// Viewers get fewer, so that they cannot lock out operators.
+const MAX_VIEWER_STREAMS: usize = 800;
+
+/// The open requests to each node, counted by the clones of an `Arc`.
+#[derive(Default)]
+pub struct OpenStreams(Mutex<HashMap<u64, Arc<()>>>);
+
+impl OpenStreams {
+    /// Returns a token to hold while the request is open, or `None` if `limit` are open.
+    fn acquire(&self, node: u64, limit: usize) -> Option<Arc<()>> {
+        let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let token = nodes.entry(node).or_default();
+        (Arc::strong_count(token) <= limit).then(|| Arc::clone(token))
+    }
+}
+
 /// The engines of all nodes.
 pub struct NodeEngines {
     /// The keyspace, for the names of nodes.
@@ -26,6 +48,8 @@ pub struct NodeEngines {
     pub engine: Arc<dyn ContainerEngine>,
     /// The other nodes.
     pub peers: Peers,
+    /// The open requests to them.
+    pub streams: OpenStreams,
 }
 
 impl NodeEngines {
@@ -51,6 +75,11 @@ impl NodeEngines {
     ) -> Result<Response<RelayBody>, ApiError> {
         let target = format!("{PREFIX}{}", request.uri()).parse();
         *request.uri_mut() = target.map_err(|error| self.unreachable(node, &error))?;
+        let limit = if actor.role.may_change() { MAX_STREAMS } else { MAX_VIEWER_STREAMS };
+        let token = self.streams.acquire(node, limit).ok_or_else(|| {
+            self.unreachable(node, &format!("{limit} streams to it are open"))
+                .hint("close some `logs`, `stats` or `events` commands, or ask that node itself")
+        })?;
         let user = OnBehalfOf { user: actor.name.clone(), role: actor.role };
         let response =
             self.peers.proxy(node, &user, request).await.map_err(|error| match error {
@@ -63,7 +92,13 @@ impl NodeEngines {
             Some(reason) => {
                 Err(self.unreachable(node, &String::from_utf8_lossy(reason.as_bytes())))
             }
-            None => Ok(response),
+            None => Ok(response.map(|body| {
+                let hold_token = move |frame| {
+                    let _ = &token;
+                    frame
+                };
+                body.map_frame(hold_token).boxed_unsync()
+            })),
         }
     }
 }
@@ -132,4 +167,19 @@ fn relay_error(reason: &str) -> Response<RelayBody> {
     let reason = HeaderValue::try_from(reason).unwrap_or(HeaderValue::from_static("unknown error"));
     response.headers_mut().insert(RELAY_ERROR, reason);
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn streams_are_limited_per_node_until_one_ends() {
+        let streams = OpenStreams::default();
+        let (first, _second) = (streams.acquire(1, 2).unwrap(), streams.acquire(1, 2).unwrap());
+        assert!(streams.acquire(1, 2).is_none());
+        assert!(streams.acquire(2, 2).is_some());
+        drop(first);
+        assert!(streams.acquire(1, 2).is_some());
+    }
 }

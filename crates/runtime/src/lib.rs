@@ -21,7 +21,7 @@ mod state;
 mod usage;
 
 pub use alerts::LeadersReceivers;
-pub use engines::{NodeEngines, serve_relayed};
+pub use engines::{NodeEngines, OpenStreams, serve_relayed};
 pub use images::{NodeImages, OwnImages, PeerImages};
 pub use other_nodes::OtherNodes;
 pub use programs::NodePrograms;

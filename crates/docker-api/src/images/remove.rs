@@ -23,6 +23,9 @@ pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     check_reference(name)?;
     // What is in use, and what a tag means, must not come from an outdated copy.
     call.control().linearizable().await?;
+    if is_tag(name) && !force {
+        call.check_tag_is_unused(name).await?;
+    }
     let catalog = call.catalog(!is_tag(name)).await?;
     let removal = match catalog.find(name)? {
         Some(image) => catalog
@@ -50,6 +53,22 @@ pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
         user: String::new(),
         is_running: false,
     }));
+    // `smrctl rollout undo` needs the previous images, and no registry has those that were pushed.
+    for object in call.control().objects().await?.objects {
+        if !matches!(object.definition.spec, Spec::Containers(..))
+            || docker_id(&object.definition).is_some()
+        {
+            continue;
+        }
+        for generation in call.control().history(&object.key()).await? {
+            let images = generation.inputs.images.into_values();
+            uses.extend(images.map(|image| ImageUse {
+                image,
+                user: String::new(),
+                is_running: false,
+            }));
+        }
+    }
     let (mut deleted, mut bytes) = (Vec::new(), 0);
     for removal in catalog.pruning(&call.query, &uses, jiff::Timestamp::now())? {
         // A node that did not list its containers may use the image.
@@ -76,6 +95,25 @@ fn report(removal: &Removal) -> Vec<Value> {
 }
 
 impl Call {
+    /// Refuses to remove a tag that a YAML object names, even if its image has another tag. The
+    /// object would resolve the tag in a registry next time.
+    async fn check_tag_is_unused(&self, tag: &str) -> Result<(), Failure> {
+        let tag = familiar_name(tag);
+        for object in self.control().objects().await?.objects {
+            let Spec::Containers(spec, init) = &object.definition.spec else { continue };
+            let mut names =
+                init.iter().map(|it| it.image_reference()).chain([spec.image_reference()]);
+            if docker_id(&object.definition).is_none() && names.any(|it| familiar_name(&it) == tag)
+            {
+                return Err(Failure::conflict(format!(
+                    "conflict: unable to remove repository reference \"{tag}\" (must force) - `{}` is using it",
+                    object.key()
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the images that the cluster's containers run, and those that its objects would start.
     async fn image_uses(&self) -> Result<Vec<ImageUse>, Failure> {
         let (mut uses, mut created) = (Vec::new(), HashSet::new());
