@@ -20,7 +20,3 @@ mod reach;
 mod see;
 #[path = "docker/story.rs"]
 mod story;
-#[path = "docker/images.rs"]
-mod images;
-#[path = "docker/see.rs"]
-mod see;
