@@ -18,7 +18,7 @@ mod probe;
 mod routes;
 mod table;
 
-use std::{collections::BTreeSet, fmt, net::IpAddr};
+use std::{collections::BTreeSet, fmt, net::IpAddr, sync::LazyLock};
 
 use rtnetlink::sys::TokioSocket;
 use smr_mesh::{NodeNumber, PortRouting, TRANSIT_RANGE, Transport};
@@ -49,6 +49,12 @@ pub(crate) const CONNECTION_MARK: u32 = 0x0100_0000;
 /// The bit of the packet mark that selects the routing table for transit. It differs from
 /// [`CONNECTION_MARK`], because programs such as `wg-quick` copy connection marks to packets.
 const PACKET_MARK: u32 = 0x0200_0000;
+
+/// Whether rules may change addresses without NAT. Linux refuses that in user namespaces.
+static REWRITES_ADDRESSES: LazyLock<bool> = LazyLock::new(|| {
+    let changes = table::alias_probe().replace_all("smr-probe", &[]);
+    firewall::open().is_ok_and(|mut socket| nft::check(&mut socket, changes).is_ok())
+});
 
 const fn protocol_number(transport: Transport) -> u8 {
     match transport {
@@ -259,6 +265,7 @@ async fn ensure_routes(
         outcome.warnings.extend(conflict.map(Warning::TransitRangeInUse));
         support.is_range_free = conflict.is_none();
         support.forwards_v6 = sysctl::forwards_ipv6(&path.device);
+        support.rewrites_addresses = has_v6_targets(routing) && *REWRITES_ADDRESSES;
         if !support.forwards_v6 && path.keeps_client_address && has_v6_targets(routing) {
             outcome.warnings.push(Warning::RelayingIpv6);
         }

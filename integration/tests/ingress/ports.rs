@@ -225,6 +225,9 @@ fn ipv6_clients_keep_their_address_where_replicas_have_ipv6() {
         let replica = rig[2].container_pid(&running_on(&cluster, name, 2)).unwrap();
         reach_both("a replica", replica, address_v6(2));
         reach_both("host 2", rig[2].namespace(), address_v6(2));
+        // Half of these connections return to the client's own node.
+        let seen = reach_both("host 2", rig[2].namespace(), address_v6(1));
+        assert_eq!(seen, ["fd17::1", "fd77::2"].map(String::from).into());
         if name == "old" {
             cluster[1].ok(&["remove", "containers/shop/old"]).unwrap();
             cluster.wait_running("no replica", "shop-old-", LIMIT, |it| it.is_empty()).unwrap();

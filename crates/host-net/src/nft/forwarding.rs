@@ -1,6 +1,6 @@
 //! Rule expressions for forwarding published ports: marks, port lookups and translation of ports.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 
@@ -53,6 +53,19 @@ impl Expressions {
     pub(crate) fn address_bits(self, side: Side, (mask, value): (IpAddr, IpAddr)) -> Self {
         let loaded = self.ip_version(mask.is_ipv4()).load_address(side, mask.is_ipv4());
         loaded.mask(&octets(mask)).compare(EQUAL, &octets(value))
+    }
+
+    /// Inverts these bits of an IPv6 address, and corrects the transport checksum. The rule must
+    /// already match the IP version.
+    pub(crate) fn invert_address_bits(self, side: Side, bits: Ipv6Addr) -> Self {
+        const PSEUDO_HEADER: u32 = 1;
+        let (offset, len) = address_field(side, false);
+        let value = |bytes: [u8; 16]| Attributes::new().bytes(1, &bytes);
+        let parts = Attributes::new().number(1, REGISTER).number(2, REGISTER).number(3, len);
+        let invert = parts.nested(4, value([0xff; 16])).nested(5, value(bits.octets()));
+        let field = Attributes::new().number(2, NETWORK_HEADER).number(3, offset).number(4, len);
+        let store = field.number(5, REGISTER).number(8, PSEUDO_HEADER);
+        self.load_address(side, false).push("bitwise", invert).push("payload", store)
     }
 
     /// Matches IPv4 packets whose source is not in the set.

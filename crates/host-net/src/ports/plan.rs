@@ -17,6 +17,8 @@ pub(super) struct PortPlan<'a> {
     pub(super) transit: Option<&'a TransitPath>,
     /// Whether IPv6 clients are forwarded between nodes.
     pub(super) has_transit_v6: bool,
+    /// Whether IPv6 clients on this node can be forwarded back to it.
+    pub(super) has_aliases: bool,
     /// If set, [`ports`](Self::ports) and [`replicas`](Self::replicas) return only these.
     pub(super) only: Option<&'a Difference>,
 }
@@ -64,6 +66,8 @@ pub(super) struct HostSupport {
     /// Whether the host does not use the transit range for something else.
     pub(super) is_range_free: bool,
     pub(super) forwards_v6: bool,
+    /// Whether rules may change addresses without NAT.
+    pub(super) rewrites_addresses: bool,
 }
 
 impl<'a> PortPlan<'a> {
@@ -72,7 +76,8 @@ impl<'a> PortPlan<'a> {
         let has_transit_v6 = support.forwards_v6
             && transit.is_some_and(|path| path.keeps_client_address)
             && has_v6_targets(routing);
-        Self { routing, transit, has_transit_v6, only: None }
+        let has_aliases = has_transit_v6 && support.rewrites_addresses;
+        Self { routing, transit, has_transit_v6, has_aliases, only: None }
     }
 
     /// Returns the published ports.
@@ -189,7 +194,8 @@ mod tests {
         ) {
             let mut changed = choices;
             changed[index] ^= 1 << bit;
-            let support = HostSupport { is_range_free: true, forwards_v6: true };
+            let support =
+                HostSupport { is_range_free: true, forwards_v6: true, rewrites_addresses: true };
             let routings = [routing(&choices), routing(&changed)];
             let [before, after] = routings.each_ref().map(|it| PortPlan::new(it, support));
             let changes = |only| {

@@ -8,6 +8,7 @@
 //! - `transit` lets only other nodes use transit addresses, and passes relayed packets untouched.
 //! - `replies` and `own-replies` mark the replies to forwarded clients, so that they are routed into
 //!   the overlay instead of directly to the client.
+//! - `aliases` restores the address of an IPv6 client on this node that was forwarded back here.
 //! - `input` and `forward` handle packets left untranslated because there is no replica.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,7 +24,7 @@ use crate::{
     services::NO_REPLICA_GRACE,
 };
 
-pub(super) const CHAINS: [Chain; 8] = [
+pub(super) const CHAINS: [Chain; 9] = [
     // Before connection tracking and reverse path filters.
     Chain { name: "transit", kind: "filter", hook: Hook::Prerouting, priority: -300 },
     // Before Docker's published ports.
@@ -31,7 +32,10 @@ pub(super) const CHAINS: [Chain; 8] = [
     Chain { name: "output", kind: "nat", hook: Hook::Output, priority: -102 },
     // Before the overlay's and Docker's masquerading: the first NAT decision is final.
     Chain { name: "postrouting", kind: "nat", hook: Hook::Postrouting, priority: 97 },
-    Chain { name: "replies", kind: "filter", hook: Hook::Prerouting, priority: -90 },
+    // After all NAT.
+    Chain { name: "aliases", kind: "filter", hook: Hook::Postrouting, priority: 110 },
+    // After firewalld's IPv6 reverse path filter, which finds no route to a replica with the mark.
+    Chain { name: "replies", kind: "filter", hook: Hook::Prerouting, priority: 100 },
     Chain { name: "own-replies", kind: "route", hook: Hook::Output, priority: -90 },
     Chain { name: "input", kind: "filter", hook: Hook::Input, priority: -10 },
     Chain { name: "forward", kind: "filter", hook: Hook::Forward, priority: -160 },
@@ -55,6 +59,14 @@ const LINK_LOCAL_V6: IpNet =
 const TRANSIT_V4: IpNet = IpNet::V4(TRANSIT_RANGE);
 const TRANSIT_V6: IpNet = IpNet::V6(TRANSIT_RANGE_V6);
 
+/// Inverting this bit moves global and unique local addresses into [`ALIASES`], and back.
+const ALIAS_BIT: Ipv6Addr = Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 0);
+/// Reserved ranges, from which no client on the Internet connects.
+const ALIASES: [IpNet; 2] = [
+    IpNet::V6(Ipv6Net::new_assert(ALIAS_BIT, 2)),
+    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0x8000, 0, 0, 0, 0, 0, 0, 0), 2)),
+];
+
 fn rule() -> Expressions {
     Expressions::new()
 }
@@ -70,6 +82,9 @@ pub(super) fn ruleset(plan: &PortPlan<'_>) -> Ruleset {
     let untranslated = rule().connection_mark(CONNECTION_MARK, false).accept();
     table.push("postrouting", untranslated, "not for a published port");
     if let Some(path) = plan.transit {
+        if plan.has_aliases {
+            add_round_trips_v6(&mut table, plan);
+        }
         add_transit_guards(&mut table, plan, path);
         add_target_rules(&mut table, plan, path);
         add_source_rules(&mut table, plan, path);
@@ -96,7 +111,37 @@ fn ranges(plan: &PortPlan<'_>) -> Vec<Ranges> {
     std::iter::once(v4).chain(v6).collect()
 }
 
-/// Adds the chain `transit`.
+/// Adds the rules for IPv6 clients on this node that another node forwards back here.
+///
+/// Their replies would be delivered locally instead of through the entry node. That node cannot
+/// replace the source as for IPv4, because it does not know our IPv6 addresses. NAT here does not
+/// help either: it is undone before routing. So the client has an alias from before connection
+/// tracking until its replies have been routed.
+fn add_round_trips_v6(table: &mut Ruleset, plan: &PortPlan<'_>) {
+    let own: IpNet = plan.routing.node.range_v6().into();
+    let arriving = || rule().within(Side::To, own);
+    let containers = plan.bridge_subnets(false).map(|subnet| arriving().within(Side::From, subnet));
+    for client in containers.chain([arriving().local_address(Side::From)]) {
+        let aliased = client.invert_address_bits(Side::From, ALIAS_BIT);
+        table.push("transit", aliased, "a client here gets an alias");
+    }
+    for aliases in ALIASES {
+        let aliased = rule().original_destination_within(own).within(Side::From, aliases);
+        table.push("postrouting", aliased.masquerade(), "replicas see an alias as the gateway");
+        let reply = rule().within(Side::From, own).within(Side::To, aliases);
+        let restored = reply.invert_address_bits(Side::To, ALIAS_BIT);
+        table.push("aliases", restored, "a reply to an alias");
+    }
+}
+
+/// Returns a table that the kernel accepts only if it allows aliases.
+pub(super) fn alias_probe() -> Ruleset {
+    let mut table = Ruleset::default();
+    table.push("probe", rule().ip_version(false).invert_address_bits(Side::To, ALIAS_BIT), "probe");
+    table
+}
+
+/// Adds the guards of the chain `transit`.
 fn add_transit_guards(table: &mut Ruleset, plan: &PortPlan<'_>, path: &TransitPath) {
     const OUTSIDER: &str = "a transit address from outside the overlay";
     let mut add = |rule, comment| table.push("transit", rule, comment);
