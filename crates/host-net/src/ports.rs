@@ -258,17 +258,18 @@ async fn ensure_routes(
     let ip = RouteNetlink::open()?;
     let (links, addresses) = (ip.links().await?, ip.indexed_addresses().await?);
     let mut support = HostSupport::default();
-    if let Some(path) = &routing.transit {
+    if routing.transit.is_some() {
         let range = ipnet::IpNet::V4(TRANSIT_RANGE);
         let own = addresses.iter().map(|(_, own)| *own).find(|own| range.contains(&own.addr()));
         let conflict = own.or(ip.route_within(range).await?);
         outcome.warnings.extend(conflict.map(Warning::TransitRangeInUse));
         support.is_range_free = conflict.is_none();
-        support.forwards_v6 = sysctl::forwards_ipv6(&path.device);
-        support.rewrites_addresses = has_v6_targets(routing) && *REWRITES_ADDRESSES;
-        if !support.forwards_v6 && path.keeps_client_address && has_v6_targets(routing) {
-            outcome.warnings.push(Warning::RelayingIpv6);
-        }
+    }
+    let device = routing.transit.as_ref().map_or("default", |path| &path.device);
+    support.forwards_v6 = sysctl::forwards_ipv6(device);
+    if has_v6_targets(routing) {
+        support.rewrites_addresses = *REWRITES_ADDRESSES;
+        outcome.warnings.extend((!support.forwards_v6).then_some(Warning::RelayingIpv6));
     }
     let plan = PortPlan::new(routing, support);
     if let Some(path) = plan.transit.filter(|path| path.keeps_client_address) {

@@ -15,6 +15,8 @@ use smr_mesh::{
 pub(super) struct PortPlan<'a> {
     pub(super) routing: &'a PortRouting,
     pub(super) transit: Option<&'a TransitPath>,
+    /// Whether IPv6 clients are forwarded at all.
+    pub(super) forwards_v6: bool,
     /// Whether IPv6 clients are forwarded between nodes.
     pub(super) has_transit_v6: bool,
     /// Whether IPv6 clients on this node can be forwarded back to it.
@@ -36,7 +38,9 @@ pub(super) struct Difference {
 impl Difference {
     /// Returns `None` if the rules of any port can differ.
     pub(super) fn between(one: &PortPlan<'_>, other: &PortPlan<'_>) -> Option<Self> {
-        let common = |it: &PortPlan<'_>| (it.routing.node, it.transit.is_some(), it.has_transit_v6);
+        let common = |it: &PortPlan<'_>| {
+            (it.routing.node, it.transit.is_some(), it.forwards_v6, it.has_transit_v6)
+        };
         if common(one) != common(other) {
             return None;
         }
@@ -73,11 +77,12 @@ pub(super) struct HostSupport {
 impl<'a> PortPlan<'a> {
     pub(super) fn new(routing: &'a PortRouting, support: HostSupport) -> Self {
         let transit = routing.transit.as_ref().filter(|_| support.is_range_free);
-        let has_transit_v6 = support.forwards_v6
+        let forwards_v6 = support.forwards_v6;
+        let has_transit_v6 = forwards_v6
             && transit.is_some_and(|path| path.keeps_client_address)
             && has_v6_targets(routing);
         let has_aliases = has_transit_v6 && support.rewrites_addresses;
-        Self { routing, transit, has_transit_v6, has_aliases, only: None }
+        Self { routing, transit, forwards_v6, has_transit_v6, has_aliases, only: None }
     }
 
     /// Returns the published ports.
@@ -102,6 +107,7 @@ impl<'a> PortPlan<'a> {
     pub(super) fn entry_slots(&self, port: HostPort, is_v4: bool) -> Vec<SocketAddr> {
         let entry = self.routing.node;
         let slot = |target: &PortTarget| match *target {
+            PortTarget::Local(_) if !is_v4 && !self.forwards_v6 => None,
             PortTarget::Local(replica) => (replica.is_ipv4() == is_v4).then_some(replica),
             PortTarget::Node(target) if is_v4 => self
                 .transit
@@ -185,6 +191,19 @@ mod tests {
             routing.replicas.extend(has(6).then_some((from, replica)));
         }
         routing
+    }
+
+    #[test]
+    fn without_ipv6_forwarding_the_relay_serves_local_replicas_too() {
+        let port = HostPort { transport: Transport::Tcp, number: 8080 };
+        let replica: SocketAddr = "[fd17::2]:80".parse().unwrap();
+        let mut routing = PortRouting::default();
+        routing.ports.entry(port).or_default().v6.entry.push(PortTarget::Local(replica));
+        let slots = |forwards_v6| {
+            let support = HostSupport { forwards_v6, ..HostSupport::default() };
+            PortPlan::new(&routing, support).entry_slots(port, false)
+        };
+        assert_eq!([slots(true), slots(false)], [vec![replica], vec![]]);
     }
 
     proptest! {
