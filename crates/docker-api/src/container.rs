@@ -12,7 +12,7 @@ use smr_docker_spec::{
     identity::{container_key, docker_id, is_full_id, short_id},
     show::{ContainerState, RequestSummary},
 };
-use smr_model::{Assignment, ReplicaKey, ReplicaStatus, Spec, spec::ContainersSpec};
+use smr_model::{ReplicaKey, ReplicaStatus, Spec, spec::ContainersSpec};
 use smr_state::KeyRange;
 
 use crate::{DockerApi, reply::Failure};
@@ -25,7 +25,6 @@ pub(crate) struct Container {
     /// The name, without a leading slash.
     pub(crate) name: String,
     pub(crate) status: ReplicaStatus,
-    pub(crate) assignment: Option<Assignment>,
     /// The object, not masked.
     pub(crate) object: Arc<DecryptedObject>,
 }
@@ -33,7 +32,7 @@ pub(crate) struct Container {
 impl Container {
     /// Returns `None` if the object is not of kind `containers`.
     fn new(view: ReplicaView, object: Arc<DecryptedObject>) -> Option<Self> {
-        let ReplicaView { status, assignment, .. } = view;
+        let status = view.status;
         let Spec::Containers(spec, _) = &object.definition.spec else { return None };
         let name = match spec.engine_name.as_str() {
             "" => status.key.generated_name(),
@@ -48,7 +47,7 @@ impl Container {
             }
             None => status.container_id.clone(),
         };
-        Some(Self { id, name, status, assignment, object })
+        Some(Self { id, name, status, object })
     }
 
     /// Returns the container of a `docker create` that the leader has not processed yet.
