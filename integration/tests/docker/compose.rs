@@ -158,7 +158,7 @@ const JOBS: &str = r"
 services:
   flaky:
     image: busybox
-    command: sh -c 'test -e /tried && echo second try && exit; touch /tried; exit 1'
+    command: sh -c 'test -e /tried && sleep 3 && echo second try && exit; touch /tried; exit 1'
     restart: on-failure
   last:
     image: busybox
@@ -216,7 +216,9 @@ fn both_versions_of_compose_build_scale_watch_and_attach() {
         tools.ok(two, "down -v");
 
         let jobs = Project::new(version, &dir.join("jobs"), JOBS);
-        assert!(jobs.ok(one, "up flaky").contains("second try"));
+        // Compose attaches again only after the restart, so the second run delays its output.
+        let output = jobs.ok(one, "up flaky");
+        assert!(output.contains("second try"), "{version:?}: {output}");
         let (code, stdout, stderr) = jobs.run(two, "up --exit-code-from last last");
         assert!(code == 7 && stdout.contains("last words"), "{code}: {stdout}\n{stderr}");
         jobs.ok(one, "down");

@@ -128,7 +128,7 @@ fn a_volume_is_found_on_its_node_and_removed_only_with_its_data() {
     cluster.node(3).kill().unwrap();
     refused(&cluster[1], "volume rm Data", "its data is on n3");
     cluster.wait_ready_of(&[1], &[1, 2]).unwrap();
-    refused(&cluster[1], list, "n3");
+    refused(&cluster[1], list, "do not have its data");
     cluster.node(3).restart().unwrap();
     cluster.wait_ready().unwrap();
     assert_eq!(ok(&cluster[1], list), "file");

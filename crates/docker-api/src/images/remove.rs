@@ -106,7 +106,7 @@ impl Call {
             if docker_id(&object.definition).is_none() && names.any(|it| familiar_name(&it) == tag)
             {
                 return Err(Failure::conflict(format!(
-                    "conflict: unable to remove repository reference \"{tag}\" (must force) - `{}` is using it",
+                    "conflict: unable to remove repository reference \"{tag}\" (must force) - `{}` is using its referenced image",
                     object.key()
                 )));
             }

@@ -186,6 +186,10 @@ fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, 
         fields.push((key, (request[key] == true).into()));
     }
     set(config, fields);
+    // The engine gets anonymous volumes as mounts.
+    for (path, options) in request["Volumes"].as_object().into_iter().flatten() {
+        set(&mut config["Volumes"], vec![(path, options.clone())]);
+    }
     let test = health_command(view, request, image);
     if !test.is_empty() || config["Healthcheck"].is_object() {
         set(&mut config["Healthcheck"], vec![("Test", test.into())]);
