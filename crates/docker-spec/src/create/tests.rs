@@ -1,3 +1,5 @@
+//! Tests of the conversion from requests to definitions.
+
 use proptest::prelude::*;
 use serde_json::json;
 use smr_model::spec::NetworkRef;

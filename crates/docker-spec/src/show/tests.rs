@@ -1,3 +1,5 @@
+//! Tests of the responses for containers.
+
 use serde_json::json;
 use smr_model::{
     EngineState, MountedPath, NodeSettings, Reason, ReplicaKey, ReplicaState, Spec, annotations,
