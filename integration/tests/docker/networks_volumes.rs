@@ -97,6 +97,14 @@ fn a_volume_is_found_on_its_node_and_removed_only_with_its_data() {
     let list = "run --rm -v Data:/data:ro busybox ls /data";
     let one = &cluster[1];
 
+    // A generated name looks like that of an anonymous volume, which `--rm` would remove.
+    let generated = ok(one, "volume create");
+    ok(one, &format!("run --rm -v {generated}:/data busybox touch /data/file"));
+    for _ in 0..2 {
+        assert_eq!(ok(one, &format!("run --rm -v {generated}:/data:ro busybox ls /data")), "file");
+    }
+    ok(one, &format!("volume rm {generated}"));
+
     ok(one, "volume create --label a=1 Data");
     ok(one, write);
     assert_eq!(ok(&cluster[2], list), "file");
