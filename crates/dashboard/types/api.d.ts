@@ -140,6 +140,14 @@ declare namespace Api {
     voters: Array<number>;
   }
   type Code = "bad_request" | "unauthenticated" | "forbidden" | "not_found" | "method_not_allowed" | "conflict" | "compacted" | "too_large" | "invalid" | "internal" | "unavailable" | "no_quorum" | "no_leader" | "engine_unavailable" | "timeout" | "outcome_unknown";
+  interface ContainerFacts {
+    finishedAt?: string | null;
+    health?: string;
+    imageCommand?: Array<string>;
+    imageId?: string;
+    mounts?: Array<MountedPath>;
+    ports?: Array<PublishedPort>;
+  }
   interface DashboardLink {
     code: Secret;
     expires: string;
@@ -379,6 +387,12 @@ declare namespace Api {
     raft?: RaftRole | null;
     role?: NodeRole;
   }
+  interface MountedPath {
+    destination?: string;
+    readOnly?: boolean;
+    source?: string;
+    volume?: string;
+  }
   interface NetworkChange {
     dryRun?: boolean;
     to: NetworkRange;
@@ -508,6 +522,7 @@ declare namespace Api {
     effectiveLabels?: Record<string, string>;
     encryptsVariables?: boolean;
     engine: string;
+    engineLabels?: Record<string, string>;
     engineMessage?: string;
     engineReady: boolean;
     externalNetworks?: Array<string>;
@@ -567,6 +582,7 @@ declare namespace Api {
     effectiveLabels?: Record<string, string>;
     encryptsVariables?: boolean;
     engine: string;
+    engineLabels?: Record<string, string>;
     engineMessage?: string;
     engineReady: boolean;
     externalNetworks?: Array<string>;
@@ -673,6 +689,12 @@ declare namespace Api {
     undone?: string | null;
     version?: string;
   }
+  interface PublishedPort {
+    address?: string;
+    container?: number;
+    host?: number | null;
+    protocol?: string;
+  }
   type RaftRole = "voter" | "learner";
   interface Reason {
     code: string;
@@ -699,6 +721,7 @@ declare namespace Api {
   type ReplicaState = "created" | "restarting" | "clean" | "prepare" | "pending" | "transfering" | "depends_checking" | "depends_solved" | "depends_failed" | "init" | "init_failed" | "start" | "readiness_check" | "readiness_ready" | "readiness_failed" | "running" | "kill" | "dead" | "backoff" | "daemon_failure" | "completed" | "failed" | "stopped" | "delete";
   interface ReplicaStatus {
     addresses?: Record<string, string>;
+    container?: ContainerFacts;
     containerId?: string;
     dependencies?: Array<string>;
     engineState?: EngineState | null;
@@ -716,15 +739,19 @@ declare namespace Api {
     quickDeaths?: number;
     ready: boolean;
     reason?: Reason | null;
+    restartAttempts?: number | null;
     restartToken?: string;
     restarts?: number;
     retryAt?: string | null;
     routePorts?: Record<string, number>;
+    run?: RunStatus | null;
     serving?: Record<string, string>;
+    servingV6?: Record<string, string>;
     since: string;
     specHash?: string;
     startedAt?: string | null;
     state: ReplicaState;
+    supersededContainerId?: string;
     warnings?: Array<string>;
   }
   interface ReplicaUsage {
@@ -815,6 +842,21 @@ declare namespace Api {
     redirect?: string;
     replicas: number;
     target?: string;
+  }
+  interface RunStatus {
+    exitCode?: number;
+    exits?: number;
+    generation?: number;
+    isLast?: boolean;
+    isLeftBehind?: boolean;
+    isRestartDue?: boolean;
+    isUp?: boolean;
+    restart?: number;
+    settings?: string;
+    startError?: string;
+    startedAt?: string | null;
+    starts?: number | null;
+    updateError?: string;
   }
   type Secret = string;
   type Severity = "error" | "warning";
