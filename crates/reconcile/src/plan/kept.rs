@@ -168,10 +168,11 @@ impl Planner<'_> {
         (run.exits, run.exit_code) = (run.exits + 1, main.exit_code.unwrap_or(SIGKILL_EXIT_CODE));
     }
 
-    /// Ends a user's start request that the engine refused. Starts that nobody waits for are retried.
+    /// Ends a start request that the engine refused, as Docker does. Without `manualStart` the
+    /// definition asks for a running replica, so the start is retried.
     fn note_refused_start(&mut self, kept: &KeptReplica) {
         let Some(error) = self.replica.memory.start_refused.take() else { return };
-        if kept.state.starts == 0 || !self.replica.has_pending_start() {
+        if !kept.is_manual || kept.state.starts == 0 || !self.replica.has_pending_start() {
             return;
         }
         self.replica.acknowledge_start(kept);

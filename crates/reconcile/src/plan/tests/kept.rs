@@ -147,6 +147,18 @@ fn a_refused_start_is_reported_and_not_retried() {
 }
 
 #[test]
+fn without_manual_start_a_refused_start_request_is_retried() {
+    let mut story = started(RestartPolicy::Always);
+    story.kept_mut().is_manual = false;
+    story.request(&STOP);
+    story.actions();
+    story.request(&RunRequest::Start);
+    let start = story.plan().action.unwrap();
+    story.record_outcome(&start, refusal(ActionErrorKind::Refused));
+    assert_eq!(story.actions(), [ActionKind::Resume]);
+}
+
+#[test]
 fn restart_attempts_are_counted_from_the_last_request() {
     let limited =
         Rendered { restart: RestartPolicy::OnFailure, restart_attempts: Some(3), ..rendered("a") };
