@@ -18,19 +18,16 @@ const EXPIRED_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 const OPS_PER_TXN: usize = 500;
 
 impl ClusterAdmin<'_> {
-    /// Returns the transactions that delete the certificates, revocations, join tokens and dashboard
-    /// links that expired more than a day before `now`.
-    /// The newest certificate and the revocations of current members are kept, because an expired
-    /// certificate can still be used for renewal.
-    pub fn expired_deletions(self, now: Timestamp) -> Result<Vec<Txn>, Error> {
+    /// Deletes certificates, revocations, join tokens and dashboard links that expired more than a
+    /// day before `now`, and returns the number deleted.
+    /// Revocations of current members are kept, because an expired certificate can still be used
+    /// for renewal.
+    pub async fn delete_expired(self, now: Timestamp) -> Result<usize, Error> {
         let cutoff = now.checked_sub(EXPIRED_RETENTION).unwrap_or(Timestamp::MIN);
         let members = self.control.records_by_id::<Member>(keyspace::MEMBERS)?;
         let mut ops = Vec::new();
-        let records = self.certificate_records()?;
-        for record in records.iter().filter(|it| it.not_after < cutoff) {
-            let is_member = record.node.is_some_and(|id| members.contains_key(&id));
-            let mut same_node = records.iter().filter(|it| it.node == record.node);
-            if !is_member || same_node.any(|it| it.not_after > record.not_after) {
+        for record in self.certificate_records()? {
+            if record.not_after < cutoff {
                 ops.push(Op::delete(keyspace::certificate(&record.serial)));
             }
         }
@@ -51,6 +48,10 @@ impl ClusterAdmin<'_> {
                 cutoff,
             ));
         }
-        Ok(ops.chunks(OPS_PER_TXN).map(|ops| Txn { then: ops.to_vec(), ..Txn::new() }).collect())
+        for chunk in ops.chunks(OPS_PER_TXN) {
+            let txn = Txn { then: chunk.to_vec(), ..Txn::new() };
+            self.control.store().txn(txn).await?;
+        }
+        Ok(ops.len())
     }
 }

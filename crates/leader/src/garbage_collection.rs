@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use smr_cluster_admin::ControlExt as _;
 use smr_placement::{Nodes, Removal, garbage};
 use smr_store::Error;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::MissedTickBehavior;
 
 use crate::{error::ControllerError, term::Term};
 
@@ -18,16 +17,13 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut tick = tokio::time::interval(term.options.settings.gc_interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (first_time, started) = (Timestamp::now(), Instant::now());
     loop {
         tokio::select! {
             _ = tick.tick() => {}
             () = term.gc_trigger.notified() => tokio::time::sleep(DEBOUNCE).await,
         }
         let known = nodes.borrow().clone();
-        // A clock that jumps ahead must not delete the revocations of certificates that are valid.
-        let steady_time = Timestamp::now().min(first_time + started.elapsed());
-        match collect_garbage(&term, &known, steady_time).await {
+        match collect_garbage(&term, &known).await {
             Ok(0) | Err(Error::Unknown { .. } | Error::NoQuorum) => {}
             Ok(count) => tracing::info!(count, "removed unused records"),
             Err(error) => return Err(error.into()),
@@ -36,24 +32,15 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 }
 
 /// Deletes all garbage and returns the number of deletions.
-async fn collect_garbage(
-    term: &Term,
-    nodes: &Nodes,
-    steady_time: Timestamp,
-) -> Result<usize, Error> {
+async fn collect_garbage(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
     let control = term.control();
     let read = |query: &_| term.store().range(query);
     let has_ended = |replica: &_, node| control.has_finished_on(replica, node).unwrap_or(false);
     let mut removals = garbage(nodes, Timestamp::now(), read, has_ended)?;
     let of_network = control.network().network_of_removed(&nodes.removed)?;
     removals.extend(of_network.into_iter().map(|(id, key)| Removal::of_node(id, key)));
-    // One unreadable record must not end the controller.
-    let expired = control.admin().expired_deletions(steady_time).unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot list expired tokens and certificates");
-        Vec::new()
-    });
     let mut removed = 0;
-    for txn in Removal::transactions(removals).into_iter().chain(expired) {
+    for txn in Removal::transactions(removals) {
         let count = txn.then.len();
         if term.write(txn).await?.succeeded {
             removed += count;

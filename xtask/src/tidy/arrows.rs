@@ -53,7 +53,7 @@ const CRATES: &[Crate] = &[
     on(3, "smr-docker-api", &["smr-control"]),
     on(3, "smr-peer", &[]),
     on(3, "smr-etcd", &["smr-control"]),
-    on(3, "smr-leader", &["smr-control", "smr-cluster-admin"]),
+    on(3, "smr-leader", &["smr-control"]),
     on(3, "smr-certificates", &["smr-control"]),
     on(3, "smr-gitops", &["smr-control"]),
     on(3, "smr-alerts", &["smr-control", "smr-cluster-admin", "smr-certificates"]),

@@ -219,8 +219,8 @@ async fn certificates_are_listed_and_revoked() {
     assert_eq!(it.admin().revoked_serials().unwrap().len(), 3);
 
     // Records are deleted a day after expiry; the unknown serial is kept.
-    assert_eq!(crate::support::delete_expired(&it, at(24)).await, 0);
-    assert_eq!(crate::support::delete_expired(&it, at(24 * 40)).await, 4);
+    assert_eq!(it.admin().delete_expired(at(24)).await.unwrap(), 0);
+    assert_eq!(it.admin().delete_expired(at(24 * 40)).await.unwrap(), 4);
     assert_eq!(it.admin().revoked_serials().unwrap(), [unknown].into());
     let wanted = UserCreate { name: "bob".into(), role: "viewer".into(), ttl_seconds: Some(60) };
     let made = it.admin().create_user(&wanted, DAY, &kim(), now()).await.unwrap();
@@ -315,11 +315,9 @@ async fn a_revoked_node_does_not_come_back_when_its_certificate_expires() {
     // Renewed in time; the first certificate expires, then the second is revoked.
     let second = it.admin().renew(&request, &first, DAY * 90, at(24 * 80)).await.unwrap();
     let second = two.key.complete(&second.certificate, &second.authorities).unwrap();
-    // The record of a member's newest certificate is never deleted.
-    crate::support::delete_expired(&it, at(24 * 300)).await;
     it.admin().revoke("two", &RevokeRequest::default(), &kim(), at(24 * 100)).await.unwrap();
     for hours in [24 * 101, 24 * 400] {
-        crate::support::delete_expired(&it, at(hours)).await;
+        it.admin().delete_expired(at(hours)).await.unwrap();
         for caller in [&first, second.identity()] {
             let error = it.admin().renew(&request, caller, DAY * 90, at(hours)).await.unwrap_err();
             assert_eq!(error.code(), Code::Forbidden, "{error}");
@@ -327,7 +325,7 @@ async fn a_revoked_node_does_not_come_back_when_its_certificate_expires() {
     }
     // A removed node is rejected as a non-member, so its revocations can be deleted.
     it.admin().remove_node("two", true, &kim(), at(24 * 400), None).await.unwrap();
-    crate::support::delete_expired(&it, at(24 * 500)).await;
+    it.admin().delete_expired(at(24 * 500)).await.unwrap();
     assert!(it.admin().revoked_serials().unwrap().is_empty());
 }
 

@@ -62,8 +62,8 @@ async fn a_link_is_valid_once_in_the_whole_cluster_and_for_five_minutes() {
     assert_eq!(unknown.code(), Code::Unauthenticated);
 
     // Links are deleted a day after expiry.
-    assert_eq!(crate::support::delete_expired(&it, at(24)).await, 0);
-    assert_eq!(crate::support::delete_expired(&it, at(25)).await, 2);
+    assert_eq!(it.admin().delete_expired(at(24)).await.unwrap(), 0);
+    assert_eq!(it.admin().delete_expired(at(25)).await.unwrap(), 2);
 }
 
 #[tokio::test]

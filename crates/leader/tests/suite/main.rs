@@ -4,7 +4,6 @@
 
 mod consensus;
 mod encryption;
-mod expiry;
 mod leaving;
 mod nodes;
 mod placing;

@@ -96,13 +96,3 @@ pub(crate) fn node_status(id: u64) -> NodeStatus {
         dashboard: String::new(),
     }
 }
-
-/// Deletes expired records as the leader does, and returns their number.
-pub(crate) async fn delete_expired(control: &Control, now: jiff::Timestamp) -> usize {
-    let mut count = 0;
-    for txn in smr_cluster_admin::ControlExt::admin(control).expired_deletions(now).unwrap() {
-        count += txn.then.len();
-        control.store().txn(txn).await.unwrap();
-    }
-    count
-}
