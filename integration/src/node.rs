@@ -75,6 +75,12 @@ pub fn clock_library() -> Result<&'static str> {
     library.copied().context("no libfaketime: install the package `faketime`")
 }
 
+/// Returns the lines of `smr.toml` that give a node its own socket, because all hosts share `/run`.
+/// Released binaries do not know them.
+fn docker_api_section(dir: &Path) -> String {
+    format!("[docker_api]\nsocket = \"{}/docker.sock\"\n\n", dir.display())
+}
+
 impl<'lab> Node<'lab> {
     /// Prepares a node of the binary under test and starts it. `extra` is appended to its `smr.toml`.
     pub fn start(lab: &'lab Lab, extra: &str) -> Result<Self> {
@@ -99,12 +105,8 @@ impl<'lab> Node<'lab> {
                 symlink(binary, &link)?;
             }
         }
-        // All hosts share `/run`. Released binaries do not know the key.
-        let docker_api = if smr_binary().is_ok_and(|current| current == binary) {
-            format!("[docker_api]\nsocket = \"{}/docker.sock\"\n\n", dir.display())
-        } else {
-            String::new()
-        };
+        let is_current = smr_binary().is_ok_and(|current| current == binary);
+        let docker_api = if is_current { docker_api_section(&dir) } else { String::new() };
         let config = format!(
             "[data]\ndir = \"{}/data\"\n\n{docker_api}[docker]\nhost = \"unix://{}\"\n\n{extra}",
             dir.display(),
@@ -121,6 +123,9 @@ impl<'lab> Node<'lab> {
         let place = self.dir().join("bin/smr");
         fs::remove_file(&place)?;
         fs::copy(binary, &place)?;
+        if binary != smr_binary()? {
+            self.reconfigure(|text| text.replace(&docker_api_section(self.dir()), ""))?;
+        }
         Ok(place)
     }
 

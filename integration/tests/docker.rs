@@ -1,5 +1,7 @@
 //! The unmodified `docker` command runs the cluster.
 
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 #[path = "docker/cases.rs"]
 mod cases;
 #[path = "docker/clients.rs"]

@@ -2,9 +2,6 @@
 //!
 //! `docs/dev/testing.md` describes how to add a case and how to record it.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stderr, reason = "recording takes minutes")]
-
 #[path = "replay/case.rs"]
 mod case;
 #[path = "replay/differences.rs"]
@@ -57,7 +54,7 @@ const GENERATED: &str = "<!-- Generated from integration/tests/docker/cases/diff
 
 /// Returns the client for all cases. With one version, only the server can cause a difference.
 fn client() -> Result<DockerPrograms> {
-    DockerVersion::V28.programs(&|line| eprintln!("{line}"))
+    DockerVersion::V28.programs(&|_| {})
 }
 
 #[test]

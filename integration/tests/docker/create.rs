@@ -1,7 +1,5 @@
 //! `docker create`: options reach the engine, data decides the node, and a refusal leaves nothing.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::{thread, time::Duration};
 
 use serde_json::{Value, json};

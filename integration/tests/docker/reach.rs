@@ -1,7 +1,5 @@
 //! Streams reach any container from any node, on the socket and on the control API's port.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::{
     fs,
     os::unix::fs::MetadataExt as _,

@@ -1,7 +1,5 @@
 //! The guide of the first Docker Cluster, on three hosts that offer one processor and 2 GB each.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::{thread, time::Duration};
 
 use smr_integration::{Client, Cluster, Rig, wait};

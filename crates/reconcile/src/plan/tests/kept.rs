@@ -36,7 +36,7 @@ impl Story {
         let before = self.replica.wanted.take().unwrap();
         let kept = before.kept.or(Some(KeptReplica { is_manual: true, ..KeptReplica::default() }));
         let generation = before.generation + 1;
-        self.replica.wanted = Some(DesiredReplica { kept, generation, ..wanted(rendered) });
+        self.replica.wanted = Some(DesiredReplica { generation, kept, ..wanted(rendered) });
     }
 
     fn kept_mut(&mut self) -> &mut KeptReplica {
