@@ -214,7 +214,7 @@ mod tests {
         let kept = with("keepContainer: true");
         assert!(is_in_place_change(
             &kept,
-            &with("keepContainer: true, engineName: a, pidsLimit: 9")
+            &with("keepContainer: true, engineName: db, pidsLimit: 9")
         ));
         assert!(!is_in_place_change(&kept, &with("keepContainer: true, user: app")));
         assert!(!is_in_place_change(&with("cpus: 1"), &with("cpus: 2")));

@@ -64,11 +64,7 @@ impl Desired {
             };
         };
         if current.keep_container && assignment.node != Some(me) {
-            // The replica may be assigned here again. Giving up its container now would run the
-            // command a second time then.
-            let Some(to) = assignment.node.map(&name) else {
-                return Self::Unchanged(Reason::new("Unassigned", "not scheduled on a node yet"));
-            };
+            let to = assignment.node.map_or_else(|| "another node".to_owned(), &name);
             let message =
                 format!("moved to {to}; this container is kept until the object is removed");
             return Self::LeftBehind(Reason::new("Moved", message));

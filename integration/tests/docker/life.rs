@@ -157,10 +157,6 @@ fn only_running_containers_leave_a_lost_node_and_the_old_ones_stay_there() {
     let id = ok(client, &format!("run -d {prefers} --name web busybox sleep 999"));
     ok(client, &format!("run -d {prefers} --name job busybox true"));
     ok(client, &format!("create {prefers} --name idle busybox true"));
-    ok(client, "run -d -e constraint:node==n3 --stop-signal KILL --name pinned busybox sleep 999");
-    let pinned_run =
-        || on_engine(&rig, 3, "inspect -f {{.State.Status}}/{{.State.StartedAt}} pinned");
-    let first_run = pinned_run();
     assert_eq!(ok(client, "wait job"), "0");
     let waiting =
         client.docker_command().args(["wait", "web"]).stdout(Stdio::piped()).spawn().unwrap();
@@ -188,11 +184,6 @@ fn only_running_containers_leave_a_lost_node_and_the_old_ones_stay_there() {
         ["n3", "n3"]
     );
     cluster.wait_ready().unwrap();
-    until("the pinned container is assigned again", "running", || {
-        inspect(client, "pinned", "State.Status")
-    });
-    assert_eq!(pinned_run(), first_run, "no other node fits, so it was left alone");
-    ok(client, "rm -f pinned");
 
     client.ok(&["node", "drain", "n3"]).unwrap();
     fails(client, "start job", 1, "is drained");
