@@ -580,8 +580,8 @@ impl Control {
         definitions: &[Definition],
     ) -> Result<BTreeMap<(Kind, String), ObjectKey>, Error> {
         let mut names = BTreeMap::new();
-        // The scan finds objects from before names were reserved. A container that is named after a
-        // random id collides with none of them, and `docker run` must not slow down as they add up.
+        // Older versions stored objects without reserving their names, so those need a scan. A name
+        // derived from a random id cannot collide with them, so `docker run` skips it.
         let is_named_by_id = |it: &Definition| {
             it.kind() == Kind::Containers && it.meta.annotations.contains_key(DOCKER_ID)
         };

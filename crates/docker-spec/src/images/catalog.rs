@@ -249,7 +249,7 @@ pub(super) mod tests {
         Catalog::new(images.to_vec(), &records.collect())
     }
 
-    fn found(catalog: &Catalog, reference: &str) -> Option<(String, Vec<u64>)> {
+    fn lookup(catalog: &Catalog, reference: &str) -> Option<(String, Vec<u64>)> {
         let image = catalog.find(reference).unwrap()?;
         Some((image.id.clone(), image.nodes.iter().copied().collect()))
     }
@@ -257,11 +257,11 @@ pub(super) mod tests {
     #[test]
     fn a_record_decides_what_a_tag_means_or_else_the_lowest_node() {
         let images = [on(2, 'b', &["web:latest"]), on(1, 'a', &["web:latest"])];
-        assert_eq!(found(&catalog(&images, &[]), "web"), Some((id('a'), vec![1, 2])));
+        assert_eq!(lookup(&catalog(&images, &[]), "web"), Some((id('a'), vec![1, 2])));
         let recorded = catalog(&images, &[("web:latest", 'b')]);
-        assert_eq!(found(&recorded, "docker.io/library/web"), Some((id('b'), vec![2])));
-        assert_eq!(found(&recorded, "aaaa"), Some((id('a'), vec![1])));
-        assert_eq!(found(&catalog(&images, &[("web:latest", 'c')]), "web"), None);
+        assert_eq!(lookup(&recorded, "docker.io/library/web"), Some((id('b'), vec![2])));
+        assert_eq!(lookup(&recorded, "aaaa"), Some((id('a'), vec![1])));
+        assert_eq!(lookup(&catalog(&images, &[("web:latest", 'c')]), "web"), None);
     }
 
     #[test]
@@ -276,7 +276,7 @@ pub(super) mod tests {
         assert_eq!(catalog.images().len(), 1);
         assert_eq!(catalog.images()[0].tags, ["web:1"]);
         for reference in ["web:1", "cc", "sha256:dd", &pulled, &id('a')] {
-            assert_eq!(found(&catalog, reference), Some((id('a'), vec![1, 2, 3])), "{reference}");
+            assert_eq!(lookup(&catalog, reference), Some((id('a'), vec![1, 2, 3])), "{reference}");
         }
     }
 
@@ -285,7 +285,7 @@ pub(super) mod tests {
         let mut similar = on(1, 'b', &[]);
         similar.id = format!("sha256:a{}", "b".repeat(63));
         let catalog = catalog(&[on(1, 'a', &[]), similar, on(1, 'c', &["aa:latest"])], &[]);
-        assert_eq!(found(&catalog, "aa"), Some((id('c'), vec![1])));
+        assert_eq!(lookup(&catalog, "aa"), Some((id('c'), vec![1])));
         assert!(catalog.find("a").is_err());
     }
 }

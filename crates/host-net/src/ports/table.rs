@@ -115,8 +115,8 @@ fn ranges(plan: &PortPlan<'_>) -> Vec<Ranges> {
 ///
 /// Their replies would be delivered locally instead of through the entry node. That node cannot
 /// replace the source as for IPv4, because it does not know our IPv6 addresses. NAT here does not
-/// help either: it is undone before routing. So the client has an alias from before connection
-/// tracking until its replies have been routed.
+/// help either: it is undone before routing. So the client's address is rewritten to an alias
+/// ahead of connection tracking, and restored once its replies have been routed.
 fn add_round_trips_v6(table: &mut Ruleset, plan: &PortPlan<'_>) {
     let own: IpNet = plan.routing.node.range_v6().into();
     let arriving = || rule().within(Side::To, own);

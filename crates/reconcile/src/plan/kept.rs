@@ -111,7 +111,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Records a run that the status does not know yet, whoever started it.
+    /// Records a run that the status does not have yet, even if smr did not start it.
     fn note_start(&mut self, kept: &KeptReplica, target: Option<&Arc<RenderedTarget>>) {
         let Some(main) = &self.replica.main else { return };
         let is_outdated = target.is_some_and(|target| target.main_hash != main.spec_hash);
