@@ -109,6 +109,10 @@ impl<R: Records> Controller<R> {
                 self.dirty.insert(replica.clone());
             }
             if entry.changed_at > listed_at || entry.replica.is_changing() {
+                // Only this list knows that the exit happened during an outage.
+                if self.was_down && *part == ContainerSlot::Main && observed.has_exited() {
+                    entry.replica.memory.signalled(&observed.id);
+                }
                 is_partial |= entry.replica.container(*part) != Some(observed)
                     || entry.addresses.get(&observed.id) != Some(addresses);
                 continue;

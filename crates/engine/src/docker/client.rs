@@ -151,6 +151,24 @@ impl Connection {
         Ok(api)
     }
 
+    /// Fails if the engine has begun to shut down. It then refuses new connections, but still serves
+    /// those in the pool. A container that is started through one of them is left half started, with
+    /// mounts that block its removal.
+    pub(super) async fn check_listening(&self, context: &OperationContext) -> Result<(), Error> {
+        let Endpoint::Unix(path) = &self.endpoint else { return Ok(()) };
+        let connect = async {
+            self.activation_guard.check(path)?;
+            UnixStream::connect(path).await
+        };
+        match connect.await {
+            // A full backlog means that the engine is busy.
+            Err(err) if err.kind() != std::io::ErrorKind::WouldBlock => {
+                Err(classify(&self.endpoint, context, ApiError::IOError { err }))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Drops the pool, so that the next call negotiates again.
     pub(super) fn invalidate(&self, api: &Arc<Api>) {
         let mut known = self.api.write().unwrap_or_else(PoisonError::into_inner);

@@ -361,6 +361,7 @@ impl DockerEngine {
         if !is_name(id) {
             return Err(context.refused("invalid container name"));
         }
+        self.connection.check_listening(&context).await?;
         self.evict_inspection(id);
         self.connection
             .call(&context, self.connection.limits.write, |api| async move {
