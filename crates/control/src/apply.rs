@@ -78,6 +78,17 @@ impl Control {
         self.apply_owned(definitions, owner, HomePolicy::Kept, dry_run, actor).await
     }
 
+    /// Applies a definition if the stored object has the given revision, or with 0 if there is none.
+    /// Fails with [`Error::Contended`] otherwise.
+    pub async fn apply_at_revision(
+        &self,
+        definition: Definition,
+        revision: u64,
+        actor: &Actor,
+    ) -> Result<ApplyResponse, Error> {
+        self.apply_owned(vec![definition], None, HomePolicy::KeptAt(revision), false, actor).await
+    }
+
     /// Like [`apply_definitions`](Self::apply_definitions), for definitions converted from a
     /// Compose file. New services get a virtual address.
     pub async fn apply_project(

@@ -42,6 +42,8 @@ pub(crate) enum HomePolicy<'a> {
     Kept,
     /// Like `Kept`, for definitions converted from a Compose file.
     KeptForProject,
+    /// Like `Kept`, if the stored object has this revision; 0 if there must be none.
+    KeptAt(Revision),
 }
 
 impl HomePolicy<'_> {
@@ -49,7 +51,7 @@ impl HomePolicy<'_> {
         let is_match = |name: &str| name.split_once('/') == Some((&key.group, &key.name));
         match self {
             Self::Applied(it) => it.is_project || it.compose_services.split(',').any(is_match),
-            Self::Kept => false,
+            Self::Kept | Self::KeptAt(_) => false,
             Self::KeptForProject => true,
         }
     }
@@ -139,6 +141,10 @@ impl Control {
             for (index, definition) in definitions.iter().enumerate() {
                 if results[index].is_none() {
                     let it = self.load_stored(definition, owner)?;
+                    let revision = it.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+                    if matches!(home, HomePolicy::KeptAt(expected) if expected != revision) {
+                        return Err(Error::Contended { key: definition.key().to_string() });
+                    }
                     if let (None, Some(existing)) = (owner, &it.wanted.meta.owner) {
                         owned.insert(definition.key(), existing.clone());
                     }

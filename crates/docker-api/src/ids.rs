@@ -1,4 +1,4 @@
-//! Ids in Docker's format: 64 hex digits.
+//! Ids in Docker's format, 64 hex digits, and in Swarm's.
 
 use ring::{digest, rand};
 
@@ -13,4 +13,9 @@ pub(crate) fn random_id() -> Result<String, Failure> {
 /// Returns an id for something that stores none. It is the same on every node.
 pub(crate) fn derived_id(key: &str) -> String {
     hex::encode(digest::digest(&digest::SHA256, key.as_bytes()))
+}
+
+/// Returns a new id in Swarm's format.
+pub(crate) fn random_swarm_id() -> Result<String, Failure> {
+    Ok(smr_model::docker_names::swarm_id(&random_id()?))
 }

@@ -42,6 +42,11 @@ impl Failure {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
+    /// The error for an update whose `version` is not the current one. Clients retry on these words.
+    pub(crate) fn out_of_sequence() -> Self {
+        Self::internal("rpc error: code = Unknown desc = update out of sequence")
+    }
+
     pub(crate) fn into_response(self) -> Response<RelayBody> {
         json(self.status, &serde_json::json!({ "message": self.message }))
     }

@@ -15,8 +15,13 @@ const TABLES: &[&[Route]] = &[
     crate::inspect::ROUTES,
     crate::lifecycle::ROUTES,
     crate::networks::ROUTES,
+    crate::nodes::ROUTES,
+    crate::secrets::ROUTES,
+    crate::services::ROUTES,
     crate::streams::ROUTES,
+    crate::swarm::ROUTES,
     crate::system::ROUTES,
+    crate::tasks::ROUTES,
     crate::volumes::ROUTES,
 ];
 
@@ -27,6 +32,8 @@ pub(crate) enum Access {
     Viewer,
     /// Changes workloads, or reads inside a container or image.
     Operator,
+    /// Changes nodes or the cluster, or reads join tokens.
+    Admin,
 }
 
 impl Access {
@@ -34,6 +41,7 @@ impl Access {
         match self {
             Self::Viewer => role.may_read(),
             Self::Operator => role.may_change(),
+            Self::Admin => role == Role::Admin,
         }
     }
 }

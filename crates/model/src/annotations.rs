@@ -3,6 +3,12 @@
 /// The id that Docker clients know the object by: 64 hex digits.
 pub const DOCKER_ID: &str = "io.smr.docker.id";
 
+/// The id that Swarm clients know a service, secret or config by: 25 digits in base 36.
+pub const SWARM_ID: &str = "io.smr.swarm.id";
+
+/// The name that a Swarm client gave to a service, secret or config.
+pub const SWARM_NAME: &str = "io.smr.swarm.name";
+
 /// The JSON body of the Docker API request that created the object. Clients compare what they read
 /// with what they sent, and a definition cannot represent every detail of it.
 pub const DOCKER_REQUEST: &str = "io.smr.docker.request";

@@ -1,9 +1,9 @@
-//! The names of the objects for the networks and volumes of Docker clients.
+//! The names of the objects that Docker clients create, and ids in Swarm's format.
 //!
 //! Docker allows capitals, dots and any length. The object name is a function of the Docker name,
 //! so that two clients that create the same name conflict on one key.
 
-use crate::{Kind, ObjectKey};
+use crate::{Kind, ObjectKey, ReplicaKey};
 
 /// The group of the objects that Docker clients create.
 pub const GROUP: &str = "docker";
@@ -13,8 +13,39 @@ const MAX_READABLE_LEN: usize = 48;
 
 /// Returns the key of the object for a Docker network. Its name is the Docker name where possible.
 pub fn network_key(name: &str) -> ObjectKey {
-    let name = if readable(name) == name { name.to_owned() } else { with_hash(name) };
-    ObjectKey::new(Kind::Network, GROUP, name)
+    ObjectKey::new(Kind::Network, GROUP, object_name(name))
+}
+
+/// Returns a Docker name if it is valid for an object or a group, and otherwise one derived from it.
+pub fn object_name(name: &str) -> String {
+    if readable(name) == name { name.to_owned() } else { with_hash(name) }
+}
+
+/// Returns the id that Swarm clients know a node by.
+pub fn swarm_node_id(name: &str) -> String {
+    swarm_id(&format!("node/{name}"))
+}
+
+/// Returns the task id that templates get. It stays the same when the replica gets a new container,
+/// because a changed value would itself require a new one.
+pub fn swarm_slot_id(key: &ReplicaKey) -> String {
+    swarm_id(&format!("slot/{}/{}/{}", key.group, key.name, key.index))
+}
+
+/// Derives an id in Swarm's format, 25 digits in base 36. Containers have such ids in their
+/// variables, so the result must never change.
+pub fn swarm_id(text: &str) -> String {
+    const MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
+    let mix =
+        |hash: u128, byte: u8| (hash ^ (hash >> 64) ^ u128::from(byte)).wrapping_mul(MULTIPLIER);
+    let mut hash = text.bytes().chain([0; 2]).fold(MULTIPLIER, mix);
+    hash ^= hash >> 64;
+    let digit = |_| {
+        let digit = char::from_digit((hash % 36) as u32, 36);
+        hash /= 36;
+        digit
+    };
+    (0..25).filter_map(digit).collect()
 }
 
 /// Returns the key of the object for a Docker volume. Its name always has a hash: a mount of
@@ -46,6 +77,12 @@ fn with_hash(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn swarm_ids_are_pinned() {
+        assert_eq!(swarm_node_id("n1"), "e8n3ynl6v1z9y1cw27l2bo089");
+        assert_ne!(swarm_node_id("n1")[..4], swarm_node_id("n2")[..4]);
+    }
 
     #[test]
     fn object_names_are_valid_distinct_and_pinned() {

@@ -37,6 +37,7 @@
 //! | `/smr/image/<name>` | `PushedImage`: the image behind a tag that was pushed to the cluster | image push |
 //! | `/smr/pulled-image/<name>` | `PushedImage`: the image behind a tag that `docker pull` fetched | Docker clients |
 //! | `/smr/node-settings/<id>`, `/smr/cluster/settings` | availability, labels; voters, rebalance, down_after | administrators |
+//! | `/smr/cluster/swarm` | the settings of `docker swarm`, and its encrypted join tokens | administrators |
 //! | `/smr/token/<id>`, `/smr/certificate/<serial>`, `/smr/revoked/<serial>` | join tokens (without their keys), issued and revoked certificates | administrators, join, nodes |
 //! | `/smr/site/<host>` | the certificate of a route's host, the order in progress with its challenge, and past attempts; keys are encrypted | leader |
 //! | `/smr/site-renewal/<host>` | empty; a pending request for a new certificate | users; the leader deletes it |
@@ -116,6 +117,8 @@ pub const CLUSTER_RECOVERED: &str = "/smr/cluster/recovered";
 pub const AUTHORITIES: &str = "/smr/cluster/authorities";
 /// Key of the cluster settings.
 pub const CLUSTER_SETTINGS: &str = "/smr/cluster/settings";
+/// Key of the settings that only Swarm clients use.
+pub const SWARM: &str = "/smr/cluster/swarm";
 /// Prefix of all nodes' event rings.
 pub const EVENTS: &str = "/smr/event/";
 /// Prefix of engine name reservations. Each holds the key of the owning object.

@@ -24,6 +24,7 @@ mod location;
 mod new_fields;
 mod node_volumes;
 mod parser;
+mod past_container;
 mod ports;
 mod redact;
 mod routes;
@@ -64,6 +65,7 @@ pub use node_volumes::{ListedVolume, NodeVolumes, VolumeSearch, is_directory, is
 pub use parser::{
     Document, Parsed, Variable, Variables, field_path, parse, parse_value, parse_variables, tree,
 };
+pub use past_container::{ContainerEnd, PastContainer};
 pub use ports::{
     IngressPort, MAX_INGRESS_PORTS, PortError, ingress_ports, port_mappings, ports, published_ports,
 };
@@ -72,7 +74,7 @@ pub use redact::{MASK, confidential, hide_login, redact};
 pub use routes::{HTTP_PORTS, is_allowed_target, is_redirect_loop, route_ports};
 pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
-    Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, Ulimit,
+    Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, SecretFile, Ulimit,
 };
 pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
 pub use schema::json_schema;

@@ -19,8 +19,13 @@ const NEW_LIST_FIELDS: &[(&str, &[&str])] = &[
 const NEW_TOP_LEVEL_FIELDS: [&str; 2] = ["aliases", "dnsSearch"];
 
 /// Fields of a `containers` spec that require version [`DOCKER_API`](crate::DOCKER_API).
-const DOCKER_API_FIELDS: [&str; 12] = [
+const DOCKER_API_FIELDS: [&str; 17] = [
+    "secrets",
+    "rollback",
     "restartAttempts",
+    "restartWindow",
+    "restartDelay",
+    "maxConcurrent",
     "keepContainer",
     "manualStart",
     "removeWhenDone",
@@ -45,6 +50,9 @@ impl Definition {
         let mut found = Vec::new();
         if !self.meta.annotations.is_empty() {
             found.push("meta.annotations".to_owned());
+        }
+        if matches!(&self.spec, Spec::Secret(spec) if !spec.binary_data.is_empty()) {
+            found.push("spec.binaryData".to_owned());
         }
         if let Spec::Containers(spec, init) = &self.spec {
             collect_docker_api_fields(spec, "spec", &mut found);

@@ -89,6 +89,9 @@ pub struct EngineSpec {
     /// Read-only directories that contain exactly the given files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<FileDirectory>,
+    /// Read-only files that must never reach a disk.
+    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    pub secrets: Vec<SecretFile>,
     /// Initial volume contents, copied into the volume mounted at the target if it is empty and
     /// used for the first time. Not part of the spec hash.
     #[serde(skip)]
@@ -230,6 +233,26 @@ impl ContainerFile {
         } else {
             Cow::Borrowed(self.content.as_bytes())
         }
+    }
+}
+
+/// A secret that is mounted as a file.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct SecretFile {
+    /// The file.
+    pub file: ContainerFile,
+    /// Whether new content is written into the running container. The content is then not part of
+    /// the spec hash.
+    pub is_rewritten: bool,
+    /// The signal that follows a rewrite; none when empty. Not part of the spec hash.
+    pub signal: String,
+}
+
+impl Serialize for SecretFile {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let ContainerFile { path, uid, gid, mode, .. } = &self.file;
+        let content = (!self.is_rewritten).then_some((&self.file.content, self.file.base64));
+        (path, uid, gid, mode, content).serialize(serializer)
     }
 }
 

@@ -7,18 +7,20 @@ mod containers;
 mod data;
 mod emptied;
 mod engine_options;
+mod files;
 mod ingress;
 mod other;
 mod placement;
 
 pub use containers::{
-    Condition, ContainersSpec, Dependency, DeviceSpec, EndpointMode, FileInfo, Healthcheck,
-    HttpMethod, Logging, NetworkRef, ObjectNameRef, Permissions, Probe, PullPolicy, ResourceMount,
-    RestartPolicy, Spread, SpreadKind, Volume, VolumeType,
+    Condition, ContainersSpec, Dependency, DeviceSpec, EndpointMode, Healthcheck, HttpMethod,
+    Logging, NetworkRef, ObjectNameRef, Probe, PullPolicy, RestartPolicy, Spread, SpreadKind,
+    Volume, VolumeType,
 };
 pub use data::DataSpec;
 pub use emptied::is_emptied;
 pub use engine_options::{EngineOptions, HOST_CONFIG_KEYS};
+pub use files::{FileInfo, Permissions, ResourceMount, SecretChange, SecretMount};
 pub use ingress::{Port, PortAffinity, PortMode, ProxyProtocol, Route, RouteProtocol, RouteTls};
 pub use other::{
     CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec, MTU_OPTION, NetworkSpec, OVERLAY,

@@ -60,7 +60,6 @@ const FOREIGN_FIELDS: &[(&str, &str, Foreign)] = &[
     ("ContainersSpec", "envFrom", Refused(VARIABLES_HINT)),
     ("ContainersSpec", "mounts", Refused("use `volumes`")),
     ("ContainersSpec", "volumeMounts", Refused("use `volumes`")),
-    ("ContainersSpec", "secrets", Refused("use `(( lookup \"secret/GROUP/NAME:KEY\" ))`")),
     ("ContainersSpec", "net", Refused("use `network_mode` or `networks`")),
     ("ContainersSpec", "network", Refused("use `network_mode` or `networks`")),
     ("Volume", "ro", Same("readOnly")),

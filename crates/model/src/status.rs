@@ -349,6 +349,9 @@ pub struct ReplicaStatus {
     /// With `keepContainer`: the container's runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<crate::RunStatus>,
+    /// Its last containers on this node, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub past: Vec<crate::PastContainer>,
     /// Details of the container.
     #[serde(default, skip_serializing_if = "crate::ContainerFacts::is_empty")]
     pub container: crate::ContainerFacts,
@@ -425,6 +428,7 @@ impl ReplicaStatus {
             restart_token: String::new(),
             restart_attempts: None,
             run: None,
+            past: Vec::new(),
             warnings: Vec::new(),
             container: crate::ContainerFacts::default(),
             ports: Vec::new(),
@@ -482,7 +486,7 @@ pub const STOPPED_REPLICAS: u32 = 4;
 /// The version that introduced ports on every node and HTTP routes.
 pub const INGRESS: u32 = 5;
 
-/// The version that introduced the Docker API and the fields that `docker run` needs.
+/// The version that introduced the Docker API and the fields that `docker run` and `docker service` need.
 pub const DOCKER_API: u32 = 6;
 
 /// Status that a node reports about itself.

@@ -27,7 +27,8 @@ pub fn value_to_yaml<T: serde::Serialize>(value: &T) -> String {
 fn octal_modes(value: &mut Value) {
     if value.get("kind").and_then(Value::as_str) == Some(Kind::Containers.as_str()) {
         for section in ["spec", "initContainer"] {
-            let mounts = ["resources", "volumes"].iter().zip(["permissions", "fileInfo"]);
+            let mounts =
+                [("resources", "permissions"), ("secrets", "permissions"), ("volumes", "fileInfo")];
             for (list, owner) in mounts {
                 let items = value.get_mut(section).and_then(|spec| spec.get_mut(list));
                 for item in items.and_then(Value::as_array_mut).into_iter().flatten() {

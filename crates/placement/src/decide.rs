@@ -428,6 +428,7 @@ impl Controller {
                 uid: &current.uid,
                 generation: current.generation,
                 policy: &current.policy,
+                rollback_policy: current.rollback_policy.as_ref().unwrap_or(&current.policy),
                 ready_within: self.ready_within + current.readiness_timeout,
                 equivalent_generations: &equivalent,
                 retained_generations: &retained,

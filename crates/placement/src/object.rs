@@ -90,6 +90,7 @@ pub(crate) struct CurrentGeneration {
     pub(crate) revision: Revision,
     pub(crate) home: u64,
     pub(crate) policy: UpdatePolicy,
+    pub(crate) rollback_policy: Option<UpdatePolicy>,
     /// How long its readiness checks may take.
     pub(crate) readiness_timeout: Duration,
     /// Highest index; `None` if indexes are node ids.
@@ -265,6 +266,7 @@ impl CurrentGeneration {
         let is_pinned = Self::build(&object.definition, object.home, spec).is_pinned();
         Some(Self {
             policy: spec.update.clone().unwrap_or_default(),
+            rollback_policy: spec.rollback.clone(),
             readiness_timeout: spec.readiness.iter().map(timeout).sum(),
             replicas: (!spec.is_global()).then(|| spec.replica_count()),
             is_pinned,

@@ -35,6 +35,8 @@ pub(crate) struct RolloutInput<'a> {
     pub(crate) generation: u64,
     /// Its update policy.
     pub(crate) policy: &'a UpdatePolicy,
+    /// The policy of an automatic rollback.
+    pub(crate) rollback_policy: &'a UpdatePolicy,
     /// How long after its change a replica may take to become ready.
     pub(crate) ready_within: Duration,
     /// Earlier generations that differ from the current one at most in the replica count.
@@ -124,6 +126,7 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
         }
         return step;
     };
+    let backwards = RolloutInput { policy: input.rollback_policy, ..*input };
     let mut pass = RolloutPass { now, input, record, step };
     pass.adopt_equivalent();
     if !matches!(
@@ -131,6 +134,9 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
         RolloutState::Paused | RolloutState::Completed | RolloutState::RolledBack
     ) {
         pass.record_failures();
+    }
+    if pass.record.state == RolloutState::RollingBack {
+        pass.input = &backwards;
     }
     if !matches!(
         pass.record.state,

@@ -132,6 +132,23 @@ pub fn dependencies(
     DependencyState::Solved
 }
 
+/// Returns the highest index of a job that may run if at most `limit` of its replicas run at a time.
+pub fn last_admitted(replica: &ReplicaKey, limit: u32, peers: &dyn Peers) -> u32 {
+    let mut unfinished = peers.group(&replica.group).into_iter().filter(|peer| {
+        peer.key.name == replica.name
+            && progress(peer, Condition::Completed) == DependencyProgress::Waits
+    });
+    unfinished.nth(limit.saturating_sub(1) as usize).map_or(u32::MAX, |peer| peer.key.index)
+}
+
+impl DependencyState {
+    /// Returns the state of a job's replica that `maxConcurrent` holds back.
+    pub fn queued() -> Self {
+        let message = "waiting for earlier replicas to finish (`maxConcurrent`)".to_owned();
+        Self::Waiting { message, timeout: JOB_TIMEOUT }
+    }
+}
+
 fn progress(peer: &Peer, condition: Condition) -> DependencyProgress {
     let Some(status) = peer.status else { return DependencyProgress::Waits };
     let is_current = status.generation >= peer.generation;
@@ -214,6 +231,25 @@ mod tests {
             peer(&status, false)
         };
         World(replicas.iter().map(status).collect())
+    }
+
+    #[test]
+    fn a_job_admits_the_first_unfinished_replicas() {
+        let mut world = world(&[
+            ("db", 1, true),
+            ("job", 1, true),
+            ("job", 2, true),
+            ("job", 3, false),
+            ("job", 4, false),
+        ]);
+        let last = |world: &World| last_admitted(&ReplicaKey::new("shop", "job", 4), 2, world);
+        assert_eq!(last(&world), 2);
+        world.0[2].status.as_mut().unwrap().state = ReplicaState::Failed;
+        assert_eq!(last(&world), 3);
+        world.0[1].status.as_mut().unwrap().state = ReplicaState::Completed;
+        assert_eq!(last(&world), 4);
+        world.0.iter_mut().for_each(|peer| peer.generation = 2);
+        assert_eq!(last(&world), 2, "results of an earlier generation do not count");
     }
 
     #[track_caller]

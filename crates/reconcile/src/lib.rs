@@ -40,7 +40,7 @@ mod volumes;
 
 pub use backoff::{crash_delay, recovery_period, retry_delay};
 pub use container_details::ContainerDetails;
-pub use dependencies::{DependencyState, Peer, Peers, dependencies, is_job};
+pub use dependencies::{DependencyState, Peer, Peers, dependencies, is_job, last_admitted};
 pub use desired::{Desired, ReplicaView};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,

@@ -8,6 +8,7 @@ mod in_place;
 mod kept;
 mod observe;
 mod outcome;
+mod past;
 mod replace;
 mod replica;
 mod steps;
@@ -50,6 +51,7 @@ pub fn plan(now: Timestamp, replica: &mut Replica) -> Plan {
     planner.note_last_run();
     planner.decide();
     planner.note_previous_serving();
+    planner.note_past_containers();
     planner.report_ports();
     planner.hide_left_behind();
     planner.finish()

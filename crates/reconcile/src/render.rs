@@ -14,9 +14,14 @@ use smr_model::{
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
 
-use crate::{objects::Objects, variables::Scope, volumes::VolumeSettings};
+use crate::{
+    objects::Objects,
+    variables::{Scope, replica_variables},
+    volumes::VolumeSettings,
+};
 
 mod directories;
+mod secrets;
 
 /// Node properties that rendering needs.
 #[derive(Debug, Clone, Default)]
@@ -86,6 +91,10 @@ pub struct Rendered {
     pub restart: RestartPolicy,
     /// How often the restart policy restarts it; unlimited if `None`.
     pub restart_attempts: Option<u32>,
+    /// Run time that resets the count of restart attempts.
+    pub restart_window: Option<Duration>,
+    /// Fixed delay before a restart, instead of the backoff.
+    pub restart_delay: Option<Duration>,
     /// Whether an uninterrupted exit with code 0 completes the replica even under [`RestartPolicy::Always`].
     pub complete_on_success: bool,
     /// Grace period for stopping.
@@ -128,13 +137,11 @@ pub fn render(
     let Spec::Containers(spec, init) = &definition.spec else {
         return (Err(Reason::new("NotContainers", "not a containers object")), BTreeSet::new());
     };
-    let generated = key.generated_name();
-    let variables = BTreeMap::from([
-        ("name".to_owned(), generated.clone()),
+    let mut variables = replica_variables(key);
+    variables.extend([
         ("node".to_owned(), node.name.clone()),
-        ("index".to_owned(), key.index.to_string()),
-        ("fqdn".to_owned(), format!("cluster.{generated}.private")),
-        ("headless".to_owned(), format!("cluster.{}.{}.private", key.group, key.name)),
+        ("nodeId".to_owned(), smr_model::docker_names::swarm_node_id(&node.name)),
+        ("nodeArch".to_owned(), std::env::consts::ARCH.to_owned()),
     ]);
     let mut scope = Scope::new(objects, now, variables);
     let rendered = rendered(key, definition, spec, init.as_deref(), node, &mut scope);
@@ -204,9 +211,9 @@ fn rendered(
         readiness,
         liveness,
         restart: spec.restart,
-        restart_attempts: spec
-            .restart_attempts
-            .filter(|_| spec.restart == RestartPolicy::OnFailure),
+        restart_attempts: spec.restart_attempts,
+        restart_window: spec.restart_window.map(|it| it.0),
+        restart_delay: spec.restart_delay.map(|it| it.0),
         complete_on_success: spec.complete_on_success,
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),
         ports: smr_model::port_mappings(spec),
@@ -255,6 +262,7 @@ fn container(
         mounts: mounts(key, at, spec, scope, needs)?,
         files: files(at, spec, scope)?,
         directories: directories::file_directories(key, at, spec, scope)?,
+        secrets: secrets::files(at, spec, scope)?,
         seeds: directories::seeds(key, at, spec, scope)?,
         network_mode: spec.network_mode.clone(),
         networks: networks(key, spec, scope, needs),

@@ -7,13 +7,27 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_model::{Definition, Kind, ObjectKey, Reason, Spec};
+use smr_model::{
+    Definition, Kind, ObjectKey, Reason, ReplicaKey, Spec, docker_names::swarm_slot_id,
+};
 use smr_template::{Context, Delimiters, Lookup, LookupError, ObjectKind, Reference};
 
 use crate::objects::Objects;
 
 /// Maximum nesting depth of looked-up values that are themselves templates with lookups.
 const MAX_DEPTH: usize = 4;
+
+/// Returns the built-in variables that do not depend on the node.
+pub(crate) fn replica_variables(key: &ReplicaKey) -> BTreeMap<String, String> {
+    let name = key.generated_name();
+    BTreeMap::from([
+        ("index".to_owned(), key.index.to_string()),
+        ("taskId".to_owned(), swarm_slot_id(key)),
+        ("fqdn".to_owned(), format!("cluster.{name}.private")),
+        ("headless".to_owned(), format!("cluster.{}.{}.private", key.group, key.name)),
+        ("name".to_owned(), name),
+    ])
+}
 
 /// The template context of one replica. It tracks which objects were looked up.
 pub(crate) struct Scope<'a> {

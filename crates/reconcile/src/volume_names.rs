@@ -1,14 +1,16 @@
 //! The engine volumes that a replica would use, as far as the leader can determine them.
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
 use smr_model::{
     Definition, ReplicaKey, Spec, is_directory, is_on_one_node,
     spec::{ContainersSpec, Volume, VolumeType},
 };
 
-use crate::{objects::Objects, render::volume_object, variables::Scope};
+use crate::{
+    objects::Objects,
+    render::volume_object,
+    variables::{Scope, replica_variables},
+};
 
 /// A named volume whose data pins a replica to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,14 +41,7 @@ pub fn named_volumes(
     objects: &dyn Objects,
 ) -> Vec<NamedVolume> {
     let Spec::Containers(spec, init) = &definition.spec else { return Vec::new() };
-    let generated = key.generated_name();
-    let variables = BTreeMap::from([
-        ("index".to_owned(), key.index.to_string()),
-        ("fqdn".to_owned(), format!("cluster.{generated}.private")),
-        ("headless".to_owned(), format!("cluster.{}.{}.private", key.group, key.name)),
-        ("name".to_owned(), generated),
-    ]);
-    let mut scope = Scope::new(objects, Timestamp::UNIX_EPOCH, variables);
+    let mut scope = Scope::new(objects, Timestamp::UNIX_EPOCH, replica_variables(key));
     let volumes: Vec<&Volume> = volumes(spec, init.as_deref()).collect();
     if volumes.iter().any(|volume| volume.name.contains("((")) {
         // Ignore errors: the variables that do render are still defined.
@@ -103,6 +98,8 @@ fn volumes<'a>(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use smr_model::{ObjectKey, SourceName, parse};
 
     use super::*;

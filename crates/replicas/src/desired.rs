@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::Arc};
 use smr_model::{EngineSpec, Kind, ObjectKey, Reason, ReplicaKey, Spec, spec::Dependency};
 use smr_reconcile::{
     DependencyState, Desired, DesiredReplica, KeptReplica, NodeFacts, Rendered, RenderedTarget,
-    ReplicaView, VolumeLocations, container_name, dependencies, fixed_part, render,
+    ReplicaView, VolumeLocations, container_name, dependencies, fixed_part, last_admitted, render,
 };
 
 use crate::{
@@ -109,6 +109,7 @@ impl<R: Records> NodeState<R> {
                 Desired::Present { generation, order, transfer } => (generation, order, transfer),
             };
         let depends = assigned.map(|spec| spec.dependencies.clone()).unwrap_or_default();
+        let max_concurrent = assigned.and_then(|spec| spec.max_concurrent);
         let kept = assigned.filter(|spec| spec.keep_container).map(|spec| KeptReplica {
             state: self.runs.get(key).cloned().unwrap_or_default(),
             is_manual: spec.manual_start,
@@ -119,9 +120,10 @@ impl<R: Records> NodeState<R> {
         if let Ok(target) = &target {
             self.record_needs(target);
         }
-        let state = self.dependency_state(key, &depends, generation);
+        let state = self.dependency_state(key, &depends, max_concurrent, generation);
         if let Some(entry) = self.entries.get_mut(key) {
             entry.dependency_groups = depends.iter().map(|d| d.group.clone()).collect();
+            entry.dependency_groups.extend(max_concurrent.map(|_| key.group.clone()));
         }
         Some(DesiredReplica {
             generation,
@@ -140,24 +142,29 @@ impl<R: Records> NodeState<R> {
         })
     }
 
-    /// Returns the state of a replica's dependencies. It is cached per object and generation, which
-    /// is valid because replicas never wait for their own object.
+    /// Returns whether a replica waits for its dependencies, or for earlier replicas of its job. The
+    /// inputs are the same for all replicas of an object and generation, and are cached for them.
     fn dependency_state(
         &mut self,
         key: &ReplicaKey,
         depends: &[Dependency],
+        max_concurrent: Option<u32>,
         generation: u64,
     ) -> DependencyState {
-        if depends.is_empty() {
+        if depends.is_empty() && max_concurrent.is_none() {
             return DependencyState::Solved;
         }
         let id = (key.object(), generation);
-        if let Some(known) = self.dependency_states.get(&id) {
-            return known.clone();
+        let (state, last) = self.dependency_states.get(&id).cloned().unwrap_or_else(|| {
+            let last = max_concurrent.map_or(u32::MAX, |limit| last_admitted(key, limit, self));
+            (dependencies(key, depends, self), last)
+        });
+        self.dependency_states.insert(id, (state.clone(), last));
+        if state == DependencyState::Solved && key.index > last {
+            DependencyState::queued()
+        } else {
+            state
         }
-        let found = dependencies(key, depends, self);
-        self.dependency_states.insert(id, found.clone());
-        found
     }
 
     /// Returns the rendered replica, cached until one of its inputs changes.

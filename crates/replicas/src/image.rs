@@ -117,6 +117,8 @@ mod tests {
             liveness: Vec::new(),
             restart: smr_model::spec::RestartPolicy::Always,
             restart_attempts: None,
+            restart_window: None,
+            restart_delay: None,
             complete_on_success: false,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),

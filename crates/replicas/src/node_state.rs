@@ -39,8 +39,9 @@ pub(crate) struct NodeState<R: Records> {
     /// Cached earlier generations that local replicas are or were assigned.
     pub(crate) previous_generations: BTreeMap<(ObjectKey, u64), R::Object>,
     pub(crate) entries: BTreeMap<ReplicaKey, ReplicaEntry>,
-    /// Cached dependency states by object and generation. Cleared on every relevant change.
-    pub(crate) dependency_states: BTreeMap<(ObjectKey, u64), DependencyState>,
+    /// Cached dependency states by object and generation, each with the highest index that may run.
+    /// Cleared on every relevant change.
+    pub(crate) dependency_states: BTreeMap<(ObjectKey, u64), (DependencyState, u32)>,
     /// The state of networks and volumes.
     pub(crate) infrastructure: Infrastructure,
     /// Networks whose bridge has disappeared from the host.

@@ -24,6 +24,7 @@ const CRATES: &[Crate] = &[
     on(1, "smr-template", &[]),
     on(1, "smr-compose", &[]),
     on(1, "smr-docker-spec", &["smr-compose"]),
+    on(1, "smr-swarm-spec", &["smr-docker-spec"]),
     on(1, "smr-scheduler", &[]),
     on(1, "smr-reconcile", &["smr-template"]),
     on(1, "smr-membership", &[]),

@@ -9,6 +9,7 @@ const PURE: &[&str] = &[
     "values",
     "model",
     "docker-spec",
+    "swarm-spec",
     "wire",
     "config",
     "state",

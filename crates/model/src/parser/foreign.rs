@@ -35,7 +35,13 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
             "expected a list of files, found a mapping".to_owned(),
             "to set limits, use `memory` and `cpus` in `spec`",
         ),
-        ("ResourceMount", "permissions", Content::Scalar { .. }) => {
+        ("ContainersSpec", "secrets", Content::List(items))
+            if items.iter().any(|item| matches!(item.content, Content::Scalar { .. })) =>
+        {
+            let hint = "write `{group: GROUP, name: NAME, key: KEY}` for each file";
+            Rewritten::Refused("expected a list of mappings, found a name".to_owned(), hint)
+        }
+        ("ResourceMount" | "SecretMount", "permissions", Content::Scalar { .. }) => {
             let entry = Entry { value: node.clone(), ..entry(node, "permissions", "") };
             Rewritten::To(with_content(node, Content::Map(vec![entry])))
         }

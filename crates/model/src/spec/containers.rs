@@ -7,13 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     engine_options::EngineOptions,
+    files::{FileInfo, ResourceMount, SecretMount},
     ingress::{Port, Route},
     placement::{Placement, Reschedule, Strategy, UpdatePolicy},
 };
-use crate::{
-    mode::FileMode,
-    quantity::{Bytes, Cpus, GoDuration},
-};
+use crate::quantity::{Bytes, Cpus, GoDuration};
 
 /// The replicas of a `containers` object: their container settings, and when they count as ready.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -91,6 +89,9 @@ pub struct ContainersSpec {
     /// Files from `resource` objects, rendered and placed into the container.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<ResourceMount>,
+    /// Files from `secret` objects. They are never written to a node's disk.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<SecretMount>,
     /// Linux capabilities to add.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub capabilities: Vec<String>,
@@ -118,6 +119,9 @@ pub struct ContainersSpec {
     /// How changes to this definition are rolled out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdatePolicy>,
+    /// `parallelism`, `delay` and `monitor` of an automatic rollback; as in `update` when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<UpdatePolicy>,
     /// Names of nodes; accepted for compatibility.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
@@ -146,9 +150,19 @@ pub struct ContainersSpec {
     /// Compose services that may be one-off jobs. Ignored for an existing object that does not have it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub complete_on_success: bool,
-    /// With `restart: on-failure`: how many times the process is restarted. Unlimited when absent.
+    /// How many times the process is restarted. Unlimited when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart_attempts: Option<u32>,
+    /// A run that lasts this long resets the count of `restartAttempts`. Never reset when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart_window: Option<GoDuration>,
+    /// Fixed time between an exit and the restart. When absent, it grows from 0 to 5 min.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart_delay: Option<GoDuration>,
+    /// With `restart: never` or `on-failure`: how many replicas run at a time. The others wait in
+    /// the order of their indexes. All run at once when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_concurrent: Option<u32>,
     /// Restarts the same container instead of recreating it, so that the files it wrote survive.
     /// Changes of its name, networks, `cpus`, `memory` and `pidsLimit` are applied in place.
     #[serde(skip_serializing_if = "is_default")]
@@ -261,7 +275,7 @@ impl fmt::Debug for ContainersSpec {
     }
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -492,19 +506,6 @@ pub enum VolumeType {
     Files,
 }
 
-/// Owner and mode of files.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct FileInfo {
-    /// User id.
-    pub owner: Option<u32>,
-    /// Group id.
-    pub group: Option<u32>,
-    /// Mode.
-    #[schemars(with = "Option<FileMode>")]
-    pub permissions: Option<u32>,
-}
-
 /// A reference to another object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -513,53 +514,6 @@ pub struct ObjectNameRef {
     pub group: String,
     /// Name of the object.
     pub name: String,
-}
-
-/// One key of a `resource` object, placed as a file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ResourceMount {
-    /// Group of the resource object.
-    pub group: String,
-    /// Name of the resource object.
-    pub name: String,
-    /// Key within the object's `data` or `binaryData`.
-    pub key: String,
-    /// Absolute path of the file in the container.
-    pub mount_point: String,
-    /// Owner and mode of the file; root and 0644 when absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub permissions: Option<Permissions>,
-    /// Writes the content unchanged, without rendering templates.
-    #[serde(skip_serializing_if = "is_default")]
-    pub raw: bool,
-    /// Absolute path of the file that this was copied from, on the node that the definition was
-    /// applied at. That node mounts the file instead while it exists, so changes are visible on
-    /// both sides.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub host_path: String,
-    /// With `hostPath`: the container cannot write to the file.
-    #[serde(skip_serializing_if = "is_default")]
-    pub read_only: bool,
-    /// With `hostPath`: SELinux relabeling, as for `volumes`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub selinux: String,
-}
-
-/// Owner and mode of a file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Permissions {
-    /// User id.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub owner: Option<u32>,
-    /// Group id.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub group: Option<u32>,
-    /// Mode, for example `0644`.
-    #[schemars(with = "Option<FileMode>")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub permissions: Option<u32>,
 }
 
 /// Placement of replicas on nodes.

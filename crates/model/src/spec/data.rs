@@ -13,7 +13,7 @@ pub struct DataSpec {
     /// they are literal.
     #[serde(default)]
     pub data: BTreeMap<String, String>,
-    /// `resource`: binary files, in base64. They are never rendered.
+    /// `resource` and `secret`: binary files, in base64. They are never rendered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub binary_data: BTreeMap<String, String>,
 }

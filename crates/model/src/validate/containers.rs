@@ -11,7 +11,7 @@ use crate::{
     definition::Meta,
     mode,
     parser::field_path,
-    spec::{ContainersSpec, Dependency, Reschedule, RestartPolicy},
+    spec::{ContainersSpec, Dependency, Permissions, Reschedule, RestartPolicy, SecretChange},
 };
 
 /// Maximum number of replicas per object.
@@ -225,23 +225,39 @@ fn references(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         names::name(&configuration.group, &format!("{path}.group"), false, problems);
         names::name(&configuration.name, &format!("{path}.name"), false, problems);
     }
-    for (index, resource) in spec.resources.iter().enumerate() {
+    for (index, it) in spec.resources.iter().enumerate() {
         let path = format!("{root}.resources[{index}]");
-        names::name(&resource.group, &format!("{path}.group"), false, problems);
-        names::name(&resource.name, &format!("{path}.name"), false, problems);
-        if resource.key.is_empty() {
-            problems.error(
-                format!("{path}.key"),
-                "is missing",
-                "specify a key from the resource's `data` or `binaryData`",
-            );
+        file("resource", [&it.group, &it.name, &it.key], it.permissions.as_ref(), &path, problems);
+    }
+    for (index, it) in spec.secrets.iter().enumerate() {
+        let path = format!("{root}.secrets[{index}]");
+        file("secret", [&it.group, &it.name, &it.key], it.permissions.as_ref(), &path, problems);
+        if !it.signal.is_empty() && it.on_change != SecretChange::Rewrite {
+            problems.error(format!("{path}.signal"), "requires `onChange: rewrite`", "");
         }
-        let mode = resource.permissions.as_ref().and_then(|p| p.permissions);
-        if let Some(mode) = mode.filter(|mode| *mode > mode::MAX_MODE) {
-            let message = format!("mode {mode} (octal {mode:o}) is too large");
-            let hint = "use octal with a leading zero, for example `0644`";
-            problems.error(format!("{path}.permissions.permissions"), message, hint);
-        }
+    }
+}
+
+/// Validates the reference to a key of another object, and the mode of the file that gets it.
+fn file(
+    kind: &str,
+    [group, name, key]: [&str; 3],
+    permissions: Option<&Permissions>,
+    path: &str,
+    problems: &mut Problems,
+) {
+    names::name(group, &format!("{path}.group"), false, problems);
+    names::name(name, &format!("{path}.name"), false, problems);
+    if key.is_empty() {
+        let hint = format!("specify a key from the {kind}'s `data` or `binaryData`");
+        problems.error(format!("{path}.key"), "is missing", &hint);
+    }
+    if let Some(mode) =
+        permissions.and_then(|it| it.permissions).filter(|mode| *mode > mode::MAX_MODE)
+    {
+        let message = format!("mode {mode} (octal {mode:o}) is too large");
+        let hint = "use octal with a leading zero, for example `0644`";
+        problems.error(format!("{path}.permissions.permissions"), message, hint);
     }
 }
 

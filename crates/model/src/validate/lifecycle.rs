@@ -15,8 +15,30 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if spec.manual_start && !spec.keep_container {
         problems.error(format!("{root}.manualStart"), "requires `keepContainer: true`", "");
     }
-    if spec.restart_attempts.is_some() && spec.restart != RestartPolicy::OnFailure {
-        problems.error(format!("{root}.restartAttempts"), "requires `restart: on-failure`", "");
+    if spec.restart_attempts.is_some() && spec.restart == RestartPolicy::Never {
+        let message = "requires `restart: always` or `on-failure`";
+        problems.error(format!("{root}.restartAttempts"), message, "");
+    }
+    if spec.restart_window.is_some() && spec.restart_attempts.is_none() {
+        problems.warning(
+            format!("{root}.restartWindow"),
+            "has no effect without `restartAttempts`",
+            "",
+        );
+    }
+    if spec.max_concurrent == Some(0) {
+        problems.error(
+            format!("{root}.maxConcurrent"),
+            "must be at least 1",
+            "omit it to run all replicas at once",
+        );
+    } else if spec.max_concurrent.is_some() && spec.restart == RestartPolicy::Always {
+        let hint = "replicas that never finish would make the others wait forever";
+        problems.error(
+            format!("{root}.maxConcurrent"),
+            "requires `restart: never` or `on-failure`",
+            hint,
+        );
     }
     if spec.remove_when_done && spec.restart == RestartPolicy::Always && !spec.complete_on_success {
         let hint = "set `restart` to `never` or `on-failure`";

@@ -41,6 +41,12 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             unique(&resource.mount_point, &path, problems);
         }
     }
+    for (index, secret) in spec.secrets.iter().enumerate() {
+        let path = format!("{root}.secrets[{index}].mountPoint");
+        if !secret.key.is_empty() && mount_point(&secret.path(), &path, problems) {
+            unique(&secret.path(), &path, problems);
+        }
+    }
     for point in spec.tmpfs.keys() {
         let path = field_path(&format!("{root}.tmpfs"), point);
         if mount_point(point, &path, problems) {

@@ -44,7 +44,7 @@ const MAX_BASE64_LEN: usize = MAX_VALUE_BYTES.div_ceil(3) * 4;
 
 fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     use base64::{Engine, engine::general_purpose::STANDARD};
-    if kind != Kind::Resource && !spec.binary_data.is_empty() {
+    if kind == Kind::Configuration && !spec.binary_data.is_empty() {
         let hint = "put text values in `data`";
         return problems.error("spec.binaryData", format!("a `{kind}` cannot contain files"), hint);
     }
@@ -63,7 +63,10 @@ fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
         if value.len() > MAX_BASE64_LEN {
             let message = format!("has about {} bytes", value.len() / 4 * 3);
             problems.error(&path, message, "at most 1048576 (1 MiB) are allowed");
-        } else if !is_template(value) && STANDARD.decode(value).is_err() {
+        } else if !(kind == Kind::Resource && is_template(value))
+            && value != crate::MASK
+            && STANDARD.decode(value).is_err()
+        {
             problems.error(&path, "is not base64", "use the output of `base64 -w0 FILE`");
         }
     }

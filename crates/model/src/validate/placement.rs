@@ -46,6 +46,9 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         let message = "has no effect with `reschedule: never`";
         problems.warning(format!("{root}.rescheduleGrace"), message, "");
     }
+    if let Some(policy) = &spec.rollback {
+        update(spec, policy, &format!("{root}.rollback"), problems);
+    }
     if let Some(policy) = &spec.update {
         update(spec, policy, &format!("{root}.update"), problems);
     }

@@ -14,6 +14,7 @@ pub(super) struct Story {
     pub(super) now: Timestamp,
     pub(super) generation: u64,
     pub(super) policy: UpdatePolicy,
+    rollback_policy: Option<UpdatePolicy>,
     pub(super) same: BTreeSet<u64>,
     pub(super) known: BTreeSet<u64>,
     pub(super) record: Option<Rollout>,
@@ -44,6 +45,7 @@ impl Story {
             now,
             generation: 2,
             policy: UpdatePolicy::default(),
+            rollback_policy: None,
             same: BTreeSet::new(),
             known: (1..=2).collect(),
             record: None,
@@ -63,6 +65,7 @@ impl Story {
             uid: "uid",
             generation: self.generation,
             policy: &self.policy,
+            rollback_policy: self.rollback_policy.as_ref().unwrap_or(&self.policy),
             ready_within: Duration::from_secs(60),
             equivalent_generations: &self.same,
             retained_generations: &self.known,
@@ -323,6 +326,20 @@ fn rollback_reverts_all_replicas_and_is_final() {
     it.pass(100);
     assert_eq!(it.run(), [[1], [2], [3], [4]], "a newer definition goes out");
     assert_eq!(it.generations(), [3, 3, 3, 3]);
+}
+
+#[test]
+fn a_rollback_follows_its_own_policy() {
+    let mut it = Story::new(4);
+    it.policy.on_failure = Some(FailureAction::Rollback);
+    it.rollback_policy = Some(UpdatePolicy { parallelism: Some(0), ..UpdatePolicy::default() });
+    for _ in 0..2 {
+        it.step();
+        it.obey();
+        it.pass(5);
+    }
+    it.bad.insert(2);
+    assert_eq!(it.run(), [vec![3], vec![1, 2, 3]]);
 }
 
 #[test]

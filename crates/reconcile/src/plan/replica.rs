@@ -113,6 +113,8 @@ pub struct PlannerState {
     pub(crate) updating: String,
     /// How often that has failed, and when to retry.
     pub(crate) update_retry: Option<(u32, Timestamp)>,
+    /// What is known about the end of each container that still exists.
+    pub(crate) drafts: Vec<smr_model::PastContainer>,
 }
 
 impl PlannerState {

@@ -27,6 +27,9 @@ pub(super) const SIGKILL_EXIT_CODE: i64 = 137;
 /// Number of consecutive quick crashes that counts as a crash loop.
 const CRASH_LOOP_THRESHOLD: u32 = 6;
 
+/// The least delay in a crash loop, so that a short `restartDelay` cannot keep the engine busy.
+const MIN_LOOP_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// The startup states, in order.
 const STARTUP_STATES: [ReplicaState; 7] = [
     ReplicaState::Created,
@@ -175,7 +178,8 @@ impl<'a> Planner<'a> {
         token.clone_into(&mut self.replica.status.restart_token);
         self.replica.status.retry_at = None;
         (self.replica.status.quick_deaths, self.replica.status.restart_attempts) = (0, None);
-        self.replica.memory = PlannerState::default();
+        let drafts = std::mem::take(&mut self.replica.memory.drafts);
+        self.replica.memory = PlannerState { drafts, ..PlannerState::default() };
         self.enter(ReplicaState::Restarting, None);
     }
 
@@ -455,6 +459,13 @@ impl<'a> Planner<'a> {
         if std::mem::take(&mut self.replica.memory.exit_excused) {
             return;
         }
+        let ran = match (main.started_at, main.finished_at) {
+            (Some(start), Some(end)) => end.duration_since(start),
+            _ => SignedDuration::ZERO,
+        };
+        if target.rendered.restart_window.is_some_and(|window| ran >= to_signed(window)) {
+            self.replica.status.restart_attempts = None;
+        }
         if let Some(limit) = target.rendered.restart_attempts {
             let attempts = self.replica.status.restart_attempts.get_or_insert(0);
             if *attempts >= limit {
@@ -464,14 +475,14 @@ impl<'a> Planner<'a> {
             }
             *attempts += 1;
         }
-        let ran = match (main.started_at, main.finished_at) {
-            (Some(start), Some(end)) => end.duration_since(start),
-            _ => SignedDuration::ZERO,
-        };
         let status = &mut self.replica.status;
         status.quick_deaths = if ran < HEALTHY_RUN_TIME { status.quick_deaths + 1 } else { 1 };
         let deaths = status.quick_deaths;
-        let delay = crash_delay(deaths, &status.key.generated_name());
+        let backoff = crash_delay(deaths, &status.key.generated_name());
+        let delay = target
+            .rendered
+            .restart_delay
+            .map_or(backoff, |fixed| fixed.max(backoff.min(MIN_LOOP_DELAY)));
         if !delay.is_zero() {
             status.retry_at = Some(self.now + to_signed(delay));
         }

@@ -9,6 +9,7 @@ mod histories;
 mod kept;
 mod readiness;
 mod replace;
+mod restarts;
 mod stop;
 mod volumes;
 
@@ -40,6 +41,8 @@ fn rendered(image: &str) -> Rendered {
         liveness: Vec::new(),
         restart: RestartPolicy::Always,
         restart_attempts: None,
+        restart_window: None,
+        restart_delay: None,
         complete_on_success: false,
         stop_timeout: Duration::from_secs(10),
         ports: Vec::new(),

@@ -1,0 +1,5 @@
+//! `docker node`.
+
+use crate::route::Route;
+
+pub(crate) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! `docker secret` and `docker config`.
+
+use crate::route::Route;
+
+pub(crate) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! `docker service`.
+
+use crate::route::Route;
+
+pub(crate) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! `docker swarm`.
+
+use crate::route::Route;
+
+pub(crate) const ROUTES: &[Route] = &[];

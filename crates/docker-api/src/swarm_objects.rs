@@ -1,0 +1,63 @@
+//! Finds the objects that Swarm clients see as services, secrets and configs.
+
+use std::sync::Arc;
+
+use smr_control::DecryptedObject;
+use smr_docker_spec::identity::docker_id;
+use smr_model::{DEFAULT_PREFIX, Kind};
+use smr_swarm_spec::identity;
+
+use crate::{DockerApi, reply::Failure};
+
+/// An object, with the identity that Swarm clients see.
+#[derive(Debug, Clone)]
+pub(crate) struct SwarmObject {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// The object, not masked.
+    pub(crate) object: Arc<DecryptedObject>,
+}
+
+impl DockerApi {
+    /// Returns the objects of a kind from the local copy. Containers of `docker run` are not services.
+    pub(crate) async fn swarm_objects(&self, kind: Kind) -> Result<Vec<SwarmObject>, Failure> {
+        let objects = self.control.objects().await?.objects.into_iter().filter(|object| {
+            let it = &object.definition;
+            it.kind() == kind && it.prefix == DEFAULT_PREFIX && docker_id(it).is_none()
+        });
+        let identify = |object: Arc<DecryptedObject>| SwarmObject {
+            id: identity::id(&object.definition, &object.uid),
+            name: identity::name(&object.definition),
+            object,
+        };
+        Ok(objects.map(identify).collect())
+    }
+
+    /// Finds an object by id, name or a unique prefix of its id. `noun` names the kind in errors.
+    pub(crate) async fn find_swarm_object(
+        &self,
+        kind: Kind,
+        noun: &str,
+        reference: &str,
+    ) -> Result<SwarmObject, Failure> {
+        self.catch_up().await;
+        let objects = self.swarm_objects(kind).await?;
+        let tests: [&dyn Fn(&SwarmObject) -> bool; 3] =
+            [&|it| it.id == reference, &|it| it.name == reference, &|it| {
+                !reference.is_empty() && it.id.starts_with(reference)
+            }];
+        for test in tests {
+            match objects.iter().filter(|it| test(it)).collect::<Vec<_>>()[..] {
+                [] => {}
+                [only] => return Ok(only.clone()),
+                ref all => {
+                    let count = all.len();
+                    return Err(Failure::invalid(format!(
+                        "{noun} {reference} is ambiguous ({count} matches found)"
+                    )));
+                }
+            }
+        }
+        Err(Failure::not_found(format!("{noun} {reference} not found")))
+    }
+}

@@ -1,0 +1,62 @@
+//! Restart limits and delays, and the record of past containers.
+
+use smr_model::{ContainerEnd, PastContainer};
+
+use super::*;
+
+#[test]
+fn a_fixed_delay_replaces_the_backoff() {
+    let delay = Duration::from_secs(5);
+    let mut story = Story::new(Rendered { restart_delay: Some(delay), ..rendered("a") });
+    for _ in 0..12 {
+        story.run();
+        story.check(ReplicaState::Running);
+        story.die(1);
+        assert_eq!(story.run().wake_at, Some(story.now + to_signed(delay)));
+        story.advance(delay);
+    }
+}
+
+#[test]
+fn a_run_as_long_as_the_window_resets_the_attempts() {
+    let window = Duration::from_secs(60);
+    let limited =
+        Rendered { restart_attempts: Some(1), restart_window: Some(window), ..rendered("a") };
+    let mut story = Story::new(limited);
+    for _ in 0..3 {
+        story.run();
+        story.advance(window);
+        story.die(1);
+        story.run();
+        story.advance(Duration::from_secs(1));
+        story.run();
+        story.check(ReplicaState::Running);
+    }
+    story.die(1);
+    story.run();
+    story.check(ReplicaState::Failed);
+}
+
+#[test]
+fn the_last_containers_are_recorded_with_their_causes() {
+    let mut story = Story::new(rendered("a"));
+    for code in [9, 9, 0, 3] {
+        story.run();
+        story.die(code);
+        story.run();
+        story.advance(Duration::from_secs(5));
+    }
+    story.run();
+    story.replica.wanted = Some(DesiredReplica { generation: 2, ..wanted(rendered("b")) });
+    story.run();
+    let past = &story.replica.status.past;
+    let summary = |it: &PastContainer| (it.number, it.generation, it.end, it.exit_code);
+    let expected = [
+        (2, 1, ContainerEnd::Failed, Some(9)),
+        (3, 1, ContainerEnd::Completed, Some(0)),
+        (4, 1, ContainerEnd::Failed, Some(3)),
+        (5, 1, ContainerEnd::Stopped, None),
+    ];
+    assert_eq!(past.iter().map(summary).collect::<Vec<_>>(), expected);
+    assert_eq!(past[2].message, "the main process terminated with exit code 3");
+}

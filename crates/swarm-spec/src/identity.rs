@@ -1,0 +1,85 @@
+//! Which objects the services, secrets and configs of Swarm clients are.
+//!
+//! Objects from definition files are visible too, under names and ids that are derived from them.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use smr_model::{
+    Definition, Kind, ObjectKey,
+    annotations::{DOCKER_REQUEST, SWARM_ID, SWARM_NAME},
+    docker_names::{GROUP, object_name, swarm_id},
+};
+
+/// The label with which `docker stack` marks everything that belongs to a stack.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// The key that holds the content of a secret or config that a Swarm client created.
+pub const DATA_KEY: &str = "data";
+
+/// Returns the key for a new object. The service `app_web` of the stack `app` is `containers/app/web`;
+/// anything outside a stack is in the group `docker`.
+pub fn object_key(kind: Kind, name: &str, labels: &BTreeMap<String, String>) -> ObjectKey {
+    let in_stack = labels.get(STACK_LABEL).and_then(|stack| {
+        let rest = name.strip_prefix(stack)?.strip_prefix('_')?;
+        (stack != GROUP).then(|| (object_name(stack), rest))
+    });
+    let (group, name) = in_stack.unwrap_or_else(|| (GROUP.to_owned(), name));
+    ObjectKey::new(kind, group, object_name(name))
+}
+
+/// Returns the name that Swarm clients see.
+pub fn name(definition: &Definition) -> String {
+    let meta = &definition.meta;
+    meta.annotations
+        .get(SWARM_NAME)
+        .cloned()
+        .unwrap_or_else(|| format!("{}_{}", meta.group, meta.name))
+}
+
+/// Returns the id that Swarm clients see, for the object with this uid.
+pub fn id(definition: &Definition, uid: &str) -> String {
+    definition.meta.annotations.get(SWARM_ID).cloned().unwrap_or_else(|| swarm_id(uid))
+}
+
+/// Returns whether a Swarm client created the object.
+pub fn is_from_client(definition: &Definition) -> bool {
+    definition.meta.annotations.contains_key(SWARM_ID)
+}
+
+/// Returns the spec that a Swarm client last sent for the object.
+pub fn request(definition: &Definition) -> Option<Value> {
+    let text =
+        definition.meta.annotations.get(DOCKER_REQUEST).filter(|_| is_from_client(definition))?;
+    serde_json::from_str(text).ok()
+}
+
+/// Returns the labels of the service, secret or config itself. An object from a definition file
+/// belongs to the stack that is named like its group.
+pub fn labels(definition: &Definition) -> BTreeMap<String, String> {
+    if let Some(mut request) = request(definition) {
+        return request
+            .get_mut("Labels")
+            .and_then(|it| serde_json::from_value(it.take()).ok())
+            .unwrap_or_default();
+    }
+    let mut labels = definition.meta.labels.clone();
+    labels.entry(STACK_LABEL.to_owned()).or_insert_with(|| definition.meta.group.clone());
+    labels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stack_is_a_group() {
+        let key = |name, stack: &str| {
+            let labels = BTreeMap::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
+            object_key(Kind::Containers, name, &labels).short()
+        };
+        assert_eq!(key("app_web", "app"), "containers/app/web");
+        assert_eq!(key("web", "app"), "containers/docker/web");
+        assert_eq!(key("docker_web", "docker"), "containers/docker/docker_web");
+    }
+}

@@ -1,0 +1,10 @@
+//! The unmodified `docker` command runs services, stacks and the swarm itself.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+#[path = "swarm/nodes.rs"]
+mod nodes;
+#[path = "swarm/secrets.rs"]
+mod secrets;
+#[path = "swarm/services.rs"]
+mod services;
