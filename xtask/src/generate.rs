@@ -74,6 +74,13 @@ pub(crate) const GENERATED: &[Generated] = &[
         writer: Writer::Test,
     },
     Generated {
+        what: "differences from Swarm mode",
+        file: "docs/swarm.md",
+        package: "smr-integration",
+        test: "the_manual_lists_the_current_differences_from_swarm",
+        writer: Writer::Test,
+    },
+    Generated {
         what: "reference of the command line, man pages",
         file: "docs/man",
         package: "smr-cli",

@@ -16,6 +16,8 @@ mod recording;
 mod run;
 #[path = "replay/shape.rs"]
 mod shape;
+#[path = "replay/swarm.rs"]
+mod swarm;
 
 use std::{
     collections::BTreeSet, fmt::Write as _, fs, os::unix::fs::symlink, path::Path, process::Command,
@@ -25,7 +27,7 @@ use anyhow::{Context as _, Result, ensure};
 use smr_integration::{Cluster, DockerPrograms, DockerVersion, Lab, Registry, Rig};
 
 use self::{
-    case::Case,
+    case::{Case, Suite},
     recording::{Expectation, Recording},
     run::{KILLED, Target},
 };
@@ -49,9 +51,6 @@ const FLAGS_WITHOUT_CASE: &[(&str, &str)] = &[(
     "mounts the machine's own `/var/run/docker.sock`, which is outside the lab",
 )];
 
-/// The line in `docs/docker.md` after which the text is generated.
-const GENERATED: &str = "<!-- Generated from integration/tests/docker/cases/differences.txt -->\n";
-
 /// Returns the client for all cases. With one version, only the server can cause a difference.
 fn client() -> Result<DockerPrograms> {
     DockerVersion::V28.programs(&|_| {})
@@ -63,8 +62,6 @@ fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
     let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28]) else {
         return Ok(());
     };
-    let (all, recording, known) = (case::load()?, Recording::load()?, differences::load()?);
-    let cases = case::selected(&all)?.unwrap_or_else(|| all.iter().collect());
 
     // Both hosts have a registry on `localhost`, with the same content.
     let Some(_first) = Registry::require(&rig[1], Some(REGISTRY_USER)) else { return Ok(()) };
@@ -76,6 +73,14 @@ fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
     let cluster = Cluster::form(&rig, "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n")?;
     let endpoints = [1, 2].map(|host| (&*rig[host], cluster[host].docker_socket())).into();
     let target = Target { endpoints, client: &client()?, api_version: API_VERSION };
+    replay(Suite::Containers, &target)
+}
+
+/// Runs the selected cases of a suite, and fails unless the differences are exactly the listed ones.
+fn replay(suite: Suite, target: &Target<'_>) -> Result<()> {
+    let (all, recording) = (case::load(suite)?, Recording::load(suite)?);
+    let known = differences::load(suite)?;
+    let cases = case::selected(&all)?.unwrap_or_else(|| all.iter().collect());
     let (mut found, mut report) = (Vec::new(), String::new());
     for (case, observations) in cases.iter().zip(target.run(&cases)?) {
         let expectations =
@@ -107,7 +112,11 @@ fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
 #[test]
 #[ignore = "writes the recording; run by `cargo xtask docker-cases record`"]
 fn record_cases_against_real_engines() -> Result<()> {
-    let (all, mut recording, client) = (case::load()?, Recording::load()?, client()?);
+    Suite::ALL.into_iter().try_for_each(record)
+}
+
+fn record(suite: Suite) -> Result<()> {
+    let (all, mut recording, client) = (case::load(suite)?, Recording::load(suite)?, client()?);
     let changed = || all.iter().filter(|case| recording.get(case).is_none()).collect();
     let cases: Vec<&Case> = case::selected(&all)?.unwrap_or_else(changed);
     for case in &cases {
@@ -120,6 +129,10 @@ fn record_cases_against_real_engines() -> Result<()> {
         let cases: Vec<&Case> =
             cases.iter().copied().filter(|it| it.engine_setup == *setup).collect();
         for (engine, api_version) in ENGINES {
+            // Swarm mode hardly changes, so the oldest and the newest version stand for all.
+            if suite == Suite::Swarm && engine == DockerVersion::V26 {
+                continue;
+            }
             eprintln!("recording {} cases against Docker {engine}", cases.len());
             let lab = Lab::start_on(engine)?;
             let _registry = Registry::require(&lab, Some(REGISTRY_USER)).context("no registry")?;
@@ -141,19 +154,49 @@ fn record_cases_against_real_engines() -> Result<()> {
         }
     }
     recording.0.retain(|name, _| !unfinished.contains(name));
-    recording.save(&all)?;
+    recording.save(suite, &all)?;
     ensure!(unfinished.is_empty(), "not recorded, because a command did not end: {unfinished:?}");
     Ok(())
 }
 
 #[test]
 fn every_case_is_recorded() -> Result<()> {
-    let (cases, recording) = (case::load()?, Recording::load()?);
-    let missing: Vec<_> =
-        cases.iter().filter(|it| recording.get(it).is_none()).map(|it| &it.name).collect();
-    ensure!(missing.is_empty(), "run `cargo xtask docker-cases record` for {missing:?}");
-    ensure!(cases.len() >= 150, "only {} cases", cases.len());
+    for (suite, minimum) in [(Suite::Containers, 150), (Suite::Swarm, 100)] {
+        let (cases, recording) = (case::load(suite)?, Recording::load(suite)?);
+        let missing: Vec<_> =
+            cases.iter().filter(|it| recording.get(it).is_none()).map(|it| &it.name).collect();
+        ensure!(missing.is_empty(), "run `cargo xtask docker-cases record` for {missing:?}");
+        ensure!(cases.len() >= minimum, "only {} cases", cases.len());
+    }
     Ok(())
+}
+
+/// Returns the client's help for a command such as `service create`.
+fn help(command: &str) -> Result<String> {
+    // Without an engine to ask, the client hides nothing.
+    let nowhere = tempfile::tempdir()?;
+    let mut docker = Command::new("docker");
+    docker.env_clear().env("PATH", std::env::var("PATH")?).env("HOME", nowhere.path());
+    docker.env("DOCKER_HOST", format!("unix://{}/none.sock", nowhere.path().display()));
+    client()?.put_on_path(&mut docker);
+    Ok(String::from_utf8(docker.args(command.split(' ')).arg("--help").output()?.stdout)?)
+}
+
+/// Returns the long flags in a help text.
+fn flags(help: &str) -> impl Iterator<Item = &str> {
+    // A wrapped description is indented further, and can begin with a flag too.
+    let lines = help.lines().filter(|it| it.starts_with("  -") || it.starts_with("      --"));
+    lines.filter_map(|line| line.split(' ').find(|word| word.starts_with("--")))
+}
+
+/// Returns the subcommands in a help text.
+fn subcommands(help: &str) -> impl Iterator<Item = &str> {
+    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    lines.map_while(|line| line.split_whitespace().next())
+}
+
+fn commands_of(suite: Suite) -> Result<Vec<String>> {
+    Ok(case::load(suite)?.into_iter().flat_map(|case| case.commands).collect())
 }
 
 #[test]
@@ -161,33 +204,20 @@ fn every_flag_of_run_and_every_command_has_a_case() -> Result<()> {
     if !Lab::is_supported(&[]) {
         return Ok(());
     }
-    let client = client()?;
-    let nowhere = tempfile::tempdir()?;
-    let help = |command: &str| -> Result<String> {
-        // Without an engine to ask, the client hides nothing.
-        let mut docker = Command::new("docker");
-        docker.env_clear().env("PATH", std::env::var("PATH")?).env("HOME", nowhere.path());
-        docker.env("DOCKER_HOST", format!("unix://{}/none.sock", nowhere.path().display()));
-        client.put_on_path(&mut docker);
-        Ok(String::from_utf8(docker.args([command, "--help"]).output()?.stdout)?)
-    };
-    let commands: Vec<String> = case::load()?.into_iter().flat_map(|case| case.commands).collect();
+    let commands = commands_of(Suite::Containers)?;
     let (mut checked, mut missing) = (0, Vec::new());
 
     let starts =
         commands.iter().filter(|it| it.contains("docker run ") || it.contains("docker create "));
     let words: BTreeSet<&str> = starts.flat_map(|command| command.split([' ', '='])).collect();
-    for line in help("run")?.lines().filter(|line| line.trim_start().starts_with('-')) {
-        let Some(flag) = line.split(' ').find(|word| word.starts_with("--")) else { continue };
+    for flag in flags(&help("run")?) {
         checked += 1;
         if !words.contains(flag) && FLAGS_WITHOUT_CASE.iter().all(|(it, _)| *it != flag) {
             missing.push(flag.to_owned());
         }
     }
     for group in ["container", "image", "network", "volume", "system"] {
-        let text = help(group)?;
-        let lines = text.lines().skip_while(|line| *line != "Commands:").skip(1);
-        for name in lines.map_while(|line| line.split_whitespace().next()) {
+        for name in subcommands(&help(group)?) {
             checked += 1;
             let mut forms = vec![format!("docker {group} {name} ")];
             if group == "container"
@@ -208,13 +238,20 @@ fn every_flag_of_run_and_every_command_has_a_case() -> Result<()> {
 
 #[test]
 fn the_manual_lists_the_current_differences() -> Result<()> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/docker.md");
+    check_page(Suite::Containers)
+}
+
+/// Compares the generated end of a suite's page with its differences, or rewrites it.
+fn check_page(suite: Suite) -> Result<()> {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(suite.page());
+    let source = suite.relative_directory();
+    let marker = format!("<!-- Generated from integration/{source}/differences.txt -->\n");
     let text = fs::read_to_string(&page)?;
-    let (written, _) = text.split_once(GENERATED).context("the page has no generated part")?;
-    let current = format!("{written}{GENERATED}{}", differences::tables(&differences::load()?)?);
+    let (written, _) = text.split_once(&marker).context("the page has no generated part")?;
+    let current = format!("{written}{marker}{}", differences::tables(&differences::load(suite)?)?);
     if std::env::var_os("SMR_REGENERATE").is_some() {
         return Ok(fs::write(page, current)?);
     }
-    ensure!(text == current, "`docs/docker.md` is out of date; run `cargo xtask generate`");
+    ensure!(text == current, "`{}` is out of date; run `cargo xtask generate`", suite.page());
     Ok(())
 }

@@ -20,6 +20,38 @@ use anyhow::{Context as _, Result, bail, ensure};
 /// The variable that selects cases: names or topics, separated by commas, with `*` for any text.
 pub(super) const SELECTION: &str = "SMR_CASES";
 
+/// A set of cases with its own directory, recording, differences and page in the manual.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Suite {
+    Containers,
+    Swarm,
+}
+
+impl Suite {
+    pub(super) const ALL: [Self; 2] = [Self::Containers, Self::Swarm];
+
+    /// Returns the directory with the cases, their recording and the differences.
+    pub(super) fn directory(self) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(self.relative_directory())
+    }
+
+    /// Returns the same directory, relative to the crate.
+    pub(super) fn relative_directory(self) -> &'static str {
+        match self {
+            Self::Containers => "tests/docker/cases",
+            Self::Swarm => "tests/docker/cases/swarm",
+        }
+    }
+
+    /// Returns the page that lists the differences, relative to the repository.
+    pub(super) fn page(self) -> &'static str {
+        match self {
+            Self::Containers => "docs/docker.md",
+            Self::Swarm => "docs/swarm.md",
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Case {
     pub(super) topic: String,
@@ -30,14 +62,10 @@ pub(super) struct Case {
     pub(super) commands: Vec<String>,
 }
 
-/// Returns the directory with the cases, their recording and the differences.
-pub(super) fn directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/docker/cases")
-}
-
-/// Returns all cases, ordered by topic.
-pub(super) fn load() -> Result<Vec<Case>> {
-    let mut files: Vec<_> = fs::read_dir(directory())?.flatten().map(|it| it.path()).collect();
+/// Returns the cases of a suite, ordered by topic.
+pub(super) fn load(suite: Suite) -> Result<Vec<Case>> {
+    let mut files: Vec<_> =
+        fs::read_dir(suite.directory())?.flatten().map(|it| it.path()).collect();
     files.retain(|file| file.extension().is_some_and(|it| it == "cases"));
     files.sort();
     let mut cases = Vec::new();
@@ -52,15 +80,16 @@ pub(super) fn load() -> Result<Vec<Case>> {
     Ok(cases)
 }
 
-/// Returns the cases that [`SELECTION`] names, or `None` if it is not set.
+/// Returns those of `cases` that [`SELECTION`] names, or `None` if it is not set.
 pub(super) fn selected(cases: &[Case]) -> Result<Option<Vec<&Case>>> {
     let patterns = std::env::var(SELECTION).unwrap_or_default();
     if patterns.is_empty() {
         return Ok(None);
     }
     let names = |it: &str, case: &Case| matches(it, &case.name) || it == case.topic;
+    let known = [load(Suite::Containers)?, load(Suite::Swarm)?].concat();
     for pattern in patterns.split(',') {
-        ensure!(cases.iter().any(|case| names(pattern, case)), "no case or topic `{pattern}`");
+        ensure!(known.iter().any(|case| names(pattern, case)), "no case or topic `{pattern}`");
     }
     Ok(Some(cases.iter().filter(|case| patterns.split(',').any(|it| names(it, case))).collect()))
 }

@@ -1,10 +1,10 @@
-//! The known differences from Docker, read from `cases/differences.txt`.
+//! The known differences from Docker, read from a suite's `differences.txt`.
 
 use std::{fmt::Write as _, fs};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::case::{self, matches};
+use super::case::{Suite, matches};
 
 /// One way in which the cluster differs from an engine.
 pub(super) struct Entry {
@@ -15,8 +15,8 @@ pub(super) struct Entry {
     patterns: Vec<String>,
 }
 
-pub(super) fn load() -> Result<Vec<Entry>> {
-    parse(&fs::read_to_string(case::directory().join("differences.txt"))?)
+pub(super) fn load(suite: Suite) -> Result<Vec<Entry>> {
+    parse(&fs::read_to_string(suite.directory().join("differences.txt"))?)
 }
 
 fn parse(text: &str) -> Result<Vec<Entry>> {

@@ -10,8 +10,11 @@ const RULES: &[(&str, &str)] = &[
     (r"\r\n", "\n"),
     (r"/tmp/smr-lab/[^/\s]+", "<lab>"),
     (r"\b([0-9a-f]{64,68}|[0-9a-f]{12}|[0-9a-z]{25})\b", "<id>"),
+    // The short ids of Swarm look like words, so only their place tells: a first column, or a log.
+    (r"(?m)^[0-9a-z]{12}(  |$)", "<id>$1"),
+    (r"\.[0-9a-z]{12}@", ".<id>@"),
     (r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z| ?[+-]\d\d:?\d\d( [A-Z]+)?)?", "<time>"),
-    (r"(Less than a|About an?|\d+) (second|minute|hour)s?", "<duration>"),
+    (r"([Ll]ess than a|About an?|\d+) (second|minute|hour)s?", "<duration>"),
     (r"\b10\.77\.0\.\d+\b", "<node>"),
     (r"\b(10|172)(\.\d+){3}\b", "<ip>"),
     (r":(3[2-9]|[4-6]\d)\d{3}\b", ":<port>"),

@@ -11,7 +11,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    case::{self, Case},
+    case::{Case, Suite},
     run::{Observation, Output},
     shape::Shape,
 };
@@ -77,12 +77,12 @@ impl Expectation {
 pub(super) struct Recording(pub(super) BTreeMap<String, Vec<Expectation>>);
 
 impl Recording {
-    pub(super) fn load() -> Result<Self> {
-        let shapes = fs::read_to_string(directory().join(SHAPES)).unwrap_or_default();
+    pub(super) fn load(suite: Suite) -> Result<Self> {
+        let shapes = fs::read_to_string(directory(suite).join(SHAPES)).unwrap_or_default();
         let rows = shapes.lines().filter_map(|line| line.split_once(' '));
         let table: Table = rows.map(|(id, fields)| (id.to_owned(), fields.to_owned())).collect();
         let mut cases = BTreeMap::new();
-        for file in fs::read_dir(directory()).into_iter().flatten().flatten() {
+        for file in fs::read_dir(directory(suite)).into_iter().flatten().flatten() {
             if file.file_name() == SHAPES {
                 continue;
             }
@@ -105,7 +105,7 @@ impl Recording {
     }
 
     /// Replaces the files with the recordings of these cases.
-    pub(super) fn save(&self, cases: &[Case]) -> Result<()> {
+    pub(super) fn save(&self, suite: Suite, cases: &[Case]) -> Result<()> {
         let (mut files, mut table) = (BTreeMap::<String, String>::new(), Table::new());
         for (case, expectations) in cases.iter().filter_map(|it| Some((it, self.get(it)?))) {
             let text = files.entry(format!("{}.txt", case.topic)).or_default();
@@ -120,10 +120,10 @@ impl Recording {
         }
         let shapes = files.entry(SHAPES.to_owned()).or_default();
         table.iter().try_for_each(|(id, fields)| writeln!(shapes, "{id} {fields}"))?;
-        let _ = fs::remove_dir_all(directory());
-        fs::create_dir_all(directory())?;
+        let _ = fs::remove_dir_all(directory(suite));
+        fs::create_dir_all(directory(suite))?;
         for (name, text) in files {
-            fs::write(directory().join(name), format!("{HEADER}{text}"))?;
+            fs::write(directory(suite).join(name), format!("{HEADER}{text}"))?;
         }
         Ok(())
     }
@@ -135,8 +135,8 @@ pub(super) fn digest(text: &str) -> String {
     format!("{:07x}", u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]) >> 4)
 }
 
-fn directory() -> PathBuf {
-    case::directory().join("recorded")
+fn directory(suite: Suite) -> PathBuf {
+    suite.directory().join("recorded")
 }
 
 fn read_case(lines: &str, table: &Table) -> Result<Vec<Expectation>> {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use smr_integration::{Docker, DockerPrograms, Lab};
 
 use super::{
-    case::{self, Case},
+    case::{Case, Suite},
     mask::mask,
     proxy::{Call, Proxy},
     recording::digest,
@@ -111,7 +111,7 @@ impl Target<'_> {
         let mut command = lab.command("timeout");
         command
             .args(["--signal", "KILL", COMMAND_LIMIT, "sh", "-c", &format!(". \"$0\"; {line}")])
-            .arg(case::directory().join("functions.sh"))
+            .arg(Suite::Containers.directory().join("functions.sh"))
             .current_dir(home.join("work"))
             .env_clear()
             .env("PATH", std::env::var("PATH")?)
@@ -153,10 +153,12 @@ fn summarize(calls: &[Call], name: &str) -> Shape {
     all
 }
 
-/// Removes the containers, networks and volumes of a case. Failures are ignored: other cases use
-/// other names.
+/// Removes the objects of a case. Failures are ignored: other cases use other names.
 fn remove_objects(docker: &Docker, name: &str) {
     for (list, rows, key, kind) in [
+        ("/services", "", "/Spec/Name", "services"),
+        ("/secrets", "", "/Spec/Name", "secrets"),
+        ("/configs", "", "/Spec/Name", "configs"),
         ("/containers/json?all=1", "", "/Names/0", "containers"),
         ("/networks", "", "/Name", "networks"),
         ("/volumes", "/Volumes", "/Name", "volumes"),
