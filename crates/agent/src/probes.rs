@@ -26,8 +26,8 @@ enum ProbeError {
     Retry(String),
     /// The engine's health check is failing, with this output.
     Unhealthy(String),
-    /// The probe can never succeed, so it is not retried.
-    Permanent(String),
+    /// The engine runs no health check for the container.
+    NoHealthcheck,
     /// The container has exited, or the engine is unreachable.
     ContainerGone(ActionError),
 }
@@ -38,6 +38,9 @@ pub(crate) async fn readiness(
     id: &str,
     replica: &Rendered,
 ) -> Outcome {
+    // Only a Swarm client's service has this liveness probe. Its image may or may not have a health
+    // check, and its unhealthy containers are replaced.
+    let is_supervised = replica.liveness.iter().any(|it| it.check == ProbeCheck::Healthcheck);
     for probe in &replica.readiness {
         // `Duration::MAX` means no timeout and would overflow.
         let deadline = Instant::now() + probe.timeout.min(MAX_TIMEOUT);
@@ -51,7 +54,9 @@ pub(crate) async fn readiness(
             match attempt(engine, id, probe, remaining.min(ATTEMPT_TIMEOUT)).await {
                 Ok(()) => break,
                 Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
-                Err(ProbeError::Permanent(why)) => {
+                Err(ProbeError::NoHealthcheck) if is_supervised => break,
+                Err(ProbeError::NoHealthcheck) => {
+                    let why = "neither the definition nor the image has a `healthcheck`".to_owned();
                     return failed(engine, "ReadinessFailed", "readiness", probe, why).await;
                 }
                 Err(ProbeError::Retry(why)) => last_error = why,
@@ -59,7 +64,12 @@ pub(crate) async fn readiness(
                     last_error = health_output::describe(&output, &replica.main);
                     // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
-                        let (kind, code) = (ActionErrorKind::Unhealthy, "Unhealthy".to_owned());
+                        let kind = if is_supervised {
+                            ActionErrorKind::CheckFailed
+                        } else {
+                            ActionErrorKind::Unhealthy
+                        };
+                        let code = "Unhealthy".to_owned();
                         return Outcome::Failed(ActionError { kind, code, message: last_error });
                     }
                 }
@@ -79,13 +89,15 @@ pub(crate) async fn readiness(
 pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[Probe]) -> Outcome {
     for probe in probes {
         match attempt(engine, id, probe, probe.timeout).await {
-            Ok(()) => {}
+            Ok(()) | Err(ProbeError::NoHealthcheck) => {}
+            // The engine starts its check over when it restarts.
+            Err(ProbeError::Retry(_)) if probe.check == ProbeCheck::Healthcheck => {}
             Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
             Err(ProbeError::Unhealthy(_)) => {
                 let why = "the engine reports the container as unhealthy".to_owned();
                 return failed(engine, "LivenessFailed", "liveness", probe, why).await;
             }
-            Err(ProbeError::Retry(why) | ProbeError::Permanent(why)) => {
+            Err(ProbeError::Retry(why)) => {
                 return failed(engine, "LivenessFailed", "liveness", probe, why).await;
             }
         }
@@ -177,9 +189,7 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError
             "the engine has not reported the container as healthy yet".to_owned(),
         )),
         Health::Unhealthy => Err(ProbeError::Unhealthy(container.health_output)),
-        Health::None => Err(ProbeError::Permanent(
-            "neither the definition nor the image has a `healthcheck`".to_owned(),
-        )),
+        Health::None => Err(ProbeError::NoHealthcheck),
     }
 }
 

@@ -1,5 +1,169 @@
-//! `docker service`.
+//! `docker service`: lists and inspects services. Changes are in [`changes`].
 
-use crate::route::Route;
+mod changes;
+mod lookups;
 
-pub(crate) const ROUTES: &[Route] = &[];
+use std::collections::BTreeMap;
+
+use http::StatusCode;
+use jiff::Timestamp;
+use serde_json::Value;
+use smr_control::{Control, DecryptedObject, RelayBody};
+use smr_model::{Kind, ReplicaState, Rollout, ServiceAddresses, keyspace};
+use smr_swarm_spec::{
+    identity,
+    service::{self, ReplicaCounts, current_spec},
+};
+
+use self::lookups::Lookups;
+use crate::{
+    call::Call,
+    reply::{Failure, Reply, json},
+    route::{Route, route},
+    swarm_objects::SwarmObject,
+};
+
+pub(crate) const ROUTES: &[Route] = &[
+    route!(GET "/services", Viewer, list),
+    route!(GET "/services/{}", Viewer, inspect),
+    route!(POST "/services/create", Operator, changes::create),
+    route!(POST "/services/{}/update", Operator, changes::update),
+    route!(DELETE "/services/{}", Operator, changes::remove),
+];
+
+/// The generations of a service that clients see.
+struct Generations {
+    rollout: Option<Rollout>,
+    /// The generation that an automatic rollback has returned to.
+    restored: Option<DecryptedObject>,
+    /// The last generation with another definition. An automatic rollback leaves none.
+    previous: Option<DecryptedObject>,
+    /// Whether the stored generation needed no rollout.
+    is_scaled: bool,
+}
+
+impl Generations {
+    async fn load(control: &Control, stored: &DecryptedObject) -> Result<Self, Failure> {
+        let key = stored.key();
+        let rollout = control.record::<Rollout>(&keyspace::rollout(&key.group, &key.name))?;
+        let rollout = rollout.map(|(it, _)| it).filter(|it| it.uid == stored.uid);
+        let running =
+            service::running_generation(&stored.definition, stored.generation, rollout.as_ref());
+        let mut found = Self { rollout, restored: None, previous: None, is_scaled: false };
+        if running != stored.generation {
+            found.restored = control.object_at(&key, running).await?;
+            return Ok(found);
+        }
+        for generation in (1..stored.generation).rev() {
+            let Some(earlier) = control.object_at(&key, generation).await? else { break };
+            found.is_scaled |= generation + 1 == stored.generation
+                && earlier.inputs.turn == stored.inputs.turn
+                && service::is_equivalent(&earlier.definition, &stored.definition);
+            if earlier.definition != stored.definition {
+                found.previous = Some(earlier);
+                break;
+            }
+        }
+        Ok(found)
+    }
+}
+
+async fn list(call: Call, _: RelayBody) -> Reply {
+    let filters = call.query.filters(&["id", "label", "mode", "name", "runtime"])?;
+    call.api.catch_up().await;
+    let mut services = call.api.swarm_objects(Kind::Containers).await?;
+    services.retain(|it| {
+        filters.matches("id", |prefix| it.id.starts_with(prefix))
+            && filters.matches("name", |prefix| it.name.starts_with(prefix))
+            && filters.matches("runtime", |runtime| runtime == "container")
+            && (filters.values("label").is_empty()
+                || filters.matches_labels(&identity::labels(&it.object.definition)))
+    });
+    let counts =
+        call.query.flag("status").then(|| replica_counts(call.control(), &services)).transpose()?;
+    let (names, mut rows) = (Lookups::networks(&call).await?, Vec::new());
+    for (index, found) in services.iter().enumerate() {
+        let mut row = describe(&call, found, &names).await?;
+        if let Some(counts) = &counts {
+            row["ServiceStatus"] = service::service_status(&row["Spec"], counts[index]);
+        }
+        if filters.matches("mode", |mode| mode == service::mode(&row["Spec"])) {
+            rows.push(row);
+        }
+    }
+    Ok(json(StatusCode::OK, &Value::from(rows)))
+}
+
+/// Counts the replicas of each service.
+fn replica_counts(
+    control: &Control,
+    services: &[SwarmObject],
+) -> Result<Vec<ReplicaCounts>, Failure> {
+    let positions: BTreeMap<_, _> =
+        services.iter().enumerate().map(|(at, it)| (it.object.key(), at)).collect();
+    let mut counts = vec![ReplicaCounts::default(); services.len()];
+    for view in control.replica_views(None, None)?.1 {
+        let status = &view.status;
+        let Some(&at) = positions.get(&status.key.object()) else { continue };
+        let object = &services[at].object;
+        if view.assignment.as_ref().is_none_or(|it| it.uid != object.uid) {
+            continue;
+        }
+        let is_completed =
+            status.state == ReplicaState::Completed && status.generation == object.generation;
+        // A previous container may be serving while its successor starts.
+        let is_running = status.ready || !status.serving.is_empty();
+        counts[at].assigned += u64::from(!status.node_down);
+        counts[at].running += u64::from(is_running && !status.node_down);
+        counts[at].completed += u64::from(is_completed);
+    }
+    Ok(counts)
+}
+
+async fn inspect(call: Call, _: RelayBody) -> Reply {
+    let found = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
+    let mut shown = describe(&call, &found, &Lookups::networks(&call).await?).await?;
+    if call.query.flag("insertDefaults") {
+        service::insert_defaults(&mut shown["Spec"]);
+    }
+    Ok(json(StatusCode::OK, &shown))
+}
+
+async fn describe(call: &Call, found: &SwarmObject, names: &Lookups) -> Result<Value, Failure> {
+    let (stored, reveal) = (&*found.object, call.actor.role.may_change());
+    let generations = Generations::load(call.control(), stored).await?;
+    let running = &generations.restored.as_ref().unwrap_or(stored).definition;
+    let spec = current_spec(running, reveal);
+    let path = keyspace::service_addresses(&running.meta.group, &running.meta.name);
+    let addresses =
+        call.control().record::<ServiceAddresses>(&path)?.unwrap_or_default().0.addresses;
+    let mut shown = Value::Null;
+    shown["ID"] = found.id.as_str().into();
+    shown["Version"]["Index"] = stored.revision.into();
+    shown["CreatedAt"] = stored.created.to_string().into();
+    shown["UpdatedAt"] = stored.updated.to_string().into();
+    let (endpoint, is_job) =
+        (service::endpoint(running, &spec, &addresses, names), service::is_job(&spec));
+    shown["Spec"] = spec;
+    if let Some(previous) = &generations.previous {
+        shown["PreviousSpec"] = current_spec(&previous.definition, reveal);
+    }
+    shown["Endpoint"] = endpoint;
+    if is_job {
+        shown["JobStatus"]["JobIteration"]["Index"] = service::job_iteration(running).into();
+        shown["JobStatus"]["LastExecution"] = stored.updated.to_string().into();
+        return Ok(shown);
+    }
+    let status = service::update_status(
+        &stored.definition,
+        stored.generation,
+        stored.updated,
+        generations.is_scaled,
+        generations.rollout.as_ref(),
+        Timestamp::now(),
+    );
+    if !status.is_null() {
+        shown["UpdateStatus"] = status;
+    }
+    Ok(shown)
+}

@@ -18,6 +18,7 @@ pub mod volume;
 
 pub use filters::Filters;
 pub use query::Query;
+pub use smr_compose::escape_template;
 pub use version::ApiVersion;
 
 /// An invalid request. The text is shown to the user, in Docker's wording where scripts rely on it.

@@ -21,6 +21,9 @@ pub const BRIDGE: &str = "bridge";
 /// The networks that every engine has, with their drivers.
 pub const PREDEFINED: [(&str, &str); 3] = [(BRIDGE, "bridge"), ("host", "host"), ("none", "null")];
 
+/// The network through which Swarm routes published ports. Here it is only listed.
+pub const INGRESS: &str = "ingress";
+
 /// The name of the cluster's default network in definitions.
 pub const CLUSTER: &str = "cluster";
 

@@ -204,6 +204,7 @@ impl<R: Records> NodeState<R> {
             Some(restart).filter(|_| object.containers().is_none_or(|it| !it.keep_container));
         let mut unpinned_hash = None;
         let target = rendered.map(|mut rendered| {
+            crate::swarm_health::supervise(&mut rendered, object.definition);
             let unpinned = (!images.is_empty()).then(|| digests(records, &rendered, restart).0);
             unpinned_hash = unpinned.filter(|_| image::pin(&mut rendered, images));
             let (main_hash, init_hash) = digests(records, &rendered, restart);

@@ -27,6 +27,7 @@ mod records;
 mod rejoin;
 mod replica_entry;
 mod seeds;
+mod swarm_health;
 
 pub use cluster::{PREFIXES, is_volume, watch_range};
 pub use command::{Command, Report};

@@ -22,10 +22,27 @@ pub const DATA_KEY: &str = "data";
 pub fn object_key(kind: Kind, name: &str, labels: &BTreeMap<String, String>) -> ObjectKey {
     let in_stack = labels.get(STACK_LABEL).and_then(|stack| {
         let rest = name.strip_prefix(stack)?.strip_prefix('_')?;
-        (stack != GROUP).then(|| (object_name(stack), rest))
+        (stack != GROUP).then_some((stack.as_str(), rest))
     });
-    let (group, name) = in_stack.unwrap_or_else(|| (GROUP.to_owned(), name));
-    ObjectKey::new(kind, group, object_name(name))
+    let (group, name) = in_stack.unwrap_or((GROUP, name));
+    match kind {
+        // Together with a replica's index, they must fit in 63 characters.
+        Kind::Containers => ObjectKey::new(kind, host_label(group, 22), host_label(name, 34)),
+        _ => ObjectKey::new(kind, object_name(group), object_name(name)),
+    }
+}
+
+/// Returns a name if it is valid in a host name and short enough, and otherwise one derived from it.
+fn host_label(name: &str, max_len: usize) -> String {
+    const HASH_LEN: usize = 6;
+    let convert = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    let label: String = name.chars().map(convert).collect();
+    let label = label.trim_matches('-');
+    if label == name && (1..=max_len).contains(&label.len()) {
+        return name.to_owned();
+    }
+    let start = &label[..label.len().min(max_len - HASH_LEN - 1)];
+    format!("{start}-{}", &swarm_id(name)[..HASH_LEN]).trim_start_matches('-').to_owned()
 }
 
 /// Returns the name that Swarm clients see.

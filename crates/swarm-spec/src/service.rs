@@ -1,1 +1,213 @@
-//! Services.
+//! Services: converts between Swarm's `ServiceSpec` and `containers` definitions.
+//!
+//! [`to_definition`] makes a new service, and keeps the spec in an annotation. [`current_spec`] returns
+//! what clients see, and [`updated`] applies only the differences between that and a new spec, so that
+//! whatever a spec cannot express survives.
+
+mod container;
+mod describe;
+mod endpoint;
+mod policies;
+mod shape;
+mod status;
+mod template;
+#[cfg(test)]
+mod tests;
+mod update;
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use smr_docker_spec::{InvalidRequest, create::RequestedVolume, resource::string_map};
+use smr_model::{
+    Definition, Kind, Meta, ObjectKey, Protocol, Severity, Spec,
+    annotations::{DOCKER_REQUEST, SWARM_ID, SWARM_NAME},
+    spec::{ContainersSpec, NetworkRef},
+};
+
+pub use self::{
+    container::inherits_health_command,
+    describe::current_spec,
+    endpoint::{endpoint, fixed_ports},
+    shape::{insert_defaults, is_job, mode, normalize},
+    status::{ReplicaCounts, running_generation, service_status, update_status},
+    update::{forbidden_change, is_equivalent, job_iteration, retried, rolled_back, updated},
+};
+use crate::identity;
+
+type Result<T = ()> = std::result::Result<T, InvalidRequest>;
+
+/// The prefix of the container labels that make a change replace containers.
+const OWN_LABELS: &str = "io.smr.swarm.";
+/// The container label that holds `ForceUpdate`.
+const FORCE_LABEL: &str = "io.smr.swarm.force-update";
+/// The maximum length of a service's name.
+const MAX_NAME_LEN: usize = 63;
+
+/// What a conversion needs to know about the cluster.
+pub trait Names {
+    /// Finds a network by id or name. Returns its id, and how definitions refer to it.
+    fn network(&self, reference: &str) -> Option<(String, NetworkRef)>;
+
+    /// Finds a `secret` or `resource` object by its Swarm id. Also returns the key of its content.
+    fn data(&self, kind: Kind, id: &str) -> Option<(ObjectKey, String)>;
+
+    /// Returns the name of the node with this Swarm id.
+    fn node(&self, id: &str) -> Option<String>;
+
+    /// Returns the other services that publish each port.
+    fn published_ports(&self) -> BTreeMap<(u16, Protocol), PortOwner> {
+        BTreeMap::new()
+    }
+
+    /// Returns the `Config` of an image, or null. It matters only if [`inherits_health_command`].
+    fn image_config(&self, _image: &str) -> &Value {
+        &Value::Null
+    }
+}
+
+/// A service that publishes a port.
+#[derive(Debug, Clone)]
+pub struct PortOwner {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: String,
+    /// Whether it publishes the port on every node.
+    pub is_ingress: bool,
+}
+
+/// Converts the spec of a new service. Also returns a warning for each setting that has no effect.
+pub fn to_definition(
+    spec: &Value,
+    id: &str,
+    names: &dyn Names,
+) -> Result<(Definition, Vec<String>)> {
+    let request = normalize(spec, names)?;
+    let Conversion { mut spec, errors, warnings, .. } = Conversion::run(&request, id, names)?;
+    if let Some(error) = errors.into_iter().next() {
+        return invalid(error);
+    }
+    endpoint::claim_ports(&mut spec, &ContainersSpec::default(), names)?;
+    let name = text(&request["Name"]);
+    let key = identity::object_key(Kind::Containers, name, &string_map(&request["Labels"]));
+    let annotations = BTreeMap::from([
+        (SWARM_ID.to_owned(), id.to_owned()),
+        (SWARM_NAME.to_owned(), name.to_owned()),
+        (DOCKER_REQUEST.to_owned(), request.to_string()),
+    ]);
+    let definition = Definition {
+        prefix: key.prefix,
+        meta: Meta { group: key.group, name: key.name, annotations, ..Meta::default() },
+        spec: Spec::Containers(Box::new(spec), None),
+    };
+    validate(&definition)?;
+    Ok((definition, warnings))
+}
+
+/// Returns the named volumes of a spec that have, or may have, settings: those with a fixed name, and
+/// each slot's if the name has `{{.Task.Slot}}` and the mount names a driver or options.
+pub fn volumes(spec: &Value, id: &str) -> Result<Vec<RequestedVolume>> {
+    let names = describe::NoLookups(&ContainersSpec::default());
+    Ok(Conversion::run(&normalize(spec, &names)?, id, &names)?.volumes)
+}
+
+/// A spec that is being converted.
+struct Conversion<'a> {
+    /// The normalized spec.
+    request: &'a Value,
+    id: &'a str,
+    names: &'a dyn Names,
+    spec: ContainersSpec,
+    volumes: Vec<RequestedVolume>,
+    warnings: Vec<String>,
+    /// These do not end the conversion: an update may keep what a new service would be refused for,
+    /// such as a constraint from a definition file that Swarm's syntax lacks.
+    errors: Vec<String>,
+}
+
+impl<'a> Conversion<'a> {
+    fn run(request: &'a Value, id: &'a str, names: &'a dyn Names) -> Result<Self> {
+        let (spec, volumes, warnings, errors) = Default::default();
+        let mut this = Self { request, id, names, spec, volumes, warnings, errors };
+        this.check_name();
+        this.read_container()?;
+        this.read_policies();
+        this.read_networks();
+        this.read_ports();
+        Ok(this)
+    }
+
+    fn refuse(&mut self, message: impl Into<String>) {
+        self.errors.push(message.into());
+    }
+
+    fn name(&self) -> &'a str {
+        text(&self.request["Name"])
+    }
+
+    fn task(&self) -> &'a Value {
+        &self.request["TaskTemplate"]
+    }
+
+    fn check_name(&mut self) {
+        let (name, is_edge) = (self.name(), |c: char| c.is_ascii_alphanumeric());
+        let is_valid = name.chars().all(|c| is_edge(c) || matches!(c, '-' | '_'));
+        if !(is_valid && name.starts_with(is_edge) && name.ends_with(is_edge)) {
+            self.refuse("name must be valid as a DNS name component");
+        } else if name.len() > MAX_NAME_LEN {
+            self.refuse("name must be 63 characters or fewer");
+        }
+    }
+}
+
+fn validate(definition: &Definition) -> Result {
+    let problems = smr_model::validate(definition);
+    match problems.iter().find(|problem| problem.severity == Severity::Error) {
+        Some(error) if error.path == "meta.annotations" => {
+            invalid(format!("the service's spec {}; {}", error.message, error.hint))
+        }
+        Some(error) => invalid(error.to_string().trim_start_matches("spec.")),
+        None => Ok(()),
+    }
+}
+
+fn invalid<T>(message: impl Into<String>) -> Result<T> {
+    Err(InvalidRequest(message.into()))
+}
+
+fn containers(definition: &Definition) -> Option<&ContainersSpec> {
+    match &definition.spec {
+        Spec::Containers(spec, _) => Some(spec),
+        _ => None,
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Reads a number for which zero means none.
+fn amount(value: &Value) -> Option<u64> {
+    value.as_u64().filter(|number| *number > 0)
+}
+
+fn saturated(number: u64) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// Builds an object, without the fields that are null, false or empty.
+fn object(fields: &[(&str, Value)]) -> Value {
+    let is_set = |value: &Value| match value {
+        Value::Null | Value::Bool(false) => false,
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        _ => true,
+    };
+    let set = fields.iter().filter(|(_, value)| is_set(value));
+    Value::Object(set.map(|(key, value)| ((*key).to_owned(), value.clone())).collect())
+}

@@ -20,7 +20,7 @@ use crate::{
 
 const AUTH_HEADER: &str = "x-registry-auth";
 /// Clients wait for the lookup of a digest, and continue without it if it fails.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of an engine's error response.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 

@@ -1,0 +1,346 @@
+//! The `ServiceSpec` that clients see for a definition.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use smr_model::{
+    Bytes, Cpus, Definition, GoDuration, Kind, MASK, ObjectKey, Ulimit,
+    annotations::SWARM_ID,
+    docker_names::swarm_node_id,
+    spec::{
+        ContainersSpec, EndpointMode, FailureAction, Healthcheck, NetworkRef, Permissions,
+        RestartPolicy, UpdateOrder, UpdatePolicy, VolumeType,
+    },
+};
+
+use super::{
+    Conversion, FORCE_LABEL, Names, OWN_LABELS, containers,
+    endpoint::{describe_ports, keep_dynamic_ports},
+    object,
+    shape::list_mut,
+    text,
+    update::without_rollback,
+};
+use crate::identity;
+
+/// Knows only the nodes that the constraints of a specification name.
+pub(super) struct NoLookups<'a>(pub(super) &'a ContainersSpec);
+
+impl Names for NoLookups<'_> {
+    fn network(&self, _: &str) -> Option<(String, NetworkRef)> {
+        None
+    }
+
+    fn data(&self, _: Kind, _: &str) -> Option<(ObjectKey, String)> {
+        None
+    }
+
+    fn node(&self, id: &str) -> Option<String> {
+        let rules = self.0.placement.iter().flat_map(|it| &it.constraints);
+        let mut names = rules.filter_map(|rule| rule.strip_prefix("node.name")?.get(2..));
+        names.find(|name| swarm_node_id(name) == id).map(str::to_owned)
+    }
+}
+
+/// Returns the spec of any generation of a `containers` object: the one that a client sent, with what
+/// `smrctl` has changed since, or one that is made from the definition. Unless `reveal` is set, the values
+/// that may be passwords are masked.
+pub fn current_spec(definition: &Definition, reveal: bool) -> Value {
+    let definition = &*without_rollback(definition);
+    let Some(stored) = containers(definition) else { return Value::Null };
+    let mut spec = as_sent(definition, stored).unwrap_or_else(|| {
+        let mut spec = describe(stored);
+        spec["Name"] = identity::name(definition).into();
+        spec["Labels"] = identity::labels(definition).into_iter().collect();
+        spec
+    });
+    if !reveal {
+        mask(&mut spec["TaskTemplate"]["ContainerSpec"]);
+    }
+    spec
+}
+
+fn as_sent(definition: &Definition, stored: &ContainersSpec) -> Option<Value> {
+    // Anyone who may apply definitions can write the annotation.
+    let names = NoLookups(stored);
+    let mut request = super::normalize(&identity::request(definition)?, &names).ok()?;
+    let id = definition.meta.annotations.get(SWARM_ID)?;
+    let mut sent = Conversion::run(&request, id, &names).ok()?.spec;
+    keep_dynamic_ports(&mut sent, stored);
+    // These depend on lookups, so a difference does not mean that they were changed.
+    sent.networks.clone_from(&stored.networks);
+    sent.network_mode.clone_from(&stored.network_mode);
+    sent.aliases.clone_from(&stored.aliases);
+    sent.secrets.clone_from(&stored.secrets);
+    sent.resources.clone_from(&stored.resources);
+    sent.healthcheck.clone_from(&stored.healthcheck);
+    sent.endpoint = stored.endpoint;
+    if sent != *stored {
+        let (mode, mut after) = (super::mode(&request), describe(stored));
+        let mut before = describe(&sent);
+        // A spec cannot tell a global service that is never restarted from a job.
+        if [&before, &after].map(super::mode) != [mode; 2] {
+            (before["Mode"], after["Mode"]) = (Value::Null, Value::Null);
+        }
+        overlay(&mut request, &before, &after);
+    }
+    Some(request)
+}
+
+/// Writes the differences between `before` and `after` into `target`.
+fn overlay(target: &mut Value, before: &Value, after: &Value) {
+    let (Value::Object(old), Value::Object(new), true) = (before, after, target.is_object()) else {
+        return after.clone_into(target);
+    };
+    for key in old.keys().chain(new.keys()).filter(|key| before[key] != after[key]) {
+        match (new.get(key), &mut *target) {
+            (None, Value::Object(fields)) => drop(fields.shift_remove(key)),
+            (_, target) => overlay(&mut target[key], &before[key], &after[key]),
+        }
+    }
+}
+
+fn mask(container: &mut Value) {
+    for variable in list_mut(container, "Env") {
+        *variable = text(variable)
+            .split_once('=')
+            .map_or(MASK.into(), |it| format!("{}={MASK}", it.0))
+            .into();
+    }
+    for key in ["Command", "Args"] {
+        list_mut(container, key).fill(MASK.into());
+    }
+    if let Some(check) = container.get_mut("Healthcheck") {
+        list_mut(check, "Test").iter_mut().skip(1).for_each(|word| *word = MASK.into());
+    }
+    // The options of a network file system may contain its password.
+    for mount in list_mut(container, "Mounts") {
+        let options =
+            mount.pointer_mut("/VolumeOptions/DriverConfig/Options").and_then(Value::as_object_mut);
+        options.into_iter().flat_map(|it| it.values_mut()).for_each(|value| *value = MASK.into());
+    }
+}
+
+fn nanos(duration: Option<GoDuration>) -> Value {
+    duration.map(|it| i64::try_from(it.0.as_nanos()).unwrap_or(i64::MAX)).into()
+}
+
+fn strings(list: &[String]) -> Value {
+    list.into()
+}
+
+fn map(map: &BTreeMap<String, String>) -> Value {
+    if map.is_empty() { Value::Null } else { map.clone().into_iter().collect() }
+}
+
+/// Returns a spec without name and labels.
+fn describe(spec: &ContainersSpec) -> Value {
+    let (ends, count) = (spec.restart != RestartPolicy::Always, spec.replica_count());
+    let (mode, counts) = match (spec.is_global(), spec.max_concurrent) {
+        (true, _) => (if ends { "GlobalJob" } else { "Global" }, object(&[])),
+        (false, None) => ("Replicated", object(&[("Replicas", count.into())])),
+        (false, Some(limit)) => (
+            "ReplicatedJob",
+            object(&[("MaxConcurrent", limit.into()), ("TotalCompletions", count.into())]),
+        ),
+    };
+    let resolution = if spec.endpoint == Some(EndpointMode::Dns) { "dnsrr" } else { "vip" };
+    object(&[
+        ("TaskTemplate", task(spec)),
+        ("Mode", object(&[(mode, counts)])),
+        ("UpdateConfig", spec.update.as_ref().map(update_config).into()),
+        ("RollbackConfig", spec.rollback.as_ref().map(update_config).into()),
+        (
+            "EndpointSpec",
+            object(&[("Mode", resolution.into()), ("Ports", describe_ports(spec).into())]),
+        ),
+    ])
+}
+
+fn update_config(policy: &UpdatePolicy) -> Value {
+    let action = match policy.on_failure {
+        None | Some(FailureAction::Pause) => "pause",
+        Some(FailureAction::Continue) => "continue",
+        Some(FailureAction::Rollback) => "rollback",
+    };
+    let order =
+        if policy.order == Some(UpdateOrder::StartFirst) { "start-first" } else { "stop-first" };
+    object(&[
+        ("Parallelism", policy.parallelism.unwrap_or(1).into()),
+        ("Delay", nanos(policy.delay)),
+        ("FailureAction", action.into()),
+        ("Monitor", nanos(policy.monitor)),
+        ("MaxFailureRatio", policy.max_failure_ratio.map_or(0.into(), Value::from)),
+        ("Order", order.into()),
+    ])
+}
+
+fn task(spec: &ContainersSpec) -> Value {
+    let amounts = |cpus: Option<Cpus>, memory: Option<Bytes>, processes: Option<u32>| {
+        let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        object(&[
+            ("NanoCPUs", cpus.map(|it| signed(it.0.saturating_mul(1_000_000))).into()),
+            ("MemoryBytes", memory.map(|it| signed(it.0)).into()),
+            ("Pids", processes.into()),
+        ])
+    };
+    let resources = object(&[
+        ("Limits", amounts(spec.cpus, spec.memory, spec.engine.pids_limit)),
+        ("Reservations", amounts(spec.cpu_reservation, spec.memory_reservation, None)),
+    ]);
+    let condition = match spec.restart {
+        RestartPolicy::Always => "any",
+        RestartPolicy::OnFailure => "on-failure",
+        RestartPolicy::Never => "none",
+    };
+    let restart = object(&[
+        ("Condition", condition.into()),
+        ("Delay", nanos(spec.restart_delay)),
+        ("MaxAttempts", spec.restart_attempts.unwrap_or(0).into()),
+        ("Window", nanos(spec.restart_window)),
+    ]);
+    let rules = spec.placement.clone().unwrap_or_default();
+    let spread =
+        |it: &String| object(&[("Spread", object(&[("SpreadDescriptor", it.as_str().into())]))]);
+    let platform = |it: &String| {
+        let (os, rest) =
+            it.split_once('/').unwrap_or(if it == "linux" { (it, "") } else { ("", it) });
+        object(&[("OS", os.into()), ("Architecture", rest.split('/').next().into())])
+    };
+    let placement = object(&[
+        ("Constraints", strings(&rules.constraints)),
+        ("Preferences", rules.spread_over.iter().map(spread).collect()),
+        ("MaxReplicas", rules.max_per_node.into()),
+        ("Platforms", rules.platforms.iter().map(platform).collect()),
+    ]);
+    let network = |name: &str, aliases: &[String]| {
+        object(&[("Target", name.into()), ("Aliases", strings(aliases))])
+    };
+    let networks = spec.networks.iter().map(|it| network(&it.name, &it.aliases));
+    let mode = matches!(spec.network_mode.as_str(), "host" | "none")
+        .then(|| network(&spec.network_mode, &[]));
+    let log = spec.logging.as_ref();
+    let log =
+        log.map(|it| object(&[("Name", it.driver.as_str().into()), ("Options", map(&it.options))]));
+    let forced = spec.labels.get(FORCE_LABEL).and_then(|it| it.parse::<u32>().ok());
+    object(&[
+        ("ContainerSpec", container(spec)),
+        ("Resources", resources),
+        ("RestartPolicy", restart),
+        ("Placement", placement),
+        ("Networks", networks.chain(mode).collect()),
+        ("LogDriver", log.into()),
+        ("ForceUpdate", forced.unwrap_or(0).into()),
+        ("Runtime", "container".into()),
+    ])
+}
+
+fn container(spec: &ContainersSpec) -> Value {
+    let mut labels = spec.labels.clone();
+    labels.retain(|key, _| !key.starts_with(OWN_LABELS) && !key.starts_with("com.docker.swarm."));
+    let hosts = spec.extra_hosts.iter().flat_map(|(name, addresses)| {
+        addresses.split(',').map(move |address| format!("{} {name}", address.trim()))
+    });
+    let dns = object(&[
+        ("Nameservers", strings(&spec.dns)),
+        ("Search", strings(&spec.dns_search)),
+        ("Options", strings(&spec.engine.dns_options)),
+    ]);
+    let ulimit = |it: Ulimit| {
+        object(&[("Name", it.name.into()), ("Soft", it.soft.into()), ("Hard", it.hard.into())])
+    };
+    let secrets = spec.secrets.iter();
+    let secrets = secrets
+        .map(|it| file("Secret", &it.group, &it.name, &it.path(), it.permissions.as_ref(), 0o444));
+    let configs = spec.resources.iter();
+    let configs = configs.map(|it| {
+        file("Config", &it.group, &it.name, &it.mount_point, it.permissions.as_ref(), 0o644)
+    });
+    object(&[
+        ("Image", spec.image_reference().into()),
+        ("Labels", map(&labels)),
+        ("Command", strings(&spec.entrypoint)),
+        ("Args", strings(&spec.args)),
+        ("Hostname", spec.engine.hostname.as_str().into()),
+        ("Env", strings(&spec.envs)),
+        ("Dir", spec.working_dir.as_str().into()),
+        ("User", spec.user.as_str().into()),
+        ("Groups", strings(&spec.group_add)),
+        ("Init", spec.init.into()),
+        ("StopSignal", spec.stop_signal.as_str().into()),
+        ("TTY", spec.engine.tty.into()),
+        ("OpenStdin", spec.engine.stdin_open.into()),
+        ("ReadOnly", spec.read_only.into()),
+        ("Mounts", mounts(spec).into()),
+        ("StopGracePeriod", nanos(spec.stop_timeout)),
+        ("Healthcheck", spec.healthcheck.as_ref().map(health_check).into()),
+        ("Hosts", hosts.collect()),
+        ("DNSConfig", dns),
+        ("Secrets", secrets.collect()),
+        ("Configs", configs.collect()),
+        ("Isolation", "default".into()),
+        ("Sysctls", map(&spec.sysctls)),
+        ("CapabilityAdd", strings(&spec.capabilities)),
+        ("CapabilityDrop", strings(&spec.engine.cap_drop)),
+        (
+            "Ulimits",
+            smr_model::ulimits(&spec.ulimits).unwrap_or_default().into_iter().map(ulimit).collect(),
+        ),
+        ("OomScoreAdj", spec.engine.oom_score_adj.parse::<i32>().ok().into()),
+    ])
+}
+
+fn health_check(check: &Healthcheck) -> Value {
+    let kind = if check.command.is_empty() { "NONE" } else { "CMD" };
+    object(&[
+        ("Test", [kind].into_iter().chain(check.command.iter().map(String::as_str)).collect()),
+        ("Interval", nanos(check.interval)),
+        ("Timeout", nanos(check.timeout)),
+        ("StartPeriod", nanos(check.start_period)),
+        ("StartInterval", nanos(check.start_interval)),
+        ("Retries", check.retries.into()),
+    ])
+}
+
+fn mounts(spec: &ContainersSpec) -> Vec<Value> {
+    let mount = |kind: &str, source: &str, target: &str, is_read_only: bool| {
+        object(&[
+            ("Type", kind.into()),
+            ("Source", source.into()),
+            ("Target", target.into()),
+            ("ReadOnly", is_read_only.into()),
+        ])
+    };
+    let listed = spec.volumes.iter().filter_map(|it| match it.kind {
+        VolumeType::Bind => Some(mount("bind", &it.host_path, &it.mount_point, it.read_only)),
+        VolumeType::Volume => Some(mount("volume", &it.name, &it.mount_point, it.read_only)),
+        VolumeType::Tmpfs => Some(mount("tmpfs", "", &it.mount_point, it.read_only)),
+        VolumeType::Files => None,
+    });
+    let anonymous =
+        spec.engine.anonymous_volumes.iter().map(|path| mount("volume", "", path, false));
+    listed
+        .chain(anonymous)
+        .chain(spec.tmpfs.keys().map(|path| mount("tmpfs", "", path, false)))
+        .collect()
+}
+
+/// Describes a secret or config. Its name stands for its id, which a definition does not have.
+fn file(
+    noun: &str,
+    group: &str,
+    name: &str,
+    path: &str,
+    rights: Option<&Permissions>,
+    mode: u32,
+) -> Value {
+    let (name, rights) =
+        (Value::from(format!("{group}_{name}")), rights.cloned().unwrap_or_default());
+    let file = object(&[
+        ("Name", path.into()),
+        ("UID", rights.owner.unwrap_or(0).to_string().into()),
+        ("GID", rights.group.unwrap_or(0).to_string().into()),
+        ("Mode", rights.permissions.unwrap_or(mode).into()),
+    ]);
+    object(&[("File", file), (&format!("{noun}ID"), name.clone()), (&format!("{noun}Name"), name)])
+}

@@ -1,0 +1,219 @@
+//! The networks, names and published ports of a service.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    ops::RangeInclusive,
+};
+
+use serde_json::Value;
+use smr_docker_spec::{
+    network::{BRIDGE, CLUSTER, INGRESS},
+    resource::string_map,
+};
+use smr_model::{
+    Definition, Kind, Protocol, is_host_name, published_ports,
+    spec::{ContainersSpec, EndpointMode, Port, PortMode},
+};
+
+use super::{Conversion, Names, Result, amount, containers, invalid, items, object, text};
+use crate::identity::object_key;
+
+/// The ports that are given to services that name none.
+const DYNAMIC_PORTS: RangeInclusive<u16> = 30000..=32767;
+/// The host port of a port that has not been given one yet.
+const UNASSIGNED: &str = "0";
+/// The maximum number of ports in a spec.
+const MAX_PORTS: usize = 4096;
+
+impl Conversion<'_> {
+    pub(super) fn read_networks(&mut self) {
+        let attachments = items(&self.task()["Networks"]);
+        for attachment in attachments {
+            let target = text(&attachment["Target"]);
+            let Some((_, mut network)) = self.names.network(target) else {
+                self.refuse(match target {
+                    INGRESS => "a service cannot be attached to the ingress network; use --publish"
+                        .to_owned(),
+                    _ => format!("network {target} not found"),
+                });
+                continue;
+            };
+            if network.group.is_empty() && matches!(network.name.as_str(), "host" | "none") {
+                self.spec.network_mode = network.name;
+                continue;
+            }
+            for alias in items(&attachment["Aliases"]).iter().map(text) {
+                if !is_host_name(alias) {
+                    self.warnings
+                        .push(format!("the alias {alias:?} has no effect: it is not a DNS name"));
+                } else if !matches!(network.name.as_str(), BRIDGE | CLUSTER) {
+                    network.aliases.push(alias.to_owned());
+                }
+            }
+            if !string_map(&attachment["DriverOpts"]).is_empty() {
+                self.warnings.push(format!(
+                    "the driver options for network {} have no effect",
+                    network.name
+                ));
+            }
+            self.spec.networks.push(network);
+        }
+        // Only the aliases of the object lead to its virtual address and have a `tasks.` name. They hold on
+        // all its networks, so an alias that some networks lack cannot be one.
+        let mut shared: Option<BTreeSet<&str>> = None;
+        for network in &self.spec.networks {
+            let names = network.aliases.iter().map(String::as_str);
+            shared = Some(
+                names.filter(|it| shared.as_ref().is_none_or(|all| all.contains(it))).collect(),
+            );
+        }
+        let key = object_key(Kind::Containers, self.name(), &string_map(&self.request["Labels"]));
+        let names =
+            shared.map(|names| names.into_iter().chain([self.name()])).into_iter().flatten();
+        let names: BTreeSet<String> =
+            names.map(str::to_ascii_lowercase).filter(|it| *it != key.name).collect();
+        self.spec.aliases = names.into_iter().collect();
+    }
+
+    pub(super) fn read_ports(&mut self) {
+        let endpoint = &self.request["EndpointSpec"];
+        let has_vip = match text(&endpoint["Mode"]) {
+            "" | "vip" => true,
+            "dnsrr" => false,
+            other => return self.refuse(format!("invalid resolution mode: {other:?}")),
+        };
+        let mode = if has_vip && !self.spec.networks.is_empty() {
+            EndpointMode::Vip
+        } else {
+            EndpointMode::Dns
+        };
+        self.spec.endpoint = self.spec.has_addresses().then_some(mode);
+        if items(&endpoint["Ports"]).len() > MAX_PORTS {
+            return self.refuse(format!("a service can publish at most {MAX_PORTS} ports"));
+        }
+        for port in items(&endpoint["Ports"]) {
+            let mode = match text(&port["PublishMode"]) {
+                "host" => PortMode::Host,
+                "ingress" if has_vip => PortMode::Ingress,
+                "ingress" => {
+                    self.refuse("EndpointSpec: port published with ingress mode can't be used with dnsrr mode");
+                    PortMode::Ingress
+                }
+                other => return self.refuse(format!("invalid publish mode: {other:?}")),
+            };
+            let target = amount(&port["TargetPort"]).unwrap_or(0);
+            self.spec.ports.push(Port {
+                container: match text(&port["Protocol"]).to_ascii_lowercase().as_str() {
+                    "tcp" => target.to_string(),
+                    protocol => format!("{target}/{protocol}"),
+                },
+                host: amount(&port["PublishedPort"]).unwrap_or(0).to_string(),
+                mode: Some(mode),
+                ..Port::default()
+            });
+        }
+    }
+}
+
+fn is_unassigned(port: &Port) -> bool {
+    port.is_ingress() && port.host == UNASSIGNED
+}
+
+/// Returns the host ports that a specification names, each with whether every node publishes it.
+pub fn fixed_ports(spec: &ContainersSpec) -> BTreeMap<(u16, Protocol), bool> {
+    let mut found = BTreeMap::new();
+    for port in &spec.ports {
+        for binding in published_ports(std::slice::from_ref(port)) {
+            let host = binding.host.filter(|host| *host != 0);
+            found.extend(host.map(|host| ((host, binding.protocol), port.is_ingress())));
+        }
+    }
+    found
+}
+
+/// Gives the ports without a number those that they have in `stored`.
+pub(super) fn keep_dynamic_ports(spec: &mut ContainersSpec, stored: &ContainersSpec) {
+    let is_dynamic =
+        |it: &&Port| it.is_ingress() && it.host.parse().is_ok_and(|it| DYNAMIC_PORTS.contains(&it));
+    for former in stored.ports.iter().filter(is_dynamic) {
+        let protocol = |port: &Port| port.container.ends_with("/udp");
+        if !spec.ports.iter().any(|it| it.host == former.host && protocol(it) == protocol(former))
+            && let Some(port) = spec
+                .ports
+                .iter_mut()
+                .find(|it| is_unassigned(it) && it.container == former.container)
+        {
+            port.host.clone_from(&former.host);
+        }
+    }
+}
+
+/// Refuses ports that `stored` lacks and another service has, and assigns numbers to those without one.
+pub(super) fn claim_ports(
+    spec: &mut ContainersSpec,
+    stored: &ContainersSpec,
+    names: &dyn Names,
+) -> Result {
+    if spec.ports == stored.ports {
+        return Ok(());
+    }
+    let (own, before, others) = (fixed_ports(spec), fixed_ports(stored), names.published_ports());
+    for (port, is_ingress) in own.iter().filter(|(port, mode)| before.get(port) != Some(mode)) {
+        // Two services can publish a port in host mode, on different nodes.
+        if let Some(owner) = others.get(port).filter(|owner| *is_ingress || owner.is_ingress) {
+            let how = if owner.is_ingress { "an ingress" } else { "a host-published" };
+            let (port, name, id) = (port.0, &owner.name, &owner.id);
+            return invalid(format!(
+                "port '{port}' is already in use by service '{name}' ({id}) as {how} port"
+            ));
+        }
+    }
+    let taken: BTreeSet<u16> = own.keys().chain(others.keys()).map(|(number, _)| *number).collect();
+    let mut free = DYNAMIC_PORTS.filter(|number| !taken.contains(number));
+    for port in spec.ports.iter_mut().filter(|port| is_unassigned(port)) {
+        let Some(number) = free.next() else {
+            return invalid("all ports from 30000 to 32767 are in use; name a published port");
+        };
+        port.host = number.to_string();
+    }
+    Ok(())
+}
+
+/// Describes the published ports, with one entry for each port of a range.
+pub(super) fn describe_ports(spec: &ContainersSpec) -> Vec<Value> {
+    let mut described = Vec::new();
+    for port in spec.ports.iter().filter(|port| !port.host.is_empty()) {
+        described.extend(published_ports(std::slice::from_ref(port)).map(|binding| {
+            object(&[
+                ("Protocol", binding.protocol.as_str().into()),
+                ("TargetPort", binding.container.into()),
+                ("PublishedPort", binding.host.filter(|host| *host != 0).into()),
+                ("PublishMode", if port.is_ingress() { "ingress" } else { "host" }.into()),
+            ])
+        }));
+    }
+    described
+}
+
+/// Returns the `Endpoint` of a service. `addresses` are its virtual addresses, by the name of their network.
+pub fn endpoint(
+    definition: &Definition,
+    spec: &Value,
+    addresses: &BTreeMap<String, Ipv4Addr>,
+    names: &dyn Names,
+) -> Value {
+    let ports = containers(definition).map(describe_ports).unwrap_or_default();
+    let address = |(network, address): (&String, &Ipv4Addr)| {
+        let id = names.network(network)?.0;
+        Some(object(&[("NetworkID", id.into()), ("Addr", format!("{address}/32").into())]))
+    };
+    let addresses: Vec<Value> = addresses.iter().filter_map(address).collect();
+    let is_allocated = !ports.is_empty() || !items(&spec["TaskTemplate"]["Networks"]).is_empty();
+    let asked = Some(&spec["EndpointSpec"]).filter(|it| is_allocated && it.is_object());
+    object(&[
+        ("Spec", asked.cloned().unwrap_or_else(|| object(&[]))),
+        ("Ports", ports.into()),
+        ("VirtualIPs", addresses.into()),
+    ])
+}

@@ -1,0 +1,146 @@
+//! Translates Swarm's Go templates, such as `{{.Task.Slot}}`, to the templates of definitions.
+
+use serde_json::Value;
+use smr_docker_spec::escape_template;
+
+use super::{shape::mode, text};
+
+/// The maximum length of an expanded text. A template can repeat a long label many times.
+const MAX_EXPANDED_BYTES: usize = 256 << 10;
+
+/// A piece of an expanded template.
+#[derive(Debug, Clone)]
+enum Part {
+    Text(String),
+    /// A variable of definitions, which differs between replicas.
+    Variable(&'static str),
+}
+
+/// A text whose references to the service are replaced.
+#[derive(Debug, Default)]
+pub(super) struct Template(Vec<Part>);
+
+impl Template {
+    /// Expands a text for the service with this spec and id. The error does not quote the text, which
+    /// may be a password.
+    pub(super) fn parse(mut rest: &str, spec: &Value, id: &str) -> Result<Self, &'static str> {
+        let (mut template, mut bytes) = (Self::default(), 0);
+        while let Some((before, after)) = rest.split_once("{{") {
+            let (action, after) = after.split_once("}}").ok_or("`{{` is not closed")?;
+            let (before, action) =
+                action.strip_prefix("- ").map_or((before, action), |it| (before.trim_end(), it));
+            let (action, after) =
+                action.strip_suffix(" -").map_or((action, after), |it| (it, after.trim_start()));
+            template.push(Part::Text(before.to_owned()));
+            let parts = evaluate(action, spec, id).ok_or(
+                "templates can have .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, \
+                 .Node.Platform.OS, .Node.Platform.Architecture, .Task.ID, .Task.Name, .Task.Slot, quoted \
+                 text, `index` and `join`",
+            )?;
+            for part in parts {
+                bytes += if let Part::Text(text) = &part { text.len() } else { 16 };
+                template.push(part);
+            }
+            if bytes > MAX_EXPANDED_BYTES {
+                return Err("the result is too long");
+            }
+            rest = after;
+        }
+        template.push(Part::Text(rest.to_owned()));
+        Ok(template)
+    }
+
+    fn push(&mut self, part: Part) {
+        match (self.0.last_mut(), part) {
+            (Some(Part::Text(last)), Part::Text(text)) => last.push_str(&text),
+            (_, part) => self.0.push(part),
+        }
+    }
+
+    /// Returns the text for a field of a definition that is rendered.
+    pub(super) fn to_field(&self) -> String {
+        let mut field = String::new();
+        for (index, part) in self.0.iter().enumerate() {
+            match part {
+                Part::Variable(name) => field.push_str(&format!("(( .{name} ))")),
+                Part::Text(text) if index + 1 == self.0.len() => {
+                    field.push_str(&escape_template(text))
+                }
+                Part::Text(text) => {
+                    // These characters would change the meaning of the `((` that follows.
+                    let (plain, end) = text.split_at(text.trim_end_matches(['(', '$']).len());
+                    field.push_str(&escape_template(plain));
+                    if !end.is_empty() {
+                        field.push_str(&format!("(( \"{end}\" ))"));
+                    }
+                }
+            }
+        }
+        field
+    }
+
+    /// Returns the plain text, unless it depends on more than the given slot.
+    pub(super) fn to_text(&self, slot: Option<u64>) -> Option<String> {
+        let plain = |part: &Part| match part {
+            Part::Text(text) => Some(text.clone()),
+            Part::Variable(name) => slot.filter(|_| *name == "index").map(|it| it.to_string()),
+        };
+        self.0.iter().map(plain).collect()
+    }
+}
+
+fn evaluate(action: &str, spec: &Value, id: &str) -> Option<Vec<Part>> {
+    /// Bounds the result of a `join`.
+    const MAX_WORDS: usize = 32;
+    let (mut words, mut rest) = (Vec::new(), action.trim());
+    while !rest.is_empty() && words.len() < MAX_WORDS {
+        let end = match rest.chars().next()? {
+            quote @ ('"' | '`') => rest[1..].find(quote)? + 2,
+            _ => rest.find(char::is_whitespace).unwrap_or(rest.len()),
+        };
+        words.push(&rest[..end]);
+        rest = rest[end..].trim_start();
+    }
+    let operand = |word: &&str| operand(word, spec, id);
+    match &words[..] {
+        _ if !rest.is_empty() => None,
+        [word] => operand(word),
+        ["index", ".Service.Labels", key] => {
+            Some(vec![Part::Text(text(&spec["Labels"][unquote(key)?]).to_owned())])
+        }
+        ["join", separator, operands @ ..] => {
+            let operands: Option<Vec<_>> = operands.iter().map(operand).collect();
+            Some(operands?.join(&Part::Text(unquote(separator)?)))
+        }
+        _ => None,
+    }
+}
+
+fn operand(word: &str, spec: &Value, id: &str) -> Option<Vec<Part>> {
+    let (plain, name) = (|text: &str| Part::Text(text.to_owned()), text(&spec["Name"]));
+    let slot = Part::Variable(if mode(spec).starts_with("global") { "nodeId" } else { "index" });
+    Some(vec![match word {
+        ".Service.ID" => plain(id),
+        ".Service.Name" => plain(name),
+        ".Node.ID" => Part::Variable("nodeId"),
+        ".Node.Hostname" => Part::Variable("node"),
+        ".Node.Platform.OS" => plain("linux"),
+        ".Node.Platform.Architecture" => Part::Variable("nodeArch"),
+        ".Task.ID" => Part::Variable("taskId"),
+        ".Task.Slot" => slot,
+        ".Task.Name" => {
+            return Some(vec![plain(name), plain("."), slot, plain("."), Part::Variable("taskId")]);
+        }
+        _ => match word.strip_prefix(".Service.Labels.") {
+            Some(key) => plain(spec["Labels"][key].as_str()?),
+            None => Part::Text(unquote(word)?),
+        },
+    }])
+}
+
+fn unquote(word: &str) -> Option<String> {
+    match word.strip_prefix('`') {
+        Some(raw) => raw.strip_suffix('`').map(str::to_owned),
+        None => serde_json::from_str::<Value>(word).ok()?.as_str().map(str::to_owned),
+    }
+}

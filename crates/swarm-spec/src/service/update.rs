@@ -1,0 +1,248 @@
+//! Updates and rollbacks.
+//!
+//! A definition can hold more than a spec: routes that `smrctl` added, or everything of a definition file.
+//! An update therefore converts both the spec that the client saw and the one it sent, and applies only
+//! the difference to the definition.
+
+use std::borrow::Cow;
+
+use serde_json::Value;
+use smr_docker_spec::resource::string_map;
+use smr_model::{
+    Definition, Spec, annotations::DOCKER_REQUEST, is_scale_only, registry_of, spec::ContainersSpec,
+};
+
+use super::{
+    Conversion, Names, Result, containers, current_spec,
+    endpoint::{claim_ports, keep_dynamic_ports},
+    invalid, items, normalize, object,
+    shape::{is_job, list_mut, mode},
+    validate,
+};
+use crate::identity::{self, STACK_LABEL};
+
+/// The container label that counts the runs of a job.
+const ITERATION_LABEL: &str = "io.smr.swarm.job-iteration";
+/// The container label that distinguishes a second attempt at an update from the one that was rolled back.
+const ATTEMPT_LABEL: &str = "io.smr.swarm.attempt";
+/// The annotation of a requested rollback. A rollout follows the `update` policy, so the rollback's policy
+/// takes its place. The annotation holds the replaced policy and the generation, as JSON.
+const ROLLBACK: &str = "io.smr.swarm.rollback";
+
+/// Returns how often a job has been started over.
+pub fn job_iteration(definition: &Definition) -> u64 {
+    let label = containers(definition).and_then(|spec| spec.labels.get(ITERATION_LABEL));
+    label.and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+/// Returns whether replicas of one definition need no update for the other.
+pub fn is_equivalent(one: &Definition, other: &Definition) -> bool {
+    one == other || is_scale_only(one, other)
+}
+
+/// Returns Swarm's refusal if a normalized spec changes what no update can.
+pub fn forbidden_change(running: &Definition, spec: &Value) -> Option<&'static str> {
+    let current = current_spec(running, false);
+    if current["Name"] != spec["Name"] {
+        return Some("renaming services is not supported");
+    }
+    (mode(&current) != mode(spec)).then_some("service mode change is not allowed")
+}
+
+/// Applies a client's spec to the definition that runs. Also returns warnings. `credentials` is a new value
+/// for `registryAuth`.
+pub fn updated(
+    running: &Definition,
+    spec: &Value,
+    id: &str,
+    credentials: Option<&str>,
+    names: &dyn Names,
+) -> Result<(Definition, Vec<String>)> {
+    let plain = without_rollback(running);
+    let Some(stored) = containers(&plain) else { return invalid("the object is not a service") };
+    let (seen, mut sent) =
+        (normalize(&current_spec(running, true), names)?, normalize(spec, names)?);
+    keep_mount_order(&mut sent, &seen);
+    let (mut before, mut after) =
+        (Conversion::run(&seen, id, names)?, Conversion::run(&sent, id, names)?);
+    if let Some(error) = after.errors.iter().find(|error| !before.errors.contains(error)) {
+        return invalid(error);
+    }
+    keep_dynamic_ports(&mut before.spec, stored);
+    keep_dynamic_ports(&mut after.spec, stored);
+    let json = |spec: &ContainersSpec| {
+        serde_json::to_value(spec).expect("a specification serializes to JSON")
+    };
+    let mut merged = json(stored);
+    let merged =
+        merge(&mut merged, &json(&before.spec), &json(&after.spec), "spec").and_then(|()| {
+            serde_json::from_value::<ContainersSpec>(merged).map_err(|_| "spec".to_owned())
+        });
+    let mut merged = match merged {
+        Ok(merged) => merged,
+        Err(field) => {
+            let object = running.key().short();
+            return invalid(format!(
+                "this update would drop settings in `{field}` of `{object}` that a service cannot express; \
+                 change its definition with `smrctl apply`"
+            ));
+        }
+    };
+    claim_ports(&mut merged, stored, names)?;
+    let mut definition = plain.clone().into_owned();
+    if identity::is_from_client(running) {
+        // The check may have the command of the former image.
+        if merged.image_reference() != stored.image_reference() {
+            merged.healthcheck = after.spec.healthcheck;
+        }
+        if identity::request(running).as_ref() != Some(&sent) {
+            definition.meta.annotations.insert(DOCKER_REQUEST.to_owned(), sent.to_string());
+        }
+    } else {
+        let (old, mut new) = (string_map(&seen["Labels"]), string_map(&sent["Labels"]));
+        definition.meta.labels.retain(|key, _| new.contains_key(key));
+        new.retain(|key, value| old.get(key) != Some(value));
+        let escape =
+            |(key, value): (String, String)| (key, smr_docker_spec::escape_template(&value));
+        definition.meta.labels.extend(new.into_iter().map(escape));
+    }
+    match credentials {
+        Some(credentials) => credentials.clone_into(&mut merged.registry_auth),
+        // One registry must not get the password of another.
+        None if registry_of(&merged.image) != registry_of(&stored.image) => {
+            merged.registry_auth.clear()
+        }
+        None => {}
+    }
+    // `docker stack deploy` sends every service, changed or not.
+    if is_job(&sent) && (sent != seen || sent["Labels"][STACK_LABEL].is_null()) {
+        let iteration = job_iteration(running).saturating_add(1);
+        merged.labels.insert(ITERATION_LABEL.to_owned(), iteration.to_string());
+    }
+    edit(&mut definition, &|spec| spec.clone_from(&merged));
+    // Restoring the update policy would itself start a rollout.
+    if let Some(note) = running.meta.annotations.get(ROLLBACK)
+        && is_equivalent(&plain, &definition)
+    {
+        definition.meta.annotations.insert(ROLLBACK.to_owned(), note.clone());
+        edit(&mut definition, &|spec| {
+            spec.update = containers(running).and_then(|it| it.update.clone())
+        });
+    }
+    validate(&definition)?;
+    Ok((definition, after.warnings))
+}
+
+/// Returns the definition that restores `previous` as the given generation, with its rollback policy.
+pub fn rolled_back(
+    running: &Definition,
+    previous: &Definition,
+    generation: u64,
+    names: &dyn Names,
+) -> Result<Definition> {
+    let mut definition = without_rollback(previous).into_owned();
+    let (Spec::Containers(spec, _), Some(stored)) = (&mut definition.spec, containers(running))
+    else {
+        return invalid("the object is not a service");
+    };
+    claim_ports(spec, stored, names)?;
+    let replaced = serde_json::to_value(&spec.update).unwrap_or_default();
+    spec.update = spec.rollback.clone().or(spec.update.take());
+    let note = object(&[("generation", generation.into()), ("update", replaced)]);
+    definition.meta.annotations.insert(ROLLBACK.to_owned(), note.to_string());
+    Ok(definition)
+}
+
+/// Makes a definition differ from an equal one that was rolled back, so that it is rolled out again.
+pub fn retried(definition: &mut Definition, generation: u64) {
+    edit(definition, &|spec| {
+        drop(spec.labels.insert(ATTEMPT_LABEL.to_owned(), generation.to_string()))
+    });
+}
+
+fn edit(definition: &mut Definition, change: &dyn Fn(&mut ContainersSpec)) {
+    if let Spec::Containers(spec, _) = &mut definition.spec {
+        change(spec);
+    }
+}
+
+fn rollback_note(definition: &Definition) -> Option<Value> {
+    serde_json::from_str(definition.meta.annotations.get(ROLLBACK)?).ok()
+}
+
+/// Returns whether a client requested this generation as a rollback.
+pub(super) fn is_rollback(definition: &Definition, generation: u64) -> bool {
+    rollback_note(definition).is_some_and(|note| note["generation"] == generation)
+}
+
+/// Returns a definition with its own update policy instead of a rollback's.
+pub(super) fn without_rollback(definition: &Definition) -> Cow<'_, Definition> {
+    let Some(note) = rollback_note(definition) else { return Cow::Borrowed(definition) };
+    let mut plain = definition.clone();
+    plain.meta.annotations.remove(ROLLBACK);
+    edit(&mut plain, &|spec| spec.update = serde_json::from_value(note["update"].clone()).ok());
+    Cow::Owned(plain)
+}
+
+/// `docker service update` sorts the mounts, whatever it changes. A new order would mean new containers.
+fn keep_mount_order(sent: &mut Value, seen: &Value) {
+    let seen = items(&seen["TaskTemplate"]["ContainerSpec"]["Mounts"]);
+    let position = |mount: &Value| seen.iter().position(|it| it["Target"] == mount["Target"]);
+    list_mut(&mut sent["TaskTemplate"]["ContainerSpec"], "Mounts")
+        .sort_by_cached_key(|mount| position(mount).unwrap_or(usize::MAX));
+}
+
+/// Applies the change from `before` to `after` to `stored`, of which `before` is a simplified copy. Null
+/// stands for an absent field. Fails with the name of a field whose details would be lost.
+fn merge(
+    stored: &mut Value,
+    before: &Value,
+    after: &Value,
+    name: &str,
+) -> std::result::Result<(), String> {
+    if before == after {
+        return Ok(());
+    }
+    if stored != before && (before.is_array() || after.is_array()) {
+        *stored = merge_list(items(stored), items(before), items(after)).ok_or(name)?.into();
+    } else if stored != before && (before.is_object() || after.is_object()) {
+        let mut fields = stored.as_object_mut().map(std::mem::take).unwrap_or_default();
+        let added =
+            after.as_object().into_iter().flatten().filter(|(key, _)| before[key].is_null());
+        for (key, _) in before.as_object().into_iter().flatten().chain(added) {
+            merge(fields.entry(key).or_insert(Value::Null), &before[key], &after[key], key)?;
+        }
+        fields.retain(|_, value| !value.is_null());
+        *stored = if fields.is_empty() && after.is_null() { Value::Null } else { fields.into() };
+    } else {
+        after.clone_into(stored);
+    }
+    Ok(())
+}
+
+fn merge_list(stored: &[Value], before: &[Value], after: &[Value]) -> Option<Vec<Value>> {
+    /// Bounds the time that the searches take.
+    const MAX_COMPARISONS: usize = 1 << 22;
+    if before.len().max(stored.len()) * before.len().max(after.len()) > MAX_COMPARISONS {
+        return None;
+    }
+    let added = || after.iter().filter(|item| !before.contains(item));
+    let is_removed = |item: &Value| before.contains(item) && !after.contains(item);
+    if stored.len() != before.len() {
+        // The items do not correspond, so one can be removed only if it is stored as the client saw it.
+        let is_exact = before.iter().all(|item| !is_removed(item) || stored.contains(item));
+        let kept = stored.iter().filter(|item| !is_removed(item));
+        return is_exact
+            .then(|| kept.chain(added().filter(|it| !stored.contains(it))).cloned().collect());
+    }
+    // An item that is removed while another is added may have been edited, and would lose its details.
+    let loses_details =
+        |(full, seen): (&Value, &Value)| full.is_object() && full != seen && is_removed(seen);
+    if added().next().is_some() && stored.iter().zip(before).any(loses_details) {
+        return None;
+    }
+    let full = |item: &Value| {
+        before.iter().position(|it| it == item).map_or(item, |at| &stored[at]).clone()
+    };
+    Some(after.iter().map(full).collect())
+}
