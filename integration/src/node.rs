@@ -105,6 +105,14 @@ impl<'lab> Node<'lab> {
                 symlink(binary, &link)?;
             }
         }
+        // Secrets are mounted only from memory, and the lab is on a disk.
+        let secrets = dir.join("secrets");
+        if fs::create_dir(&secrets).is_ok() {
+            let mut mount = lab.command("mount");
+            let is_mounted =
+                mount.args(["-t", "tmpfs", "smr-secrets"]).arg(secrets).status()?.success();
+            ensure!(is_mounted, "cannot mount a tmpfs for secrets");
+        }
         let is_current = smr_binary().is_ok_and(|current| current == binary);
         let docker_api = if is_current { docker_api_section(&dir) } else { String::new() };
         let config = format!(

@@ -63,6 +63,8 @@ pub(crate) enum Message {
     /// A seed sync finished. `kept` holds warnings about skipped files, or is `None` if the sync
     /// failed.
     SeedsSynced { key: ReplicaKey, kept: Option<Vec<String>> },
+    /// A rewrite of secret files finished.
+    SecretsRewritten { key: ReplicaKey, error: Option<String> },
     /// Pull progress.
     PullProgress { key: ReplicaKey, progress: String },
     /// A user's request for a one-off container.
@@ -298,6 +300,9 @@ impl ControlLoop {
             }
             Message::SeedsSynced { key, kept } => {
                 self.controller.seeds_synced(Timestamp::now(), &key, kept);
+            }
+            Message::SecretsRewritten { key, error } => {
+                self.controller.secrets_rewritten(Timestamp::now(), &key, error);
             }
             Message::OneOff(request) => self.run_one_off(*request),
             Message::OneOffAddresses { key, id, addresses } => {

@@ -55,6 +55,9 @@ pub(crate) fn problem(error: &Error) -> ActionError {
         ErrorClass::Other => (ActionErrorKind::Refused, "EngineFailed"),
     };
     let mut problem = ActionError { kind, code: code.to_owned(), message: error_chain(error) };
+    if matches!(error, Error::Secrets { .. }) {
+        "SecretsUnavailable".clone_into(&mut problem.code);
+    }
     if let Error::Conflict { conflict: Conflict::Port(port), .. } = error {
         HOST_PORT_TAKEN.clone_into(&mut problem.code);
         if let Some(holder) = describe_port_holder(port) {

@@ -320,7 +320,7 @@ pub(crate) fn has_failed_permanently(replica: &ReplicaStatus) -> bool {
         ReplicaState::Failed | ReplicaState::Backoff => true,
         ReplicaState::DaemonFailure => {
             let code = replica.reason.as_ref().map(|reason| reason.code.as_str());
-            matches!(code, Some("EngineRefused" | "WrongPlatform"))
+            matches!(code, Some("EngineRefused" | "WrongPlatform" | "SecretsUnavailable"))
         }
         _ => false,
     }

@@ -26,6 +26,8 @@ mod ports;
 mod process;
 mod relay;
 mod relay_body;
+mod secret_files;
+mod secrets;
 mod socket;
 mod sysctls;
 mod transfer;
@@ -44,7 +46,7 @@ use async_trait::async_trait;
 use bollard::{errors::Error as ApiError, query_parameters::LogsOptionsBuilder};
 use futures_util::{StreamExt, stream::BoxStream};
 use jiff::Timestamp;
-use smr_model::{ContainerFile, EngineSpec, RegistryAuth};
+use smr_model::{ContainerFile, EngineSpec, RegistryAuth, SecretFile};
 
 pub use compose::COMPOSE_PROJECT;
 pub use node_container::{NodeContainer, NodeContainerRequest, NodeContainerState, container_of};
@@ -54,6 +56,7 @@ use self::{
     client::{Connection, Endpoint, Limits},
     failure::{OperationContext, classify},
     image_volumes::is_image_declared,
+    secrets::SecretStore,
 };
 use crate::{
     engine::{ContainerEngine, ExecSession, RelayBody},
@@ -77,6 +80,8 @@ pub struct DockerEngine {
     owned_ids: Mutex<HashSet<String>>,
     /// The volumes that hold files mounted into containers.
     file_volumes: Mutex<FileVolumes>,
+    /// The files that hold the secrets of containers.
+    secrets: SecretStore,
     /// Warnings from container creation, by id, kept until taken.
     warnings: Mutex<HashMap<String, Vec<String>>>,
     /// Cached layer lists of images.
@@ -98,6 +103,7 @@ impl DockerEngine {
             inspections: Mutex::default(),
             owned_ids: Mutex::default(),
             file_volumes: Mutex::default(),
+            secrets: SecretStore::default(),
             warnings: Mutex::default(),
             layer_cache: LayerCache::default(),
             has_unlimited_logs: tokio::sync::Mutex::default(),
@@ -236,6 +242,10 @@ impl ContainerEngine for DockerEngine {
     fn take_warnings(&self, id: &str) -> Vec<String> {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         warnings.remove(id).unwrap_or_default()
+    }
+
+    async fn write_secrets(&self, id: &str, secrets: &[SecretFile]) -> Result<(), Error> {
+        self.write_secret_files(id, secrets).await
     }
 
     async fn start(&self, id: &str) -> Result<(), Error> {

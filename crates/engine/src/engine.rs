@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use jiff::Timestamp;
-use smr_model::{ContainerFile, EngineSpec, RegistryAuth};
+use smr_model::{ContainerFile, EngineSpec, RegistryAuth, SecretFile};
 use tokio::sync::mpsc;
 
 use crate::{
@@ -98,6 +98,13 @@ pub trait ContainerEngine: ImageStore {
     /// Takes the warnings that the engine returned when it created this container.
     fn take_warnings(&self, _id: &str) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Writes the secret files of a container, which must be the ones that it was created with. Call
+    /// it before a start, because a reboot loses them. In a running container, only those that are
+    /// [rewritten](SecretFile::is_rewritten) change, and it gets the signal of each that did.
+    async fn write_secrets(&self, _id: &str, _secrets: &[SecretFile]) -> Result<(), Error> {
+        Ok(())
     }
 
     /// Starts a container. Succeeds if it is already running.

@@ -177,6 +177,14 @@ pub enum Error {
         /// The engine's error.
         source: Source,
     },
+    /// The container's secrets cannot be kept in this node's memory.
+    #[error("cannot provide secrets as files: {reason}")]
+    Secrets {
+        /// The cause, and what to do about it.
+        reason: String,
+        /// The file system's error, if there is one.
+        source: Option<std::io::Error>,
+    },
     /// The resource is not owned by this node.
     #[error("{what} is not managed by this node of this cluster and was left unchanged")]
     NotOurs {
@@ -203,7 +211,9 @@ impl Error {
             Self::ImageMissing { .. } => ErrorClass::ImageMissing,
             Self::PullFailed { .. } => ErrorClass::PullFailed,
             Self::WrongPlatform { .. } => ErrorClass::WrongPlatform,
-            Self::Refused { .. } | Self::NoDirectory { .. } => ErrorClass::Refused,
+            Self::Refused { .. } | Self::NoDirectory { .. } | Self::Secrets { .. } => {
+                ErrorClass::Refused
+            }
             Self::NotOurs { .. } => ErrorClass::NotOurs,
             Self::Other { .. } => ErrorClass::Other,
         }

@@ -94,7 +94,9 @@ impl FormerMembership {
     fn engine(&self, node: &str) -> DockerEngine {
         let owner = Owner { node: node.to_owned(), ..self.owner.clone() };
         let limit = self.config.docker.request_timeout;
-        DockerEngine::new(&self.config.docker.host, owner).with_limits(limit, limit)
+        DockerEngine::new(&self.config.docker.host, owner)
+            .with_limits(limit, limit)
+            .with_secrets_beside(&self.config.docker_api.socket)
     }
 }
 

@@ -60,7 +60,9 @@ pub(crate) async fn clean_up_if_removed(
     }
     mark_removed(&config.data.dir);
     let limit = config.docker.request_timeout;
-    let engine = DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit);
+    let engine = DockerEngine::new(&config.docker.host, owner)
+        .with_limits(limit, limit)
+        .with_secrets_beside(&config.docker_api.socket);
     match tokio::time::timeout(CLEANUP_TIMEOUT, remove_all(&engine)).await {
         Ok(Ok(0)) => {}
         Ok(Ok(count)) => tracing::warn!(

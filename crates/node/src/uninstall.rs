@@ -75,7 +75,9 @@ pub fn uninstall(config: &Config, volumes: bool, force: bool) -> anyhow::Result<
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let limit = config.docker.request_timeout;
-    let engine = DockerEngine::new(&config.docker.host, owner(&record)).with_limits(limit, limit);
+    let engine = DockerEngine::new(&config.docker.host, owner(&record))
+        .with_limits(limit, limit)
+        .with_secrets_beside(&config.docker_api.socket);
     let emptied = runtime.block_on(remove_engine_resources(&engine, volumes));
     let outcome = emptied.context("failed to remove the node's resources from the engine")?;
     purge_network(config)?;

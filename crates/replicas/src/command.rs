@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use smr_model::{EngineSpec, Event, ReplicaKey, ReplicaStatus};
+use smr_model::{EngineSpec, Event, ReplicaKey, ReplicaStatus, SecretFile};
 use smr_reconcile::Action;
 
 /// A command for the driver. Commands must run in order, so that a container is reported as no
@@ -43,6 +43,16 @@ pub enum Command {
         key: ReplicaKey,
         /// The container's spec, with the current file contents.
         spec: Box<EngineSpec>,
+    },
+    /// Update the secret files of a running container. Pass the result to
+    /// [`secrets_rewritten`](crate::Controller::secrets_rewritten), an error only after a delay.
+    RewriteSecrets {
+        /// The replica.
+        key: ReplicaKey,
+        /// Container id.
+        container: String,
+        /// All its secrets, with the current contents.
+        secrets: Vec<SecretFile>,
     },
     /// Set up the routes in a container that another client started or connected to a network.
     InstallRoutes(String),

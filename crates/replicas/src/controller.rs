@@ -426,6 +426,7 @@ impl<R: Records> Controller<R> {
             Some(action) => self.commands.push(Command::Run { key: key.clone(), action }),
             None => self.sync_seeds(key),
         }
+        self.rewrite_secrets(key);
     }
 
     fn remove(&mut self, key: &ReplicaKey) {

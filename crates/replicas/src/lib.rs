@@ -26,6 +26,7 @@ mod node_state;
 mod records;
 mod rejoin;
 mod replica_entry;
+mod secrets;
 mod seeds;
 mod swarm_health;
 

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use smr_model::{EngineState, ObjectKey, Reason, ReplicaStatus};
 use smr_reconcile::{Action, RenderedTarget, Replica};
 
-use crate::ListedContainer;
+use crate::{ListedContainer, secrets::SecretRewrite};
 
 /// Addresses by network name.
 pub(crate) type Addresses = BTreeMap<String, String>;
@@ -41,6 +41,7 @@ pub(crate) struct ReplicaEntry {
     pub(crate) disconnected: Option<String>,
     /// The target for which the files that seed its volumes were last synced.
     pub(crate) last_seeded_target: Option<Arc<RenderedTarget>>,
+    pub(crate) secret_rewrite: SecretRewrite,
 }
 
 pub(crate) struct Rendering {
@@ -68,6 +69,7 @@ impl ReplicaEntry {
             stopping: BTreeSet::new(),
             disconnected: None,
             last_seeded_target: None,
+            secret_rewrite: SecretRewrite::default(),
         }
     }
 

@@ -296,6 +296,7 @@ impl Agent {
             | Command::InstallRoutes(_)
             | Command::ForgetRoutes(_)
             | Command::SyncSeeds { .. }
+            | Command::RewriteSecrets { .. }
             | Command::UpdateInfrastructure
             | Command::CheckInfrastructure
             | Command::NeedNetworks(_)

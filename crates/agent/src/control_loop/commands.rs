@@ -1,17 +1,25 @@
 //! Executes the controller's commands.
 
-use std::{panic::AssertUnwindSafe, sync::Arc};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use smr_engine::PullProgress;
-use smr_model::{EngineSpec, Reason, ReplicaKey};
+use smr_model::{EngineSpec, Reason, ReplicaKey, SecretFile};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
 use smr_replicas::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::{ControlLoop, Message};
-use crate::{convert::error_chain, infrastructure::Desired, one_offs, reporter::Item};
+use crate::{
+    convert::{error_chain, problem},
+    infrastructure::Desired,
+    one_offs,
+    reporter::Item,
+};
+
+/// Delay before a failed rewrite of secrets is repeated.
+const REWRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl ControlLoop {
     pub(super) fn execute(&mut self, command: Command) {
@@ -38,6 +46,9 @@ impl ControlLoop {
                 self.reconnect(key, container, *spec, networks);
             }
             Command::SyncSeeds { key, spec } => self.sync_seeds(key, *spec),
+            Command::RewriteSecrets { key, container, secrets } => {
+                self.rewrite_secrets(key, container, secrets);
+            }
             Command::InstallRoutes(container) => {
                 self.deps.routes.check(&self.deps.engine, &container);
             }
@@ -92,6 +103,13 @@ impl ControlLoop {
             | Action::Update { id, .. } => Some(id.clone()),
             _ => None,
         };
+        let secrets = match &action {
+            Action::Start { id, .. } | Action::Resume { id, .. } => {
+                Some((id.clone(), self.controller.secrets_of(&key, id)))
+            }
+            _ => None,
+        };
+        let engine = Arc::clone(&self.deps.engine);
         let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.deps.routes));
         let messages = self.deps.messages.clone();
         self.actions.spawn(async move {
@@ -108,8 +126,16 @@ impl ControlLoop {
                 let (key, progress) = (key.clone(), progress.to_string());
                 let _ = messages.send(Message::PullProgress { key, progress });
             };
+            let run = async {
+                if let Some((id, secrets)) = secrets.filter(|(_, secrets)| !secrets.is_empty())
+                    && let Err(error) = engine.write_secrets(&id, &secrets).await
+                {
+                    return Outcome::Failed(problem(&error));
+                }
+                executor.run(&key, action, &report).await
+            };
             // Catch panics, or the replica would stay busy forever.
-            let run = AssertUnwindSafe(executor.run(&key, action, &report)).catch_unwind();
+            let run = AssertUnwindSafe(run).catch_unwind();
             let outcome = tokio::select! {
                 outcome = run => outcome.unwrap_or_else(|_| Outcome::Failed(ActionError {
                     kind: ActionErrorKind::Refused,
@@ -170,6 +196,24 @@ impl ControlLoop {
                     "{key}: failed to update files in its volumes");
             });
             let _ = messages.send(Message::SeedsSynced { key, kept: kept.ok() });
+        });
+    }
+
+    /// Rewrites the secret files of a running container in the background.
+    fn rewrite_secrets(&self, key: ReplicaKey, id: String, secrets: Vec<SecretFile>) {
+        let (engine, messages) = (Arc::clone(&self.deps.engine), self.deps.messages.clone());
+        tokio::spawn(async move {
+            let mut error = None;
+            if let Err(failure) = engine.write_secrets(&id, &secrets).await {
+                // A container that has ended needs no warning: its successor gets the current files.
+                let has_ended =
+                    engine.inspect(&id).await.is_ok_and(|it| !it.is_some_and(|it| it.is_running()));
+                if !has_ended {
+                    error = Some(error_chain(&failure));
+                    tokio::time::sleep(REWRITE_RETRY_DELAY).await;
+                }
+            }
+            let _ = messages.send(Message::SecretsRewritten { key, error });
         });
     }
 

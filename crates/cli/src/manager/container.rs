@@ -216,11 +216,12 @@ fn binds(config: &Config, file: Option<&Path>) -> Vec<String> {
     with_docker_api(binds, config)
 }
 
-/// Adds the directory of the socket for Docker's API, so that the host can reach it.
+/// Adds the directory of the socket for Docker's API, so that the host can reach it and the engine
+/// can mount the secrets in it.
 fn with_docker_api(mut binds: Vec<String>, config: &Config) -> Vec<String> {
     let dir =
         config.docker_api.socket.parent().filter(|dir| dir.has_root() && dir.parent().is_some());
-    if let Some(dir) = dir.filter(|_| config.docker_api.enabled)
+    if let Some(dir) = dir
         && !binds.iter().any(|bind| bind.split(':').nth(1).map(Path::new) == Some(dir))
     {
         binds.push(format!("{0}:{0}", dir.display()));

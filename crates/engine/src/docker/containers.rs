@@ -32,6 +32,7 @@ use super::{
     file_volume::{FILES_LABEL, is_helper},
     files,
     mounts::is_seeded,
+    secrets::SECRETS_LABEL,
     sysctls::move_sysctls_to_endpoint,
 };
 use crate::{
@@ -62,6 +63,7 @@ impl DockerEngine {
     pub(super) async fn list_containers(&self) -> Result<Vec<Container>, Error> {
         let mut summaries = self.summaries().await?;
         self.collect_file_volumes(&summaries).await;
+        self.collect_secrets(&summaries).await;
         summaries.retain(|summary| !is_helper(summary));
         // Collected first: the compiler cannot prove a lazy stream of these futures `Send`.
         let inspections: Vec<_> =
@@ -120,6 +122,7 @@ impl DockerEngine {
                 let container = from_inspect(response);
                 if self.owner.owns(&container.labels) {
                     self.record_file_volume(&container.id, container.labels.get(FILES_LABEL));
+                    self.secrets.record(&container.id, container.labels.get(SECRETS_LABEL));
                     self.with_owned_ids(|owned| owned.insert(container.id.clone()));
                 }
                 Ok(Some(container))
@@ -170,13 +173,29 @@ impl DockerEngine {
         }
         self.check_networks(&context, spec).await?;
         self.check_compose(&context, spec).await?;
+        let mut labels = ownership.labels(Timestamp::now());
+        let Some(secrets) = self.reserve_secrets(spec)? else {
+            return self.create_with_originals(&context, spec, labels).await;
+        };
+        labels.insert(SECRETS_LABEL.to_owned(), secrets.label());
+        let created = self.create_with_originals(&context, &secrets.mounted_in(spec), labels).await;
+        secrets.keep_for(created)
+    }
+
+    /// Creates a container that mounts the originals of its files, as far as they still exist.
+    async fn create_with_originals(
+        &self,
+        context: &OperationContext,
+        spec: &EngineSpec,
+        labels: BTreeMap<String, String>,
+    ) -> Result<String, Error> {
         if spec.originals.is_empty() {
-            return self.create_with_files(&context, spec, ownership).await;
+            return self.create_with_files(context, spec, labels).await;
         }
         let mut spec = spec.clone();
         loop {
             let mounted = spec.with_originals_mounted();
-            let created = self.create_with_files(&context, &mounted, ownership).await;
+            let created = self.create_with_files(context, &mounted, labels.clone()).await;
             let Err(Error::NoDirectory { path, .. }) = &created else { return created };
             let count = spec.originals.len();
             // The original was moved or deleted after the definition was applied: fall back to the
@@ -194,13 +213,12 @@ impl DockerEngine {
         &self,
         context: &OperationContext,
         spec: &EngineSpec,
-        ownership: &Ownership,
+        mut labels: BTreeMap<String, String>,
     ) -> Result<String, Error> {
         self.check_bind_directories(context, spec).await?;
         let Some((spec, file_volume)) = self.create_file_volume(context, spec).await? else {
-            return self.create_from(context, spec, ownership.labels(Timestamp::now())).await;
+            return self.create_from(context, spec, labels).await;
         };
-        let mut labels = ownership.labels(Timestamp::now());
         labels.insert(FILES_LABEL.to_owned(), file_volume.clone());
         let created = self.create_from(context, &spec, labels).await;
         match &created {
@@ -494,6 +512,7 @@ impl DockerEngine {
         if removed.is_ok() {
             self.with_owned_ids(|owned| owned.remove(id));
             self.evict_inspection(id);
+            self.secrets.remove_of(id);
             self.remove_file_volume_of(id).await;
         }
         removed

@@ -102,9 +102,13 @@ pub(super) fn volume_mount(volume: &str) -> ApiMount {
 }
 
 pub(super) fn new_name() -> String {
+    unique_name(VOLUME_PREFIX)
+}
+
+pub(super) fn unique_name(prefix: &str) -> String {
     let now = Timestamp::now();
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
-    format!("{VOLUME_PREFIX}{}-{:x}-{count:x}", now.as_second(), now.subsec_nanosecond())
+    format!("{prefix}{}-{:x}-{count:x}", now.as_second(), now.subsec_nanosecond())
 }
 
 /// Returns whether the name's timestamp is old enough for an unused volume to be a leftover.

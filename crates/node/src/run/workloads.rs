@@ -33,8 +33,11 @@ impl Workloads {
         owner: Owner,
     ) -> anyhow::Result<Self> {
         let limit = config.docker.request_timeout;
-        let engine: Arc<dyn ContainerEngine> =
-            Arc::new(DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit));
+        let engine: Arc<dyn ContainerEngine> = Arc::new(
+            DockerEngine::new(&config.docker.host, owner)
+                .with_limits(limit, limit)
+                .with_secrets_beside(&config.docker_api.socket),
+        );
         control.set_registries(Arc::new(EngineRegistries(Arc::clone(&engine))));
         let _ = peer_network.images.set(OwnImages::new(Arc::clone(&engine)));
         let _ = peer_network.relay_target.set(Arc::clone(&engine));
