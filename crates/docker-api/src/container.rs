@@ -12,8 +12,9 @@ use smr_docker_spec::{
     identity::{container_key, docker_id, is_full_id, short_id},
     show::{ContainerState, RequestSummary},
 };
-use smr_model::{ReplicaKey, ReplicaStatus, Spec, spec::ContainersSpec};
+use smr_model::{ReplicaKey, ReplicaStatus, Spec, annotations::SWARM_NAME, spec::ContainersSpec};
 use smr_state::KeyRange;
+use smr_swarm_spec::{identity, task};
 
 use crate::{DockerApi, reply::Failure};
 
@@ -35,6 +36,16 @@ impl Container {
         let status = view.status;
         let Spec::Containers(spec, _) = &object.definition.spec else { return None };
         let name = match spec.engine_name.as_str() {
+            "" if identity::is_from_client(&object.definition) => {
+                let (service, slot) =
+                    (identity::name(&object.definition), task::slot(spec, status.key.index));
+                task::task_name(
+                    &service,
+                    slot,
+                    &status.node,
+                    &task::current_id(&object.uid, &status),
+                )
+            }
             "" => status.key.generated_name(),
             name => name.to_owned(),
         };
@@ -75,7 +86,24 @@ impl Container {
 
     /// Returns the labels as the user wrote them. The engine's may contain rendered secrets.
     pub(crate) fn labels(&self) -> BTreeMap<String, String> {
-        RequestSummary::new(&self.object.definition).labels(&self.object.definition, self.spec())
+        let request = RequestSummary::new(&self.object.definition).with_labels(self.task_labels());
+        request.labels(&self.object.definition, self.spec())
+    }
+
+    /// Returns the labels if it is a task of a Swarm client's service, with those that Swarm adds.
+    pub(crate) fn task_labels(&self) -> Option<BTreeMap<String, String>> {
+        let definition = Some(&self.object.definition).filter(|it| identity::is_from_client(it))?;
+        let mut labels = RequestSummary::default().labels(definition, self.spec());
+        let added = [
+            ("node.id", task::node_id(&self.status.node)),
+            ("service.id", identity::id(definition, &self.object.uid)),
+            ("service.name", identity::name(definition)),
+            ("task", String::new()),
+            ("task.id", self.name.rsplit('.').next().unwrap_or_default().to_owned()),
+            ("task.name", self.name.clone()),
+        ];
+        labels.extend(added.map(|(key, value)| (format!("com.docker.swarm.{key}"), value)));
+        Some(labels)
     }
 
     pub(crate) fn spec(&self) -> &ContainersSpec {
@@ -213,7 +241,9 @@ fn may_be_named(object: &DecryptedObject, reference: &str) -> bool {
     let Spec::Containers(spec, _) = &object.definition.spec else { return false };
     let (meta, name) = (&object.definition.meta, reference.rsplit('/').next().unwrap_or_default());
     let after_group = name.strip_prefix(&meta.group).and_then(|rest| rest.strip_prefix('-'));
+    let service = meta.annotations.get(SWARM_NAME);
     (spec.engine_name == name && !name.is_empty())
+        || name.split_once('.').is_some_and(|(first, _)| service.is_some_and(|it| it == first))
         || after_group.is_some_and(|rest| rest.starts_with(&meta.name))
         || docker_id(&object.definition).is_some_and(|id| short_id(id) == short_id(reference))
 }
@@ -223,7 +253,18 @@ fn select(mut containers: Vec<Container>, reference: &str) -> Result<Container, 
     let tests: [&dyn Fn(&Container) -> bool; 4] = [
         &|it| it.id == reference || it.status.container_id == reference,
         &|it| it.name == name || name.split_once('/') == Some((&it.status.node, &it.name)),
-        &|it| it.status.key.generated_name() == name,
+        // `docker service ps` shows a task as `web.1`, and its logs as `web.1.<short id>`.
+        &|it| {
+            it.status.key.generated_name() == name
+                || it.name.rsplit_once('.').is_some_and(|(slot, id)| {
+                    let rest = name
+                        .strip_prefix(slot)
+                        .filter(|_| identity::is_from_client(&it.object.definition));
+                    rest.is_some_and(|rest| {
+                        rest.is_empty() || rest.strip_prefix('.') == id.get(..12)
+                    })
+                })
+        },
         &|it| it.id.starts_with(reference) || it.status.container_id.starts_with(reference),
     ];
     for test in tests.into_iter().filter(|_| !name.is_empty()) {

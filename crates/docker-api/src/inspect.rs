@@ -79,7 +79,7 @@ impl Surroundings {
             created: container.created(),
             node: self.nodes.get(&container.status.node_id),
             networks: self.networks_of(container),
-            request: show::RequestSummary::new(definition),
+            request: show::RequestSummary::new(definition).with_labels(container.task_labels()),
             is_masked: self.is_masked,
         }
     }

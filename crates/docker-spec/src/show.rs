@@ -86,6 +86,11 @@ impl RequestSummary {
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 
+    /// Replaces the labels.
+    pub fn with_labels(self, labels: Option<BTreeMap<String, String>>) -> Self {
+        Self { labels: labels.or(self.labels), ..self }
+    }
+
     /// Returns the image as the user wrote it.
     pub fn image(&self, spec: &ContainersSpec) -> String {
         self.image.clone().unwrap_or_else(|| spec.image_reference())

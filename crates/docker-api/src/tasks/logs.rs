@@ -1,0 +1,354 @@
+//! `docker service logs`: merges the log streams of a service's containers on all nodes.
+//!
+//! Each container has a reader, and all readers write whole lines to one short channel, so a slow
+//! client holds up the engines instead of filling memory. A reader that fails ends only its part.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, Method, StatusCode};
+use http_body_util::BodyExt as _;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+use smr_control::{Reflector, RelayBody, keyspace, multiplexed_frame};
+use smr_docker_spec::Query;
+use smr_model::Kind;
+use smr_state::KeyRange;
+use smr_swarm_spec::task::{
+    TaskState,
+    logs::{LogConverter, LogFormat, task_details},
+    node_id,
+};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::Instant,
+};
+
+use super::{
+    find_task,
+    service::{ServiceTasks, replica_prefix},
+};
+use crate::{
+    call::{Call, read_body},
+    reply::{self, Failure, Reply},
+    streams::{output_format, with_stream_type},
+    swarm_objects::SwarmObject,
+};
+
+/// How many containers are read at a time without `follow`.
+const MAX_READERS: usize = 32;
+/// The most containers that one request follows.
+const MAX_FOLLOWED: usize = 1000;
+/// How many chunks wait for the client.
+const QUEUED_CHUNKS: usize = 16;
+/// The least time between two reads of the service's replicas.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+/// How long an engine has to begin its response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay before a broken stream is opened again.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The maximum size of an engine's error response.
+const MAX_ERROR_BYTES: usize = 64 << 10;
+
+pub(super) async fn service_logs(call: Call, _: RelayBody) -> Reply {
+    let service = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
+    respond(call, service, None).await
+}
+
+pub(super) async fn task_logs(call: Call, _: RelayBody) -> Reply {
+    let (service, id) = find_task(&call.api, &call.name).await?;
+    respond(call, service, Some(id)).await
+}
+
+async fn respond(call: Call, service: SwarmObject, task: Option<String>) -> Reply {
+    let query = &call.query;
+    if !query.flag("stdout") && !query.flag("stderr") {
+        return Err(Failure::invalid("Bad parameters: you must choose at least one stream"));
+    }
+    if !matches!(query.text("tail"), "" | "all") && query.text("tail").parse::<i64>().is_err() {
+        return Err(Failure::invalid("tail value must be a positive integer or \"all\""));
+    }
+    if !query.text("since").bytes().all(|it| it.is_ascii_digit() || b".-".contains(&it)) {
+        return Err(Failure::invalid("since must be a Unix timestamp"));
+    }
+    let tasks = ServiceTasks::read(&call.api, service.clone()).await?;
+    let follows = query.flag("follow");
+    if follows
+        && task.is_none()
+        && tasks.tasks().filter(|it| it.has_output()).count() > MAX_FOLLOWED
+    {
+        let message =
+            format!("cannot follow more than {MAX_FOLLOWED} tasks; follow single tasks instead");
+        return Err(Failure::invalid(message));
+    }
+    let output = LogFormat {
+        is_terminal: tasks.spec_at(service.object.generation).engine.tty,
+        has_timestamps: query.flag("timestamps"),
+        has_details: query.flag("details"),
+    };
+    let (sender, mut receiver) = mpsc::channel(QUEUED_CHUNKS);
+    let version = call.version;
+    let mut merger = Merger {
+        call,
+        service,
+        task,
+        follows,
+        output,
+        sender: sender.clone(),
+        sources: BTreeMap::new(),
+        readers: JoinSet::new(),
+        problems: BTreeSet::new(),
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = merger.run(tasks) => {}
+            () = sender.closed() => {}
+        }
+    });
+    let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));
+    Ok(with_stream_type(reply::stream("", chunks), output_format(output.is_terminal), version))
+}
+
+/// A container whose log is part of the response.
+struct Source {
+    node: u64,
+    node_name: String,
+    is_terminal: bool,
+    /// The ids in front of its lines. The task's id can change during a start-first update.
+    details: watch::Sender<String>,
+    /// Its last start. A container that starts again has a new stream.
+    started: Option<Timestamp>,
+    /// The lines of a container that appears later are all new, so `tail` does not apply.
+    uses_tail: bool,
+    /// The time of the last line that the client has.
+    read_until: Option<Timestamp>,
+    is_due: bool,
+    is_reading: bool,
+}
+
+/// How a reader ended: its container, the time of its last line, and its error.
+type ReaderEnd = (String, Option<Timestamp>, Result<(), Failure>);
+
+struct Merger {
+    call: Call,
+    service: SwarmObject,
+    /// The only task to read, if the request names one.
+    task: Option<String>,
+    follows: bool,
+    output: LogFormat,
+    sender: mpsc::Sender<Bytes>,
+    /// By container id.
+    sources: BTreeMap<String, Source>,
+    readers: JoinSet<ReaderEnd>,
+    /// Why parts are missing.
+    problems: BTreeSet<String>,
+}
+
+impl Merger {
+    async fn run(&mut self, tasks: ServiceTasks) {
+        let ranges = [
+            replica_prefix(keyspace::STATUSES, &self.service),
+            keyspace::object(&self.service.object.key()),
+        ];
+        let mut changes = Reflector::new(self.call.control().store(), ranges.map(KeyRange::prefix));
+        let mut expects_more = self.add_sources(&tasks, true) && self.follows;
+        drop(tasks);
+        let mut refresh_at = Instant::now();
+        loop {
+            self.start_readers();
+            if self.readers.is_empty() && !expects_more {
+                break;
+            }
+            let changed = async {
+                tokio::time::sleep_until(refresh_at).await;
+                changes.changed().await;
+            };
+            tokio::select! {
+                Some(end) = self.readers.join_next() => {
+                    if let Ok(end) = end {
+                        self.record_end(end);
+                    }
+                }
+                () = changed, if expects_more => {
+                    refresh_at = Instant::now() + REFRESH_INTERVAL;
+                    expects_more = self.refresh().await;
+                }
+            }
+        }
+        if !self.problems.is_empty() && !self.output.is_terminal {
+            let problems = Vec::from_iter(std::mem::take(&mut self.problems)).join("; ");
+            let message = format!("incomplete log stream: {problems}\n");
+            let _ = self.sender.send(multiplexed_frame(3, message.as_bytes())).await;
+        }
+    }
+
+    /// Reads the service again. Returns whether it can still get containers to read.
+    async fn refresh(&mut self) -> bool {
+        let Ok(object) = self.call.control().object(&self.service.object.key()).await else {
+            return true;
+        };
+        let Some(object) = object.filter(|it| it.uid == self.service.object.uid) else {
+            self.sources.clear();
+            return false;
+        };
+        self.service.object = object.into();
+        match ServiceTasks::read(&self.call.api, self.service.clone()).await {
+            Ok(tasks) => self.add_sources(&tasks, false),
+            Err(_) => true,
+        }
+    }
+
+    /// Updates the sources. Returns whether more can follow.
+    fn add_sources(&mut self, tasks: &ServiceTasks, is_first: bool) -> bool {
+        let (mut present, mut expects_more) = (BTreeSet::new(), self.task.is_none());
+        for task in tasks.tasks().filter(|it| self.task.as_ref().is_none_or(|id| *id == it.id)) {
+            expects_more |= task.state <= TaskState::Running;
+            if !task.has_output() {
+                continue;
+            }
+            let status = task.status;
+            present.insert(task.container_id);
+            let details = task_details(&node_id(&status.node), &self.service.id, &task.id);
+            let source =
+                self.sources.entry(task.container_id.to_owned()).or_insert_with(|| Source {
+                    node: status.node_id,
+                    node_name: status.node.clone(),
+                    is_terminal: tasks.spec_at(task.generation).engine.tty,
+                    details: watch::Sender::default(),
+                    started: status.started_at,
+                    uses_tail: is_first,
+                    read_until: None,
+                    is_due: true,
+                    is_reading: false,
+                });
+            source.details.send_replace(details);
+            let is_kept = status.run.is_some();
+            source.is_due |= std::mem::replace(&mut source.started, status.started_at)
+                != status.started_at
+                && is_kept;
+        }
+        // A container that another one replaces leaves the status before its stream ends.
+        self.sources.retain(|id, source| source.is_reading || present.contains(id.as_str()));
+        expects_more
+    }
+
+    fn start_readers(&mut self) {
+        let limit = if self.follows { MAX_FOLLOWED } else { MAX_READERS };
+        let due = self.sources.iter_mut().filter(|(_, it)| it.is_due && !it.is_reading);
+        for (id, source) in due.take(limit.saturating_sub(self.readers.len())) {
+            (source.is_due, source.is_reading) = (false, true);
+            let input = LogFormat {
+                is_terminal: source.is_terminal,
+                // The time tells where to resume. A terminal has it also in the middle of long lines.
+                has_timestamps: self.output.has_timestamps || (self.follows && !source.is_terminal),
+                // With the log option `env`, the engine's details are values of variables.
+                has_details: self.output.has_details
+                    && !source.is_terminal
+                    && self.call.actor.role.may_change(),
+            };
+            let query = engine_query(&self.call.query, input, source);
+            let mut reader = Reader {
+                call: self.call.clone(),
+                node: source.node,
+                converter: LogConverter::new(input, self.output),
+                details: source.details.subscribe(),
+                sender: self.sender.clone(),
+            };
+            let (id, follows) = (id.clone(), self.follows);
+            self.readers.spawn(async move {
+                let result = reader.read(&format!("/containers/{id}/logs?{query}")).await;
+                let is_untimed = !input.has_timestamps && reader.converter.has_written;
+                let until = reader.converter.last_time.or_else(|| is_untimed.then(Timestamp::now));
+                if follows && result.as_ref().is_err_and(is_transient) {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                (id, until, result)
+            });
+        }
+    }
+
+    fn record_end(&mut self, (id, until, result): ReaderEnd) {
+        let Some(source) = self.sources.get_mut(&id) else { return };
+        (source.is_reading, source.read_until) = (false, until.or(source.read_until));
+        match result {
+            Err(failure) if self.follows && is_transient(&failure) => source.is_due = true,
+            // The container was removed meanwhile.
+            Err(failure)
+                if matches!(failure.status, StatusCode::NOT_FOUND | StatusCode::CONFLICT) => {}
+            Err(failure) => {
+                self.problems.insert(format!("node {}: {}", source.node_name, failure.message));
+            }
+            Ok(()) => {}
+        }
+    }
+}
+
+/// Returns whether the node or its engine may be back later.
+fn is_transient(failure: &Failure) -> bool {
+    failure.status.as_u16() >= StatusCode::BAD_GATEWAY.as_u16()
+}
+
+fn engine_query(asked: &Query, input: LogFormat, source: &Source) -> Query {
+    let flag = |is_set: bool| if is_set { "1" } else { "0" };
+    let mut query = Query::default()
+        .with("timestamps", flag(input.has_timestamps))
+        .with("details", flag(input.has_details));
+    for name in ["stdout", "stderr", "follow", "since"] {
+        query = query.with(name, asked.text(name));
+    }
+    match source.read_until.and_then(|it| it.checked_add(SignedDuration::from_nanos(1)).ok()) {
+        Some(next) => {
+            query.with("since", format!("{}.{:09}", next.as_second(), next.subsec_nanosecond()))
+        }
+        None if source.uses_tail => query.with("tail", asked.text("tail")),
+        None => query,
+    }
+}
+
+/// Copies the log of one container to the response.
+struct Reader {
+    call: Call,
+    node: u64,
+    converter: LogConverter,
+    details: watch::Receiver<String>,
+    sender: mpsc::Sender<Bytes>,
+}
+
+impl Reader {
+    async fn read(&mut self, target: &str) -> Result<(), Failure> {
+        let unavailable = |message: String| Failure::new(StatusCode::SERVICE_UNAVAILABLE, message);
+        let request =
+            self.call.send(self.node, Method::GET, target, HeaderMap::new(), RelayBody::default());
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
+        let response = response.map_err(|_| unavailable("no response".to_owned()))??;
+        let status = response.status();
+        if status != StatusCode::OK {
+            let body = read_body(response.into_body(), MAX_ERROR_BYTES).await?;
+            let error: Value = serde_json::from_slice(&body).unwrap_or_default();
+            return Err(Failure::new(status, error["message"].as_str().unwrap_or(status.as_str())));
+        }
+        let mut chunks = response.into_body().into_data_stream();
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| unavailable(error.to_string()))?;
+            if !chunk.is_empty() {
+                self.pass_on(&chunk).await?;
+            }
+        }
+        self.pass_on(&[]).await
+    }
+
+    async fn pass_on(&mut self, chunk: &[u8]) -> Result<(), Failure> {
+        let mut lines = Vec::new();
+        let converted = self.converter.push(chunk, &self.details.borrow(), &mut lines);
+        if !lines.is_empty() {
+            // If the client is gone, the merger ends all readers.
+            let _ = self.sender.send(lines.into()).await;
+        }
+        converted.map_err(Failure::internal)
+    }
+}
