@@ -124,8 +124,9 @@ impl ClusterAdmin<'_> {
                 return Err(ClusterError::AlreadyMember { id, name }.into());
             }
             let (peer, api) = (request.peer.clone(), request.api.clone());
+            let role = token.map_or(old.role, |(token, _)| token.role);
             let mut pending =
-                PendingMember { member: Member { peer, api, ..old.clone() }, compares };
+                PendingMember { member: Member { peer, api, role, ..old.clone() }, compares };
             pending.compares.push(Compare::exists(keyspace::member(old.id)));
             return Ok(pending);
         }

@@ -22,8 +22,10 @@ mod join;
 mod nodes;
 mod registration;
 mod settings;
+mod swarm;
 mod tokens;
 
 pub use admin::{ClusterAdmin, ControlExt};
 pub use nodes::RemovedNode;
 pub use registration::{MemberFacts, Registration, RegistrationRefused};
+pub use swarm::SwarmRecord;

@@ -1,6 +1,6 @@
 //! Configuring and removing nodes.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
 use smr_control::{
@@ -9,13 +9,17 @@ use smr_control::{
     keyspace,
 };
 use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings};
-use smr_state::{Op, Txn};
+use smr_state::{Op, Revision, Txn};
 use smr_wire::{CertificateInfo, NodePatch, NodeView};
 
 use crate::{ClusterAdmin, certificates::CertificateRecord};
 
 /// Maximum number of labels that administrators can set on a node.
 const MAX_LABELS: usize = 64;
+/// How long the leader gets to take a vote away, which may include a transfer of leadership.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(15);
+/// Interval for checking the voters; the store has no event for their changes.
+const VOTERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The result of removing a node.
 #[derive(Debug, Clone, PartialEq)]
@@ -40,6 +44,18 @@ impl ClusterAdmin<'_> {
         patch: &NodePatch,
         actor: &Actor,
     ) -> Result<NodeView, Error> {
+        self.patch_node_at(id_or_name, patch, None, actor).await
+    }
+
+    /// Like [`patch_node`](Self::patch_node). Fails with [`Error::Contended`] if the node's member
+    /// record or settings were written after revision `based_on`.
+    pub async fn patch_node_at(
+        self,
+        id_or_name: &str,
+        patch: &NodePatch,
+        based_on: Option<Revision>,
+        actor: &Actor,
+    ) -> Result<NodeView, Error> {
         check_labels(patch)?;
         for _ in 0..MAX_ATTEMPTS {
             self.control.linearizable().await?;
@@ -51,6 +67,15 @@ impl ClusterAdmin<'_> {
             let (old, seen) = found.unwrap_or_default();
             let new = patched(&old, patch)?;
             let (member_path, mut txn) = (keyspace::member(id), Txn::new());
+            if let Some(based_on) = based_on {
+                let joined = self.control.record::<Member>(&member_path)?.map_or(0, |it| it.1);
+                if seen.max(joined) > based_on {
+                    break;
+                }
+                txn = txn
+                    .when(unchanged(path.as_str(), seen))
+                    .when(unchanged(member_path.as_str(), joined));
+            }
             if new != old {
                 txn = txn.when(unchanged(path.as_str(), seen)).then(Op::put(path, encode(&new)));
             }
@@ -59,7 +84,7 @@ impl ClusterAdmin<'_> {
                 && member.role != role
             {
                 if role == NodeRole::Worker {
-                    self.check_other_voter(id, &name)?;
+                    self.check_successor(id, &name)?;
                 }
                 txn = txn
                     // The other voter must still be there.
@@ -76,6 +101,16 @@ impl ClusterAdmin<'_> {
             }
         }
         Err(Error::Contended { key: format!("node {id_or_name}") })
+    }
+
+    /// Waits until a worker has lost its vote. Returns `false` if it still has one after a timeout.
+    pub async fn wait_until_not_voter(self, id: u64) -> bool {
+        let demoted = async {
+            while self.control.store().status().voters.contains(&id) {
+                tokio::time::sleep(VOTERS_POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(DEMOTION_TIMEOUT, demoted).await.is_ok()
     }
 
     /// Permanently removes a node and deletes its records. Its id is never reused. Its certificates
@@ -183,6 +218,24 @@ impl ClusterAdmin<'_> {
         let kept = records.iter().position(|record| Some(record.serial.as_str()) == keep_serial);
         let kept = kept.map(|index| records.remove(index));
         Ok((records, kept))
+    }
+
+    /// Fails unless another member can vote in place of this one. It may be a learner: of two members
+    /// with role voter only one votes, and the leader passes the vote on before it gives up its own.
+    fn check_successor(self, id: u64, name: &str) -> Result<(), Error> {
+        let (raft, health) = (self.control.store().status(), self.control.node_health()?);
+        let is_reachable = |it: &NodeHealth| it.state == Health::Ready || it.is_down_by_engine();
+        let can_vote = |other: &Member| {
+            other.id != id
+                && other.role == NodeRole::Voter
+                && (raft.voters.contains(&other.id)
+                    || (raft.learners.contains(&other.id) && other.epoch > 0))
+                && health.get(&other.id).is_none_or(is_reachable)
+        };
+        if self.control.members()?.iter().any(can_vote) {
+            return Ok(());
+        }
+        Err(ClusterError::LastVoter { name: name.to_owned() }.into())
     }
 
     /// Fails if no other member is a voter or eligible to become one.

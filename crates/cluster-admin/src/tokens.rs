@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// Maximum number of nodes that can join with one token.
-const MAX_USES: u32 = 1000;
+pub(crate) const MAX_USES: u32 = 1000;
 /// Allowed range of a token's lifetime, in seconds.
-const TTL_RANGE: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
+pub(crate) const TTL_RANGE: std::ops::RangeInclusive<u64> = 60..=30 * 24 * 3600;
 
 /// Stored record of a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -29,6 +29,8 @@
 //! | `seeds/` | digests of the files seeded into each replica's volumes; if lost, files are updated again from their next change on |
 //! | `gitops/` | caches of Git repositories |
 //! | `upgrade.json` | the binary on trial and the previous one; removed on confirmation |
+//! | `swarm.json` | the addresses that `docker swarm init` or `join` chose; they replace defaults of the configuration |
+//! | `next/`, `until-<time>/` | the state that `docker swarm join` or `leave` is preparing, and the one it has replaced |
 //! | `store.until-<time>` | state moved aside by `smr backup restore --force` or `smr recover` |
 
 mod backup;

@@ -14,6 +14,7 @@ use smr_control::{Actor, Control, EngineRelay, RelayBody, Runtime, TUNNEL, TUNNE
 use smr_docker_spec::{ApiVersion, Query};
 
 use crate::{
+    SwarmHost,
     call::Call,
     events::ObjectEvents,
     reply::{Failure, Reply},
@@ -32,17 +33,24 @@ pub struct DockerApi {
     pub(crate) object_events: Arc<ObjectEvents>,
     pub(crate) image_configs: Arc<crate::inspect::ImageConfigs>,
     pub(crate) pulls: Arc<crate::images::RecentPulls>,
+    pub(crate) host: Arc<SwarmHost>,
 }
 
 impl DockerApi {
     /// Creates the API, which records events until its last clone is dropped.
-    pub fn new(control: Control, runtime: Runtime, engines: Arc<dyn EngineRelay>) -> Self {
+    pub fn new(
+        control: Control,
+        runtime: Runtime,
+        engines: Arc<dyn EngineRelay>,
+        host: SwarmHost,
+    ) -> Self {
         let object_events = Arc::new(ObjectEvents::start(control.clone()));
         Self {
             object_events,
             control,
             runtime,
             engines,
+            host: Arc::new(host),
             image_configs: Arc::default(),
             pulls: Arc::default(),
         }
@@ -119,6 +127,8 @@ impl DockerApi {
             name: percent_decode_str(name).decode_utf8_lossy().into_owned(),
             query: Query::parse(parts.uri.query().unwrap_or_default()),
             upgrade: parts.extensions.remove::<OnUpgrade>(),
+            // A stream that kept this handle would keep its connection open.
+            connection: parts.extensions.remove().filter(|_| route.path.starts_with("/swarm/")),
             method: parts.method,
             headers: parts.headers,
             ended,

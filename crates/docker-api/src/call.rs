@@ -10,7 +10,7 @@ use serde_json::Value;
 use smr_control::{Actor, Control, RelayBody};
 use smr_docker_spec::{ApiVersion, Query};
 
-use crate::{DockerApi, reply::Failure, stream_end::Ended};
+use crate::{Connection, DockerApi, reply::Failure, stream_end::Ended};
 
 /// The maximum size of a JSON request.
 const MAX_JSON_BYTES: usize = 2 << 20;
@@ -31,6 +31,8 @@ pub(crate) struct Call {
     pub(crate) headers: HeaderMap,
     /// The client's connection, if it asked for an upgrade.
     pub(crate) upgrade: Option<OnUpgrade>,
+    /// The client's connection, if it is one to the Unix socket.
+    pub(crate) connection: Option<Connection>,
     /// Resolves when the caller loses access or the node stops. Response bodies end by themselves.
     pub(crate) ended: Ended,
 }

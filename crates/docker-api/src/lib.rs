@@ -43,3 +43,7 @@ mod volumes;
 pub use api::DockerApi;
 pub use socket::{IDLE_TIMEOUT, SocketServer};
 pub use socket_file::SocketFile;
+pub use swarm::{
+    SwarmHost,
+    membership::{Connection, MembershipChange, MembershipRequest},
+};

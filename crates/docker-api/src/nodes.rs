@@ -1,5 +1,141 @@
 //! `docker node`.
 
-use crate::route::Route;
+use http::StatusCode;
+use jiff::Timestamp;
+use serde_json::Value;
+use smr_cluster_admin::ControlExt as _;
+use smr_control::{ClusterError, Error, RelayBody, keyspace};
+use smr_model::{NodeRole, NodeSettings};
+use smr_swarm_spec::node::{self, Node, NodeSpec, tls_info};
+use smr_wire::NodePatch;
 
-pub(crate) const ROUTES: &[Route] = &[];
+use crate::{
+    DockerApi,
+    call::{Call, read_json},
+    reply::{Failure, Reply, empty, json},
+    route::{Route, route},
+};
+
+pub(crate) const ROUTES: &[Route] = &[
+    route!(GET "/nodes", Viewer, list),
+    route!(GET "/nodes/{}", Viewer, inspect),
+    route!(POST "/nodes/{}/update", Admin, update),
+    route!(DELETE "/nodes/{}", Admin, remove),
+];
+
+impl DockerApi {
+    /// Returns the members from the local copy.
+    pub(crate) fn swarm_nodes(&self) -> Result<Vec<Node>, Failure> {
+        let control = &self.control;
+        let mut statuses = control.records_by_id(keyspace::NODES)?;
+        let (mut health, leader) = (control.node_health()?, control.store().leader());
+        let mut nodes = Vec::new();
+        for id in control.members()?.into_iter().map(|member| member.id) {
+            // Read each record together with its revision, which an update is compared with.
+            let Some((member, joined)) = control.record(&keyspace::member(id))? else { continue };
+            let settings = control.record::<NodeSettings>(&keyspace::node_settings(id))?;
+            let (settings, changed) = settings.unwrap_or_default();
+            nodes.push(Node {
+                member,
+                status: statuses.remove(&id),
+                settings,
+                health: health.remove(&id),
+                version: joined.max(changed),
+                is_leader: leader == Some(id),
+            });
+        }
+        Ok(nodes)
+    }
+
+    /// Finds a member by its Swarm id, its name or a unique prefix of that id.
+    pub(crate) async fn find_swarm_node(&self, reference: &str) -> Result<Node, Failure> {
+        self.catch_up().await;
+        let found = node::find(&self.swarm_nodes()?, reference)?.cloned();
+        found.ok_or_else(|| Failure::not_found(format!("node {reference} not found")))
+    }
+
+    /// Returns the `TLSInfo` of the swarm, which is also that of each node.
+    pub(crate) fn tls_info(&self) -> Result<Value, Failure> {
+        let trusted = self.control.admin().trusted_authorities()?;
+        Ok(tls_info(&trusted.map(|it| it.to_pem()).unwrap_or_default()))
+    }
+}
+
+async fn list(call: Call, _: RelayBody) -> Reply {
+    let filters = call.query.filters(node::FILTERS)?;
+    for role in filters.values("role") {
+        node::parse_role(role)?;
+    }
+    call.api.catch_up().await;
+    let (nodes, tls) = (call.api.swarm_nodes()?, call.api.tls_info()?);
+    let rows = nodes.iter().filter(|it| it.matches(&filters)).map(|it| it.to_json(&tls));
+    Ok(json(StatusCode::OK, &rows.collect::<Value>()))
+}
+
+async fn inspect(call: Call, _: RelayBody) -> Reply {
+    let node = call.api.find_swarm_node(&call.name).await?;
+    Ok(json(StatusCode::OK, &node.to_json(&call.api.tls_info()?)))
+}
+
+async fn update(call: Call, body: RelayBody) -> Reply {
+    let (spec, version) = (read_json(body).await?, requested_version(&call, "node")?);
+    let node = call.api.find_swarm_node(&call.name).await?;
+    let NodeSpec { labels, role, availability } = NodeSpec::parse(&spec, &node.member.name)?;
+    if version != node.version {
+        return Err(Failure::out_of_sequence());
+    }
+    let patch = NodePatch {
+        remove_labels: node.settings.labels.into_keys().collect(),
+        labels,
+        availability: Some(availability),
+        role: Some(role),
+        stop: false,
+    };
+    let admin = call.control().admin();
+    match admin.patch_node_at(&node.member.name, &patch, Some(version), &call.actor).await {
+        Ok(_) => {}
+        Err(Error::Contended { .. }) => return Err(Failure::out_of_sequence()),
+        Err(Error::Cluster(ClusterError::LastVoter { .. })) => {
+            let managers = call.api.swarm_nodes()?.iter().filter(|it| it.is_manager()).count();
+            return Err(failed_precondition(match managers {
+                1 => "attempting to demote the last manager of the swarm",
+                _ => "can't remove member from the raft: this would result in a loss of quorum",
+            }));
+        }
+        Err(error) => return Err(error.into()),
+    }
+    if role == NodeRole::Worker {
+        // Scripts remove or stop the node next, which is safe only once it has lost its vote.
+        admin.wait_until_not_voter(node.member.id).await;
+    }
+    Ok(empty(StatusCode::OK))
+}
+
+async fn remove(call: Call, _: RelayBody) -> Reply {
+    let node = call.api.find_swarm_node(&call.name).await?;
+    let id = node.id();
+    if node.is_manager() {
+        return Err(failed_precondition(&format!(
+            "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker \
+             before removal"
+        )));
+    }
+    let (admin, force) = (call.control().admin(), call.query.flag("force"));
+    match admin.remove_node(&node.member.name, force, &call.actor, Timestamp::now(), None).await {
+        Ok(_) => Ok(empty(StatusCode::OK)),
+        Err(Error::Cluster(ClusterError::NodeReady { .. })) => {
+            Err(failed_precondition(&format!("node {id} is not down and can't be removed")))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the version of the object that the client has based its update on.
+pub(crate) fn requested_version(call: &Call, noun: &str) -> Result<u64, Failure> {
+    let text = call.query.text("version");
+    text.parse().map_err(|_| Failure::invalid(format!("invalid {noun} version '{text}'")))
+}
+
+fn failed_precondition(message: &str) -> Failure {
+    Failure::invalid(format!("rpc error: code = FailedPrecondition desc = {message}"))
+}

@@ -1,6 +1,6 @@
 //! Serves the API on a Unix socket.
 
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{convert::Infallible, io, os::fd::AsFd as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -16,7 +16,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{DockerApi, socket_file::SocketFile};
+use crate::{Connection, DockerApi};
 
 /// How long an idle connection stays open. Go clients reuse one for 30 seconds, and a request fails
 /// if the server closes it at that moment.
@@ -28,22 +28,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The API on its Unix socket.
 pub struct SocketServer {
-    file: SocketFile,
     signals: ShutdownSignals,
     tasks: TaskTracker,
 }
 
 impl SocketServer {
-    /// Serves the API on a socket that [`SocketFile::bind`] has created.
-    pub fn start((file, listener): (SocketFile, UnixListener), api: DockerApi) -> Self {
+    /// Serves the API on a socket that [`crate::SocketFile::bind`] has created.
+    pub fn start(listener: UnixListener, api: DockerApi) -> Self {
         let (signals, tasks) = (ShutdownSignals::default(), TaskTracker::new());
         tasks.spawn(accept(listener, api, signals.clone(), tasks.clone()));
-        Self { file, signals, tasks }
+        Self { signals, tasks }
     }
 
-    /// Removes the socket, ends the streams, and gives other requests up to `grace` to finish.
+    /// Stops accepting, ends the streams, and gives other requests up to `grace` to finish.
     pub async fn shutdown(self, grace: Duration) {
-        drop(self.file);
         self.signals.closed.cancel();
         self.tasks.close();
         let _ = tokio::time::timeout(grace, self.tasks.wait()).await;
@@ -61,15 +59,18 @@ async fn accept(
         (Arc::new(Http::new(IDLE_TIMEOUT)), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
     let next = || async { (Arc::clone(&permits).acquire_owned().await, listener.accept().await) };
     while let Some((Ok(permit), accepted)) = signals.closed.run_until_cancelled(next()).await {
-        match accepted.and_then(|(stream, _)| Ok((stream.peer_cred()?.uid(), stream))) {
-            Ok((uid, stream)) => {
+        match accepted.and_then(|(it, _)| Ok((it.peer_cred()?.uid(), second_handle(&it)?, it))) {
+            Ok((uid, connection, stream)) => {
+                let abandon = connection.abandon.clone();
                 // A user who may use Docker is root on the node anyway.
                 let actor = Actor { name: format!("uid-{uid}"), role: Role::Admin };
                 let stream =
                     Permitted::new(stream, permit, |it: &UnixStream| it.try_write(&[]).err());
-                let service = service(api.clone(), actor, signals.closed.clone());
+                let service = service(api.clone(), actor, connection, signals.closed.clone());
                 let (http, signals) = (Arc::clone(&http), signals.clone());
-                tasks.spawn(async move { http.serve_stream(stream, signals, service).await });
+                tasks.spawn(async move {
+                    abandon.run_until_cancelled(http.serve_stream(stream, signals, service)).await;
+                });
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection to Docker's API, retrying");
@@ -79,6 +80,11 @@ async fn accept(
     }
 }
 
+fn second_handle(stream: &UnixStream) -> io::Result<Connection> {
+    let stream = Arc::new(stream.as_fd().try_clone_to_owned()?.into());
+    Ok(Connection { stream, abandon: CancellationToken::new() })
+}
+
 /// The body of a response. With a boxed error type, the compiler cannot prove that the connection
 /// is `Send`.
 type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
@@ -86,6 +92,7 @@ type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
 fn service(
     api: DockerApi,
     actor: Actor,
+    connection: Connection,
     closed: CancellationToken,
 ) -> impl Service<
     Request<Incoming>,
@@ -96,7 +103,8 @@ fn service(
 + 'static {
     hyper::service::service_fn(move |request: Request<Incoming>| {
         let (api, actor) = (api.clone(), actor.clone());
-        let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
+        let mut request = request.map(|body| body.map_err(Into::into).boxed_unsync());
+        request.extensions_mut().insert(connection.clone());
         let ended = closed.clone().cancelled_owned().map(|()| "the node is stopping".to_owned());
         async move {
             let response = api.handle(actor, request, ended.boxed()).await;

@@ -59,7 +59,7 @@ async fn ping(call: Call, _: RelayBody) -> Reply {
     let fixed = [
         ("cache-control", "no-cache, no-store, must-revalidate"),
         ("pragma", "no-cache"),
-        ("swarm", "inactive"),
+        ("swarm", call.api.swarm_header()?),
     ];
     for (name, value) in fixed.into_iter().chain(builder) {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -86,7 +86,11 @@ async fn info(call: Call, _: RelayBody) -> Reply {
     let containers: Vec<_> = containers.iter().map(|it| (&it.status, it.spec())).collect();
     let id = call.control().cluster_id()?.unwrap_or_default();
     let nodes = call.api.node_summaries()?;
-    Ok(json(StatusCode::OK, &show::cluster_info(reported, &id, asked, &nodes, &containers)))
+    let mut info = show::cluster_info(reported, &id, asked, &nodes, &containers);
+    if let Some(swarm) = call.api.swarm_info()? {
+        info["Swarm"] = swarm;
+    }
+    Ok(json(StatusCode::OK, &info))
 }
 
 /// Adds up the disk usage of all nodes that respond. An image on three nodes counts three times.

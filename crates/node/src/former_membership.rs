@@ -101,7 +101,7 @@ impl FormerMembership {
 }
 
 /// Removes the containers and networks of the engine's owner and returns their names.
-async fn remove(engine: &DockerEngine) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn remove(engine: &DockerEngine) -> anyhow::Result<Vec<String>> {
     let containers = engine.list().await?;
     let removals = containers.iter().map(|container| async {
         engine.stop(&container.id, None, STOP_TIMEOUT).await?;

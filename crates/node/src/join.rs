@@ -33,6 +33,18 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Fails if the token or context is unusable, the cluster rejects the request, or no member
 /// responds within `cluster.join_timeout`.
 pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
+    let record = join_through(config, &join_endpoints(config)?).await?;
+    if let Some(path) = &config.cluster.token_file {
+        drop_token(path, &config.data.dir);
+    }
+    Ok(record)
+}
+
+/// Asks these endpoints for admission, and writes the node's keys and record to `data.dir`.
+pub(crate) async fn join_through(
+    config: &Config,
+    endpoints: &[Context],
+) -> anyhow::Result<NodeRecord> {
     let dir = config.data.dir.join("pki");
     ensure_private_dir(&dir)?;
     let key = NodeKey::load_or_create(&dir.join(NODE_KEY))?;
@@ -51,8 +63,7 @@ pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
         }),
         version: smr_wire::program_version().to_owned(),
     };
-    let contexts = join_endpoints(config)?;
-    let response = request_join(&contexts, &request, config.cluster.join_timeout).await?;
+    let response = request_join(endpoints, &request, config.cluster.join_timeout).await?;
     let credentials = key.complete(&response.certificate, &response.authorities)?;
     credentials.save(&dir.join(NODE_BUNDLE))?;
     DataKey::from_join(response.data_key.expose())?.save(&dir.join(DATA_KEY))?;
@@ -67,9 +78,6 @@ pub(crate) async fn join(config: &Config) -> anyhow::Result<NodeRecord> {
     };
     record.save(&config.data.dir)?;
     tracing::info!(id = record.id, name = record.name, "joined the cluster");
-    if let Some(path) = &config.cluster.token_file {
-        drop_token(path, &config.data.dir);
-    }
     Ok(record)
 }
 

@@ -24,6 +24,7 @@ mod repository;
 mod route_certificates;
 mod run;
 mod start_timeout;
+mod swarm;
 mod telemetry;
 mod transport;
 mod uninstall;

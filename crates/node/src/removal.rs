@@ -44,6 +44,11 @@ impl fmt::Display for StopReason {
 
 impl std::error::Error for StopReason {}
 
+/// Returns whether the node stopped because it was removed from the cluster.
+pub(crate) fn is_removed(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<StopReason>().is_some_and(|reason| reason.is_removed)
+}
+
 /// Removes the node's containers if `result` shows that it was removed from the cluster, since its
 /// replicas now run elsewhere. Volumes are kept. Returns whether the node was removed.
 ///
@@ -54,8 +59,7 @@ pub(crate) async fn clean_up_if_removed(
     owner: Owner,
     result: &anyhow::Result<()>,
 ) -> bool {
-    let why = result.as_ref().err().and_then(|error| error.downcast_ref::<StopReason>());
-    if !why.is_some_and(|reason| reason.is_removed) {
+    if !result.as_ref().is_err_and(is_removed) {
         return false;
     }
     mark_removed(&config.data.dir);

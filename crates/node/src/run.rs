@@ -20,12 +20,12 @@ use smr_pki::ensure_private_dir;
 use smr_store::{OpenError, Store};
 use smr_upgrade::Program;
 use tokio::{
-    signal::unix::{SignalKind, signal},
+    signal::unix::{Signal, SignalKind, signal},
     sync::watch,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::{apis::Apis, controllers::Controllers, workloads::Workloads};
+use self::{apis::Apis, controllers::Controllers, docker::Socket, workloads::Workloads};
 use crate::{
     cluster::{self, PeerNetwork, StopSender},
     dashboard,
@@ -34,6 +34,7 @@ use crate::{
     identity::{Identity, NODE_BUNDLE, NODE_KEY},
     known_members, logging, node_status, removal, repository,
     start_timeout::with_extended_start_timeout,
+    swarm::{self, SWARM_FILE, Transitions},
     transport::DeferredTransport,
     web_certificate::CertificateFiles,
 };
@@ -54,18 +55,48 @@ pub fn run(config: Config) -> anyhow::Result<()> {
     let program = Program::find(&config.data.dir)?;
     let threads =
         std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
-        .max_blocking_threads(32)
-        .thread_name("smr")
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
-    let result = runtime.block_on(node(config, &program));
-    runtime.shutdown_timeout(Duration::from_secs(2));
-    match result {
-        Ok(()) if program.is_replaced() => Err(program.reexec()),
-        result => result,
+    let (mut transitions, mut signals, mut socket) = (Transitions::new(config), None, None);
+    loop {
+        // A new runtime for every start: no task of a previous identity survives the old one.
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .max_blocking_threads(32)
+            .thread_name("smr")
+            .enable_all()
+            .build()
+            .context("cannot start the runtime")?;
+        let result = runtime.block_on(async {
+            // Install the handlers before starting anything, and keep them, so that no signal is lost.
+            let signals = match &mut signals {
+                Some(signals) => signals,
+                none => {
+                    none.insert(StopSignals::install().context("cannot install signal handlers")?)
+                }
+            };
+            node(&mut transitions, &program, signals, &mut socket).await
+        });
+        runtime.shutdown_timeout(Duration::from_secs(2));
+        if !transitions.after_stop(result)? {
+            break;
+        }
+    }
+    drop(socket);
+    if program.is_replaced() { Err(program.reexec()) } else { Ok(()) }
+}
+
+/// SIGTERM and SIGINT.
+struct StopSignals(Signal, Signal);
+
+impl StopSignals {
+    fn install() -> std::io::Result<Self> {
+        Ok(Self(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
+    }
+
+    async fn received(&mut self) {
+        tokio::select! {
+            _ = self.0.recv() => {}
+            _ = self.1.recv() => {}
+        }
     }
 }
 
@@ -79,12 +110,13 @@ fn raise_descriptor_limit() {
     }
 }
 
-async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
-    // Install the handlers before starting anything, so that no signal is lost.
-    let mut terminate =
-        signal(SignalKind::terminate()).context("cannot install signal handlers")?;
-    let mut interrupt =
-        signal(SignalKind::interrupt()).context("cannot install signal handlers")?;
+async fn node(
+    transitions: &mut Transitions,
+    program: &Arc<Program>,
+    signals: &mut StopSignals,
+    socket: &mut Socket,
+) -> anyhow::Result<()> {
+    let config = transitions.resume()?;
     crate::telemetry::install_recorder();
     let certificate = dashboard::certificate(&config.dashboard)?;
     reject_foreign_data_dir(&config.data.dir)?;
@@ -93,6 +125,7 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     let transport = DeferredTransport::default();
     let (fatal, mut stop_reason) = watch::channel(None);
     let opened = async {
+        transitions.clean_up().await?;
         let record = cluster::load_or_join(&config).await?;
         let store = open_store(&config, &record, &transport).await?;
         // Increment the epoch only once the directory is locked, so that two processes never get
@@ -101,16 +134,15 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
     };
     let (record, store) = tokio::select! {
         opened = with_extended_start_timeout(opened) => opened?,
-        _ = terminate.recv() => return Ok(()),
-        _ = interrupt.recv() => return Ok(()),
+        () = signals.received() => return Ok(()),
     };
     let mut owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
     let result = tokio::select! {
-        started = with_extended_start_timeout(serve(&config, record, &store, &transport, &fatal, program, certificate)) => match started {
+        started = with_extended_start_timeout(serve(&config, record, &store, &transport, &fatal, program, certificate, socket)) => match started {
             Ok(mut parts) => {
                 let outcome = tokio::select! {
-                    _ = terminate.recv() => Ok(()),
-                    _ = interrupt.recv() => Ok(()),
+                    () = signals.received() => Ok(()),
+                    changed = transitions.serve(&mut parts.apis.membership_requests, &config, &parts.control) => changed,
                     () = program.replaced() => Ok(()),
                     why = stop_reason.wait_for(Option::is_some) => {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))
@@ -122,14 +154,17 @@ async fn node(config: Config, program: &Arc<Program>) -> anyhow::Result<()> {
                         Err(anyhow::anyhow!("the store stopped: {fault}"))
                     }
                 };
-                let restarts = program.is_replaced();
-                parts.stop(&store, restarts).await;
+                let continues = transitions.continues_after(&outcome);
+                if !continues {
+                    *socket = None;
+                }
+                parts.stop(&store, continues || program.is_replaced()).await;
                 outcome
             }
             Err(error) => Err(error),
         },
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
+        () = signals.received() => Ok(()),
+        error = swarm::join_timeout(&config) => Err(error),
         () = program.replaced() => Ok(()),
     };
     store.shutdown().await;
@@ -193,6 +228,7 @@ async fn open_store(
 struct Components {
     /// Cancels all tasks on drop.
     stop: DropGuard,
+    control: Control,
     peer_network: PeerNetwork,
     leader: Leader,
     workloads: Workloads,
@@ -208,6 +244,7 @@ async fn serve(
     fatal: &StopSender,
     program: &Arc<Program>,
     certificate: Option<Arc<CertificateFiles>>,
+    socket: &mut Socket,
 ) -> anyhow::Result<Components> {
     let (node_id, joined, alone) = (record.id, record.joined, record.alone);
     let identity = Arc::new(Identity::open(config, record, store)?);
@@ -261,7 +298,8 @@ async fn serve(
     });
     let network = &workloads.network;
     let apis =
-        Apis::start(config, &control, &identity, network, runtime, engines, certificate).await?;
+        Apis::start(config, &control, &identity, network, runtime, engines, certificate, socket)
+            .await?;
     let bound = apis.server.addresses().to_vec();
     let leader = controllers.start(config, &control, &peer_network);
     let stopped = CancellationToken::new();
@@ -311,6 +349,9 @@ async fn serve(
             stopped.clone(),
         )),
     ];
+    let rotations =
+        stopped.clone().run_until_cancelled_owned(swarm::complete_rotations(control.clone()));
+    tasks.push(tokio::spawn(async move { rotations.await.unwrap_or_default() }));
     if !is_clear {
         tasks.push(tokio::spawn(cleanup.clear_later(stopped.clone())));
     }
@@ -332,7 +373,7 @@ async fn serve(
     if let Err(error) = sd_notify::notify(&ready) {
         tracing::debug!(%error, "cannot notify systemd");
     }
-    Ok(Components { stop, peer_network, leader, workloads, apis, tasks })
+    Ok(Components { stop, control, peer_network, leader, workloads, apis, tasks })
 }
 
 impl Components {
@@ -368,7 +409,7 @@ impl Components {
 fn reject_foreign_data_dir(dir: &Path) -> anyhow::Result<()> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
     let names: Vec<_> = entries.flatten().map(|entry| entry.file_name()).collect();
-    let is_ours = dir.join("store/format").exists() || dir.join("pki/ca.crt").exists();
+    let is_ours = ["store/format", "pki/ca.crt", SWARM_FILE].iter().any(|it| dir.join(it).exists());
     // Allow the files of an incomplete first start: a founder may exit before its store exists, and
     // a join may fail any number of times.
     let is_partial = names.iter().all(|name| match name.to_str() {

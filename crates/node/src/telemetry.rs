@@ -24,13 +24,15 @@ static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 
 /// Starts recording. Call this before any component starts, because they keep their metric handles.
 pub(crate) fn install_recorder() {
-    RECORDER.get_or_init(|| {
+    let recorder = RECORDER.get_or_init(|| {
         let duration = Matcher::Full(smr_proxy::DURATION_METRIC.to_owned());
         let builder =
             PrometheusBuilder::new().set_buckets_for_metric(duration, smr_proxy::DURATION_BUCKETS);
-        let recorder = builder.and_then(PrometheusBuilder::install_recorder).ok()?;
-        // A histogram keeps every sample until it is rendered, which may be never.
-        let upkeep = recorder.clone();
+        builder.and_then(PrometheusBuilder::install_recorder).ok()
+    });
+    // A histogram keeps every sample until it is rendered, which may be never. The task ends with
+    // the runtime, which `docker swarm` replaces.
+    if let Some(upkeep) = recorder {
         tokio::spawn(async move {
             let mut ticker = tokio::time::interval(UPKEEP_INTERVAL);
             loop {
@@ -38,8 +40,7 @@ pub(crate) fn install_recorder() {
                 upkeep.run_upkeep();
             }
         });
-        Some(recorder)
-    });
+    }
 }
 
 /// Returns a function that renders all metrics: those recorded by components and those derived from

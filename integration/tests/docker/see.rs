@@ -117,7 +117,7 @@ fn docker_shows_the_containers_of_all_nodes_and_no_secret() {
 
     let info = node.docker_ok(&["info"]).unwrap();
     for text in
-        ["Nodes: 2", " Running: 1", "Containers: 1 (1 Running", "storage=ssd", "Swarm: inactive"]
+        ["Nodes: 2", " Running: 1", "Containers: 1 (1 Running", "storage=ssd", "Swarm: active"]
     {
         assert!(info.contains(text), "{text}: {info}");
     }

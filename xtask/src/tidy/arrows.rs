@@ -51,7 +51,7 @@ const CRATES: &[Crate] = &[
     on(3, "smr-client", &[]),
     on(3, "smr-agent", &["smr-control"]),
     on(3, "smr-server", &["smr-control", "smr-cluster-admin", "smr-certificates"]),
-    on(3, "smr-docker-api", &["smr-control"]),
+    on(3, "smr-docker-api", &["smr-control", "smr-cluster-admin"]),
     on(3, "smr-peer", &[]),
     on(3, "smr-etcd", &["smr-control"]),
     on(3, "smr-leader", &["smr-control"]),

@@ -4,20 +4,23 @@ use std::{sync::Arc, time::Duration};
 
 use smr_config::Config;
 use smr_control::{Control, EngineRelay, Runtime};
-use smr_docker_api::{DockerApi, SocketServer};
+use smr_docker_api::{DockerApi, MembershipRequest, SocketServer};
 use smr_network::Network;
 use smr_server::{DockerHandler, Relays, Server, ServerConfig, start_telemetry, start_webhook};
+use tokio::sync::mpsc;
 
-use super::docker::{OnControlPort, start_socket};
+use super::docker::{OnControlPort, Socket, start_socket};
 use crate::{
-    dashboard::DashboardServer, identity::Identity, listen::bind_addresses, repository, telemetry,
-    web_certificate::CertificateFiles,
+    dashboard::DashboardServer, identity::Identity, listen::bind_addresses, repository, swarm,
+    telemetry, web_certificate::CertificateFiles,
 };
 
 /// The running listeners.
 pub(super) struct Apis {
     pub(super) server: Server,
     pub(super) pages: Option<DashboardServer>,
+    /// The requests of `docker swarm init`, `join` and `leave`.
+    pub(super) membership_requests: mpsc::Receiver<MembershipRequest>,
     docker_socket: Option<SocketServer>,
     drain_timeout: Duration,
     /// The listeners for metrics and for webhooks.
@@ -33,8 +36,12 @@ impl Apis {
         runtime: Runtime,
         engines: Arc<dyn EngineRelay>,
         certificate: Option<Arc<CertificateFiles>>,
+        socket: &mut Socket,
     ) -> anyhow::Result<Self> {
-        let docker = || DockerApi::new(control.clone(), runtime.clone(), Arc::clone(&engines));
+        let (requests, membership_requests) = mpsc::channel(1);
+        let host = swarm::host(config, requests);
+        let docker =
+            || DockerApi::new(control.clone(), runtime.clone(), Arc::clone(&engines), host);
         let docker = config.docker_api.enabled.then(docker);
         let on_port = |api| Arc::new(OnControlPort(api)) as Arc<dyn DockerHandler>;
         let relays = Relays { engines: Some(engines), docker: docker.clone().map(on_port) };
@@ -78,7 +85,8 @@ impl Apis {
         Ok(Self {
             server,
             pages: dashboard_server,
-            docker_socket: docker.and_then(|api| start_socket(config, api)),
+            membership_requests,
+            docker_socket: docker.and_then(|api| start_socket(config, api, socket)),
             drain_timeout: config.api.drain_timeout,
             telemetry,
         })

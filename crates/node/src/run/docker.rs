@@ -1,6 +1,6 @@
 //! Connects Docker's API to its two ways in: the Unix socket and the port of the control API.
 
-use std::{io, path::Path};
+use std::{io, os::unix::net::UnixListener, path::Path};
 
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
@@ -27,8 +27,26 @@ impl DockerHandler for OnControlPort {
     }
 }
 
-/// Starts the socket. The node is useful without it, so a failure is only logged.
-pub(super) fn start_socket(config: &Config, api: DockerApi) -> Option<SocketServer> {
+/// The listening socket. It stays open while `docker swarm` restarts the node's components, so that
+/// clients wait in its backlog.
+pub(super) type Socket = Option<(SocketFile, UnixListener)>;
+
+/// Serves the socket. The node is useful without it, so a failure is only logged.
+pub(super) fn start_socket(
+    config: &Config,
+    api: DockerApi,
+    socket: &mut Socket,
+) -> Option<SocketServer> {
+    if socket.is_none() {
+        *socket = bind(config);
+    }
+    let listener = socket.as_ref()?.1.try_clone().and_then(tokio::net::UnixListener::from_std);
+    let listener =
+        listener.inspect_err(|error| tracing::warn!(%error, "cannot serve Docker's API"));
+    Some(SocketServer::start(listener.ok()?, api))
+}
+
+fn bind(config: &Config) -> Socket {
     let engine_socket = Path::new(config.docker.host.trim_start_matches("unix://"));
     let group = SocketFile::group_id(&config.docker_api.group, engine_socket).unwrap_or_else(|error| {
         tracing::warn!(%error, "only the node's user can use Docker's API on its socket; set `docker_api.group`");
@@ -42,10 +60,10 @@ pub(super) fn start_socket(config: &Config, api: DockerApi) -> Option<SocketServ
         bound = SocketFile::bind(&path, None);
     }
     let path = path.display();
-    match bound {
+    match bound.and_then(|(file, listener)| Ok((file, listener.into_std()?))) {
         Ok(bound) => {
             tracing::info!(%path, "serving Docker's API");
-            Some(SocketServer::start(bound, api))
+            Some(bound)
         }
         Err(error) => {
             tracing::warn!(%path, %error, "cannot serve Docker's API on its socket; set `docker_api.socket`");

@@ -1,0 +1,193 @@
+//! What the cluster stores for Swarm clients: the swarm's settings and its two join tokens.
+//!
+//! `smrctl` shows a token once. Swarm clients ask for theirs again and again, so these are stored,
+//! encrypted with the data key, and replaced before they stop working.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+use smr_control::{
+    Actor, ClusterError, Error,
+    cluster::{MAX_ATTEMPTS, encode, unchanged},
+    keyspace,
+};
+use smr_model::NodeRole;
+use smr_pki::{ExposeSecret as _, JoinToken, Role, RotationPhase};
+use smr_state::{Op, RangeQuery, Revision, Txn};
+use smr_wire::{RotateAction, RotateRequest, TokenCreate};
+
+use crate::{
+    ClusterAdmin,
+    tokens::{MAX_USES, TTL_RANGE},
+};
+
+/// The description that marks the tokens of Swarm clients in `smrctl token ls`.
+const TOKEN_DESCRIPTION: &str = "docker swarm join-token";
+/// A token with less time left is not handed out again.
+const MIN_TOKEN_LIFETIME: SignedDuration = SignedDuration::from_hours(24);
+
+/// The record under [`keyspace::SWARM`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SwarmRecord {
+    /// The swarm's labels.
+    pub labels: BTreeMap<String, String>,
+    /// The most tasks to list for one slot, if a client has set it.
+    pub task_history: Option<i64>,
+    /// The counter that clients raise to rotate the CA.
+    pub force_rotate: u64,
+    /// Whether the leader takes the remaining steps of the current CA rotation.
+    pub completes_rotation: bool,
+    /// When it was last written.
+    pub updated: Option<Timestamp>,
+}
+
+impl ClusterAdmin<'_> {
+    /// Returns whether Swarm clients see a swarm: after `docker swarm init`, or with several members.
+    pub fn is_swarm_active(self) -> Result<bool, Error> {
+        Ok(self.control.store().get(keyspace::SWARM)?.is_some()
+            || self.control.scan(RangeQuery::prefix(keyspace::MEMBERS).keys_only())?.kvs.len() > 1)
+    }
+
+    /// Returns the record and its revision from the local copy; the defaults and 0 if there is none.
+    pub fn swarm(self) -> Result<(SwarmRecord, Revision), Error> {
+        Ok(self.control.record(keyspace::SWARM)?.unwrap_or_default())
+    }
+
+    /// Writes the record. Returns `false` and changes nothing unless it is still at revision `seen`.
+    pub async fn put_swarm(
+        self,
+        record: SwarmRecord,
+        seen: Revision,
+        actor: &Actor,
+        now: Timestamp,
+    ) -> Result<bool, Error> {
+        let record = SwarmRecord { updated: Some(now), ..record };
+        let txn = Txn::new()
+            .when(unchanged(keyspace::SWARM, seen))
+            .then(Op::put(keyspace::SWARM, encode(&record)));
+        let event =
+            self.control.cluster_event("settings_changed", "settings", "swarm", "changed", actor);
+        Ok(self.control.commit_with_event(txn, event).await?.is_some())
+    }
+
+    /// Revokes the join tokens and deletes the record.
+    pub async fn end_swarm(self, actor: &Actor, now: Timestamp) -> Result<(), Error> {
+        for role in [NodeRole::Worker, NodeRole::Voter] {
+            self.revoke_swarm_tokens(role, actor, now).await?;
+        }
+        self.control.store().delete(keyspace::SWARM).await?;
+        Ok(())
+    }
+
+    /// Returns the current join token for a role. Creates one if none will work for another day.
+    pub async fn swarm_token(
+        self,
+        role: NodeRole,
+        actor: &Actor,
+        now: Timestamp,
+    ) -> Result<JoinToken, Error> {
+        let key = format!("{}/token/{}", keyspace::SWARM, role.as_str());
+        for _ in 0..MAX_ATTEMPTS {
+            let (encrypted, seen) = self.control.record::<String>(&key)?.unwrap_or_default();
+            if let Some(token) = self.usable_token(&key, &encrypted, role, now) {
+                return Ok(token);
+            }
+            let request = TokenCreate {
+                role,
+                uses: MAX_USES,
+                ttl_seconds: *TTL_RANGE.end(),
+                description: TOKEN_DESCRIPTION.to_owned(),
+                endpoints: Vec::new(),
+            };
+            let created = self.create_token(&request, actor, now).await?;
+            let text = created.token.expose();
+            let encrypted = self.control.data_key().encrypt(&key, text.as_bytes());
+            let encrypted =
+                encrypted.map_err(|source| Error::Encryption { key: key.clone(), source })?;
+            let txn = Txn::new()
+                .when(unchanged(key.as_str(), seen))
+                .then(Op::put(key.as_str(), encode(&encrypted)));
+            if self.control.store().txn(txn).await?.succeeded {
+                return Ok(JoinToken::parse(text, now)?);
+            }
+            // Another node was faster, and its token may have been handed out already.
+            self.delete_token(&created.info.id, actor, now).await?;
+        }
+        Err(Error::Contended { key })
+    }
+
+    fn usable_token(
+        self,
+        key: &str,
+        encrypted: &str,
+        role: NodeRole,
+        now: Timestamp,
+    ) -> Option<JoinToken> {
+        let text = self.control.data_key().decrypt(key, encrypted).ok()?;
+        let token = JoinToken::parse(str::from_utf8(text.expose_secret()).ok()?, now).ok()?;
+        let (record, _) = self.unexpired_token(token.credentials().identity(), now).ok()?;
+        let trusted = self.trusted_authorities().ok()??;
+        // A token cannot outlive its CA. Near that end, a new one would be no better.
+        let is_fresh = now.duration_until(record.expires) >= MIN_TOKEN_LIFETIME
+            || record.created.duration_until(record.expires) < MIN_TOKEN_LIFETIME * 2;
+        let is_usable = is_fresh
+            && record.role == role
+            && record.joined.len() < record.uses as usize
+            && token.credentials().authorities().hashes() == trusted.hashes();
+        is_usable.then_some(token)
+    }
+
+    /// Revokes every token for a role that Swarm clients have received, not only the current one.
+    pub async fn revoke_swarm_tokens(
+        self,
+        role: NodeRole,
+        actor: &Actor,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        let tokens = self.tokens(now).await?.items;
+        for token in
+            tokens.iter().filter(|it| it.role == role && it.description == TOKEN_DESCRIPTION)
+        {
+            match self.delete_token(&token.id, actor, now).await {
+                Ok(_) | Err(Error::Cluster(ClusterError::NoToken { .. })) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the users whose certificates no node renews, and whom a new CA would lock out.
+    pub fn users_with_certificates(self, now: Timestamp) -> Result<Vec<String>, Error> {
+        let revoked = self.revoked_serials()?;
+        let records = self.certificate_records()?.into_iter().filter(|record| {
+            matches!(record.role, Role::Admin | Role::Operator | Role::Viewer)
+                && record.local.is_none()
+                && record.not_after >= now
+                && !revoked.contains(&record.serial)
+        });
+        Ok(records.map(|record| record.name).collect())
+    }
+
+    /// Takes the next step of a CA rotation that a Swarm client has begun, if there is one. Fails
+    /// while a node is not ready for the step.
+    pub async fn advance_swarm_rotation(self, now: Timestamp) -> Result<(), Error> {
+        let (record, seen) = self.swarm()?;
+        if !record.completes_rotation {
+            return Ok(());
+        }
+        let actor = Actor::node(self.control.node_name());
+        let action = match self.authorities()?.phase() {
+            RotationPhase::Begun => RotateAction::Switch,
+            RotationPhase::Switched => RotateAction::Finish,
+            RotationPhase::Stable => {
+                let record = SwarmRecord { completes_rotation: false, ..record };
+                return self.put_swarm(record, seen, &actor, now).await.map(drop);
+            }
+        };
+        // Only the first step creates a CA and needs a lifetime.
+        let request = RotateRequest { action, force: false };
+        self.rotate(request, Duration::ZERO, &actor, now).await.map(drop)
+    }
+}

@@ -1,0 +1,221 @@
+//! Carries out `docker swarm init`, `join` and `leave`.
+//!
+//! Each of them changes the node's addresses or its identity, which every component reads once at
+//! startup. The change is therefore written to disk, and all components are started again in the
+//! same process. A crash at any point is an ordinary start that finds the change or does not.
+//!
+//! `init` and `join` are on trial until the node is ready. If it fails to start, the change is
+//! undone and the client gets the error.
+
+mod addresses;
+mod changes;
+mod exchange;
+mod file;
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use http::StatusCode;
+use jiff::Timestamp;
+use smr_cluster_admin::ControlExt as _;
+use smr_config::Config;
+use smr_control::{Control, Reflector, keyspace};
+use smr_docker_api::{MembershipChange, MembershipRequest, SwarmHost};
+use smr_model::{Availability, docker_names::swarm_node_id};
+use smr_store::KeyRange;
+use smr_swarm_spec::node::cluster::Settings;
+use smr_wire::NodePatch;
+use tokio::sync::mpsc;
+
+pub(crate) use self::file::SWARM_FILE;
+use self::file::{SwarmFile, Trial};
+use crate::removal;
+
+/// Delay before a step of a CA rotation is tried again, for example by a new leader.
+const ROTATION_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The membership change in progress. It outlives the node's components.
+pub(crate) struct Transitions {
+    /// The configuration without what `docker swarm` has added.
+    base: Config,
+    /// The request whose client is waiting.
+    pending: Option<MembershipRequest>,
+    /// Why the pending change was undone.
+    failure: Option<String>,
+    restarts: bool,
+}
+
+impl Transitions {
+    pub(crate) fn new(base: Config) -> Self {
+        Self { base, pending: None, failure: None, restarts: false }
+    }
+
+    /// Completes an interrupted change of the data directory, and returns the configuration to run.
+    pub(crate) fn resume(&self) -> anyhow::Result<Config> {
+        exchange::complete(&self.base)?;
+        let file = SwarmFile::load(&self.base.data.dir)?.unwrap_or_default();
+        Ok(addresses::apply(self.base.clone(), file.addresses))
+    }
+
+    /// Removes what the node's previous identities have left on the host.
+    pub(crate) async fn clean_up(&self) -> anyhow::Result<()> {
+        exchange::clean_up(&self.base).await
+    }
+
+    /// Returns whether the components are stopping in order to be started again.
+    pub(crate) fn continues_after(&self, outcome: &anyhow::Result<()>) -> bool {
+        let has_file = || self.base.data.dir.join(SWARM_FILE).exists();
+        self.restarts || (outcome.as_ref().is_err_and(removal::is_removed) && has_file())
+    }
+
+    /// Ends the trial of a change, now that the node is ready, and answers the waiting client.
+    async fn confirm(&mut self, control: &Control) -> anyhow::Result<()> {
+        let data = &self.base.data.dir;
+        if let Some(file) = SwarmFile::load(data)?.filter(|it| it.trial.is_some()) {
+            SwarmFile { trial: None, ..file }.save(data)?;
+        }
+        let failure = self.failure.take();
+        let Some(request) = self.pending.take() else { return Ok(()) };
+        let outcome = match failure {
+            Some(failure) => Err(failure),
+            None => finish(control, &request).await.map_err(|error| error.to_string()),
+        };
+        match outcome {
+            Ok(id) => request.client.succeed(id),
+            Err(message) => request.client.fail(StatusCode::INTERNAL_SERVER_ERROR, &message),
+        }
+        Ok(())
+    }
+
+    /// Answers the client of the previous change, then carries out requests one at a time. Resolves
+    /// when one needs a restart.
+    pub(crate) async fn serve(
+        &mut self,
+        requests: &mut mpsc::Receiver<MembershipRequest>,
+        running: &Config,
+        control: &Control,
+    ) -> anyhow::Result<()> {
+        self.confirm(control).await?;
+        while let Some(request) = requests.recv().await {
+            // A node that leaves may be stopped as removed before this future gets any further.
+            let request = self.pending.insert(request);
+            match changes::prepare(&self.base, control, request).await {
+                Ok(()) => {
+                    let is_init = matches!(request.change, MembershipChange::Init(..));
+                    self.restarts = !is_init || self.resume()? != *running;
+                    if self.restarts {
+                        return Ok(());
+                    }
+                    self.confirm(control).await?;
+                }
+                Err((status, error)) => self.fail(status, &error),
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Decides what follows the end of all components. Returns whether to start them again.
+    pub(crate) fn after_stop(&mut self, result: anyhow::Result<()>) -> anyhow::Result<bool> {
+        let Err(error) = result else { return Ok(std::mem::take(&mut self.restarts)) };
+        let data = &self.base.data.dir;
+        match SwarmFile::load(data).ok().flatten() {
+            Some(file @ SwarmFile { trial: Some(trial), .. }) => {
+                let (undone, advice) = match trial {
+                    Trial::Addresses => {
+                        (SwarmFile { addresses: None, trial: None, ..file }.save(data), "")
+                    }
+                    Trial::Membership => (
+                        exchange::commit(data, &data.join(&file.previous)),
+                        "; if `docker node ls` on a manager lists it, remove it there",
+                    ),
+                };
+                undone.with_context(|| {
+                    format!("cannot undo the change after this error: {error:#}")
+                })?;
+                let failure = format!("{error:#}; the node is as it was before{advice}");
+                tracing::error!("{failure}");
+                self.failure = Some(failure);
+            }
+            // Swarm's users expect a removed node to take `docker swarm join`, so it must keep running.
+            Some(_) if removal::is_removed(&error) => exchange::commit_single_node(&self.base)?,
+            _ => {
+                self.fail(StatusCode::INTERNAL_SERVER_ERROR, &error);
+                return Err(error);
+            }
+        }
+        Ok(true)
+    }
+
+    fn fail(&mut self, status: StatusCode, error: &anyhow::Error) {
+        if let Some(request) = self.pending.take() {
+            request.client.fail(status, &format!("{error:#}"));
+        }
+    }
+}
+
+/// Stores what the request asked for besides the membership. Returns the node's id for `init`.
+async fn finish(
+    control: &Control,
+    MembershipRequest { change, actor, .. }: &MembershipRequest,
+) -> Result<Option<String>, smr_control::Error> {
+    let (options, id) = match change {
+        MembershipChange::Leave { .. } => return Ok(None),
+        MembershipChange::Join(options, ..) => (options, None),
+        MembershipChange::Init(options, record) => {
+            control.admin().put_swarm(record.clone(), 0, actor, Timestamp::now()).await?;
+            (options, Some(swarm_node_id(control.node_name())))
+        }
+    };
+    if options.availability != Availability::Active {
+        let patch = NodePatch { availability: Some(options.availability), ..NodePatch::default() };
+        control.admin().patch_node(control.node_name(), &patch, actor).await?;
+    }
+    Ok(id)
+}
+
+/// Resolves with an error if the node has just joined and is taking too long to become ready.
+pub(crate) async fn join_timeout(config: &Config) -> anyhow::Error {
+    let trial = SwarmFile::load(&config.data.dir).ok().flatten().and_then(|it| it.trial);
+    if trial != Some(Trial::Membership) {
+        return std::future::pending().await;
+    }
+    tokio::time::sleep(config.cluster.join_timeout).await;
+    anyhow::anyhow!(
+        "the cluster admitted this node but did not reach it at `{}` within {} s; check `--advertise-addr` and the \
+         firewall",
+        config.cluster.address,
+        config.cluster.join_timeout.as_secs()
+    )
+}
+
+/// Returns what Docker's API needs for `docker swarm`.
+pub(crate) fn host(config: &Config, requests: mpsc::Sender<MembershipRequest>) -> SwarmHost {
+    let settings = Settings {
+        snapshot_every: config.store.snapshot_every,
+        heartbeat: config.cluster.heartbeat,
+        election_timeout: config.cluster.election_timeout,
+        node_lifetime: config.certificates.node,
+        subnet_len: config.overlay.subnet_len,
+        overlay_port: config.overlay.port,
+    };
+    SwarmHost { settings, authority_lifetime: config.certificates.authority, requests }
+}
+
+/// While this node is the leader, completes a rotation that `docker swarm ca --rotate` has begun.
+pub(crate) async fn complete_rotations(control: Control) {
+    let keys = [keyspace::SWARM, keyspace::AUTHORITIES].map(KeyRange::key);
+    let ranges = keys.into_iter().chain([KeyRange::prefix(keyspace::TRUST)]);
+    let mut changes = Reflector::new(control.store(), ranges);
+    loop {
+        let is_rotating = control.admin().swarm().is_ok_and(|(it, _)| it.completes_rotation);
+        if control.store().is_leader()
+            && let Err(error) = control.admin().advance_swarm_rotation(Timestamp::now()).await
+        {
+            tracing::info!(%error, "the CA rotation is waiting");
+        }
+        tokio::select! {
+            () = changes.changed() => {}
+            () = tokio::time::sleep(ROTATION_RETRY_DELAY), if is_rotating => {}
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Replaces the state in the data directory with that of another identity. The old state is moved
+//! to `until-<time>` and never deleted.
+//!
+//! The data directory may be a mount point, so its entries are moved one by one. To survive a
+//! crash, the name of the directory with the new state tells how far the exchange has got:
+//!
+//! | name | meaning |
+//! | --- | --- |
+//! | `next` | being prepared; has no effect |
+//! | `next.ready` | committed; the old entries are being moved out |
+//! | `next.moving` | the new entries are being moved in |
+
+use std::{fs, io, path::Path, time::Duration};
+
+use anyhow::Context as _;
+use jiff::Timestamp;
+use smr_config::Config;
+use smr_data_dir::{FIRST_NODE, NodeRecord};
+use smr_engine::{DockerEngine, Owner};
+use smr_pki::{ContextStore, ensure_private_dir};
+
+use super::file::{SWARM_FILE, SwarmFile};
+use crate::{former_membership, identity::founder_record};
+
+/// The directory in which a new state is prepared.
+pub(super) const STAGING: &str = "next";
+const READY: &str = "next.ready";
+const MOVING: &str = "next.moving";
+/// The entries that belong to an identity. Others, such as the lock and the log, stay.
+const STATE: [&str; 11] = [
+    "node.json",
+    "pki",
+    "store",
+    "overlay.key",
+    "overlay.key.next",
+    "overlay.subnet",
+    "logs",
+    "seeds",
+    "gitops",
+    "removed",
+    SWARM_FILE,
+];
+/// Timeout for removing the containers of a previous identity.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Makes the state in `new` the one that the next start uses.
+pub(super) fn commit(data: &Path, new: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(NodeRecord::load(new)?.is_some(), "`{}` has no node", new.display());
+    let mut leftovers = SwarmFile::load(data)?.unwrap_or_default().leftovers;
+    leftovers.extend(NodeRecord::load(data)?.map(|it| (it.cluster, it.id)));
+    let previous = format!("until-{}", Timestamp::now().strftime("%Y%m%dT%H%M%S%.6fZ"));
+    SwarmFile { previous, leftovers, ..SwarmFile::load(new)?.unwrap_or_default() }.save(new)?;
+    rename(new, &data.join(READY))
+}
+
+/// Makes the next start that of a new single node.
+pub(super) fn commit_single_node(config: &Config) -> anyhow::Result<()> {
+    let staging = config.data.dir.join(STAGING);
+    // It holds at most the keys of a join that was never committed.
+    if staging.exists() {
+        fs::remove_dir_all(&staging)?;
+    }
+    // Without a record, a node with `cluster.join` in its configuration would join again.
+    founder_record(config, config.node.id.unwrap_or(FIRST_NODE)).save(&staging)?;
+    commit(&config.data.dir, &staging)
+}
+
+/// Carries out a committed exchange, or the rest of one. The node's components must be stopped.
+pub(super) fn complete(config: &Config) -> anyhow::Result<()> {
+    let data = &config.data.dir;
+    let (ready, moving) = (data.join(READY), data.join(MOVING));
+    if ready.exists() {
+        let file = SwarmFile::load(&ready)?.context("the node's next state is incomplete")?;
+        // The node may get another name. Its new context becomes active only if this one is gone.
+        if let Some(record) = NodeRecord::load(data)? {
+            let _ = ContextStore::open(&config.contexts.dir).remove(&record.name);
+        }
+        let previous = data.join(file.previous);
+        ensure_private_dir(&previous)?;
+        move_state(data, &previous)?;
+        rename(&ready, &moving)?;
+        tracing::info!(path = %previous.display(), "the node's previous state was set aside");
+    }
+    if moving.exists() {
+        move_state(&moving, data)?;
+        // Only temporary files of interrupted writes can be left.
+        fs::remove_dir_all(&moving)?;
+        fs::File::open(data)?.sync_all()?;
+    }
+    Ok(())
+}
+
+/// Removes the containers and networks of previous identities, and the overlay. Volumes are kept.
+/// If the engine fails, the next start tries again.
+pub(super) async fn clean_up(config: &Config) -> anyhow::Result<()> {
+    let data = &config.data.dir;
+    let Some(mut file) = SwarmFile::load(data)?.filter(|it| !it.leftovers.is_empty()) else {
+        return Ok(());
+    };
+    let own = NodeRecord::load(data)?.map(|it| (it.cluster, it.id));
+    for leftover in std::mem::take(&mut file.leftovers) {
+        // After a failed join, the node has its previous identity again.
+        if Some(&leftover) == own.as_ref() {
+            continue;
+        }
+        let owner = Owner { cluster: leftover.0.clone(), node: leftover.1.to_string() };
+        let limit = config.docker.request_timeout;
+        let engine = DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit);
+        let removed = tokio::time::timeout(CLEANUP_TIMEOUT, former_membership::remove(&engine));
+        if let Err(error) = removed.await.unwrap_or_else(|timeout| Err(timeout.into())) {
+            tracing::error!(
+                error = format!("{error:#}"),
+                "cannot remove the containers of the node's previous cluster; retrying at the next start"
+            );
+            file.leftovers.push(leftover);
+        }
+    }
+    if let Err(error) = smr_network::remove_rules(config).await {
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "failed to remove the previous overlay network"
+        );
+    }
+    file.save(data)
+}
+
+fn move_state(from: &Path, to: &Path) -> anyhow::Result<()> {
+    for name in STATE.iter().filter(|name| from.join(name).symlink_metadata().is_ok()) {
+        rename(&from.join(name), &to.join(name))?;
+    }
+    Ok(())
+}
+
+/// Renames durably, so that a later step never reaches the disk before this one.
+fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
+    let renamed = || -> io::Result<()> {
+        fs::rename(from, to)?;
+        [to, from]
+            .iter()
+            .filter_map(|it| it.parent())
+            .try_for_each(|it| fs::File::open(it)?.sync_all())
+    };
+    renamed().with_context(|| format!("cannot move `{}` to `{}`", from.display(), to.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a node of cluster `old` that is about to become a single node.
+    fn committed(dir: &Path) -> Config {
+        let host = smr_config::Host { hostname: "n".to_owned(), home: dir.to_owned() };
+        let mut config = Config::defaults(&host);
+        config.data.dir = dir.join("data");
+        let record = NodeRecord { cluster: "old".to_owned(), ..founder_record(&config, 7) };
+        record.save(&config.data.dir).unwrap();
+        for name in ["pki", "store", "smr.lock"] {
+            fs::write(config.data.dir.join(name), name).unwrap();
+        }
+        commit_single_node(&config).unwrap();
+        config
+    }
+
+    #[test]
+    fn an_exchange_is_completed_after_a_crash_at_any_step_and_can_be_undone() {
+        for done in 0..=6 {
+            let dir = tempfile::tempdir().unwrap();
+            let config = committed(dir.path());
+            let data = &config.data.dir;
+            let previous = SwarmFile::load(&data.join(READY)).unwrap().unwrap().previous;
+            let previous = data.join(previous);
+            ensure_private_dir(&previous).unwrap();
+            let out = ["node.json", "pki", "store"].map(|it| (data.join(it), previous.join(it)));
+            let back =
+                ["node.json", SWARM_FILE].map(|it| (data.join(MOVING).join(it), data.join(it)));
+            let steps = out.into_iter().chain([(data.join(READY), data.join(MOVING))]).chain(back);
+            for (from, to) in steps.take(done) {
+                fs::rename(from, to).unwrap();
+            }
+
+            complete(&config).unwrap();
+            assert_eq!(NodeRecord::load(data).unwrap().unwrap().cluster, "", "{done}");
+            assert_eq!(SwarmFile::load(data).unwrap().unwrap().leftovers, [("old".to_owned(), 7)]);
+            assert!(data.join("smr.lock").exists() && !data.join("store").exists());
+
+            commit(data, &previous).unwrap();
+            complete(&config).unwrap();
+            assert_eq!(NodeRecord::load(data).unwrap().unwrap().cluster, "old");
+            assert_eq!(fs::read(data.join("store")).unwrap(), b"store");
+        }
+    }
+}
