@@ -18,6 +18,7 @@ mod plain;
 mod requests;
 mod restart;
 mod schedule;
+mod services;
 mod spread;
 mod stats;
 mod swarm;
@@ -40,7 +41,7 @@ const STORE: &[apt::Tool] = &[("etcd", "etcd-server"), ("strace", "strace")];
 
 /// The names of all benchmarks.
 const NAMES: &str = "deploy, restart, api, idle, store, raft, schedule, failover, spread, idle-cluster, \
-                     overlay, vip, ingress, http, dns, docker, gitops and dashboard";
+                     overlay, vip, ingress, http, dns, docker, services, gitops and dashboard";
 
 /// Runs one benchmark. `rest` holds its arguments; `failover --alone` skips the comparison with
 /// Swarm.
@@ -63,6 +64,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "gitops" => gitops::gitops(&lab()?),
         "failover" => failover::failover(&rig()?, rest.contains(&"--alone")),
         "spread" => spread::spread(&rig()?),
+        "services" => services::services(&rig()?, rest),
         "idle-cluster" => idle_cluster::idle_cluster(&rig()?),
         other => bail!("no bench `{other}`; there are {NAMES}"),
     }

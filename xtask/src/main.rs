@@ -67,7 +67,7 @@ Developer commands; run as `cargo xtask COMMAND`.
   histories            that data stay where they are: 2,000 seeds, 200 histories on three real hosts,
                        and a database that loses its engine, its node and its power
   bench NAME           deploy, restart, api, idle, store, raft, schedule, failover, spread,
-                       idle-cluster, overlay, vip, ingress, http, dns, docker, gitops or dashboard:
+                       idle-cluster, overlay, vip, ingress, http, dns, docker, services, gitops or dashboard:
                        ratios against a peer, or bounds, in one run
 
 `up` and `test` install missing Debian packages (Docker among them), which needs root.
