@@ -79,7 +79,7 @@ fn file_name(kind: &str, name: &str) -> String {
 }
 
 /// Writes the files. Writes none if any of them already exists.
-fn write(dir: &Path, files: &BTreeMap<String, String>) -> Result<(), Error> {
+pub(crate) fn write(dir: &Path, files: &BTreeMap<String, String>) -> Result<(), Error> {
     let failed = |path: PathBuf| move |source| Error::Write { path, source };
     std::fs::create_dir_all(dir).map_err(failed(dir.to_owned()))?;
     if let Some(name) = files.keys().find(|name| dir.join(name).exists()) {

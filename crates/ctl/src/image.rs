@@ -1,6 +1,6 @@
 //! `image`: pushes images from the local Docker to the cluster, and lists the images of all nodes.
 
-mod docker_host;
+pub(crate) mod docker_host;
 
 use std::{
     io,

@@ -23,6 +23,7 @@ mod exec;
 mod explain;
 mod gitops;
 mod image;
+mod import;
 mod inspect;
 mod inventory;
 pub mod lifecycle;
@@ -82,6 +83,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Diff(args) => block_on(apply::diff(settings, args)),
         ClientCommand::Template(args) => block_on(template::run(settings, args)),
         ClientCommand::Convert(args) => block_on(convert::run(settings, args)),
+        ClientCommand::Import(command) => block_on(import::run(settings, command)),
         ClientCommand::Ps(args) if args.kind == Kind::Containers => {
             block_on(ps::replicas(settings, &args.view))
         }

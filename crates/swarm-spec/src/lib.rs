@@ -4,6 +4,7 @@
 //! crate does no I/O; routes are in `smr-docker-api`.
 
 pub mod identity;
+pub mod import;
 pub mod node;
 pub mod secret;
 pub mod service;

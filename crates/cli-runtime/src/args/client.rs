@@ -28,6 +28,9 @@ pub enum ClientCommand {
     Template(TemplateArgs),
     /// Convert a Compose file to definitions
     Convert(ConvertArgs),
+    /// Write definitions for what another system runs
+    #[command(subcommand)]
+    Import(super::import::ImportCommand),
     /// Create, push, pull, sign and verify packs
     Pack(super::pack::PackArgs),
     /// Show where replicas would be placed, without applying

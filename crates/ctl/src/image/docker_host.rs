@@ -21,7 +21,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the engine address from `DOCKER_HOST`, the current Docker context or the default socket,
 /// in that order. Those that lead to a cluster are skipped.
-pub(super) fn find(home: &Path) -> Result<String, Error> {
+pub(crate) fn find(home: &Path) -> Result<String, Error> {
     let address = select(&variable, &|| DockerConfig::read(home), &is_cluster)?;
     ensure_supported(address, original("DOCKER_TLS_VERIFY", &variable).is_some())
 }

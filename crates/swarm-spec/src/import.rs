@@ -1,0 +1,299 @@
+//! Converts the objects of a running Swarm to definition files.
+//!
+//! The objects keep their names and, except for networks, their ids, so `docker service` and
+//! `docker stack` find them afterwards.
+
+mod data_location;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::Value;
+use smr_docker_spec::{InvalidRequest, network, resource::string_map, volume};
+use smr_model::{
+    Definition, Kind, ObjectKey, Spec,
+    annotations::DOCKER_REQUEST,
+    docker_names::{GROUP, network_key, swarm_id},
+    spec::NetworkRef,
+    to_yaml,
+};
+
+use crate::{
+    identity::{self, DATA_KEY, STACK_LABEL},
+    secret,
+    service::{self, Names},
+};
+
+/// The maximum size of a secret in Swarm.
+pub const MAX_SECRET_BYTES: u64 = 500 << 10;
+/// The label in which `docker stack deploy` notes the image before it resolves the tag.
+const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// The lists that a Swarm manager returns.
+#[derive(Default)]
+pub struct Swarm {
+    /// `GET /services`.
+    pub services: Vec<Value>,
+    /// `GET /tasks`.
+    pub tasks: Vec<Value>,
+    /// `GET /nodes`.
+    pub nodes: Vec<Value>,
+    /// `GET /networks`.
+    pub networks: Vec<Value>,
+    /// `GET /configs`.
+    pub configs: Vec<Value>,
+    /// `GET /secrets`.
+    pub secrets: Vec<Value>,
+    /// The values of secrets by id, which no API returns.
+    pub secret_values: BTreeMap<String, Vec<u8>>,
+}
+
+/// The result of a conversion.
+#[derive(Default)]
+pub struct Imported {
+    /// The text of each file, by name.
+    pub files: BTreeMap<String, String>,
+    /// The same for jobs, which run again when they are applied.
+    pub jobs: BTreeMap<String, String>,
+    /// What the user has to do or to know.
+    pub notes: Vec<String>,
+    /// The objects that have no definition, and why.
+    pub errors: Vec<String>,
+}
+
+impl Swarm {
+    /// Returns the files in which the engine keeps the secrets of its running tasks, by the id of the
+    /// secret. `info` is that engine's `GET /info`.
+    pub fn local_secret_files(&self, info: &Value) -> BTreeMap<String, String> {
+        let is_id = |id: &str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
+        let root = text(&info["DockerRootDir"]);
+        let mut files = BTreeMap::new();
+        for task in &self.tasks {
+            let container = text(&task["Status"]["ContainerStatus"]["ContainerID"]);
+            if task["NodeID"] == info["Swarm"]["NodeID"] && task["Status"]["State"] == "running" {
+                let ids = items(&task["Spec"]["ContainerSpec"]["Secrets"])
+                    .iter()
+                    .map(|it| text(&it["SecretID"]));
+                for id in ids.filter(|id| is_id(id) && is_id(container)) {
+                    files.insert(
+                        id.to_owned(),
+                        format!("{root}/containers/{container}/mounts/secrets/{id}"),
+                    );
+                }
+            }
+        }
+        files
+    }
+}
+
+impl Names for Swarm {
+    fn network(&self, reference: &str) -> Option<(String, NetworkRef)> {
+        // Services refer to `host` and `bridge` by ids that only their tasks explain.
+        let attached = self.tasks.iter().flat_map(|it| items(&it["NetworksAttachments"]));
+        let attached = attached.map(|it| (&it["Network"]["ID"], &it["Network"]["Spec"]["Name"]));
+        let mut known = self.networks.iter().map(|it| (&it["Id"], &it["Name"])).chain(attached);
+        let name = text(known.find(|(id, name)| *id == reference || *name == reference)?.1);
+        let key = match name {
+            "host" | "none" => ObjectKey::new(Kind::Network, "", name),
+            network::BRIDGE => ObjectKey::new(Kind::Network, "", network::CLUSTER),
+            _ => network_key(name),
+        };
+        Some((
+            name.to_owned(),
+            NetworkRef { group: key.group, name: key.name, aliases: Vec::new() },
+        ))
+    }
+
+    fn data(&self, kind: Kind, id: &str) -> Option<(ObjectKey, String)> {
+        let all = if kind == Kind::Secret { &self.secrets } else { &self.configs };
+        let spec = &all.iter().find(|it| it["ID"] == id)?["Spec"];
+        let key = identity::object_key(kind, text(&spec["Name"]), &string_map(&spec["Labels"]));
+        Some((key, DATA_KEY.to_owned()))
+    }
+
+    fn node(&self, id: &str) -> Option<String> {
+        let node = self.nodes.iter().find(|it| it["ID"] == id)?;
+        Some(node_name(node))
+    }
+}
+
+/// Returns the name that a node has by default when `smr` runs on that host.
+fn node_name(node: &Value) -> String {
+    text(&node["Description"]["Hostname"]).to_ascii_lowercase()
+}
+
+/// Converts everything. An object that cannot be converted does not stop the others.
+pub fn convert(swarm: &Swarm) -> Imported {
+    let mut imported = Imported::default();
+    for node in &swarm.nodes {
+        let labels = string_map(&node["Spec"]["Labels"]);
+        let labels: Vec<String> =
+            labels.iter().map(|(key, value)| quoted(&format!("{key}={value}"))).collect();
+        if !labels.is_empty() {
+            let (name, labels) = (quoted(&node_name(node)), labels.join(" "));
+            imported.notes.push(format!("label the node: smrctl node label {name} {labels}"));
+        }
+    }
+    let is_shared = |it: &&Value| it["Scope"] == "swarm" && it["Ingress"] != true;
+    for network in swarm.networks.iter().filter(is_shared) {
+        let result = imported.add_network(network);
+        imported.record("network", &network["Name"], result);
+    }
+    for (kind, all) in [(Kind::Resource, &swarm.configs), (Kind::Secret, &swarm.secrets)] {
+        for object in all {
+            let result = imported.add_data(kind, object, swarm);
+            imported.record(secret::noun(kind), &object["Spec"]["Name"], result);
+        }
+    }
+    for service in &swarm.services {
+        let result = imported.add_service(service, swarm);
+        imported.record("service", &service["Spec"]["Name"], result);
+    }
+    imported
+}
+
+/// The notes about one object, or why it has no definition.
+type Outcome = Result<Vec<String>, InvalidRequest>;
+
+impl Imported {
+    fn record(&mut self, noun: &str, name: &Value, outcome: Outcome) {
+        let name = text(name);
+        match outcome {
+            Ok(notes) => self.notes.extend(notes.iter().map(|it| format!("{noun} `{name}`: {it}"))),
+            Err(error) => self.errors.push(format!("{noun} `{name}` was not imported: {error}")),
+        }
+    }
+
+    fn append(&mut self, file: &str, definition: &Definition) {
+        let (text, document) =
+            (self.files.entry(file.to_owned()).or_default(), to_yaml(definition));
+        // Several services can mount one volume.
+        if !text.contains(&document) {
+            text.push_str(if text.is_empty() { "" } else { "---\n" });
+            text.push_str(&document);
+        }
+    }
+
+    fn add_network(&mut self, network: &Value) -> Outcome {
+        // Every network has a subnet, and most were chosen by Swarm, so none is worth a warning.
+        let fields = ["Name", "Driver", "Internal", "Attachable", "EnableIPv6", "Labels"];
+        let mut request = Value::Object(
+            fields.map(|key| (key.to_owned(), network[key].clone())).into_iter().collect(),
+        );
+        let mut options = string_map(&network["Options"]);
+        let is_encrypted = options.contains_key("encrypted");
+        options.retain(|key, _| key == smr_model::spec::MTU_OPTION);
+        request["Options"] = options.into_iter().collect();
+        let (definition, mut notes) =
+            network::to_definition(&request, &docker_id(text(&network["Id"])), true)?;
+        if is_encrypted {
+            notes.push(
+                "encryption is a setting of the whole cluster: see `[overlay]` in smr.toml"
+                    .to_owned(),
+            );
+        }
+        self.append("networks.yaml", &definition);
+        Ok(notes)
+    }
+
+    fn add_data(&mut self, kind: Kind, object: &Value, swarm: &Swarm) -> Outcome {
+        let (id, mut spec) = (text(&object["ID"]), object["Spec"].clone());
+        if kind == Kind::Secret {
+            // A placeholder could be applied by mistake. Without the object, its services wait.
+            let Some(value) = swarm.secret_values.get(id) else {
+                let labels = string_map(&spec["Labels"]);
+                let label =
+                    |(key, value)| format!("--label {} ", quoted(&format!("{key}={value}")));
+                let labels: Vec<String> = labels.iter().map(label).collect();
+                let (labels, name) = (labels.concat(), quoted(text(&spec["Name"])));
+                return Ok(vec![format!(
+                    "Swarm does not return its value; create it in the cluster: docker secret create {labels}{name} FILE"
+                )]);
+            };
+            spec["Data"] = STANDARD.encode(value).into();
+        }
+        let mut definition = secret::to_definition(kind, &spec, id)?;
+        drop_plain_request(&mut definition);
+        self.append(&format!("{}s.yaml", secret::noun(kind)), &definition);
+        Ok(Vec::new())
+    }
+
+    fn add_service(&mut self, service: &Value, swarm: &Swarm) -> Outcome {
+        let (id, mut spec) = (text(&service["ID"]), service["Spec"].clone());
+        // Clients know the ports that Swarm has chosen.
+        if !items(&spec["EndpointSpec"]["Ports"]).is_empty()
+            && !items(&service["Endpoint"]["Ports"]).is_empty()
+        {
+            spec["EndpointSpec"]["Ports"] = service["Endpoint"]["Ports"].clone();
+        }
+        let (mut definition, mut notes) = service::to_definition(&spec, id, swarm)?;
+        let (mut objects, mut volumes) = (Vec::new(), service::volumes(&spec, id)?);
+        volumes.retain(|it| !matches!(it.driver.as_str(), "" | "local") || !it.options.is_empty());
+        for it in &volumes {
+            let mut object = volume::to_definition(
+                &it.name,
+                &it.driver,
+                it.options.clone(),
+                &it.labels,
+                &docker_id(&it.name),
+            )?;
+            // Replicas find the driver of a volume only in an object of their own group.
+            if definition.meta.group != GROUP {
+                (object.meta.group, object.meta.name) =
+                    (definition.meta.group.clone(), it.name.clone());
+            }
+            if let Some(problem) = smr_model::validate(&object).first() {
+                return Err(InvalidRequest(format!("volume `{}`: {problem}", it.name)));
+            }
+            objects.push(object);
+        }
+        if let Spec::Containers(containers, _) = &mut definition.spec {
+            let slots = data_location::nodes_by_slot(swarm, id);
+            notes.extend(data_location::keep_with_data(containers, &volumes, &slots)?);
+        }
+        drop_plain_request(&mut definition);
+        objects.iter().for_each(|object| self.append("volumes.yaml", object));
+        let file = format!("service-{}.yaml", identity::name(&definition));
+        if service::is_job(&spec) {
+            notes.push(format!("it is a job, so applying jobs/{file} runs it again"));
+            self.jobs.insert(file, to_yaml(&definition));
+        } else {
+            self.append(&file, &definition);
+        }
+        Ok(notes)
+    }
+}
+
+/// Removes the annotation with the spec, unless it has labels that the definition cannot hold.
+fn drop_plain_request(definition: &mut Definition) {
+    let is_implied = |(key, value): (&String, &String)| {
+        key == STACK_IMAGE_LABEL || (key == STACK_LABEL && *value == definition.meta.group)
+    };
+    if identity::labels(definition).iter().all(is_implied) {
+        definition.meta.annotations.remove(DOCKER_REQUEST);
+    }
+}
+
+/// Derives an id of 64 hex digits.
+fn docker_id(key: &str) -> String {
+    let digits = |part: u8| swarm_id(&format!("{part}/{key}")).into_bytes();
+    let digits =
+        (0..3).flat_map(digits).filter_map(|byte| char::from_digit(u32::from(byte % 16), 16));
+    digits.take(64).collect()
+}
+
+/// Quotes a word for a shell, if necessary.
+fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "._-=/:".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
