@@ -43,6 +43,11 @@ pub(crate) async fn run(settings: &Settings, command: ImportCommand) -> Outcome 
             *list = items;
         }
     }
+    for id in swarm.unlisted_networks() {
+        // The conversion reports a service whose network is missing.
+        let found = get(&docker, &format!("networks/{id}")).await;
+        swarm.networks.extend(found.ok());
+    }
     if args.read_secrets {
         for (id, path) in swarm.local_secret_files(&info) {
             match read_secret(Path::new(&path)) {

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use http::StatusCode;
 use smr_control::RelayBody;
 use smr_docker_spec::Filters;
-use smr_model::{Kind, docker_names::swarm_node_id};
-use smr_swarm_spec::{identity, task};
+use smr_model::Kind;
+use smr_swarm_spec::{identity, node, task};
 
 use self::service::{ServiceTasks, TaskWriter};
 use crate::{
@@ -100,14 +100,10 @@ fn selected_nodes(api: &DockerApi, filters: &Filters) -> Result<BTreeSet<u64>, F
     if filters.values("node").is_empty() {
         return Ok(selected);
     }
-    let nodes = api.node_summaries()?;
+    let nodes = api.swarm_nodes()?;
     for reference in filters.values("node") {
-        let names = || nodes.iter().map(|(id, node)| (*id, &node.status.name));
-        let mut found: Vec<_> = names().filter(|(_, name)| *name == reference).collect();
-        if found.is_empty() {
-            found.extend(names().filter(|(_, name)| swarm_node_id(name).starts_with(reference)));
-        }
-        selected.insert(only(found, "node", reference)?.0);
+        let found = node::find(&nodes, reference)?;
+        selected.insert(only(Vec::from_iter(found), "node", reference)?.member.id);
     }
     Ok(selected)
 }

@@ -81,7 +81,10 @@ pub fn labels(definition: &Definition) -> BTreeMap<String, String> {
             .unwrap_or_default();
     }
     let mut labels = definition.meta.labels.clone();
-    labels.entry(STACK_LABEL.to_owned()).or_insert_with(|| definition.meta.group.clone());
+    // An imported object has no request. In the group `docker`, it belongs to no stack.
+    if !is_from_client(definition) || definition.meta.group != GROUP {
+        labels.entry(STACK_LABEL.to_owned()).or_insert_with(|| definition.meta.group.clone());
+    }
     labels
 }
 

@@ -7,7 +7,7 @@ mod data_location;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -64,10 +64,20 @@ pub struct Imported {
 }
 
 impl Swarm {
+    /// Returns the networks of services that are missing from the list. `host` and `bridge` have a
+    /// second id in a swarm, which only a lookup resolves.
+    pub fn unlisted_networks(&self) -> BTreeSet<String> {
+        let attached =
+            self.services.iter().flat_map(|it| items(&it["Spec"]["TaskTemplate"]["Networks"]));
+        let unknown = attached
+            .map(|it| text(&it["Target"]))
+            .filter(|id| is_id(id) && self.network(id).is_none());
+        unknown.map(str::to_owned).collect()
+    }
+
     /// Returns the files in which the engine keeps the secrets of its running tasks, by the id of the
     /// secret. `info` is that engine's `GET /info`.
     pub fn local_secret_files(&self, info: &Value) -> BTreeMap<String, String> {
-        let is_id = |id: &str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
         let root = text(&info["DockerRootDir"]);
         let mut files = BTreeMap::new();
         for task in &self.tasks {
@@ -90,11 +100,9 @@ impl Swarm {
 
 impl Names for Swarm {
     fn network(&self, reference: &str) -> Option<(String, NetworkRef)> {
-        // Services refer to `host` and `bridge` by ids that only their tasks explain.
-        let attached = self.tasks.iter().flat_map(|it| items(&it["NetworksAttachments"]));
-        let attached = attached.map(|it| (&it["Network"]["ID"], &it["Network"]["Spec"]["Name"]));
-        let mut known = self.networks.iter().map(|it| (&it["Id"], &it["Name"])).chain(attached);
-        let name = text(known.find(|(id, name)| *id == reference || *name == reference)?.1);
+        let name = text(
+            &self.networks.iter().find(|it| it["Id"] == reference || it["Name"] == reference)?["Name"],
+        );
         let key = match name {
             "host" | "none" => ObjectKey::new(Kind::Network, "", name),
             network::BRIDGE => ObjectKey::new(Kind::Network, "", network::CLUSTER),
@@ -136,7 +144,11 @@ pub fn convert(swarm: &Swarm) -> Imported {
             imported.notes.push(format!("label the node: smrctl node label {name} {labels}"));
         }
     }
-    let is_shared = |it: &&Value| it["Scope"] == "swarm" && it["Ingress"] != true;
+    let is_shared = |it: &&Value| {
+        it["Scope"] == "swarm"
+            && it["Ingress"] != true
+            && network::PREDEFINED.iter().all(|(name, _)| it["Name"] != *name)
+    };
     for network in swarm.networks.iter().filter(is_shared) {
         let result = imported.add_network(network);
         imported.record("network", &network["Name"], result);
@@ -209,7 +221,8 @@ impl Imported {
                 let labels: Vec<String> = labels.iter().map(label).collect();
                 let (labels, name) = (labels.concat(), quoted(text(&spec["Name"])));
                 return Ok(vec![format!(
-                    "Swarm does not return its value; create it in the cluster: docker secret create {labels}{name} FILE"
+                    "Swarm does not return its value; create it in the cluster: \
+                     docker secret create {labels}{name} FILE"
                 )]);
             };
             spec["Data"] = STANDARD.encode(value).into();
@@ -254,7 +267,9 @@ impl Imported {
             notes.extend(data_location::keep_with_data(containers, &volumes, &slots)?);
         }
         drop_plain_request(&mut definition);
-        objects.iter().for_each(|object| self.append("volumes.yaml", object));
+        for object in &objects {
+            self.append("volumes.yaml", object);
+        }
         let file = format!("service-{}.yaml", identity::name(&definition));
         if service::is_job(&spec) {
             notes.push(format!("it is a job, so applying jobs/{file} runs it again"));
@@ -288,6 +303,11 @@ fn docker_id(key: &str) -> String {
 fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "._-=/:".contains(c));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// Returns whether an id is safe to use in a path.
+fn is_id(id: &str) -> bool {
+    !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric())
 }
 
 fn text(value: &Value) -> &str {

@@ -101,7 +101,8 @@ pub struct Task<'a> {
     pub desired: TaskState,
     /// The id of its container; empty if it has none, or if the status does not tell.
     pub container_id: &'a str,
-    number: u32,
+    /// Its position among the tasks of the replica on its node.
+    pub number: u32,
     created: Timestamp,
     since: Timestamp,
     exit_code: Option<i64>,

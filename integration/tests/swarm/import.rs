@@ -61,6 +61,7 @@ fn an_imported_stack_runs_with_the_data_that_swarm_left() {
     })
     .unwrap();
 
+    swarm("service create -d --no-resolve-image --name idle --replicas 0 --network host busybox");
     let (is_done, notes) = import(&["plain"]);
     let command = "docker secret create --label com.docker.stack.namespace=app app_key FILE";
     assert!(is_done && notes.contains(command), "{notes}");
@@ -81,9 +82,12 @@ fn an_imported_stack_runs_with_the_data_that_swarm_left() {
     .unwrap();
 
     // The stack file still applies, and changes no container.
+    node.docker_ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).unwrap();
     let tasks = || {
         node.docker_ok(&["stack", "ps", "--format", "{{.ID}} {{.DesiredState}}", "app"]).unwrap()
     };
+    assert_eq!(node.docker_ok(&["stack", "ls", "--format", "{{.Name}}"]).unwrap(), "app");
+    assert!(node.ok(&["get", "containers/docker/idle"]).unwrap().contains("network_mode"));
     let before = tasks();
     node.docker_ok(&["stack", "deploy", "--resolve-image", "never", "-c", &stack, "app"]).unwrap();
     node.ok(&["rollout", "status", "containers/app/db"]).unwrap();

@@ -82,7 +82,10 @@ fn tasks_tell_their_state_and_their_logs_are_merged() {
     let names =
         docker(&cluster[2], "ps --format {{.Names}} -f label=com.docker.swarm.service.name=web");
     assert!(names.lines().any(|it| it == format!("web.1.{id}")), "{names}");
-    assert_eq!(docker(&cluster[2], &format!("exec web.1.{id} printenv SLOT")), "1");
+    assert_eq!(
+        cluster[2].docker_ok(&["exec", &format!("web.1.{id}"), "sh", "-c", "echo $SLOT"]).unwrap(),
+        "1"
+    );
     assert_eq!(docker(node, &format!("service logs --raw {}", &id[..12])), "out-1-1");
     assert_eq!(tasks(node, &json!({ "service": ["web"], "node": ["n2"] })).len(), 1);
     let logs = node.docker(&["service", "logs", "web"]).unwrap();

@@ -16,7 +16,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use smr_control::{Reflector, RelayBody, keyspace, multiplexed_frame};
 use smr_docker_spec::Query;
-use smr_model::Kind;
+use smr_model::{Health, Kind};
 use smr_state::KeyRange;
 use smr_swarm_spec::task::{
     TaskState,
@@ -121,6 +121,7 @@ struct Source {
     is_terminal: bool,
     /// The ids in front of its lines. The task's id can change during a start-first update.
     details: watch::Sender<String>,
+    task_number: u32,
     /// Its last start. A container that starts again has a new stream.
     started: Option<Timestamp>,
     /// The lines of a container that appears later are all new, so `tail` does not apply.
@@ -206,12 +207,20 @@ impl Merger {
     /// Updates the sources. Returns whether more can follow.
     fn add_sources(&mut self, tasks: &ServiceTasks, is_first: bool) -> bool {
         let (mut present, mut expects_more) = (BTreeSet::new(), self.task.is_none());
+        let health = self.call.control().node_health().unwrap_or_default();
         for task in tasks.tasks().filter(|it| self.task.as_ref().is_none_or(|id| *id == it.id)) {
             expects_more |= task.state <= TaskState::Running;
             if !task.has_output() {
                 continue;
             }
             let status = task.status;
+            // A request to a lost node would delay the end of the response.
+            if !self.follows
+                && health.get(&status.node_id).is_some_and(|it| it.state == Health::Down)
+            {
+                self.problems.insert(format!("node {} is down", status.node));
+                continue;
+            }
             present.insert(task.container_id);
             let details = task_details(&node_id(&status.node), &self.service.id, &task.id);
             let source =
@@ -220,13 +229,18 @@ impl Merger {
                     node_name: status.node.clone(),
                     is_terminal: tasks.spec_at(task.generation).engine.tty,
                     details: watch::Sender::default(),
+                    task_number: 0,
                     started: status.started_at,
                     uses_tail: is_first,
                     read_until: None,
                     is_due: true,
                     is_reading: false,
                 });
-            source.details.send_replace(details);
+            // While its predecessor stops, a task has that one's number. The higher one is final.
+            if task.number > source.task_number {
+                source.task_number = task.number;
+                source.details.send_replace(details);
+            }
             let is_kept = status.run.is_some();
             source.is_due |= std::mem::replace(&mut source.started, status.started_at)
                 != status.started_at

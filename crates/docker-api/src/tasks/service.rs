@@ -188,6 +188,8 @@ impl<'a> TaskWriter<'a> {
                             name: network.name.clone(),
                             engine_name: name.clone(),
                             driver: network.details.driver.clone(),
+                            labels: network.details.labels.clone(),
+                            created: network.details.created,
                             prefix_len: if network.details.spans_nodes { *subnet_len } else { 16 },
                         })
                     };

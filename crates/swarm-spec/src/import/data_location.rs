@@ -38,7 +38,7 @@ pub(super) fn keep_with_data(
         return Ok(Vec::new());
     }
     let nodes: BTreeSet<&str> = slots.values().map(String::as_str).collect();
-    let listed = Vec::from_iter(nodes.iter().copied()).join(", ");
+    let listed = nodes.iter().copied().collect::<Vec<_>>().join(", ");
     let count = spec.replica_count();
     let is_distributed = count > 1 && nodes.len() > 1;
     let (mut notes, mut has_slot_volumes, mut has_node_volumes) = (Vec::new(), false, false);
@@ -67,7 +67,8 @@ pub(super) fn keep_with_data(
                 needs_constraint = true;
                 if name.contains(".nodeId") {
                     return Err(InvalidRequest(format!(
-                        "volume `{name}` is named after node ids, which change; use {{{{.Node.Hostname}}}} and copy the data"
+                        "volume `{name}` is named after node ids, which change; \
+                         use {{{{.Node.Hostname}}}} and copy the data"
                     )));
                 }
             }
@@ -76,7 +77,8 @@ pub(super) fn keep_with_data(
                 if slots.keys().any(|slot| *slot > count.into()) {
                     let slots: Vec<String> = slots.keys().map(u64::to_string).collect();
                     notes.push(format!(
-                        "its tasks have the slots {}, but replicas count from 1 to {count}; copy the volumes `{name}` accordingly",
+                        "its tasks have the slots {}, but replicas count from 1 to {count}; \
+                         copy the volumes `{name}` accordingly",
                         slots.join(", ")
                     ));
                 }

@@ -1,5 +1,8 @@
 //! Tasks in Swarm's format.
 
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{Task, TaskState, node_id};
@@ -18,6 +21,10 @@ pub struct TaskNetwork {
     pub engine_name: String,
     /// Its driver.
     pub driver: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// When it was created.
+    pub created: Timestamp,
     /// The prefix length of a node's subnet.
     pub prefix_len: u8,
 }
@@ -151,6 +158,7 @@ impl Task<'_> {
         let driver = object(vec![("Name", network.driver.as_str().into())]);
         let spec = vec![
             ("Name", network.name.as_str().into()),
+            ("Labels", network.labels.clone().into_iter().collect()),
             ("DriverConfiguration", driver.clone()),
             ("Scope", "swarm".into()),
         ];
@@ -158,6 +166,10 @@ impl Task<'_> {
             ("ID", network.id.as_str().into()),
             ("Spec", object(spec)),
             ("DriverState", driver),
+            ("Version", object(vec![("Index", 1.into())])),
+            ("CreatedAt", network.created.to_string().into()),
+            ("UpdatedAt", network.created.to_string().into()),
+            ("IPAMOptions", object(vec![("Driver", object(Vec::new()))])),
         ];
         let mut fields = vec![("Network", object(described))];
         if let Some(address) = self.status.addresses.get(&network.engine_name)

@@ -94,7 +94,15 @@ fn the_description_has_host_ports_once_and_addresses_with_their_prefix() {
         vec![port("0.0.0.0", Some(8080)), port("::", Some(8080)), port("", None)];
     status.addresses.insert("back".into(), "10.1.0.2".into());
     let (id, name, driver) = ("n".into(), "app_back".into(), "overlay".into());
-    let networks = &[TaskNetwork { id, name, engine_name: "back".into(), driver, prefix_len: 24 }];
+    let networks = &[TaskNetwork {
+        id,
+        name,
+        engine_name: "back".into(),
+        driver,
+        labels: [].into(),
+        created: Timestamp::UNIX_EPOCH,
+        prefix_len: 24,
+    }];
     let context =
         TaskContext { service_id: "s", slot: 0, revision: 7, job_iteration: Some(3), networks };
     let mut text = Vec::new();
