@@ -13,6 +13,7 @@ mod ports;
 mod process;
 mod proxies;
 mod routes;
+mod templates;
 mod unsupported;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -198,7 +199,7 @@ impl Converter<'_> {
         self.image(name, service, &mut spec);
         checks::replicas(service, &mut spec);
         self.restart(name, service, &mut spec);
-        process::process(service, &mut spec);
+        self.process(name, service, &mut spec);
         self.network_mode(name, service, &mut spec);
         self.attachments(name, service, &mut spec);
         let uncloud = self.uncloud_ports(name, service);

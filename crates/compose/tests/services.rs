@@ -111,3 +111,106 @@ configs: {{{key}: {{content: a}}}}"
     assert_eq!(specs[&fits]["dependencies"][0]["name"], short);
     assert_eq!(specs[&fits]["pidMode"], format!("container:photo-library-self-hosted-{short}-1"));
 }
+
+#[test]
+fn a_restart_policy_keeps_the_limits_that_have_an_effect() {
+    let limits = "delay: 5s, max_attempts: 3, window: 2m";
+    for (deploy, expected) in [
+        (
+            format!("restart_policy: {{condition: on-failure, {limits}}}"),
+            r#"["on-failure","5s",3,"2m"]"#,
+        ),
+        (format!("restart_policy: {{{limits}}}"), r#"[null,"5s",3,"2m"]"#),
+        (format!("restart_policy: {{condition: none, {limits}}}"), r#"["never",null,null,null]"#),
+        (
+            "restart_policy: {delay: 0s, max_attempts: 0, window: 1s}".into(),
+            "[null,null,null,null]",
+        ),
+        ("mode: replicated-job".into(), r#"["never",null,null,null]"#),
+        (
+            "mode: global-job, restart_policy: {condition: any}".into(),
+            r#"["on-failure",null,null,null]"#,
+        ),
+        (
+            "mode: replicated-job, restart_policy: {max_attempts: 2}".into(),
+            r#"["on-failure",null,2,null]"#,
+        ),
+    ] {
+        let spec = web(&format!("deploy: {{{deploy}}}"));
+        let found =
+            ["restart", "restartDelay", "restartAttempts", "restartWindow"].map(|it| &spec[it]);
+        assert_eq!(json!(found).to_string(), expected, "{deploy}");
+    }
+}
+
+#[test]
+fn a_job_is_not_held_up_by_its_health_check() {
+    let spec = web("deploy: {mode: replicated-job}, healthcheck: {test: 'true'}");
+    assert!(spec["readiness"].is_null() && !spec["healthcheck"].is_null());
+}
+
+#[test]
+fn a_rollback_has_its_own_pace() {
+    let spec = web("deploy: {rollback_config: {parallelism: 0, delay: 1s, order: any}}");
+    assert_eq!(spec["rollback"], json!({ "parallelism": 0, "delay": "1s" }));
+}
+
+#[test]
+fn only_the_placeholders_of_swarm_become_templates() {
+    for (mode, value, expected) in [
+        ("replicated", "{{.Node.Hostname}}-{{ .Task.Slot }}", "(( .node ))-(( .index ))"),
+        ("global", "{{.Task.Slot}}", "(( .nodeId ))"),
+        ("replicated", "{{.Task.Name}}", "shop_web.(( .index )).(( .taskId ))"),
+        ("replicated", "{{.Service.Name}} {{.Node.Platform.OS}}", "shop_web linux"),
+        ("replicated", r#"{{.Service.Labels.a}}{{index .Service.Labels "a"}}"#, r#"(( "((" ))"#),
+        (
+            "replicated",
+            "$${{.Task.ID}}(({{.Node.ID}}",
+            r#"(( "$" ))(( .taskId ))(( "((" ))(( .nodeId ))"#,
+        ),
+        (
+            "replicated",
+            "{{ .Name }} {{.Service.Labels.b}} }} {{",
+            "{{ .Name }} {{.Service.Labels.b}} }} {{",
+        ),
+        ("replicated", "{{{.Task.Slot}}} {{.Task}}", "{(( .index ))} {{.Task}}"),
+    ] {
+        let deploy = format!("deploy: {{mode: {mode}, labels: {{a: (}}}}");
+        let labels = "labels: {b: '{{.Task.ID}}'}";
+        let spec = web(&format!("{deploy}, environment: {{A: '{value}'}}, {labels}"));
+        assert_eq!(spec["envs"][0], format!("A={expected}"), "{value}");
+        assert_eq!(spec["labels"]["b"], "{{.Task.ID}}");
+    }
+}
+
+#[test]
+fn each_replica_can_have_its_own_host_name_and_volumes() {
+    let spec = specs(
+        "services:
+           db:
+             image: db
+             hostname: 'db-{{.Task.Slot}}'
+             deploy: {replicas: 2}
+             volumes: ['data:/data', '/srv/{{.Node.Hostname}}:/logs']
+volumes: {data: {name: '{{.Service.Name}}-{{.Task.Slot}}'}}",
+    )["db"]
+        .take();
+    assert_eq!((&spec["hostname"], &spec["aliases"]), (&json!("db-(( .index ))"), &Value::Null));
+    let data = json!({ "type": "volume", "name": "shop_db-(( .index ))", "mountPoint": "/data" });
+    assert_eq!(
+        (&spec["volumes"][0], &spec["volumes"][1]["hostPath"]),
+        (&data, &json!("/srv/(( .node ))"))
+    );
+}
+
+#[test]
+fn a_directory_that_is_named_like_a_placeholder_stays_in_use() {
+    let text = "services: {db: {image: db, volumes: ['/srv/{{.Task.Slot}}:/data']}}";
+    let files = [("compose.yaml", text), ("/srv/{{.Task.Slot}}/table", "rows")];
+    let files = MemoryFiles(files.map(|(name, text)| (name.into(), text.into())).into());
+    let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
+    let (project, mut report) = load(&["compose.yaml".into()], &options, &files);
+    let local = ConvertOptions { local: true, ..ConvertOptions::default() };
+    let lines = convert(&project, local, &files, &mut report).pop().unwrap().lines;
+    assert!(lines.iter().any(|line| line.text.contains("/srv/{{.Task.Slot}}")), "{lines:?}");
+}

@@ -2,6 +2,7 @@
 
 use super::{Converter, service_object_name};
 use crate::{
+    deploy::RestartRules,
     document::{Map, Yaml},
     location::{Located, SourceLocation},
     scalar::Count,
@@ -39,21 +40,45 @@ fn may_be_one_off(service: &Service) -> bool {
         && service.healthcheck.is_none()
 }
 
+/// Returns the `deploy.mode` of a service that runs to completion.
+fn job_mode(service: &Service) -> Option<&Located<String>> {
+    service.deploy.as_ref()?.mode.as_ref().filter(|it| it.ends_with("-job"))
+}
+
+/// Converts the delay and the limit of a policy that restarts. As in Swarm, 0 means none.
+fn restart_limits(policy: &RestartRules, spec: &mut Map) {
+    if let Some(delay) = policy.delay.as_ref().filter(|it| !it.0.0.is_zero()) {
+        spec.put("restartDelay", delay.0.to_string(), &delay.location);
+    }
+    let Some(attempts) = policy.max_attempts.as_ref().filter(|it| it.0 > 0) else { return };
+    spec.put("restartAttempts", attempts.0, &attempts.location);
+    if let Some(window) = policy.window.as_ref().filter(|it| !it.0.0.is_zero()) {
+        spec.put("restartWindow", window.0.to_string(), &window.location);
+    }
+}
+
 impl Converter<'_> {
     /// Converts the restart policy. Compose does not restart containers by default; the cluster
     /// does, unless the service is a job or others wait for it to complete.
     pub(super) fn restart(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
-        let mode = service.deploy.as_ref().and_then(|it| it.mode.as_ref());
+        let job = job_mode(service);
         let policy = service.deploy.as_ref().and_then(|it| it.restart_policy.as_ref());
         let condition = policy.and_then(|it| it.condition.as_ref());
         let written = condition.or(service.restart.as_ref());
         let Some(written) = written else {
-            if let Some(mode) = mode.filter(|it| it.ends_with("-job")) {
-                spec.put("restart", "never", &mode.location);
-            } else if self.conditions.completed.contains(name) {
-                spec.put("restart", "never", &service.location);
-            } else if may_be_one_off(service) {
-                spec.put("completeOnSuccess", true, &service.location);
+            match (job, policy) {
+                (Some(_), Some(policy)) => spec.put("restart", "on-failure", &policy.location),
+                (Some(mode), None) => return spec.put("restart", "never", &mode.location),
+                _ if self.conditions.completed.contains(name) => {
+                    return spec.put("restart", "never", &service.location);
+                }
+                _ if may_be_one_off(service) => {
+                    spec.put("completeOnSuccess", true, &service.location)
+                }
+                _ => {}
+            }
+            if let Some(policy) = policy {
+                restart_limits(policy, spec);
             }
             return;
         };
@@ -62,6 +87,8 @@ impl Converter<'_> {
             None => (written.as_str(), None),
         };
         let word = match word {
+            // A job that has succeeded does not run again.
+            "always" | "unless-stopped" | "any" | "" if job.is_some() => "on-failure",
             "always" | "unless-stopped" | "any" | "" => "always",
             "on-failure" => "on-failure",
             "no" | "none" | "false" | "never" => "never",
@@ -71,12 +98,15 @@ impl Converter<'_> {
                 return self.error(name, "restart", &written.location, &message, hint);
             }
         };
-        if tries.is_some() || policy.is_some_and(|it| it.max_attempts.is_some()) {
+        if tries.is_some() && policy.is_none_or(|it| it.max_attempts.is_none()) {
             let message = "the retry limit is ignored: the container is restarted indefinitely";
-            let hint = "the delay between restarts grows to at most five minutes";
+            let hint = "set `deploy.restart_policy.max_attempts` to limit the restarts";
             self.note(name, "restart", &written.location, message, hint);
         }
         spec.put("restart", word, &written.location);
+        if let Some(policy) = policy.filter(|_| word != "never") {
+            restart_limits(policy, spec);
+        }
     }
 
     pub(super) fn dependencies(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
@@ -140,7 +170,10 @@ impl Converter<'_> {
             checked = Some(service.location.clone());
         }
         // A service that runs to completion gets no readiness check.
-        if let Some(location) = checked.filter(|_| !self.conditions.completed.contains(name)) {
+        let is_job = job_mode(service).is_some() && !self.conditions.healthy.contains(name);
+        if let Some(location) =
+            checked.filter(|_| !is_job && !self.conditions.completed.contains(name))
+        {
             let check = Map::default().with("name", "healthy").with("healthcheck", true);
             spec.put("readiness", vec![(Yaml::Map(check), None)], &location);
         }

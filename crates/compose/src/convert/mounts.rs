@@ -249,7 +249,7 @@ impl Converter<'_> {
                 match destination(mount, self.convert_options.local, self.files, &self.directories)
                 {
                     Destination::Host { is_data } => {
-                        let host = escape_template(&path.path.display().to_string());
+                        let host = self.host_path(name, &path.path, &mount.location);
                         map = map
                             .with("type", "bind")
                             .with("hostPath", host)
@@ -349,6 +349,31 @@ impl Converter<'_> {
         fields.volumes.push((map.into(), Some(mount.location.clone())));
     }
 
+    /// Converts the path of a bind mount. Earlier versions took Swarm's placeholders literally, and
+    /// the engine created that directory. It stays in use where it is found, since it has the data.
+    fn host_path(&mut self, name: &str, path: &Path, location: &SourceLocation) -> String {
+        let text = path.display().to_string();
+        let Some(template) = self.swarm_template(name, &text) else {
+            return escape_template(&text);
+        };
+        if !self.convert_options.local
+            || !matches!(self.directories.entry(path, self.files), Entry::Directory(_))
+        {
+            return template;
+        }
+        let message = format!(
+            "`{text}` exists under this literal name, so its placeholders are not replaced"
+        );
+        self.warning(
+            name,
+            "volumes",
+            location,
+            &message,
+            "rename the directory to what they stand for",
+        );
+        escape_template(&text)
+    }
+
     /// Mounts a project file: the original on the node that has the project, a copy elsewhere.
     fn project_file(
         &mut self,
@@ -406,13 +431,12 @@ impl Converter<'_> {
                 let volume = self.project.volumes.get(key);
                 let external = volume.filter(|it| it.external.as_ref().is_some_and(|it| it.is));
                 let engine = external.and_then(|it| it.name.as_ref());
-                map = map.with(
-                    "name",
-                    engine.map_or_else(
-                        || fit_object_name(sanitized_name(key)),
-                        |it| it.value.clone(),
-                    ),
-                );
+                let written = volume.and_then(|it| it.name.as_ref());
+                let template = written.and_then(|it| self.swarm_template(name, it));
+                let is_per_replica = template.as_ref().is_some_and(|it| it.contains("(("));
+                let source = template.or_else(|| Some(engine?.value.clone()));
+                map = map
+                    .with("name", source.unwrap_or_else(|| fit_object_name(sanitized_name(key))));
                 let service = self.project.services.get(name);
                 if volume.is_some_and(|it| !is_node_local(it)) {
                     map = map.with("movable", true);
@@ -420,7 +444,7 @@ impl Converter<'_> {
                     if external.is_some() {
                         map = map.with("external", true);
                     }
-                    if service.is_some_and(checks::may_be_on_one_node) {
+                    if !is_per_replica && service.is_some_and(checks::may_be_on_one_node) {
                         map = map.with("shared", true);
                     }
                 }

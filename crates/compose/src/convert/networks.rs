@@ -79,7 +79,9 @@ impl Converter<'_> {
             spec.put("aliases", items.collect::<Vec<_>>(), &location);
         }
         if let Some(hostname) = &service.hostname {
-            spec.put("hostname", hostname.as_str(), &hostname.location);
+            let text =
+                self.swarm_template(name, hostname).unwrap_or_else(|| hostname.value.clone());
+            spec.put("hostname", text, &hostname.location);
         }
     }
 
@@ -124,7 +126,10 @@ impl Converter<'_> {
                 add(alias, &alias.location);
             }
         }
-        for explicit in [&service.container_name, &service.hostname].into_iter().flatten() {
+        // An alias is the same for all replicas, and cannot be a template.
+        let hostname =
+            service.hostname.as_ref().filter(|it| self.swarm_template(name, it).is_none());
+        for explicit in service.container_name.iter().chain(hostname) {
             add(explicit, &explicit.location);
         }
         for alias in self.names.links.get(name).into_iter().flatten() {

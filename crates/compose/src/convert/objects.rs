@@ -99,10 +99,38 @@ impl Converter<'_> {
         if is_external { name.to_owned() } else { fit_object_name(sanitized_name(name)) }
     }
 
+    /// Returns whether a volume's name is a template for every service that mounts it. Otherwise it
+    /// is reported as an invalid name.
+    fn is_templated_volume(&self, key: &str, name: &str) -> bool {
+        name.contains("{{")
+            && self.project.services.entries.iter().all(|(service, it)| {
+                let mut mounts = it.volumes.iter().flat_map(|it| &it.0);
+                !mounts.any(|it| it.volume_name() == Some(key))
+                    || self.swarm_template(service, name).is_some()
+            })
+    }
+
     pub(super) fn volumes(&mut self) -> Vec<Object> {
         let mut objects = Vec::new();
         for (key, volume) in &self.project.volumes.entries {
             if volume.external.as_ref().is_some_and(|it| it.is) {
+                continue;
+            }
+            // A name with placeholders stands for many volumes, which their mounts create.
+            if let Some(name) = volume.name.as_ref().filter(|it| self.is_templated_volume(key, it))
+            {
+                if volume.driver.as_ref().is_some_and(|it| it.as_str() != "local")
+                    || volume.driver_opts.is_some()
+                {
+                    let message = "a volume with placeholders in its name cannot have a `driver` or `driver_opts`";
+                    let hint = "create the volumes beforehand, and set `external: true`";
+                    self.report.error(
+                        &name.location,
+                        &format!("volumes.{key}.name"),
+                        message,
+                        hint,
+                    );
+                }
                 continue;
             }
             let mut spec = Map::default();

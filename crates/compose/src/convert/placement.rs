@@ -12,8 +12,10 @@ use super::{
     network_mode::network_owner,
     objects::is_node_local,
     service_object_name, string_list,
+    unsupported::location_of,
 };
 use crate::{
+    deploy::UpdateRules,
     document::{Map, Yaml},
     files::Files,
     location::Located,
@@ -213,19 +215,28 @@ impl Converter<'_> {
     pub(super) fn update(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let deploy = service.deploy.as_ref();
         if let Some(rollback) = deploy.and_then(|it| it.rollback_config.as_ref()) {
-            let message = "has no effect: rollbacks use `update_config`";
-            self.warning(name, "deploy.rollback_config", &rollback.location, message, "");
-        }
-        let Some(update) = deploy.and_then(|it| it.update_config.as_ref()) else { return };
-        let mut map = Map::default();
-        if let Some(parallelism) = &update.parallelism {
-            map.put("parallelism", parallelism.0, &parallelism.location);
-        }
-        for (field, period) in [("delay", &update.delay), ("monitor", &update.monitor)] {
-            if let Some(period) = period.as_ref().filter(|it| !it.0.0.is_zero()) {
-                map.put(field, period.0.to_string(), &period.location);
+            let ignored = [
+                ("order", location_of(rollback.order.as_ref())),
+                ("failure_action", location_of(rollback.failure_action.as_ref())),
+                ("max_failure_ratio", location_of(rollback.max_failure_ratio.as_ref())),
+            ];
+            for (field, location) in ignored.into_iter().filter_map(|(it, at)| Some((it, at?))) {
+                let hint = "a rollback has the order of `update_config`, and pauses if it fails";
+                self.warning(
+                    name,
+                    &format!("deploy.rollback_config.{field}"),
+                    location,
+                    "has no effect",
+                    hint,
+                );
+            }
+            let map = pace(rollback);
+            if !map.is_empty() {
+                spec.put("rollback", map, &rollback.location);
             }
         }
+        let Some(update) = deploy.and_then(|it| it.update_config.as_ref()) else { return };
+        let mut map = pace(update);
         for (field, text) in [("order", &update.order), ("onFailure", &update.failure_action)] {
             if let Some(text) = text {
                 map.put(field, text.as_str(), &text.location);
@@ -238,6 +249,20 @@ impl Converter<'_> {
             spec.put("update", map, &update.location);
         }
     }
+}
+
+/// Converts the fields that updates and rollbacks have in common.
+fn pace(rules: &UpdateRules) -> Map {
+    let mut map = Map::default();
+    if let Some(parallelism) = &rules.parallelism {
+        map.put("parallelism", parallelism.0, &parallelism.location);
+    }
+    for (field, period) in [("delay", &rules.delay), ("monitor", &rules.monitor)] {
+        if let Some(period) = period.as_ref().filter(|it| !it.0.0.is_zero()) {
+            map.put(field, period.0.to_string(), &period.location);
+        }
+    }
+    map
 }
 
 /// Returns whether a mount refers to an absolute host path rather than a project path.

@@ -10,29 +10,32 @@ use crate::{
     service::Service,
 };
 
-/// Converts the entrypoint, command, working directory, user and environment.
-pub(super) fn process(service: &Located<Service>, spec: &mut Map) {
-    if let Some(entrypoint) = &service.entrypoint {
-        spec.put("entrypoint", entrypoint.0.as_slice(), &entrypoint.location);
-    }
-    if let Some(command) = &service.command {
-        spec.put("args", command.0.as_slice(), &command.location);
-    }
-    put_text(spec, "workingDir", service.working_dir.as_ref());
-    put_text(spec, "user", service.user.as_ref());
-    if let Some(environment) = &service.environment {
-        let assigned = environment.with_values();
-        let lines = assigned.map(|(key, value)| {
-            (Yaml::Text(escape_template(&format!("{key}={}", value.value))), Some(value.location))
-        });
-        let lines: Vec<_> = lines.collect();
-        if !lines.is_empty() {
-            spec.put("envs", lines, &environment.location);
+impl Converter<'_> {
+    /// Converts the entrypoint, command, working directory, user and environment.
+    pub(super) fn process(&self, name: &str, service: &Located<Service>, spec: &mut Map) {
+        if let Some(entrypoint) = &service.entrypoint {
+            spec.put("entrypoint", entrypoint.0.as_slice(), &entrypoint.location);
+        }
+        if let Some(command) = &service.command {
+            spec.put("args", command.0.as_slice(), &command.location);
+        }
+        put_text(spec, "workingDir", service.working_dir.as_ref());
+        put_text(spec, "user", service.user.as_ref());
+        if let Some(environment) = &service.environment {
+            let assigned = environment.with_values();
+            let lines = assigned.map(|(key, value)| {
+                let line = format!("{key}={}", value.value);
+                let line =
+                    self.swarm_template(name, &line).unwrap_or_else(|| escape_template(&line));
+                (Yaml::Text(line), Some(value.location))
+            });
+            let lines: Vec<_> = lines.collect();
+            if !lines.is_empty() {
+                spec.put("envs", lines, &environment.location);
+            }
         }
     }
-}
 
-impl Converter<'_> {
     pub(super) fn image(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let built = service.build.as_ref();
         let own = format!("{}-{}", self.project.name, name.to_lowercase());
