@@ -120,7 +120,8 @@ fn secrets_are_files_in_memory_that_follow_their_objects() {
     );
     assert_eq!(found.unwrap(), format!("{MARK}-first(( text )) ff 00 0a\n1000:5 400\n0:0 444\n2"));
     let dir = node.dir().join("secrets");
-    assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o7777, 0o700);
+    let of_node = fs::read_dir(&dir).unwrap().next().unwrap().unwrap();
+    assert_eq!(of_node.metadata().unwrap().permissions().mode() & 0o7777, 0o700);
     let one_off = node.ok(&["run", "safe/box", "--", "cat", "/etc/app/pw"]).unwrap();
     assert_eq!(one_off, format!("{MARK}-first"));
     for (kind, name) in [("secret", "pw"), ("config", "conf")] {

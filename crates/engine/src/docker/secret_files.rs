@@ -18,11 +18,21 @@ use smr_model::{ContainerFile, SecretFile};
 
 /// The `statfs` types of tmpfs and ramfs.
 const MEMORY_FILE_SYSTEMS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
-/// The mode of all directories. The files have any owner and mode, so only this protects them.
+/// The mode of new directories. The files have any owner and mode, so only this protects them.
 const PRIVATE: u32 = 0o700;
 
 /// Creates a directory that only this user can enter, or restricts an existing one to that.
 pub(super) fn create_private(dir: &Path) -> io::Result<()> {
+    create_own(dir, |_| PRIVATE)
+}
+
+/// Like [`create_private`], but others keep their right to read an existing directory. It may be
+/// `/run/secrets`, which other programs use too.
+pub(super) fn create_parent(dir: &Path) -> io::Result<()> {
+    create_own(dir, |mode| mode & 0o7755)
+}
+
+fn create_own(dir: &Path, restrict: fn(u32) -> u32) -> io::Result<()> {
     match DirBuilder::new().mode(PRIVATE).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
@@ -31,7 +41,7 @@ pub(super) fn create_private(dir: &Path) -> io::Result<()> {
     if !found.is_dir() || found.uid() != geteuid().as_raw() {
         return Err(io::Error::other("it is a link, a file, or another user's directory"));
     }
-    fs::set_permissions(dir, Permissions::from_mode(PRIVATE))
+    fs::set_permissions(dir, Permissions::from_mode(restrict(found.mode())))
 }
 
 /// Returns whether the files in a directory exist only in memory.

@@ -78,6 +78,16 @@ fn remove(dir: &Path) {
     }
 }
 
+impl Users {
+    /// Removes a directory unless a container has it. An image that was committed from a container
+    /// passes its label on, so several may name the same one.
+    fn remove_if_unused(&self, dir: &Path) {
+        if !self.by_container.values().any(|used| used == dir) {
+            remove(dir);
+        }
+    }
+}
+
 impl SecretStore {
     fn users(&self) -> MutexGuard<'_, Users> {
         self.users.lock().unwrap_or_else(PoisonError::into_inner)
@@ -90,7 +100,7 @@ impl SecretStore {
         let (secrets, shared) = parents(root);
         let create = || {
             fs::create_dir_all(shared)?;
-            secret_files::create_private(secrets)?;
+            secret_files::create_parent(secrets)?;
             secret_files::create_private(root)?;
             secret_files::is_in_memory(root)
         };
@@ -125,8 +135,9 @@ impl SecretStore {
 
     /// Removes the secrets of a removed container.
     pub(super) fn remove_of(&self, container: &str) {
-        if let Some(dir) = self.users().by_container.remove(container) {
-            remove(&dir);
+        let mut users = self.users();
+        if let Some(dir) = users.by_container.remove(container) {
+            users.remove_if_unused(&dir);
         }
     }
 
@@ -184,9 +195,7 @@ impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         let mut users = self.store.users();
         users.reserved.remove(&self.dir);
-        if !users.by_container.values().any(|dir| *dir == self.dir) {
-            remove(&self.dir);
-        }
+        users.remove_if_unused(&self.dir);
     }
 }
 
@@ -323,12 +332,27 @@ mod tests {
         let exist = || [&kept, &orphan, &other, &unfinished].map(|dir| Path::new(dir).exists());
         assert_eq!(exist(), [true, false, true, true]);
         drop(pending);
+        restarted.secrets.record("of a committed image", Some(&kept));
+        restarted.secrets.remove_of("of a committed image");
+        assert_eq!(exist(), [true, false, true, false]);
         for (id, label) in [("a", kept.clone()), ("d", other.clone()), ("e", format!("{kept}/.."))]
         {
             restarted.secrets.record(id, Some(&label));
             restarted.secrets.remove_of(id);
         }
         assert_eq!(exist(), [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_parent_that_other_programs_use_stays_readable() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let shared = memory();
+        let parent = shared.path().join("secrets");
+        fs::create_dir(&parent).unwrap();
+        fs::set_permissions(&parent, fs::Permissions::from_mode(0o777)).unwrap();
+        let engine = engine("/none", "1", shared.path());
+        let mode = |dir: &Path| fs::metadata(dir).unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode(engine.secrets.prepare().unwrap()), mode(&parent)), (0o700, 0o755));
     }
 
     #[test]
