@@ -213,4 +213,9 @@ fn a_directory_that_is_named_like_a_placeholder_stays_in_use() {
     let local = ConvertOptions { local: true, ..ConvertOptions::default() };
     let lines = convert(&project, local, &files, &mut report).pop().unwrap().lines;
     assert!(lines.iter().any(|line| line.text.contains("/srv/{{.Task.Slot}}")), "{lines:?}");
+    convert(&project, ConvertOptions::default(), &files, &mut report);
+    assert!(
+        format!("{:?}", report.issues).contains("move it first"),
+        "it cannot be seen from afar"
+    );
 }

@@ -359,6 +359,9 @@ impl Converter<'_> {
         if !self.convert_options.local
             || !matches!(self.directories.entry(path, self.files), Entry::Directory(_))
         {
+            let message = format!("the placeholders in `{text}` are replaced, as in Swarm");
+            let hint = "earlier versions took them literally; if a node has data under that name, move it first";
+            self.warning(name, "volumes", location, &message, hint);
             return template;
         }
         let message = format!(
