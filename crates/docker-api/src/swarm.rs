@@ -34,7 +34,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route!(POST "/swarm/init", Admin, membership::init),
     route!(POST "/swarm/join", Admin, membership::join),
     route!(POST "/swarm/leave", Admin, membership::leave),
-    route!(GET "/swarm/unlockkey", Admin, unlock),
+    route!(GET "/swarm/unlockkey", Admin, unlock_key),
     route!(POST "/swarm/unlock", Admin, unlock),
 ];
 
@@ -82,6 +82,12 @@ impl DockerApi {
         let own = members.iter().find(|it| it.id == self.control.node_id());
         let info = |(swarm, own): (Swarm, _)| swarm.info(&self.host.settings, own, &members);
         Ok(self.swarm()?.zip(own).map(info))
+    }
+
+    /// Returns the most tasks to list for one slot. Swarm keeps all for a negative limit.
+    pub(crate) fn task_history_limit(&self) -> Result<usize, Failure> {
+        let limit = self.control.admin().swarm()?.0.task_history;
+        Ok(limit.and_then(|it| usize::try_from(it).ok()).map_or(usize::MAX, |it| it.max(1)))
     }
 
     fn swarm(&self) -> Result<Option<Swarm>, Failure> {
@@ -181,6 +187,12 @@ async fn begin_rotation(call: &Call, now: Timestamp) -> Result<(), Failure> {
         admin.rotate(request, call.api.host.authority_lifetime, &call.actor, now).await?;
     }
     Ok(())
+}
+
+/// Nodes are never locked, which an empty key tells the client.
+async fn unlock_key(call: Call, _: RelayBody) -> Reply {
+    call.api.active_swarm().await?;
+    Ok(json(StatusCode::OK, &serde_json::json!({ "UnlockKey": "" })))
 }
 
 async fn unlock(_: Call, _: RelayBody) -> Reply {

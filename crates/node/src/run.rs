@@ -352,6 +352,9 @@ async fn serve(
     let rotations =
         stopped.clone().run_until_cancelled_owned(swarm::complete_rotations(control.clone()));
     tasks.push(tokio::spawn(async move { rotations.await.unwrap_or_default() }));
+    let leftovers =
+        stopped.clone().run_until_cancelled_owned(swarm::clean_up_later(config.clone()));
+    tasks.push(tokio::spawn(async move { leftovers.await.unwrap_or_default() }));
     if !is_clear {
         tasks.push(tokio::spawn(cleanup.clear_later(stopped.clone())));
     }

@@ -27,8 +27,8 @@ use smr_swarm_spec::node::cluster::Settings;
 use smr_wire::NodePatch;
 use tokio::sync::mpsc;
 
-pub(crate) use self::file::SWARM_FILE;
 use self::file::{SwarmFile, Trial};
+pub(crate) use self::{exchange::clean_up_later, file::SWARM_FILE};
 use crate::removal;
 
 /// Delay before a step of a CA rotation is tried again, for example by a new leader.
@@ -54,7 +54,19 @@ impl Transitions {
     pub(crate) fn resume(&self) -> anyhow::Result<Config> {
         exchange::complete(&self.base)?;
         let file = SwarmFile::load(&self.base.data.dir)?.unwrap_or_default();
-        Ok(addresses::apply(self.base.clone(), file.addresses))
+        let mut config = addresses::apply(self.base.clone(), file.addresses);
+        // The cluster that this node has left still runs these definitions. Applying them here would
+        // start a second copy of everything, on the volumes that the node has kept.
+        if file.has_left && file.trial.is_none() {
+            let sources = (config.gitops.repository.take(), config.bootstrap.manifests.take());
+            if !matches!(sources, (None, None)) {
+                tracing::warn!(
+                    "this node has left its cluster; ignoring `gitops.repository` and `bootstrap.manifests` until \
+                     `docker swarm init` or `join`"
+                );
+            }
+        }
+        Ok(config)
     }
 
     /// Removes what the node's previous identities have left on the host.
@@ -72,7 +84,7 @@ impl Transitions {
     async fn confirm(&mut self, control: &Control) -> anyhow::Result<()> {
         let data = &self.base.data.dir;
         if let Some(file) = SwarmFile::load(data)?.filter(|it| it.trial.is_some()) {
-            SwarmFile { trial: None, ..file }.save(data)?;
+            SwarmFile { trial: None, has_left: false, ..file }.save(data)?;
         }
         let failure = self.failure.take();
         let Some(request) = self.pending.take() else { return Ok(()) };

@@ -153,6 +153,12 @@ fn a_swarm_survives_failed_joins_crashes_and_a_new_ca() {
     ok(&third, "swarm leave");
     ok(&second, "swarm leave --force");
     ok(&first, "service create --detach --name web --stop-signal KILL busybox sleep 3600");
+    ok(&first, "swarm update --task-history-limit 1");
+    wait_for(&first, "service ls --format {{.Replicas}}", "1/1");
+    ok(&first, "service update --quiet --force --update-monitor 1s web");
+    assert_eq!(ok(&first, "service ps -q web").lines().count(), 1);
+    ok(&first, "swarm update --task-history-limit 5");
+    assert_eq!(ok(&first, "service ps -q web").lines().count(), 2);
     ok(&first, "swarm leave --force");
     assert_eq!(
         (state(&first).as_str(), ok(&first, "service ls -q").as_str()),
@@ -171,14 +177,29 @@ fn a_member_that_smrctl_joined_leaves_for_good_and_keeps_its_volumes() {
     ok(&cluster[1], "exec db touch /data/kept");
     ok(&cluster[1], "node demote n2");
     assert_refused(&cluster[2], "swarm leave", "container `db` is on this node");
+    ok(&cluster[1], "rm -f db");
+    let service = "--name db --constraint node.hostname==n2 --mount src=data,dst=/data";
+    ok(&cluster[1], &format!("service create -d {service} --stop-signal KILL busybox sleep 3600"));
+    wait_for(&cluster[2], "ps --format {{.State}}", "running");
+    assert_refused(&cluster[2], "swarm leave", "has data in a volume on this node");
     ok(&cluster[2], "swarm leave --force");
     assert_eq!(rig[2].docker_cli().args(["ps", "-aq"]).output().unwrap().stdout, b"");
 
-    // Its configuration still says to join.
+    // Its configuration still says to join, and to apply the cluster's definitions.
+    let manifests = cluster[2].dir().join("manifests");
+    fs::create_dir(&manifests).unwrap();
+    let app =
+        "kind: containers\nmeta: {group: shop, name: app}\nspec: {image: busybox, replicas: 0}\n";
+    fs::write(manifests.join("app.yaml"), app).unwrap();
+    let bootstrap = format!("[bootstrap]\nmanifests = \"{}\"\n", manifests.display());
+    cluster[2].reconfigure(|text| format!("{text}\n{bootstrap}")).unwrap();
     cluster.node(2).restart().unwrap();
     assert_eq!(
         (state(&cluster[1]), state(&cluster[2])),
         ("active/true/1".into(), "inactive/false/0".into())
     );
     assert_eq!(ok(&cluster[2], "run --rm -v data:/data busybox ls /data"), "kept");
+    assert_eq!(ok(&cluster[2], "service ls -q"), "");
+    ok(&cluster[2], "swarm init");
+    wait_for(&cluster[2], "service ls --format {{.Name}}", "shop_app");
 }

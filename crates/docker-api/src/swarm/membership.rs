@@ -7,7 +7,8 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::Value;
 use smr_cluster_admin::{ControlExt as _, SwarmRecord};
-use smr_control::{Actor, RelayBody};
+use smr_control::{Actor, RelayBody, keyspace};
+use smr_model::{ReplicaVolumes, VolumeOrigin};
 use smr_pki::JoinToken;
 use smr_swarm_spec::node::{
     cluster::SwarmSpec,
@@ -128,16 +129,26 @@ async fn check_harmless_leave(call: &Call) -> Result<(), Failure> {
              `--force` to ignore this message."
         )));
     }
-    // In Swarm such a container stays with its host. Here it belongs to the cluster.
-    let containers = call.api.containers().await?;
-    match containers.iter().find(|it| it.is_standalone() && it.status.node_id == id) {
-        None => Ok(()),
-        Some(container) => Err(unavailable(format!(
-            "container `{}` is on this node, and what it wrote outside of volumes would be lost; remove it first, \
-             or use `--force`",
-            container.name
-        ))),
+    for container in call.api.containers().await?.iter().filter(|it| it.status.node_id == id) {
+        let name = &container.name;
+        // In Swarm such a container stays with its host. Here it belongs to the cluster.
+        if container.is_standalone() {
+            return Err(unavailable(format!(
+                "container `{name}` is on this node, and what it wrote outside of volumes would be lost; remove it \
+                 first, or use `--force`"
+            )));
+        }
+        let located =
+            call.control().record::<ReplicaVolumes>(&keyspace::location(&container.status.key))?;
+        let volumes = located.map(|(it, _)| it.volumes).unwrap_or_default();
+        if volumes.iter().any(|it| it.node == id && it.kind != VolumeOrigin::Bind) {
+            return Err(unavailable(format!(
+                "`{name}` has data in a volume on this node, and would wait for it or start without it; remove its \
+                 service first, or use `--force` and then `smrctl volume place` or `smrctl volume forget`"
+            )));
+        }
     }
+    Ok(())
 }
 
 fn check_inactive(call: &Call) -> Result<(), Failure> {

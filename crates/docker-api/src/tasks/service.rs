@@ -24,6 +24,7 @@ pub(super) struct ServiceTasks {
     pub(super) service: SwarmObject,
     pub(super) is_job: bool,
     rollout: Option<Rollout>,
+    history_limit: usize,
     statuses: Vec<(ReplicaStatus, Placement)>,
     /// The revision of each status, by replica index and node.
     revisions: BTreeMap<(u32, u64), u64>,
@@ -57,6 +58,7 @@ impl ServiceTasks {
             is_job: spec_of(&object).restart != RestartPolicy::Always
                 && is_job(&current_spec(&object.definition, false)),
             rollout: rollout.map(|(_, it)| it).filter(|it| it.uid == object.uid),
+            history_limit: api.task_history_limit()?,
             statuses: Vec::new(),
             revisions: BTreeMap::new(),
             generations: BTreeMap::new(),
@@ -127,6 +129,7 @@ impl ServiceTasks {
             tasks
                 .into_iter()
                 .skip(usize::from(has_queue && status.state == ReplicaState::DependsChecking))
+                .take(self.history_limit)
         })
     }
 

@@ -11,7 +11,7 @@ use smr_cluster_admin::{ControlExt as _, SwarmRecord};
 use smr_config::Config;
 use smr_control::{Actor, ClusterError, Control, Error, keyspace};
 use smr_docker_api::{MembershipChange, MembershipRequest};
-use smr_docker_spec::resource;
+use smr_docker_spec::{identity::docker_request, resource};
 use smr_model::{Kind, NodeRole, ObjectKey};
 use smr_pki::{Context, JoinToken};
 use smr_swarm_spec::identity::{STACK_LABEL, is_from_client};
@@ -99,8 +99,7 @@ fn check_unused(control: &Control) -> anyhow::Result<()> {
     check_inactive(control)?;
     let found = control.store().list(keyspace::OBJECTS)?.kvs;
     let mut own: Vec<_> = found.iter().filter_map(|kv| keyspace::parse_object(&kv.key)).collect();
-    // Every cluster has this one.
-    own.retain(|key| *key != ObjectKey::new(Kind::Network, CLUSTER_GROUP, CLUSTER));
+    own.retain(|key| !is_built_in(key));
     let examples: Vec<String> =
         own.iter().take(3).map(|key| format!("`{}`", key.short())).collect();
     anyhow::ensure!(
@@ -161,7 +160,10 @@ async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
             // The others refuse a removed node at once, maybe before they have responded. It is then
             // stopped, which drops this future.
             Err(_) if attempts.next().is_some() => tokio::time::sleep(REMOVAL_WAIT).await,
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                let _ = set_role(role).await;
+                return Err(error.into());
+            }
         }
     }
 }
@@ -170,14 +172,18 @@ async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
 /// it: a node that has anything else keeps its state.
 async fn leave_as_last(base: &Config, control: &Control, actor: &Actor) -> anyhow::Result<()> {
     let snapshot = control.objects().await?;
-    let (mut of_swarm, mut has_other) = (Vec::new(), !snapshot.unreadable.is_empty());
+    // A new state has a new CA, which would lock users out.
+    let has_users = !control.admin().users_with_certificates(Timestamp::now())?.is_empty();
+    let (mut of_swarm, mut has_other) = (Vec::new(), has_users || !snapshot.unreadable.is_empty());
     for definition in snapshot.objects.iter().map(|it| &it.definition) {
-        let is_of_stack = definition.kind() == Kind::Network
-            && resource::labels(definition).contains_key(STACK_LABEL);
+        let is_network = definition.kind() == Kind::Network;
+        let is_of_stack = is_network && resource::labels(definition).contains_key(STACK_LABEL);
+        let is_overlay =
+            is_network && docker_request(definition).is_some_and(|it| it["Driver"] == "overlay");
         if is_from_client(definition) || is_of_stack {
             of_swarm.push(definition.key());
         } else {
-            has_other |= !matches!(definition.kind(), Kind::Network | Kind::Volume);
+            has_other |= !is_overlay && !is_built_in(&definition.key());
         }
     }
     if !has_other {
@@ -188,4 +194,9 @@ async fn leave_as_last(base: &Config, control: &Control, actor: &Actor) -> anyho
     }
     control.admin().end_swarm(actor, Timestamp::now()).await?;
     SwarmFile::update(&base.data.dir, &|file| file.addresses = None)
+}
+
+/// Returns whether this is the network that every cluster has.
+fn is_built_in(key: &ObjectKey) -> bool {
+    *key == ObjectKey::new(Kind::Network, CLUSTER_GROUP, CLUSTER)
 }

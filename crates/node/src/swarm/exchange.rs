@@ -42,6 +42,8 @@ const STATE: [&str; 11] = [
 ];
 /// Timeout for removing the containers of a previous identity.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Delay before that is tried again.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Makes the state in `new` the one that the next start uses.
 pub(super) fn commit(data: &Path, new: &Path) -> anyhow::Result<()> {
@@ -62,6 +64,7 @@ pub(super) fn commit_single_node(config: &Config) -> anyhow::Result<()> {
     }
     // Without a record, a node with `cluster.join` in its configuration would join again.
     founder_record(config, config.node.id.unwrap_or(FIRST_NODE)).save(&staging)?;
+    SwarmFile { has_left: true, ..SwarmFile::default() }.save(&staging)?;
     commit(&config.data.dir, &staging)
 }
 
@@ -91,7 +94,7 @@ pub(super) fn complete(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Removes the containers and networks of previous identities, and the overlay. Volumes are kept.
-/// If the engine fails, the next start tries again.
+/// What the engine fails to remove is left to [`clean_up_later`].
 pub(super) async fn clean_up(config: &Config) -> anyhow::Result<()> {
     let data = &config.data.dir;
     let Some(mut file) = SwarmFile::load(data)?.filter(|it| !it.leftovers.is_empty()) else {
@@ -103,14 +106,10 @@ pub(super) async fn clean_up(config: &Config) -> anyhow::Result<()> {
         if Some(&leftover) == own.as_ref() {
             continue;
         }
-        let owner = Owner { cluster: leftover.0.clone(), node: leftover.1.to_string() };
-        let limit = config.docker.request_timeout;
-        let engine = DockerEngine::new(&config.docker.host, owner).with_limits(limit, limit);
-        let removed = tokio::time::timeout(CLEANUP_TIMEOUT, former_membership::remove(&engine));
-        if let Err(error) = removed.await.unwrap_or_else(|timeout| Err(timeout.into())) {
+        if let Err(error) = remove_leftover(config, &leftover).await {
             tracing::error!(
                 error = format!("{error:#}"),
-                "cannot remove the containers of the node's previous cluster; retrying at the next start"
+                "cannot remove the containers of the node's previous cluster, retrying"
             );
             file.leftovers.push(leftover);
         }
@@ -122,6 +121,26 @@ pub(super) async fn clean_up(config: &Config) -> anyhow::Result<()> {
         );
     }
     file.save(data)
+}
+
+/// Retries what [`clean_up`] has left. It does not write the file, which a request may be changing;
+/// the next start finds the work done.
+pub(crate) async fn clean_up_later(config: Config) {
+    let file = SwarmFile::load(&config.data.dir).ok().flatten().unwrap_or_default();
+    for leftover in file.leftovers {
+        while remove_leftover(&config, &leftover).await.is_err() {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+async fn remove_leftover(config: &Config, (cluster, node): &(String, u64)) -> anyhow::Result<()> {
+    let owner = Owner { cluster: cluster.clone(), node: node.to_string() };
+    let limit = config.docker.request_timeout;
+    let engine = DockerEngine::new(&config.docker.host, owner)
+        .with_limits(limit, limit)
+        .with_secrets_beside(&config.docker_api.socket);
+    tokio::time::timeout(CLEANUP_TIMEOUT, former_membership::remove(&engine)).await?.map(drop)
 }
 
 fn move_state(from: &Path, to: &Path) -> anyhow::Result<()> {

@@ -19,6 +19,8 @@ pub(super) struct SwarmFile {
     pub(super) addresses: Option<Addresses>,
     /// What to undo if the node fails to start.
     pub(super) trial: Option<Trial>,
+    /// Whether the node has left a cluster and was not told `init` since.
+    pub(super) has_left: bool,
     /// The subdirectory with the state that this one has replaced.
     pub(super) previous: String,
     /// The cluster and node ids of previous identities whose containers may still exist.
