@@ -137,12 +137,14 @@ async fn node(
         () = signals.received() => return Ok(()),
     };
     let mut owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
+    let starting = serve(&config, record, &store, &transport, &fatal, program, certificate, socket);
     let result = tokio::select! {
-        started = with_extended_start_timeout(serve(&config, record, &store, &transport, &fatal, program, certificate, socket)) => match started {
+        started = with_extended_start_timeout(starting) => match started {
             Ok(mut parts) => {
+                let requests = &mut parts.apis.membership_requests;
                 let outcome = tokio::select! {
                     () = signals.received() => Ok(()),
-                    changed = transitions.serve(&mut parts.apis.membership_requests, &config, &parts.control) => changed,
+                    changed = transitions.serve(requests, &config, &parts.control) => changed,
                     () = program.replaced() => Ok(()),
                     why = stop_reason.wait_for(Option::is_some) => {
                         why.ok().and_then(|why| why.clone()).map_or(Ok(()), |why| Err(why.into()))

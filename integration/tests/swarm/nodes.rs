@@ -88,17 +88,39 @@ fn two_hosts_form_a_swarm_hand_it_over_and_part() {
     assert_refused(first, "swarm leave", "--force");
     assert_refused(first, "swarm leave --force", "cannot run without this manager");
 
+    an_operator_gets_no_token_and_changes_no_node(first);
+
     ok(first, "node promote n2");
     let swarm = cluster_id(first);
     ok(first, "swarm leave --force");
     assert_eq!(state(first), "inactive/false/0");
     assert!(!first.ok(&["node", "ls"]).unwrap().contains("n2"));
     wait_for_nodes(second, "n2/Ready/Leader");
-    assert_eq!((cluster_id(second), state(second).as_str()), (swarm, "active/true/1"));
+    assert_eq!(state(second), "active/true/1");
+    // The last node keeps its state, because a user has a certificate for it.
     ok(second, "swarm leave --force");
-    assert_eq!(state(second), "inactive/false/0");
-    let entries = fs::read_dir(second.data_dir()).unwrap().flatten();
+    assert_eq!((cluster_id(second), state(second).as_str()), (swarm, "inactive/false/0"));
+
+    ok(first, "swarm init --advertise-addr 127.0.0.1");
+    ok(first, "swarm leave --force");
+    let entries = fs::read_dir(first.data_dir()).unwrap().flatten();
     assert_eq!(entries.filter(|it| it.path().join("store/format").exists()).count(), 2);
+}
+
+fn an_operator_gets_no_token_and_changes_no_node(node: &Client) {
+    let script = "smrctl context import --name bob $(smr user create bob --role operator --api localhost:1443)
+                  eval $(smrctl --context bob env); smrctl context switch n1
+                  docker swarm join-token worker
+                  docker node promote n2 2>&1 || docker swarm join-token --rotate worker 2>&1";
+    let bin = node.dir().join("bin");
+    std::os::unix::fs::symlink("/bin/sh", bin.join("sh")).unwrap();
+    let mut shell = node.program("sh");
+    shell.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
+    shell.env("SHELL", "/bin/sh").env("SMR_CONFIG", node.dir().join("smr.toml"));
+    let output = shell.args(["-ec", script]).output().unwrap();
+    let shown = String::from_utf8_lossy(&output.stdout);
+    assert!(shown.contains("docker swarm join --token") && !shown.contains("SWMTKN"), "{output:?}");
+    assert_eq!(shown.matches("is not allowed to POST").count(), 2, "{output:?}");
 }
 
 #[test]
