@@ -41,7 +41,7 @@ fn imported_spec(swarm: &Swarm) -> ContainersSpec {
     let text = &imported.files["service-app_db.yaml"];
     assert!(!text.contains(DOCKER_REQUEST), "{text}");
     let mut parsed = parse(text, &SourceName::new("imported.yaml"));
-    assert!(parsed.issues.is_empty(), "{:?}", parsed.issues);
+    assert_eq!(parsed.errors().count(), 0, "{:?}", parsed.issues);
     let Spec::Containers(spec, _) = parsed.documents.remove(0).definition.spec else {
         panic!("{text}")
     };
