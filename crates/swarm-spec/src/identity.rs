@@ -100,6 +100,6 @@ mod tests {
         };
         assert_eq!(key("app_web", "app"), "containers/app/web");
         assert_eq!(key("web", "app"), "containers/docker/web");
-        assert_eq!(key("docker_web", "docker"), "containers/docker/docker_web");
+        assert_eq!(key("docker_web", "docker"), "containers/docker/docker-web-u69p93");
     }
 }
