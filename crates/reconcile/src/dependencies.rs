@@ -242,6 +242,7 @@ mod tests {
             ("job", 3, false),
             ("job", 4, false),
         ]);
+        world.0.iter_mut().for_each(|peer| peer.status.as_mut().unwrap().generation = 1);
         let last = |world: &World| last_admitted(&ReplicaKey::new("shop", "job", 4), 2, world);
         assert_eq!(last(&world), 2);
         world.0[2].status.as_mut().unwrap().state = ReplicaState::Failed;

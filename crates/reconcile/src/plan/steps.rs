@@ -466,7 +466,9 @@ impl<'a> Planner<'a> {
         if target.rendered.restart_window.is_some_and(|window| ran >= to_signed(window)) {
             self.replica.status.restart_attempts = None;
         }
-        if let Some(limit) = target.rendered.restart_attempts {
+        // Otherwise a few reboots of its host would end a healthy service for good.
+        let is_counted = !self.replica.status.interrupted;
+        if let Some(limit) = target.rendered.restart_attempts.filter(|_| is_counted) {
             let attempts = self.replica.status.restart_attempts.get_or_insert(0);
             if *attempts >= limit {
                 let message =

@@ -38,6 +38,23 @@ fn a_run_as_long_as_the_window_resets_the_attempts() {
 }
 
 #[test]
+fn a_reboot_is_no_restart_attempt() {
+    let mut story = Story::new(Rendered { restart_attempts: Some(1), ..rendered("a") });
+    story.run();
+    for _ in 0..3 {
+        story.die(255);
+        story.replica.memory = PlannerState::default();
+        let main = story.replica.main.clone();
+        story.replica.apply_listed(ContainerSlot::Main, main, false);
+        story.run();
+        story.advance(Duration::from_secs(5));
+        story.run();
+        story.check(ReplicaState::Running);
+    }
+    assert_eq!(story.replica.status.restart_attempts, None);
+}
+
+#[test]
 fn the_last_containers_are_recorded_with_their_causes() {
     let mut story = Story::new(rendered("a"));
     for code in [9, 9, 0, 3] {
