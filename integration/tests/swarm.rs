@@ -10,5 +10,7 @@ mod nodes;
 mod secrets;
 #[path = "swarm/services.rs"]
 mod services;
+#[path = "swarm/story.rs"]
+mod story;
 #[path = "swarm/tasks.rs"]
 mod tasks;
