@@ -115,6 +115,7 @@ fn record_cases_against_real_engines() -> Result<()> {
     Suite::ALL.into_iter().try_for_each(record)
 }
 
+#[expect(clippy::print_stderr, reason = "recording takes minutes, so it reports progress")]
 fn record(suite: Suite) -> Result<()> {
     let (all, mut recording, client) = (case::load(suite)?, Recording::load(suite)?, client()?);
     let changed = || all.iter().filter(|case| recording.get(case).is_none()).collect();
