@@ -10,10 +10,14 @@ use serde_json::{Value, json};
 use smr_control::{DecryptedObject, Error, NetworkState, RelayBody};
 use smr_docker_spec::{
     identity::docker_id,
-    network::{BRIDGE, CLUSTER, NetworkDetails, PREDEFINED, docker_name, to_definition},
+    network::{BRIDGE, CLUSTER, INGRESS, NetworkDetails, PREDEFINED, docker_name, to_definition},
     resource::{flag_filter, until_filter},
 };
-use smr_model::{EngineState, Spec, spec::NetworkRef};
+use smr_model::{
+    EngineState, Kind, Spec, keyspace,
+    spec::{NetworkRef, OVERLAY},
+};
+use smr_swarm_spec::identity::is_from_client;
 
 use crate::{
     DockerApi,
@@ -21,6 +25,7 @@ use crate::{
     ids::{derived_id, random_id},
     reply::{Failure, Reply, empty, json},
     route::{Route, route},
+    swarm_objects::SwarmObject,
 };
 
 pub(crate) const ROUTES: &[Route] = &[
@@ -109,6 +114,7 @@ impl DockerApi {
                 details: NetworkDetails {
                     driver: driver.to_owned(),
                     spans_nodes: stands_for.is_some(),
+                    is_attachable: stands_for.is_some(),
                     is_predefined: true,
                     created: cluster.first().map(|it| it.details.created).unwrap_or_default(),
                     ..NetworkDetails::default()
@@ -117,6 +123,39 @@ impl DockerApi {
             }
         });
         Ok(predefined.chain(others).collect())
+    }
+
+    /// Returns Swarm's `ingress` network, once `docker swarm init` has run. Published ports need no network
+    /// here, so nothing can join it.
+    fn ingress_network(&self, networks: &[Network]) -> Result<Option<Network>, Failure> {
+        let is_initialized = self.control.record::<Value>(keyspace::SWARM)?.is_some();
+        if !is_initialized || networks.iter().any(|it| it.name == INGRESS) {
+            return Ok(None);
+        }
+        Ok(networks.first().map(|bridge| Network {
+            id: derived_id(&format!("{}/{INGRESS}", bridge.id)),
+            name: INGRESS.to_owned(),
+            reference: NetworkRef { name: INGRESS.to_owned(), ..NetworkRef::default() },
+            details: NetworkDetails {
+                driver: OVERLAY.to_owned(),
+                is_attachable: false,
+                ..bridge.details.clone()
+            },
+            object: None,
+        }))
+    }
+
+    /// Like [`find_network`](Self::find_network), and also finds `ingress`.
+    async fn find_listed_network(&self, reference: &str) -> Result<Network, Failure> {
+        match self.find_network(reference).await {
+            Err(missing) if missing.status == StatusCode::NOT_FOUND => {
+                let ingress = self.ingress_network(&self.networks().await?)?;
+                ingress
+                    .filter(|it| reference == INGRESS || it.id.starts_with(reference))
+                    .ok_or(missing)
+            }
+            found => found,
+        }
     }
 
     /// Finds a network by id, name or a unique prefix of its id. `default` and `cluster` are other
@@ -169,6 +208,7 @@ async fn list(call: Call, _: RelayBody) -> Reply {
     }
     call.api.catch_up().await;
     let mut networks = call.api.networks().await?;
+    networks.extend(call.api.ingress_network(&networks)?);
     networks.retain(|it| it.details.matches(&it.id, &it.name, &filters));
     if let Some(wanted) = flag_filter(&filters, "dangling")? {
         let used = call.api.used_networks().await?;
@@ -180,7 +220,7 @@ async fn list(call: Call, _: RelayBody) -> Reply {
 }
 
 async fn inspect(call: Call, _: RelayBody) -> Reply {
-    let network = call.api.find_network(&call.name).await?;
+    let network = call.api.find_listed_network(&call.name).await?;
     let overlay = call.control().network().state()?;
     let mut shown = network.to_json(&overlay, call.control().node_id());
     let subnet_len =
@@ -215,7 +255,8 @@ async fn create(call: Call, body: RelayBody) -> Reply {
     let (definition, warnings) = to_definition(&request, &id, overlay.config.is_some())?;
     let exists = || Failure::conflict(format!("network with name {name} already exists"));
     let networks = call.api.networks().await?;
-    if networks.iter().any(|it| it.name == name || it.reference.name == name) {
+    let ingress = call.api.ingress_network(&networks)?;
+    if networks.iter().chain(&ingress).any(|it| it.name == name || it.reference.name == name) {
         return Err(exists());
     }
     check_capacity(&overlay, &networks)?;
@@ -250,7 +291,7 @@ fn check_capacity(overlay: &NetworkState, networks: &[Network]) -> Result<(), Fa
 }
 
 async fn remove(call: Call, _: RelayBody) -> Reply {
-    let network = call.api.find_network(&call.name).await?;
+    let network = call.api.find_listed_network(&call.name).await?;
     delete(&call, &network).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -272,6 +313,16 @@ async fn delete(call: &Call, network: &Network) -> Result<(), Failure> {
         Err(Error::NoObject { .. }) => Err(Failure::not_found(format!("network {name} not found"))),
         Err(Error::InUse { used }) => {
             let users: Vec<_> = used.into_iter().flat_map(|(_, users)| users).collect();
+            let services = call.api.swarm_objects(Kind::Containers).await?;
+            let is_user = |it: &&SwarmObject| {
+                users.contains(&it.object.key()) && is_from_client(&it.object.definition)
+            };
+            if let Some(service) = services.iter().find(is_user) {
+                return Err(Failure::invalid(format!(
+                    "rpc error: code = FailedPrecondition desc = network {} is in use by service {}",
+                    network.id, service.id
+                )));
+            }
             let mut containers = call.api.containers().await?;
             containers.retain(|it| users.contains(&it.status.key.object()));
             let names: Vec<&str> = containers.iter().map(|it| it.name.as_str()).collect();

@@ -40,6 +40,8 @@ pub struct NetworkDetails {
     pub is_internal: bool,
     /// Whether it connects containers of different nodes.
     pub spans_nodes: bool,
+    /// Whether it is reported as open to containers other than those of services.
+    pub is_attachable: bool,
     /// Whether every engine has it.
     pub is_predefined: bool,
     /// When it was created.
@@ -90,6 +92,11 @@ pub fn to_definition(
         warnings.push("--ipv6 has no effect: the network has IPv4 addresses only".to_owned());
     }
     let mut options = string_map(&request["Options"]);
+    if options.contains_key("encrypted") {
+        warnings.push(
+            "`encrypted` has no effect on one network: the overlay backend `wireguard` encrypts them all".to_owned(),
+        );
+    }
     options.retain(|option, _| option == MTU_OPTION);
     let spec = NetworkSpec {
         driver: if has_overlay { OVERLAY } else { BRIDGE }.to_owned(),
@@ -105,9 +112,13 @@ impl NetworkDetails {
     /// Describes a `network` object. Returns `None` for any other kind.
     pub fn new(definition: &Definition, created: Timestamp) -> Option<Self> {
         let Spec::Network(spec) = &definition.spec else { return None };
+        let mut is_attachable = spec.is_overlay();
         let (driver, options) = match docker_request(definition) {
             Some(request) => {
                 let driver = request["Driver"].as_str().unwrap_or_default();
+                if driver == OVERLAY {
+                    is_attachable = request["Attachable"] == true;
+                }
                 (driver.to_owned(), string_map(&request["Options"]))
             }
             None => (spec.driver.clone(), spec.options.clone()),
@@ -118,14 +129,16 @@ impl NetworkDetails {
             labels: resource::labels(definition),
             is_internal: spec.internal,
             spans_nodes: spec.is_overlay(),
+            is_attachable,
             is_predefined: false,
             created,
         })
     }
 
-    /// Returns `swarm` for a network that spans nodes, otherwise `local`.
+    /// Returns `swarm` for a network that spans nodes, otherwise `local`. Stacks accept only the former,
+    /// so an overlay network has it even in a cluster without an overlay.
     pub fn scope(&self) -> &'static str {
-        if self.spans_nodes { "swarm" } else { "local" }
+        if self.spans_nodes || self.driver == OVERLAY { "swarm" } else { "local" }
     }
 
     /// Returns whether the network passes the filters other than `dangling` and `until`.
@@ -150,7 +163,8 @@ impl NetworkDetails {
         json!({
             "Name": name, "Id": id, "Created": self.created, "Scope": self.scope(), "Driver": self.driver,
             "EnableIPv6": false, "IPAM": { "Driver": "default", "Options": {}, "Config": pools },
-            "Internal": self.is_internal, "Attachable": self.spans_nodes, "Ingress": false,
+            "Internal": self.is_internal, "Attachable": self.is_attachable,
+            "Ingress": self.is_predefined && name == INGRESS,
             "ConfigFrom": { "Network": "" }, "ConfigOnly": false, "Containers": {},
             "Options": self.options, "Labels": self.labels,
         })

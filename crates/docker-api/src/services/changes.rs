@@ -3,7 +3,7 @@
 use http::StatusCode;
 use serde_json::{Value, json};
 use smr_control::{Error, RelayBody};
-use smr_docker_spec::{create::generated_name, images::registry_auth, volume};
+use smr_docker_spec::{InvalidRequest, create::generated_name, images::registry_auth, volume};
 use smr_model::{Definition, Kind, ObjectKey, RolloutState, Spec, docker_names::GROUP};
 use smr_swarm_spec::service;
 use smr_wire::RolloutAction;
@@ -25,7 +25,7 @@ pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
     let _claims = CLAIMS.lock().await;
     call.control().linearizable().await?;
     let mut names = Lookups::all(&call, &id).await?;
-    let mut spec = service::normalize(&request, &names)?;
+    let mut spec = service::normalize(&request, &names).map_err(invalid_argument)?;
     if spec["Name"].as_str().is_none_or(str::is_empty) {
         let seed = random_id()?;
         let mut candidates = (0..8).map(|attempt| generated_name(&seed, attempt));
@@ -37,7 +37,8 @@ pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
         return Err(name_conflict(&format!("service {name} already exists")));
     }
     names.add_image(&call, &spec).await?;
-    let (mut definition, mut warnings) = service::to_definition(&spec, &id, &names)?;
+    let (mut definition, mut warnings) =
+        service::to_definition(&spec, &id, &names).map_err(invalid_argument)?;
     if let Spec::Containers(spec, _) = &mut definition.spec {
         spec.registry_auth = call.service_credentials(&mut warnings).unwrap_or_default();
     }
@@ -51,6 +52,10 @@ pub(super) async fn create(call: Call, body: RelayBody) -> Reply {
         }
         Err(error) => Err(error.into()),
     }
+}
+
+fn invalid_argument(error: InvalidRequest) -> Failure {
+    Failure::invalid(format!("rpc error: code = InvalidArgument desc = {error}"))
 }
 
 fn name_conflict(detail: &str) -> Failure {
@@ -75,20 +80,29 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     let (mut names, mut warnings) = (Lookups::all(&call, &found.id).await?, Vec::new());
     let mut definition = match call.query.text("rollback") {
         "previous" => {
-            let missing =
-                || Failure::invalid(format!("service {} does not have a previous spec", found.id));
+            let missing = || {
+                Failure::invalid(format!(
+                    "rpc error: code = FailedPrecondition desc = service {} does not have a previous spec",
+                    found.id
+                ))
+            };
             let previous = generations.previous.as_ref().ok_or_else(missing)?;
-            service::rolled_back(running, &previous.definition, stored.generation + 1, &names)?
+            service::rolled_back(running, &previous.definition, stored.generation + 1, &names)
+                .map_err(invalid_argument)?
         }
         "" | "none" => {
-            let spec = service::normalize(&request, &names)?;
+            let spec = service::normalize(&request, &names).map_err(invalid_argument)?;
             if let Some(refusal) = service::forbidden_change(running, &spec) {
-                return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, refusal));
+                return Err(Failure::new(
+                    StatusCode::NOT_IMPLEMENTED,
+                    format!("rpc error: code = Unimplemented desc = {refusal}"),
+                ));
             }
             names.add_image(&call, &spec).await?;
             let credentials = call.service_credentials(&mut warnings);
             let (definition, more) =
-                service::updated(running, &spec, &found.id, credentials.as_deref(), &names)?;
+                service::updated(running, &spec, &found.id, credentials.as_deref(), &names)
+                    .map_err(invalid_argument)?;
             warnings.extend(more);
             if smr_swarm_spec::identity::is_from_client(running) {
                 call.create_service_volumes(&spec, &found.id, &definition).await?;

@@ -204,6 +204,9 @@ fn checked(value: &Value, kind: &str, name: &str) -> Result<Value> {
             (value.as_object().is_some_and(|it| it.values().all(is_text)), "an object of strings")
         }
         (_, Value::Array(list)) if kind.starts_with('*') => {
+            if list.contains(&Value::Null) {
+                return invalid(format!("invalid JSON: {name} must not contain null"));
+            }
             return list.iter().map(|item| checked(item, &kind[1..], name)).collect();
         }
         _ if kind.starts_with('*') => (false, "a list"),
