@@ -90,7 +90,7 @@ fn each_field_reaches_the_definition_and_comes_back_as_sent() {
         ),
         ("C.Labels", r#"{"a":"{{.Task.Slot}}","managed":"x"}"#, "/labels/a", r#""{{.Task.Slot}}""#),
         ("C.Hosts", r#"["::1 a b"]"#, "/extraHosts", r#"{"a":"::1","b":"::1"}"#),
-        ("C.StopGracePeriod", "1500000000", "/stopTimeout", r#""1.5s""#),
+        ("C.StopGracePeriod", "1500000000", "/stopTimeout", r#""1s500ms""#),
         ("C.StopGracePeriod", "10000000000", "/stopTimeout", "null"),
         (
             "C.Healthcheck",
