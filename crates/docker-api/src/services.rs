@@ -31,6 +31,10 @@ pub(crate) const ROUTES: &[Route] = &[
     route!(DELETE "/services/{}", Operator, changes::remove),
 ];
 
+/// The annotation of the first change after an automatic rollback: `GENERATION:RESTORED`. Its predecessor in
+/// the history is the failed definition, which a later rollback must not return to.
+const REPLACES: &str = "io.smr.swarm.replaces";
+
 /// The generations of a service that clients see.
 struct Generations {
     rollout: Option<Rollout>,
@@ -60,7 +64,13 @@ impl Generations {
                 && earlier.inputs.turn == stored.inputs.turn
                 && service::is_equivalent(&earlier.definition, &stored.definition);
             if earlier.definition != stored.definition {
-                found.previous = Some(earlier);
+                let note = stored.definition.meta.annotations.get(REPLACES);
+                let restored = note
+                    .and_then(|it| it.strip_prefix(&format!("{}:", generation + 1))?.parse().ok());
+                found.previous = match restored {
+                    Some(restored) => control.object_at(&key, restored).await?,
+                    None => Some(earlier),
+                };
                 break;
             }
         }

@@ -5,15 +5,8 @@ use http::StatusCode;
 use crate::reply::Failure;
 
 /// The first segment of a path, what it is about, and the alternative.
-const FEATURES: &[(&str, &str, &str)] = &[
-    ("plugins", "plugins", "manage them on each node with `docker --context default plugin`"),
-    ("swarm", "Swarm commands", "use `smrctl token create` and `smrctl node`"),
-    ("nodes", "Swarm nodes", "use `smrctl node`"),
-    ("services", "Swarm services", "use `smrctl apply` with a Compose file or a definition"),
-    ("tasks", "Swarm tasks", "use `smrctl ps`"),
-    ("secrets", "Swarm secrets", "use `smrctl apply` with an object of kind `secret`"),
-    ("configs", "Swarm configs", "use `smrctl apply` with an object of kind `resource`"),
-];
+const FEATURES: &[(&str, &str, &str)] =
+    &[("plugins", "plugins", "manage them on each node with `docker --context default plugin`")];
 
 /// Returns whether the paths of an unsupported feature start with this segment.
 pub(crate) fn has_first_segment(segment: &str) -> bool {
@@ -35,7 +28,7 @@ pub(crate) fn refusal(method: &str, path: &str) -> Failure {
     };
     // `docker inspect NAME` asks for every kind of object in turn, and continues only after a 404.
     let is_lookup = method == "GET"
-        && matches!(segments[..], [kind, _, ..] if !["containers", "images", "swarm"].contains(&kind));
+        && matches!(segments[..], [kind, _, ..] if !["containers", "images"].contains(&kind));
     let status = if is_lookup { StatusCode::NOT_FOUND } else { StatusCode::NOT_IMPLEMENTED };
     Failure::new(status, format!("{what} are not supported by the cluster; {instead}"))
 }
@@ -48,9 +41,7 @@ mod tests {
     fn a_lookup_is_not_found_and_anything_else_is_not_implemented() {
         for (method, path, status, text) in [
             ("GET", "/plugins/a/b/json", 404, "--context default plugin"),
-            ("GET", "/services/web", 404, "smrctl apply"),
-            ("GET", "/services", 501, "smrctl apply"),
-            ("POST", "/swarm/init", 501, "smrctl token create"),
+            ("GET", "/plugins", 501, "--context default plugin"),
             ("DELETE", "/containers/web/checkpoints/one", 501, "checkpoint"),
             ("GET", "/images/search", 501, "search"),
             ("GET", "/nothing", 404, "page not found"),

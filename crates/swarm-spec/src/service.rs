@@ -124,12 +124,15 @@ struct Conversion<'a> {
     /// These do not end the conversion: an update may keep what a new service would be refused for,
     /// such as a constraint from a definition file that Swarm's syntax lacks.
     errors: Vec<String>,
+    /// The size of what templates have produced so far.
+    expanded_bytes: usize,
 }
 
 impl<'a> Conversion<'a> {
     fn run(request: &'a Value, id: &'a str, names: &'a dyn Names) -> Result<Self> {
         let (spec, volumes, warnings, errors) = Default::default();
-        let mut this = Self { request, id, names, spec, volumes, warnings, errors };
+        let mut this =
+            Self { request, id, names, spec, volumes, warnings, errors, expanded_bytes: 0 };
         this.check_name();
         this.read_container()?;
         this.read_policies();

@@ -140,6 +140,8 @@ fn an_unhealthy_update_is_rolled_back_and_a_job_runs_again() {
     }
     ok(one, "service update -d --env-add CHECK=: web");
     expect(one, state, "completed[CHECK=:]");
+    ok(one, "service rollback -d web");
+    expect(one, state, "rollback_completed[CHECK=true]");
 
     let jobs =
         || ok(one, "ps -a --filter label=com.docker.swarm.service.name=job --format {{.ID}}");

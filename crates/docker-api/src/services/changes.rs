@@ -9,7 +9,7 @@ use smr_swarm_spec::service;
 use smr_wire::RolloutAction;
 use tokio::sync::Mutex;
 
-use super::{Generations, lookups::Lookups};
+use super::{Generations, REPLACES, lookups::Lookups};
 use crate::{
     call::{Call, read_json},
     ids::{random_id, random_swarm_id},
@@ -119,6 +119,10 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
         && service::is_equivalent(&failed.definition, &definition)
     {
         service::retried(&mut definition, stored.generation + 1);
+    }
+    if let Some(restored) = &generations.restored {
+        let note = format!("{}:{}", stored.generation + 1, restored.generation);
+        definition.meta.annotations.insert(REPLACES.to_owned(), note);
     }
     let is_unchanged = definition == stored.definition;
     match control.apply_at_revision(definition, version, &call.actor).await {

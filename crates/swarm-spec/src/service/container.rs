@@ -134,7 +134,7 @@ impl Conversion<'_> {
     }
 
     fn template(&mut self, what: &str, text: &str) -> Option<Template> {
-        let parsed = Template::parse(text, self.request, self.id);
+        let parsed = Template::parse(text, self.request, self.id, &mut self.expanded_bytes);
         parsed.map_err(|why| self.refuse(format!("invalid template in {what}: {why}"))).ok()
     }
 
@@ -349,7 +349,8 @@ impl Conversion<'_> {
             Some(Permissions { owner: number("UID"), group: number("GID"), permissions: mode });
         let mut mount =
             ResourceMount { mount_point, permissions, raw: true, ..ResourceMount::default() };
-        match self.names.data(kind, id) {
+        // A secret that was created again, as after an import, has another id.
+        match self.names.data(kind, id).or_else(|| self.names.data(kind, name)) {
             Some((object, key)) => {
                 (mount.group, mount.name, mount.key) = (object.group, object.name, key)
             }

@@ -5,8 +5,8 @@ use smr_docker_spec::escape_template;
 
 use super::{shape::mode, text};
 
-/// The maximum length of an expanded text. A template can repeat a long label many times.
-const MAX_EXPANDED_BYTES: usize = 256 << 10;
+/// The maximum size of what all templates of a spec produce. A template can repeat a long label many times.
+const MAX_EXPANDED_BYTES: usize = 1 << 20;
 
 /// A piece of an expanded template.
 #[derive(Debug, Clone)]
@@ -22,10 +22,19 @@ pub(super) struct Template(Vec<Part>);
 
 impl Template {
     /// Expands a text for the service with this spec and id. The error does not quote the text, which
-    /// may be a password.
-    pub(super) fn parse(mut rest: &str, spec: &Value, id: &str) -> Result<Self, &'static str> {
-        let (mut template, mut bytes) = (Self::default(), 0);
+    /// may be a password. `bytes` counts what the templates of the spec have produced.
+    pub(super) fn parse(
+        mut rest: &str,
+        spec: &Value,
+        id: &str,
+        bytes: &mut usize,
+    ) -> Result<Self, &'static str> {
+        const TOO_LONG: &str = "the templates of the service produce more than 1 MiB";
+        let mut template = Self::default();
         while let Some((before, after)) = rest.split_once("{{") {
+            if *bytes > MAX_EXPANDED_BYTES {
+                return Err(TOO_LONG);
+            }
             let (action, after) = after.split_once("}}").ok_or("`{{` is not closed")?;
             let (before, action) =
                 action.strip_prefix("- ").map_or((before, action), |it| (before.trim_end(), it));
@@ -38,11 +47,11 @@ impl Template {
                  text, `index` and `join`",
             )?;
             for part in parts {
-                bytes += if let Part::Text(text) = &part { text.len() } else { 16 };
+                *bytes += if let Part::Text(text) = &part { text.len() } else { 16 };
                 template.push(part);
             }
-            if bytes > MAX_EXPANDED_BYTES {
-                return Err("the result is too long");
+            if *bytes > MAX_EXPANDED_BYTES {
+                return Err(TOO_LONG);
             }
             rest = after;
         }

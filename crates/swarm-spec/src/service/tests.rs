@@ -322,6 +322,33 @@ fn an_update_of_a_definition_file_changes_only_what_the_client_changed() {
 }
 
 #[test]
+fn removing_a_port_of_a_range_drops_no_other_port() {
+    let running: Definition = serde_json::from_value(json!({
+        "kind": "containers", "meta": {"group": "shop", "name": "web"},
+        "spec": {"image": "nginx", "ports": [{"container": "9"}, {"container": "80-81", "host": "90-91"}]},
+    }))
+    .unwrap();
+    let second = current_spec(&running, true)["EndpointSpec"]["Ports"][1].clone();
+    assert!(
+        change(&running, "EndpointSpec.Ports", json!([second])).unwrap_err().0.contains("`ports`")
+    );
+}
+
+#[test]
+fn a_secret_that_was_created_again_is_found_by_name() {
+    let secret = |id| json!([{"File": {"Name": "a"}, "SecretID": id, "SecretName": "known"}]);
+    let running = create(&[("C.Secrets", secret("former"))]);
+    assert_eq!(change(&running, "C.Secrets", secret("known")).unwrap().spec, running.spec);
+}
+
+#[test]
+fn all_templates_of_a_spec_share_one_limit() {
+    let variables = json!(vec!["A={{.Service.Labels.a}}"; 2000]);
+    let spec = spec(&[("Labels.a", "x".repeat(100_000).into()), ("C.Env", variables)]);
+    assert!(to_definition(&spec, "sid", &Cluster).unwrap_err().0.contains("more than 1 MiB"));
+}
+
+#[test]
 fn a_rollback_has_its_own_policy_until_the_next_update() {
     let first = create(&[("RollbackConfig.Parallelism", json!(4))]);
     let second = change(&first, "C.Image", json!("nginx:2")).unwrap();

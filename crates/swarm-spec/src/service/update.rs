@@ -204,7 +204,9 @@ fn merge(
         return Ok(());
     }
     if stored != before && (before.is_array() || after.is_array()) {
-        *stored = merge_list(items(stored), items(before), items(after)).ok_or(name)?.into();
+        *stored = merge_list(items(stored), items(before), items(after), name == "ports")
+            .ok_or(name)?
+            .into();
     } else if stored != before && (before.is_object() || after.is_object()) {
         let mut fields = stored.as_object_mut().map(std::mem::take).unwrap_or_default();
         let added =
@@ -220,7 +222,12 @@ fn merge(
     Ok(())
 }
 
-fn merge_list(stored: &[Value], before: &[Value], after: &[Value]) -> Option<Vec<Value>> {
+fn merge_list(
+    stored: &[Value],
+    before: &[Value],
+    after: &[Value],
+    are_ports: bool,
+) -> Option<Vec<Value>> {
     /// Bounds the time that the searches take.
     const MAX_COMPARISONS: usize = 1 << 22;
     if before.len().max(stored.len()) * before.len().max(after.len()) > MAX_COMPARISONS {
@@ -228,7 +235,11 @@ fn merge_list(stored: &[Value], before: &[Value], after: &[Value]) -> Option<Vec
     }
     let added = || after.iter().filter(|item| !before.contains(item));
     let is_removed = |item: &Value| before.contains(item) && !after.contains(item);
-    if stored.len() != before.len() {
+    // Clients see each port of a range, and none that is not published, so equal lengths prove nothing.
+    let is_same_port = |(full, seen): (&Value, &Value)| {
+        full["container"] == seen["container"] && full["host"] == seen["host"]
+    };
+    if stored.len() != before.len() || (are_ports && !stored.iter().zip(before).all(is_same_port)) {
         // The items do not correspond, so one can be removed only if it is stored as the client saw it.
         let is_exact = before.iter().all(|item| !is_removed(item) || stored.contains(item));
         let kept = stored.iter().filter(|item| !is_removed(item));
