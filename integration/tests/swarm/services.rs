@@ -17,12 +17,12 @@ services:
     environment: {TEXT: "{{.Service.Name}}-((x))"}
     ports: ["80"]
     networks: {front: {aliases: [www]}, back: {}}
-    volumes: ["z:/z", "a:/a"]
+    volumes: ["scratch:/z", "data:/a"]
     deploy: {replicas: 2}
   db: {<<: *common, command: httpd -f, networks: [back]}
   edge: {<<: *common, command: sleep 600, networks: [front]}
 networks: {front: {}, back: {}}
-volumes: {a: {}, z: {driver_opts: {type: tmpfs, device: tmpfs}}}
+volumes: {data: {}, scratch: {driver_opts: {type: tmpfs, device: tmpfs}}}
 "#;
 
 #[track_caller]
@@ -87,7 +87,7 @@ fn a_stack_is_reachable_by_name_and_port_and_left_alone_by_a_second_deploy() {
     };
     let edge = exec("edge");
     for name in ["web", "www", "my_app_web", "tasks.web", "tasks.my_app_web"] {
-        expect(one, &format!("{edge} wget -T 1 -qO- {name}"), "my_app_web-((x))");
+        expect(one, &format!("{edge} timeout 3 wget -qO- {name}"), "my_app_web-((x))");
     }
     let lookup = format!("{edge} ping -c 1 -W 1 db");
     let hidden = one.docker(&lookup.split(' ').collect::<Vec<_>>()).unwrap();
