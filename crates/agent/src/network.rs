@@ -52,7 +52,7 @@ impl NodeNetwork {
     /// Applies the node's network settings to a container spec. They are not part of the
     /// container's digest, so changing them recreates no container.
     pub(crate) fn configure(&self, replica: &ReplicaKey, spec: &mut EngineSpec) {
-        self.leave_default_bridge(spec);
+        self.leave_default_bridge(replica, spec);
         if spec.networks.iter().any(|it| it.network == CLUSTER)
             && matches!(self.cluster, ClusterNetwork::Configured { .. })
         {

@@ -70,7 +70,7 @@ fn with(mut command: Command, arguments: &[&str]) -> Command {
 }
 
 fn run_detached(rig: &Rig, cluster: &Cluster<'_>) -> Result<()> {
-    let run = |command, name| {
+    let run = |command, name, network| {
         with(
             command,
             &[
@@ -78,6 +78,8 @@ fn run_detached(rig: &Rig, cluster: &Cluster<'_>) -> Result<()> {
                 "-d",
                 "--name",
                 name,
+                "--network",
+                network,
                 "-e",
                 ON_FIRST,
                 "--stop-signal",
@@ -88,23 +90,34 @@ fn run_detached(rig: &Rig, cluster: &Cluster<'_>) -> Result<()> {
             ],
         )
     };
+    // A container that finds others by name is on a user-defined network, as the cluster's are.
+    output(&mut with(rig[1].docker_cli(), &["network", "create", "named"]))?;
     let commands = [
-        run(rig[1].docker_cli(), "plain"),
-        run(cluster[1].docker_command(), "local"),
-        run(cluster[2].docker_command(), "remote"),
+        run(rig[1].docker_cli(), "bridged", "bridge"),
+        run(rig[1].docker_cli(), "plain", "named"),
+        run(cluster[1].docker_command(), "local", "bridge"),
+        run(cluster[2].docker_command(), "remote", "bridge"),
     ];
-    let [engine, local, remote] = compare(21, commands, || {
+    let [bridged, engine, local, remote] = compare(21, commands, || {
+        rig[1].docker().remove("bridged")?;
         rig[1].docker().remove("plain")?;
         cluster[1].docker_ok(&["rm", "-f", "local", "remote"]).map(drop)
     })?;
-    let added =
-        |time: Duration| verdict((time.as_secs_f64() - engine.as_secs_f64()) * 1e3, ADDED_LIMIT_MS);
+    let row = |name: &str, time: Duration| {
+        let added = |base: Duration| {
+            verdict((time.as_secs_f64() - base.as_secs_f64()) * 1e3, ADDED_LIMIT_MS)
+        };
+        vec![name.to_owned(), ms(time), added(bridged), added(engine)]
+    };
+    let baseline =
+        |name: &str, time| vec![name.to_owned(), ms(time), "-".to_owned(), "-".to_owned()];
     let rows = [
-        vec!["the engine".to_owned(), ms(engine), "-".to_owned()],
-        vec!["cluster, same node".to_owned(), ms(local), added(local)],
-        vec!["cluster, another node".to_owned(), ms(remote), added(remote)],
+        baseline("the engine, default bridge", bridged),
+        baseline("the engine, user-defined network", engine),
+        row("cluster, same node", local),
+        row("cluster, another node", remote),
     ];
-    table(&["`run -d`", "Median", "Added ms"], &rows);
+    table(&["`run -d`", "Median", "Added ms, to the bridge", "To the user-defined network"], &rows);
     Ok(())
 }
 

@@ -1,17 +1,23 @@
 //! Networks with driver `overlay`, which are isolated and span nodes.
 
+use smr_docker_spec::identity::is_container_key;
 use smr_engine::NetworkRequest;
-use smr_model::{EngineSpec, ObjectKey};
+use smr_model::{EngineSpec, ObjectKey, ReplicaKey};
 
 use super::{BRIDGE, CLUSTER, ClusterNetwork, NodeNetwork};
 use crate::infrastructure::Desired;
 
 impl NodeNetwork {
     /// Keeps a container on an isolated network off the default bridge, where all other containers
-    /// could reach it.
-    pub(super) fn leave_default_bridge(&self, spec: &mut EngineSpec) {
+    /// could reach it. For `docker run`, `cluster` takes the place of that bridge, because a second
+    /// network would slow down every start.
+    pub(super) fn leave_default_bridge(&self, replica: &ReplicaKey, spec: &mut EngineSpec) {
         let is_default = matches!(spec.network_mode.as_str(), "" | "default" | BRIDGE);
-        if let Some(first) = self.primary_network(spec).filter(|_| is_default) {
+        let replaces_bridge = is_container_key(&replica.object())
+            && self.cluster.is_configured()
+            && spec.networks.iter().any(|it| it.network == CLUSTER);
+        let first = self.primary_network(spec).or(replaces_bridge.then_some(CLUSTER));
+        if let Some(first) = first.filter(|_| is_default) {
             spec.network_mode = first.to_owned();
         }
     }
@@ -109,7 +115,7 @@ mod tests {
         let mode = |names: &[&str], mode: &str| {
             let mut spec = listing(names);
             mode.clone_into(&mut spec.network_mode);
-            node(here("10.10.1.0/24")).leave_default_bridge(&mut spec);
+            node(here("10.10.1.0/24")).leave_default_bridge(&ReplicaKey::new("shop", "web", 1), &mut spec);
             spec.network_mode
         };
         assert_eq!(mode(&["back"], ""), "back");
@@ -117,6 +123,15 @@ mod tests {
         assert_eq!(mode(&["back", "cluster"], ""), "cluster");
         assert_eq!(mode(&["inner"], ""), "");
         assert_eq!(mode(&["back"], "host"), "host");
+    }
+
+    #[test]
+    fn only_containers_of_docker_run_are_on_the_cluster_network_alone() {
+        for (group, mode) in [("docker", "cluster"), ("shop", "")] {
+            let mut spec = listing(&["cluster"]);
+            node(here("10.10.1.0/24")).leave_default_bridge(&ReplicaKey::new(group, "c0123456789ab", 1), &mut spec);
+            assert_eq!(spec.network_mode, mode);
+        }
     }
 
     #[test]

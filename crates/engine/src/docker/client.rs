@@ -2,6 +2,7 @@
 //! is restarted or replaced.
 
 use std::{
+    io,
     path::PathBuf,
     sync::{Arc, OnceLock, PoisonError, RwLock},
     time::Duration,
@@ -155,17 +156,21 @@ impl Connection {
     /// those in the pool. A container that is started through one of them is left half started, with
     /// mounts that block its removal.
     pub(super) async fn check_listening(&self, context: &OperationContext) -> Result<(), Error> {
-        let Endpoint::Unix(path) = &self.endpoint else { return Ok(()) };
-        let connect = async {
-            self.activation_guard.check(path)?;
-            UnixStream::connect(path).await
-        };
-        match connect.await {
-            // A full backlog means that the engine is busy.
-            Err(err) if err.kind() != std::io::ErrorKind::WouldBlock => {
-                Err(classify(&self.endpoint, context, ApiError::IOError { err }))
+        let probed = self.probe_socket().await;
+        probed.map_err(|err| classify(&self.endpoint, context, ApiError::IOError { err }))
+    }
+
+    /// Returns a check of whether the engine's Unix socket accepts connections.
+    pub(super) fn probe_socket(&self) -> impl Future<Output = io::Result<()>> + Send + use<> {
+        let (endpoint, guard) = (self.endpoint.clone(), Arc::clone(&self.activation_guard));
+        async move {
+            let Endpoint::Unix(path) = endpoint else { return Ok(()) };
+            guard.check(&path)?;
+            match UnixStream::connect(path).await {
+                // A full backlog means that the engine is busy.
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+                _ => Ok(()),
             }
-            _ => Ok(()),
         }
     }
 
@@ -255,7 +260,7 @@ async fn negotiate(
     // A node that took a cluster for its engine would pass every request on to itself.
     if reported.components.iter().flatten().any(|component| component.name == "smr") {
         let message = "this is the Docker API of a cluster, not an engine; set `docker.host` to the socket of dockerd";
-        return Err(ApiError::IOError { err: std::io::Error::other(message) });
+        return Err(ApiError::IOError { err: io::Error::other(message) });
     }
     let min_version = reported.min_api_version.as_deref().and_then(ApiVersion::parse);
     let offered = reported.api_version.as_deref().and_then(ApiVersion::parse);

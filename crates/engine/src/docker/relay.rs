@@ -2,11 +2,12 @@
 //! upgrades that could not return it to a pool.
 
 use futures_util::{
-    FutureExt as _,
+    FutureExt as _, StreamExt as _,
     future::{Either, select},
+    stream,
 };
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -41,7 +42,11 @@ impl Connection {
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         *request.uri_mut() =
             with_supported_version(target, api.min_version, api.version).parse()?;
-        *request.version_mut() = Version::HTTP_11;
+        // With HTTP/1.1 every log line is a chunk of its own, which costs both sides more than its
+        // bytes. HTTP/1.0 has no chunks.
+        let is_plain =
+            matches!(self.endpoint, Endpoint::Unix(_)) && request.uri().path().ends_with("/logs");
+        *request.version_mut() = if is_plain { Version::HTTP_10 } else { Version::HTTP_11 };
         request.headers_mut().insert(header::HOST, HeaderValue::from_static("docker"));
         request.extensions_mut().clear();
         let stream: Box<dyn Stream> = match &self.endpoint {
@@ -67,7 +72,22 @@ impl Connection {
             return Ok(response.map(|_| RelayBody::default()));
         }
         let merged = |body| MergedBody::new(connection, body).map_err(BoxError::from);
-        Ok(response.map(|body| merged(body).boxed_unsync()))
+        let mut response = response.map(|body| merged(body).boxed_unsync());
+        if is_plain && response.status() == StatusCode::OK {
+            response = response.map(|body| self.failing_if_engine_ends(body));
+        }
+        *response.version_mut() = Version::HTTP_11;
+        Ok(response)
+    }
+
+    /// Returns the same body, with an error at its end if the engine is gone by then. Without chunks,
+    /// a crash looks like the regular end.
+    fn failing_if_engine_ends(&self, body: RelayBody) -> RelayBody {
+        let probe = self.probe_socket();
+        let error = stream::once(probe).filter_map(|result| {
+            std::future::ready(result.err().map(|_| Err("the container engine has stopped".into())))
+        });
+        StreamBody::new(BodyStream::new(body).chain(error)).boxed_unsync()
     }
 }
 
