@@ -48,6 +48,8 @@ pub struct Controller<R: Records> {
     infrastructure_revision: u64,
     /// Counter of changes from actions and events, used to detect a stale container list.
     pub(crate) change_counter: u64,
+    /// The change counter when a replica was last removed.
+    pub(crate) removed_at: u64,
     /// The reason the engine is unavailable. Set until the first list, so that no action is planned
     /// before it.
     pub(crate) engine_down: Option<String>,
@@ -79,6 +81,7 @@ impl<R: Records> Controller<R> {
             cancelled: BTreeSet::new(),
             infrastructure_revision: revision,
             change_counter: 0,
+            removed_at: 0,
             engine_down: Some("the engine has not responded yet".to_owned()),
             was_down: false,
             is_behind: true,
@@ -430,6 +433,7 @@ impl<R: Records> Controller<R> {
     }
 
     fn remove(&mut self, key: &ReplicaKey) {
+        self.removed_at = self.change_counter;
         if let Some(at) = self.state.entries.remove(key).and_then(|entry| entry.wake_at) {
             self.wakeups.remove(&(at, key.clone()));
         }

@@ -102,6 +102,12 @@ impl<R: Records> Controller<R> {
         for container in containers {
             let ListedContainer { replica, part, observed, addresses, images, .. } = container;
             listed.insert((replica, *part));
+            // The list may be older than the removal of this container. A new status for it would
+            // replace the one that has its exit code.
+            if self.removed_at > listed_at && !self.state.entries.contains_key(replica) {
+                is_partial = true;
+                continue;
+            }
             let (entry, _) = self.state.entry(replica, now);
             if let Some(images) = images
                 && entry.set_image(&observed.id, images.clone())

@@ -315,3 +315,26 @@ fn an_unwanted_container_is_removed() {
     node.controller.apply_container_list(node.now, node.controller.change_counter(), &[found]);
     node.check(&["delete", "remove container c1"]);
 }
+
+#[test]
+fn a_list_taken_before_a_removal_does_not_bring_the_replica_back() {
+    let mut node = Node::ready(&definition("1"));
+    node.says();
+    let replica = ReplicaKey::new("g", "old", 1);
+    let list = [ListedContainer {
+        replica: replica.clone(),
+        part: ContainerSlot::Main,
+        observed: container("", EngineState::Exited),
+        addresses: BTreeMap::new(),
+        addresses_v6: BTreeMap::new(),
+        images: None,
+    }];
+    let before = node.controller.change_counter();
+    node.controller.apply_container_list(node.now, before, &list);
+    node.says();
+    let removed = Outcome::Removed(vec!["c1".to_owned()]);
+    node.controller.action_finished(node.now, &replica, ActionKind::Remove, removed);
+    node.check(&["gone"]);
+    node.controller.apply_container_list(node.now, before, &list);
+    node.check(&[]);
+}

@@ -347,6 +347,63 @@ fn streams_end_or_continue_when_a_node_is_lost() {
 }
 
 #[test]
+fn a_run_ends_with_its_exit_code_or_an_error_when_a_node_is_killed() {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    for victim in ["leader", "holder", "asked"] {
+        let leader = cluster.leader(1).unwrap();
+        let (asked, holder) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let constraint = format!("constraint:node==n{holder}");
+        let script = "echo out; until [ -e /end ]; do sleep 0.1; done; exit 7";
+        let run = |node: &Client, name: &str, script: &str| {
+            Background::docker(
+                node,
+                &["run", "--name", name, "-e", &constraint, "busybox", "sh", "-c", script],
+            )
+        };
+        let mut attached = run(&cluster[asked], victim, script);
+        attached.shows("out");
+        // This one is somewhere between its creation and its start.
+        let early = format!("{victim}-early");
+        let mut starting = run(&cluster[asked], &early, "echo once; exit 7");
+        let count = |node: &Client, name: &str| {
+            node.docker_ok(&["ps", "-aq", "--filter", &format!("name=^{name}$")])
+                .unwrap()
+                .lines()
+                .count()
+        };
+        wait("the container to be stored", LIMIT, || {
+            (count(&cluster[leader], &early) == 1).then_some(()).ok_or_else(String::new)
+        })
+        .unwrap();
+        let killed = match victim {
+            "leader" => leader,
+            "holder" => holder,
+            _ => asked,
+        };
+        cluster.node(killed).kill().unwrap();
+        if victim != "leader" {
+            assert!(!matches!(attached.exit_code(), Some(0 | 7)), "{victim}");
+        }
+        cluster.node(killed).restart().unwrap();
+        cluster.wait_ready().unwrap();
+        assert_ne!(starting.exit_code(), Some(0), "{victim}");
+        assert!(count(&cluster[asked], &early) <= 1, "{victim}");
+        let log = cluster[asked].docker_ok(&["logs", &early]).unwrap_or_default();
+        assert!(log.matches("once").count() <= 1, "{victim}: {log}");
+
+        // The container has outlived the node's process.
+        cluster[asked].docker_ok(&["exec", "-d", victim, "touch", "/end"]).unwrap();
+        assert_eq!(cluster[asked].docker_ok(&["wait", victim]).unwrap(), "7");
+        assert_eq!(cluster[asked].docker_ok(&["logs", victim]).unwrap(), "out");
+        if victim == "leader" {
+            assert_eq!(attached.exit_code(), Some(7));
+        }
+    }
+}
+
+#[test]
 fn files_put_before_the_first_start_follow_a_container_or_tie_it_to_its_node() {
     let Some(rig) = Rig::require(3) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();

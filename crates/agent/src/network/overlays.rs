@@ -115,7 +115,8 @@ mod tests {
         let mode = |names: &[&str], mode: &str| {
             let mut spec = listing(names);
             mode.clone_into(&mut spec.network_mode);
-            node(here("10.10.1.0/24")).leave_default_bridge(&ReplicaKey::new("shop", "web", 1), &mut spec);
+            node(here("10.10.1.0/24"))
+                .leave_default_bridge(&ReplicaKey::new("shop", "web", 1), &mut spec);
             spec.network_mode
         };
         assert_eq!(mode(&["back"], ""), "back");
@@ -129,7 +130,8 @@ mod tests {
     fn only_containers_of_docker_run_are_on_the_cluster_network_alone() {
         for (group, mode) in [("docker", "cluster"), ("shop", "")] {
             let mut spec = listing(&["cluster"]);
-            node(here("10.10.1.0/24")).leave_default_bridge(&ReplicaKey::new(group, "c0123456789ab", 1), &mut spec);
+            node(here("10.10.1.0/24"))
+                .leave_default_bridge(&ReplicaKey::new(group, "c0123456789ab", 1), &mut spec);
             assert_eq!(spec.network_mode, mode);
         }
     }

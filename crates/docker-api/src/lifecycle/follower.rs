@@ -89,7 +89,10 @@ impl Follower {
     /// Takes a stored status, which is empty if there is none.
     fn set(&mut self, value: &[u8]) {
         self.is_deleted = value.is_empty() && self.status.is_some();
-        self.status = serde_json::from_slice(value).ok().or(self.status.take());
+        let Ok(mut status) = serde_json::from_slice::<ReplicaStatus>(value) else { return };
+        // The exit code must survive a last status that has no runs.
+        status.run = status.run.or_else(|| self.status.take()?.run);
+        self.status = Some(status);
     }
 
     fn is_unreachable(&self, node: u64) -> bool {
