@@ -216,10 +216,9 @@ fn both_versions_of_compose_build_scale_watch_and_attach() {
         tools.ok(two, "down -v");
 
         let jobs = Project::new(version, &dir.join("jobs"), JOBS);
-        // Compose attaches again only after the restart, so the second run delays its output. The
-        // older version stops following a container that runs again when it inspects the exit.
+        // Compose attaches again only after the restart, so the second run delays its output.
         let output = jobs.ok(one, "up flaky");
-        assert!(version == Version::Older || output.contains("second try"), "{output}");
+        assert!(output.contains("second try"), "{output}");
         let (code, stdout, stderr) = jobs.run(two, "up --exit-code-from last last");
         assert!(code == 7 && stdout.contains("last words"), "{code}: {stdout}\n{stderr}");
         jobs.ok(one, "down");

@@ -30,6 +30,10 @@ const CRASH_LOOP_THRESHOLD: u32 = 6;
 /// The least delay in a crash loop, so that a short `restartDelay` cannot keep the engine busy.
 const MIN_LOOP_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
+/// The least delay for a kept container, as in Docker. Compose stops following a container unless it
+/// sees the state `restarting` after an exit.
+const MIN_KEPT_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// The startup states, in order.
 const STARTUP_STATES: [ReplicaState; 7] = [
     ReplicaState::Created,
@@ -485,6 +489,7 @@ impl<'a> Planner<'a> {
             .rendered
             .restart_delay
             .map_or(backoff, |fixed| fixed.max(backoff.min(MIN_LOOP_DELAY)));
+        let delay = if status.run.is_some() { delay.max(MIN_KEPT_DELAY) } else { delay };
         if !delay.is_zero() {
             status.retry_at = Some(self.now + to_signed(delay));
         }
