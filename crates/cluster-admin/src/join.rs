@@ -119,7 +119,8 @@ impl ClusterAdmin<'_> {
         let members: Vec<Member> = found.kvs.iter().map(parse).collect::<Result<_, _>>()?;
         let compares = vec![prefix_unchanged(keyspace::MEMBERS, found.revision)];
         if let Some(old) = members.iter().find(|member| member.key_id == key_id) {
-            if old.epoch > 0 {
+            let has_started = old.epoch > 0;
+            if has_started {
                 let (id, name) = (old.id, old.name.clone());
                 return Err(ClusterError::AlreadyMember { id, name }.into());
             }

@@ -42,7 +42,7 @@ impl Control {
         let verb = match request {
             RunRequest::Start => "start",
             RunRequest::Restart(_) => "restart",
-            RunRequest::Stop(_) | RunRequest::LastRun => "stop",
+            RunRequest::Stop(_) | RunRequest::NoRestart => "stop",
         };
         for _ in 0..MAX_ATTEMPTS {
             let object = self.require_object(&key).await?;

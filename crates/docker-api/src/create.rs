@@ -1,8 +1,8 @@
 //! `docker create`: schedules a container.
 //!
 //! The object is stored first, and removed again if no node fits or the engine refuses it. Only the
-//! leader's scheduler can decide between concurrent requests for the last room, and a dry run before
-//! it would cost time in proportion to the size of the cluster.
+//! leader's scheduler can decide between concurrent requests for the same free capacity, and a dry
+//! run before it would cost time in proportion to the size of the cluster.
 
 mod lookups;
 mod outcome;
@@ -55,10 +55,10 @@ impl Call {
         let Some(image) = image else { return Err(self.missing_image(request, &id, name).await) };
         request.set_image(&image.reference, &image.config, &image.nodes)?;
         request.spec.registry_auth = self.pull_credentials(&request.image).unwrap_or_default();
-        let home = self.look_up(&mut request, name).await?;
+        let client_node = self.resolve_references(&mut request, name).await?;
         // Refuse what can be refused before volumes are created for it.
         if !request.volumes.is_empty() {
-            request.to_definition(&id, &generated_name(&id, 0), home)?;
+            request.to_definition(&id, &generated_name(&id, 0), client_node)?;
             if let Some(name) = name
                 && let Some(holder) = self.control().object_with_container_name(name)?
             {
@@ -68,7 +68,7 @@ impl Call {
         let mut new_volumes = Vec::new();
         let created = async {
             self.create_volumes(&mut request, &mut new_volumes).await?;
-            self.store(&request, &id, name, home).await?;
+            self.store(&request, &id, name, client_node).await?;
             self.api.wait_until_created(&id).await
         };
         match created.await {
@@ -86,12 +86,12 @@ impl Call {
         request: &ContainerRequest,
         id: &str,
         requested: Option<&str>,
-        home: u64,
+        client_node: u64,
     ) -> Result<(), Failure> {
         let mut attempt = 0;
         loop {
             let name = requested.map_or_else(|| generated_name(id, attempt), str::to_owned);
-            let definition = request.to_definition(id, &name, home)?;
+            let definition = request.to_definition(id, &name, client_node)?;
             attempt += 1;
             match self.control().apply_definitions(vec![definition], None, false, &self.actor).await
             {
@@ -142,8 +142,8 @@ impl Call {
         let image = request.image.clone();
         let planned = async {
             request.set_image(&image, &Value::Null, &[]).ok()?;
-            let home = self.look_up(&mut request, name).await.ok()?;
-            let definition = request.to_definition(id, &generated_name(id, 0), home).ok()?;
+            let client_node = self.resolve_references(&mut request, name).await.ok()?;
+            let definition = request.to_definition(id, &generated_name(id, 0), client_node).ok()?;
             let body = serde_json::to_string(&definition).ok()?;
             let plan = self.control().plan(&body, "request", &self.actor).await.ok()?;
             plan.replicas.into_iter().find(|replica| replica.key == definition.key())?.node_id

@@ -54,7 +54,7 @@ async fn start(call: Call, _: RelayBody) -> Reply {
         return Err(Failure::conflict("cannot start a paused container, try unpause instead"));
     }
     if container.spec().keep_container {
-        return call.start_kept(&container, RunRequest::Start, Duration::ZERO).await;
+        return call.start_same_container(&container, RunRequest::Start, Duration::ZERO).await;
     }
     let (key, mut follower) = (&container.status.key, call.follow(&container)?);
     let name = key.generated_name();
@@ -76,7 +76,7 @@ async fn restart(call: Call, _: RelayBody) -> Reply {
     let container = call.find_for_change().await?;
     let grace = grace(&container, &options);
     if container.spec().keep_container {
-        return call.start_kept(&container, RunRequest::Restart(options), grace).await;
+        return call.start_same_container(&container, RunRequest::Restart(options), grace).await;
     }
     let (before, mut follower) = (&container.status, call.follow(&container)?);
     call.control().restart(&before.key.group, &before.key.generated_name(), &call.actor).await?;
@@ -117,7 +117,7 @@ async fn kill(call: Call, _: RelayBody) -> Reply {
     let mut follower = call.follow(&container)?;
     if spec.keep_container && spec.restart != RestartPolicy::Never && ends_container(signal, spec) {
         // The node must know before the exit, or it would restart the container.
-        call.control().request_run(&before.key, &RunRequest::LastRun, &call.actor).await?;
+        call.control().request_run(&before.key, &RunRequest::NoRestart, &call.actor).await?;
         let knows = |it: &ReplicaStatus| it.run.iter().any(|run| run.is_last);
         let status = follower.until(REPORT_TIMEOUT, &knows).await;
         if status.map_err(|it| it.failure("kill", &container))?.state.is_inactive() {
@@ -202,7 +202,7 @@ impl Call {
         Ok(())
     }
 
-    async fn start_kept(
+    async fn start_same_container(
         &self,
         container: &Container,
         request: RunRequest,

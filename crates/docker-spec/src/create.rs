@@ -185,12 +185,12 @@ impl ContainerRequest {
         Ok(())
     }
 
-    /// Returns the definition. `home` is the node whose paths, devices and loopback address the
+    /// Returns the definition. `client_node` is the node whose paths, devices and loopback address the
     /// request means.
-    pub fn to_definition(&self, id: &str, name: &str, home: u64) -> Result<Definition> {
+    pub fn to_definition(&self, id: &str, name: &str, client_node: u64) -> Result<Definition> {
         let mut spec = self.spec.clone();
         name.clone_into(&mut spec.engine_name);
-        spec.placement = Some(self.final_placement(home));
+        spec.placement = Some(self.final_placement(client_node));
         network::default_hostname(&mut spec, id);
         let annotations = BTreeMap::from([
             (annotations::DOCKER_ID.to_owned(), id.to_owned()),

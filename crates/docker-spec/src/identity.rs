@@ -5,7 +5,7 @@
 //! not by an engine, so that it survives a move to another node.
 
 use serde_json::Value;
-pub use smr_model::docker_names::GROUP;
+pub use smr_model::docker_names::{GROUP, is_container_key};
 use smr_model::{Definition, Kind, ObjectKey, annotations};
 
 /// The number of digits in a short id.
@@ -19,14 +19,6 @@ pub fn short_id(id: &str) -> &str {
 /// Returns the key of the object for a container with this full or short id.
 pub fn container_key(id: &str) -> ObjectKey {
     ObjectKey::new(Kind::Containers, GROUP, format!("c{}", short_id(id)))
-}
-
-/// Returns whether a key has the form of [`container_key`]. A Compose project may have the same group.
-pub fn is_container_key(key: &ObjectKey) -> bool {
-    let digits = key.name.strip_prefix('c').unwrap_or_default();
-    key.group == GROUP
-        && digits.len() == SHORT_ID
-        && digits.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 /// Returns the id of an object that a Docker client created, or `None` for any other object.

@@ -147,7 +147,7 @@ pub fn decide(now: Duration, settings: &Settings, observations: &Observations) -
             (Some(Health::Down) | None, _) => actions.push(Action::Ready { node: observations.me }),
         }
     }
-    if now < observations.leading_since + settings.down_after - head_start(settings) {
+    if now < observations.leading_since + settings.down_after - silence_before_election(settings) {
         return actions;
     }
     for (&node, observation) in
@@ -238,7 +238,7 @@ pub fn responsive_nodes(
 
 /// Returns the silence credited at the start of a term. The election itself implies that a node was
 /// unresponsive for longer than this.
-fn head_start(settings: &Settings) -> Duration {
+fn silence_before_election(settings: &Settings) -> Duration {
     settings.down_after / 5
 }
 
@@ -325,7 +325,10 @@ impl HealthEvaluator<'_> {
     fn silence(&self, observation: &Observation) -> Duration {
         match observation.last_pong.filter(|last_pong| *last_pong >= self.seen.leading_since) {
             Some(last_pong) => self.now.saturating_sub(last_pong),
-            None => self.now.saturating_sub(self.seen.leading_since) + head_start(self.settings),
+            None => {
+                self.now.saturating_sub(self.seen.leading_since)
+                    + silence_before_election(self.settings)
+            }
         }
     }
 

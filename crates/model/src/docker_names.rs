@@ -21,6 +21,13 @@ pub fn object_name(name: &str) -> String {
     if readable(name) == name { name.to_owned() } else { with_hash(name) }
 }
 
+/// Returns whether an object is named like those of `docker run`: `c` and 12 digits of an id. A
+/// Compose project may have the same group.
+pub fn is_container_key(key: &ObjectKey) -> bool {
+    let digits = key.name.strip_prefix('c').unwrap_or_default();
+    key.group == GROUP && digits.len() == 12 && digits.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
 /// Returns the id that Swarm clients know a node by.
 pub fn swarm_node_id(name: &str) -> String {
     swarm_id(&format!("node/{name}"))

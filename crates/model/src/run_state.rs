@@ -20,7 +20,7 @@ pub enum RunIntent {
     #[default]
     Run,
     /// It is not restarted when it exits.
-    LastRun,
+    NoRestart,
     /// It is stopped.
     Stop,
 }
@@ -60,7 +60,7 @@ pub enum RunRequest {
     /// Stop it.
     Stop(StopOptions),
     /// Do not restart it when it exits.
-    LastRun,
+    NoRestart,
 }
 
 /// The runs of a kept container, as its node reports them.
@@ -132,8 +132,8 @@ impl RunState {
             RunRequest::Stop(stop) => {
                 Self { starts: self.starts, intent: RunIntent::Stop, stop: stop.clone() }
             }
-            RunRequest::LastRun if self.intent == RunIntent::Stop => self.clone(),
-            RunRequest::LastRun => Self { intent: RunIntent::LastRun, ..self.clone() },
+            RunRequest::NoRestart if self.intent == RunIntent::Stop => self.clone(),
+            RunRequest::NoRestart => Self { intent: RunIntent::NoRestart, ..self.clone() },
         }
     }
 
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(start(&first, Some(&up)), first);
         assert_eq!(start(&first, Some(&exited)).starts, 2);
         let stopping = first.after(&RunRequest::Stop(StopOptions::default()), true, Some(&up));
-        assert_eq!(stopping.after(&RunRequest::LastRun, true, Some(&up)), stopping);
+        assert_eq!(stopping.after(&RunRequest::NoRestart, true, Some(&up)), stopping);
         assert_eq!(start(&stopping, Some(&up)), RunState { starts: 2, ..RunState::default() });
     }
 

@@ -124,9 +124,8 @@ pub fn garbage<E>(
     let mut of_deleted = Vec::new();
     for kv in read(&RangeQuery::prefix(locations))?.kvs {
         let Some(replica) = keyspace::parse_location(&kv.key) else { continue };
-        // A Compose project may have the same group. Its objects come back under their names.
-        let digits = replica.name.strip_prefix('c').unwrap_or_default();
-        let is_named_by_id = digits.len() == 12 && digits.bytes().all(|it| it.is_ascii_hexdigit());
+        // Other objects may come back under their names.
+        let is_named_by_id = smr_model::docker_names::is_container_key(&replica.object());
         if is_named_by_id && !exists(keyspace::object(&replica.object()))? {
             of_deleted.push(kv);
         }

@@ -175,10 +175,11 @@ pub(crate) fn generation_of_new(
 }
 
 /// Returns whether two generations differ only in the replica count, in what the object's name
-/// resolves to, or in what kept containers change in place, so that the remaining replicas need no update.
+/// resolves to, or in settings that `keepContainer` applies in place, so that the remaining replicas need
+/// no update.
 ///
 /// Each definition is paired with the last generation at which an input other than the definition
-/// changed: a restart of all replicas, or a looked-up object.
+/// changed: a restart of all replicas, or a secret, configuration or resource that it uses.
 #[must_use]
 pub(crate) fn is_equivalent_generation(one: (&Definition, u64), other: (&Definition, u64)) -> bool {
     one.1 == other.1 && (is_scale_only(one.0, other.0) || is_in_place_change(one.0, other.0))

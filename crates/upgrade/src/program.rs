@@ -29,7 +29,7 @@ const DEFAULT_TRIAL_SECONDS: u64 = 120;
 
 /// This node's binary.
 pub struct Program {
-    place: PathBuf,
+    binary_path: PathBuf,
     data_dir: PathBuf,
     sha256: OnceCell<String>,
     restart: watch::Sender<bool>,
@@ -77,7 +77,7 @@ impl Program {
             (None, None) => None,
         };
         Ok(Arc::new(Self {
-            place: binary_file::current_binary_path()
+            binary_path: binary_file::current_binary_path()
                 .context("cannot find the node's own binary")?,
             data_dir: data.to_owned(),
             sha256: OnceCell::new(),
@@ -110,8 +110,8 @@ impl Program {
             .flatten()
             .filter(|marker| marker.undone.is_none());
         let marker = marker.map(|_| TrialMarker::path(&self.data_dir));
-        let error = trial::exec(&self.place, marker.as_deref());
-        anyhow::Error::new(error).context(format!("cannot run `{}`", self.place.display()))
+        let error = trial::exec(&self.binary_path, marker.as_deref());
+        anyhow::Error::new(error).context(format!("cannot run `{}`", self.binary_path.display()))
     }
 
     /// Returns information about the running binary.
@@ -131,9 +131,9 @@ impl Program {
             node: node.to_owned(),
             version: program_version().to_owned(),
             machine: std::env::consts::ARCH.to_owned(),
-            path: self.place.display().to_string(),
+            path: self.binary_path.display().to_string(),
             sha256: sha256.await?.clone(),
-            refused: binary_file::replacement_blocker(&self.place),
+            refused: binary_file::replacement_blocker(&self.binary_path),
             note: is_contained.then(|| {
                 "the node runs in a container: the upgrade lasts only until the container is recreated from its image"
                     .to_owned()
@@ -175,7 +175,7 @@ impl Program {
             return Err(refused(Code::Conflict, message)
                 .hint("wait until the client that started it confirms it, or the node rolls back automatically"));
         }
-        let new = binary_file::with_suffix(&self.place, ".new");
+        let new = binary_file::with_suffix(&self.binary_path, ".new");
         let received = self.receive(&new, query, body).await;
         let installed = match received {
             Ok(version) => self.install(&new, query, version, confirm),
@@ -185,7 +185,7 @@ impl Program {
             let _ = std::fs::remove_file(&new);
         }
         let version = installed?;
-        tracing::info!(%version, program = %self.place.display(), "installed a new binary, pending confirmation");
+        tracing::info!(%version, program = %self.binary_path.display(), "installed a new binary, pending confirmation");
         self.restart.send_replace(true);
         let previous = Some(program_version().to_owned());
         let sha256 = query.sha256.to_ascii_lowercase();
@@ -233,8 +233,8 @@ impl Program {
         if !has_header {
             return Err(invalid("it is too short".to_owned()));
         }
-        binary_file::check_machine(&head, &self.place).map_err(invalid)?;
-        binary_file::copy_permissions(new, &self.place).map_err(failed)?;
+        binary_file::check_machine(&head, &self.binary_path).map_err(invalid)?;
+        binary_file::copy_permissions(new, &self.binary_path).map_err(failed)?;
         binary_file::version(new).await.map_err(invalid)
     }
 
@@ -247,9 +247,9 @@ impl Program {
         confirm: u64,
     ) -> Result<String, ApiError> {
         let failed = |error: std::io::Error| internal("cannot replace the binary", error);
-        let previous = binary_file::with_suffix(&self.place, ".before");
+        let previous = binary_file::with_suffix(&self.binary_path, ".before");
         let marker = TrialMarker {
-            program: self.place.clone(),
+            program: self.binary_path.clone(),
             former: previous.clone(),
             sha256: query.sha256.to_ascii_lowercase(),
             from: program_version().to_owned(),
@@ -260,7 +260,7 @@ impl Program {
         marker
             .save(&self.data_dir)
             .map_err(|error| internal("cannot record the pending upgrade", format!("{error:#}")))?;
-        binary_file::replace(new, &self.place, &previous).map_err(|error| {
+        binary_file::replace(new, &self.binary_path, &previous).map_err(|error| {
             let _ = TrialMarker::remove(&self.data_dir);
             failed(error)
         })?;

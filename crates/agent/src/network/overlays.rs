@@ -1,8 +1,7 @@
 //! Networks with driver `overlay`, which are isolated and span nodes.
 
-use smr_docker_spec::identity::is_container_key;
 use smr_engine::NetworkRequest;
-use smr_model::{EngineSpec, ObjectKey, ReplicaKey};
+use smr_model::{EngineSpec, ObjectKey, ReplicaKey, docker_names::is_container_key};
 
 use super::{BRIDGE, CLUSTER, ClusterNetwork, NodeNetwork};
 use crate::infrastructure::Desired;

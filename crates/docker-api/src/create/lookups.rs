@@ -21,7 +21,7 @@ fn optional<T>(found: Result<T, Failure>) -> Result<Option<T>, Failure> {
 
 impl Call {
     /// Completes the request, and returns the node whose host paths it means. Changes nothing.
-    pub(super) async fn look_up(
+    pub(super) async fn resolve_references(
         &self,
         request: &mut ContainerRequest,
         name: Option<&str>,

@@ -213,7 +213,7 @@ impl ContainerRequest {
         self.spec.labels.get(COMPOSE_PROJECT).map(String::as_str)
     }
 
-    pub(super) fn final_placement(&self, home: u64) -> Placement {
+    pub(super) fn final_placement(&self, client_node: u64) -> Placement {
         let (spec, mut placement) = (&self.spec, self.placement.clone());
         // The limits in a Compose file often add up to more than a machine has, and Docker runs it.
         placement.reserve_limits = self.compose_project().is_none();
@@ -228,20 +228,20 @@ impl ContainerRequest {
         let bound = smr_model::ports(spec).unwrap_or_default().into_iter();
         let mut bound = bound.filter_map(|port| port.host_ip.parse::<IpAddr>().ok());
         let address = bound.find(|address| !address.is_unspecified());
-        let needs_home = host_paths(spec).next().is_some()
+        let needs_client_node = host_paths(spec).next().is_some()
             || !spec.devices.is_empty()
             || spec.engine.host_config.contains_key("DeviceRequests");
         if self.has_required_node {
             return placement;
         }
         match address {
-            _ if needs_home => placement.constraints.push(format!("node.id=={home}")),
+            _ if needs_client_node => placement.constraints.push(format!("node.id=={client_node}")),
             // A preference, because a node does not report all its addresses.
             Some(address) if !address.is_loopback() => {
                 placement.constraints.push(format!("node.ip==~{address}"));
             }
             // A preference, because the container may have to run where its volumes are.
-            Some(_) => placement.constraints.push(format!("node.id==~{home}")),
+            Some(_) => placement.constraints.push(format!("node.id==~{client_node}")),
             None => {}
         }
         placement

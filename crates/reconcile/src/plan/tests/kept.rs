@@ -186,7 +186,7 @@ fn restart_attempts_are_counted_from_the_last_request() {
 #[test]
 fn a_killed_container_is_not_restarted() {
     let mut story = started(RestartPolicy::Always);
-    story.request(&RunRequest::LastRun);
+    story.request(&RunRequest::NoRestart);
     assert_eq!(story.actions(), []);
     assert!(story.runs_status().is_last);
     story.die(137);
@@ -249,7 +249,7 @@ enum Shock {
 }
 
 fn shocks() -> impl Strategy<Value = Vec<Shock>> {
-    let requests = vec![RunRequest::Start, RESTART, STOP, RunRequest::LastRun];
+    let requests = vec![RunRequest::Start, RESTART, STOP, RunRequest::NoRestart];
     let shock = prop_oneof![
         4 => proptest::sample::select(requests).prop_map(Shock::Request),
         3 => (0..2i64).prop_map(Shock::Exit),
