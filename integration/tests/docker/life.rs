@@ -134,10 +134,12 @@ fn the_container_is_kept(client: &Client, rig: &Rig) {
     ok(client, "start db");
     ok(client, "update --pids-limit 50 --restart no db");
     ok(client, "network create back");
-    for (command, addresses) in [("connect --alias sql", 4), ("disconnect", 3)] {
+    for (command, addresses, route) in
+        [("connect --alias sql", 3, "/16 via"), ("disconnect", 2, "default via 10.10.")]
+    {
         ok(client, &format!("network {command} back db"));
         assert_eq!(ok(client, "exec db ip -o -4 address").lines().count(), addresses);
-        assert!(ok(client, "exec db ip route").contains("/16 via"), "the route to other nodes");
+        assert!(ok(client, "exec db ip route").contains(route), "the route to other nodes");
     }
     fails(client, "update --cpuset-cpus 4000 db", 1, "Cannot update container");
     assert_eq!(inspect(client, "db", "HostConfig.CpusetCpus"), "");
