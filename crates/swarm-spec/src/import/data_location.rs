@@ -34,6 +34,12 @@ pub(super) fn keep_with_data(
     with_options: &[RequestedVolume],
     slots: &BTreeMap<u64, String>,
 ) -> Result<Vec<String>, InvalidRequest> {
+    let sources = || spec.volumes.iter().flat_map(|mount| [&mount.name, &mount.host_path]);
+    if let Some(source) = sources().find(|source| source.contains(".nodeId")) {
+        return Err(InvalidRequest(format!(
+            "volume `{source}` is named after node ids, which change; use {{{{.Node.Hostname}}}} and copy the data"
+        )));
+    }
     if spec.is_global() {
         return Ok(Vec::new());
     }
@@ -43,6 +49,8 @@ pub(super) fn keep_with_data(
     let is_distributed = count > 1 && nodes.len() > 1;
     let (mut notes, mut has_slot_volumes, mut has_node_volumes) = (Vec::new(), false, false);
     let mut needs_constraint = false;
+    // Data of one slot that the leader cannot search for.
+    let mut has_unfindable_slots = false;
     for mount in &mut spec.volumes {
         let name = mount.name.clone();
         let is_per_slot = name.contains(".index");
@@ -52,11 +60,15 @@ pub(super) fn keep_with_data(
             .iter()
             .find(|it| it.name == name || (is_per_slot && it.name.starts_with(prefix)));
         match (mount.kind, options) {
-            (VolumeType::Bind, _) => needs_constraint |= !mount.read_only,
+            (VolumeType::Bind, _) => {
+                needs_constraint |= !mount.read_only;
+                has_unfindable_slots |= mount.host_path.contains(".index");
+            }
             (VolumeType::Tmpfs | VolumeType::Files, _) => {}
             (_, Some(it)) if !is_on_one_node(&it.driver, &it.options) => {}
             (_, Some(it)) if is_directory(&it.options) => {
                 needs_constraint = true;
+                has_unfindable_slots |= is_per_slot;
                 notes.push(format!(
                     "volume `{name}` is a host directory; apply the service on the node that has it"
                 ));
@@ -64,13 +76,8 @@ pub(super) fn keep_with_data(
             // Each task has had a new one.
             _ if name.contains(".taskId") => {}
             _ if name.contains("(( .node") => {
-                needs_constraint = true;
-                if name.contains(".nodeId") {
-                    return Err(InvalidRequest(format!(
-                        "volume `{name}` is named after node ids, which change; \
-                         use {{{{.Node.Hostname}}}} and copy the data"
-                    )));
-                }
+                (needs_constraint, has_unfindable_slots) =
+                    (true, has_unfindable_slots || is_per_slot);
             }
             _ if is_per_slot => {
                 (mount.external, has_slot_volumes) = (true, true);
@@ -92,6 +99,13 @@ pub(super) fn keep_with_data(
             }
         }
     }
+    if is_distributed && has_unfindable_slots {
+        return Err(InvalidRequest(
+            "each slot has data on its node that cannot be searched for, so its replicas could start on the wrong \
+             nodes; define one object for each slot"
+                .to_owned(),
+        ));
+    }
     if has_node_volumes && has_slot_volumes {
         return Err(InvalidRequest(
             "it has volumes for each slot and volumes for each node, so its replicas could start on the wrong nodes; \
@@ -110,6 +124,15 @@ pub(super) fn keep_with_data(
         // With `spread`, every one of these nodes gets a replica, which uses that node's volume.
         if has_node_volumes {
             placement.strategy = None;
+            // While a node is absent, its replicas must wait instead of using another node's volume.
+            let on_node = |node: &&str| slots.values().filter(|it| it == node).count();
+            let most = nodes
+                .iter()
+                .map(on_node)
+                .max()
+                .unwrap_or(1)
+                .max((count as usize).div_ceil(nodes.len()));
+            placement.max_per_node = placement.max_per_node.or(u32::try_from(most).ok());
             spec.spread = Some(Spread { spread: SpreadKind::Uniform, agents: Vec::new() });
         }
     }
