@@ -416,7 +416,7 @@ impl Controller {
                 available_since: assignment.node.map_or(self.loaded_at, |node| {
                     self.nodes.available_since(node).max(self.loaded_at)
                 }),
-                status: status.map(|observed| observed.rollout.clone()),
+                status: status.map(|observed| observed.for_rollout(&current.definition)),
             };
             (*index, replica)
         };

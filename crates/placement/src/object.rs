@@ -124,6 +124,8 @@ pub(crate) struct ObservedStatus {
     pub(crate) is_idle: bool,
     is_at_rest: bool,
     is_kept: bool,
+    /// The error, if the engine has refused the container or its image.
+    refusal: Option<String>,
 }
 
 impl Object {
@@ -221,11 +223,14 @@ impl Object {
         assigned.filter(has_match).or_else(|| statuses.keys().copied().find(has_match))
     }
 
-    /// Returns what a replica reserves if it keeps a stopped container on this node. As in Docker,
-    /// such a container must not prevent others from running.
+    /// Returns what a replica reserves if it keeps a stopped container on this node, or has finished
+    /// its part of a job with `maxConcurrent`. Neither must prevent others from running.
     pub(crate) fn idle_request(&self, index: u32, node: u64) -> Option<Request> {
-        let Spec::Containers(spec, _) = &self.current()?.definition.spec else { return None };
-        let is_idle = spec.keep_container && self.statuses.get(&index)?.get(&node)?.is_idle;
+        let current = self.current()?;
+        let Spec::Containers(spec, _) = &current.definition.spec else { return None };
+        let status = self.statuses.get(&index)?.get(&node)?;
+        let is_finished_part = spec.max_concurrent.is_some() && status.is_at_rest;
+        let is_idle = status.is_idle && (spec.keep_container || is_finished_part);
         is_idle.then(|| Request::from_spec(spec).into_idle())
     }
 
@@ -340,6 +345,13 @@ impl ObservedStatus {
         let has_container = status.engine_state.is_some() || !status.container_id.is_empty();
         let has_ended = status.exit_code.is_some() || status.state == ReplicaState::Failed;
         let is_idle = status.state.is_inactive() && has_ended;
+        let refusal = status.reason.as_ref().filter(|reason| {
+            state == ReplicaState::DaemonFailure
+                && matches!(
+                    reason.code.as_str(),
+                    "EngineRefused" | "ImagePullFailed" | "ImageMissing"
+                )
+        });
         Self {
             rollout,
             entered: status.since,
@@ -347,6 +359,17 @@ impl ObservedStatus {
             is_idle,
             is_at_rest: status.is_at_rest(),
             is_kept: status.run.is_some(),
+            refusal: refusal.map(|reason| reason.message.clone()),
+        }
+    }
+
+    /// Returns the status that a rollout of `definition` judges. Other rollouts give a refused
+    /// container time to be retried, but Swarm clients expect their update to fail at once.
+    pub(crate) fn for_rollout(&self, definition: &Definition) -> RolloutReplicaStatus {
+        let is_service = definition.meta.annotations.contains_key(smr_model::annotations::SWARM_ID);
+        match self.refusal.clone().filter(|_| is_service) {
+            None => self.rollout.clone(),
+            reason => RolloutReplicaStatus { state: ReplicaState::Failed, reason, ..self.rollout },
         }
     }
 

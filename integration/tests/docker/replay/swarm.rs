@@ -11,7 +11,6 @@ use super::{
 };
 
 #[test]
-#[ignore = "the cluster does not serve all Swarm routes yet"]
 fn recorded_swarm_cases_give_the_same_results_on_a_cluster() -> Result<()> {
     // The recorded swarms have one node, and lists of nodes and global services show that.
     let Some(rig) = Rig::require_on(&[DockerVersion::V28]) else { return Ok(()) };
