@@ -140,6 +140,7 @@ declare namespace Api {
     voters: Array<number>;
   }
   type Code = "bad_request" | "unauthenticated" | "forbidden" | "not_found" | "method_not_allowed" | "conflict" | "compacted" | "too_large" | "invalid" | "internal" | "unavailable" | "no_quorum" | "no_leader" | "engine_unavailable" | "timeout" | "outcome_unknown";
+  type ContainerEnd = "stopped" | "completed" | "failed" | "rejected";
   interface ContainerFacts {
     finishedAt?: string | null;
     health?: string;
@@ -640,6 +641,15 @@ declare namespace Api {
     name: string;
     value: string;
   }
+  interface PastContainer {
+    containerId?: string;
+    end?: ContainerEnd;
+    endedAt?: string;
+    exitCode?: number | null;
+    generation?: number;
+    message?: string;
+    number?: number;
+  }
   interface PlacedReplica {
     name: string;
     node?: string;
@@ -735,6 +745,7 @@ declare namespace Api {
     node: string;
     nodeDown?: boolean;
     nodeId: number;
+    past?: Array<PastContainer>;
     ports?: Array<PortMapping>;
     quickDeaths?: number;
     ready: boolean;
