@@ -253,7 +253,7 @@ impl Service for NodeService {
     async fn raft(&self, _: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError> {
         if !self.transport.allows(rpc.kind) {
             let text = format!(
-                "node `{}` does not vote until other members recognize it",
+                "node `{}` cannot vote until enough members accept its registration",
                 self.peers.id()
             );
             return Err(ServiceError(text));

@@ -63,7 +63,7 @@ impl Transport for DeferredTransport {
         match self.peers.get() {
             None => unsent("this node is still starting"),
             Some(_) if !self.allows(rpc.kind) => {
-                unsent("this node does not vote until other members recognize it")
+                unsent("this node cannot vote until enough members accept its registration")
             }
             Some(peers) => peers.call(target, rpc),
         }

@@ -106,7 +106,8 @@ pub(crate) struct CurrentGeneration {
 pub(crate) struct PreviousGeneration {
     pub(crate) definition: Definition,
     pub(crate) request: Request,
-    /// Whether it differs from the current one in the number of replicas at most.
+    /// Whether it has the same inputs as the current generation, and differs only in the replica
+    /// count or by an in-place change.
     pub(crate) is_equivalent: bool,
     /// Whether its definition and home node equal the current ones, so that only other inputs
     /// differ.

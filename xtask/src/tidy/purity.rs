@@ -72,6 +72,8 @@ fn crate_problems(root: &Path, folder: &Path) -> Vec<String> {
 }
 
 fn effects(code: &str) -> Vec<(&'static str, &'static str)> {
+    // These are fixed at compile time.
+    let code = &code.replace("std::env::consts::", "");
     let product = scrub::without_test_modules(code);
     WORDS.iter().filter(|(word, _)| product.contains(word)).copied().collect()
 }

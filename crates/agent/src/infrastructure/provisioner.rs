@@ -169,7 +169,7 @@ impl Provisioner<'_> {
                 ),
                 None => {
                     format!(
-                        "network `{name}` already exists and was not created by smr; rename or remove it"
+                        "network `{name}` already exists and was not created by smr; remove it with `docker network rm`"
                     )
                 }
             };

@@ -80,8 +80,8 @@ impl Connection {
         Ok(response)
     }
 
-    /// Returns the same body, with an error at its end if the engine is gone by then. Without chunks,
-    /// a crash looks like the regular end.
+    /// Appends an error if the engine is unreachable when the body ends. Without chunked encoding, an
+    /// engine crash is indistinguishable from the normal end of the stream.
     fn failing_if_engine_ends(&self, body: RelayBody) -> RelayBody {
         let probe = self.probe_socket();
         let error = stream::once(probe).filter_map(|result| {

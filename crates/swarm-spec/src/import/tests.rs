@@ -1,3 +1,5 @@
+//! Tests of the import from a Swarm.
+
 use serde_json::json;
 use smr_model::{SourceName, parse, spec::ContainersSpec};
 

@@ -42,9 +42,9 @@ impl Names for NoLookups<'_> {
     }
 }
 
-/// Returns the spec of any generation of a `containers` object: the one that a client sent, with what
-/// `smrctl` has changed since, or one that is made from the definition. Unless `reveal` is set, the values
-/// that may be passwords are masked.
+/// Returns the service spec for a generation of a `containers` object. Uses the spec that a client sent,
+/// updated with later `smrctl` changes; if there is none, derives it from the definition. Masks possible
+/// passwords unless `reveal` is set.
 pub fn current_spec(definition: &Definition, reveal: bool) -> Value {
     let definition = &*without_rollback(definition);
     let Some(stored) = containers(definition) else { return Value::Null };

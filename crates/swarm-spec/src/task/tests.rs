@@ -1,3 +1,5 @@
+//! Tests of the conversion of replicas to tasks.
+
 use serde_json::{Value, json};
 use smr_model::{PublishedPort, Reason, ReplicaKey};
 
