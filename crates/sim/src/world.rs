@@ -249,8 +249,19 @@ impl World {
                     cx.fail(Check::ForeignUntouched, why);
                 }
             }
+            let started = match &job.what {
+                EngineOp::Start(id) => Some(id),
+                // The engine skips a resume that an earlier attempt has carried out.
+                EngineOp::Resume(id, last_start) => Some(id).filter(|id| {
+                    node.engine
+                        .containers
+                        .get(*id)
+                        .is_some_and(|it| it.observed.started_at == *last_start)
+                }),
+                _ => None,
+            };
             let outcome = node.engine.execute(clock, key, &job.what, cx.random);
-            if let EngineOp::Start(id) = &job.what
+            if let Some(id) = started
                 && let Some(container) = node.engine.containers.get(id)
                 && container.observed.is_running()
             {
