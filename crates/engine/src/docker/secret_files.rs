@@ -54,7 +54,7 @@ pub(super) fn path(dir: &Path, index: usize) -> PathBuf {
     dir.join(index.to_string())
 }
 
-/// Returns the file that exists from before a secret is rewritten until its signal was sent, so that
+/// Returns the path of the marker for a pending signal. It is created before a secret is rewritten, so that
 /// the signal is not lost if smr exits in between.
 fn signal_marker(dir: &Path, index: usize) -> PathBuf {
     dir.join(format!("{index}.signal"))

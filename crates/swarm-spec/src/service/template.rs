@@ -10,7 +10,7 @@ const MAX_EXPANDED_BYTES: usize = 1 << 20;
 
 /// A piece of an expanded template.
 #[derive(Debug, Clone)]
-enum Part {
+enum Segment {
     Text(String),
     /// A variable of definitions, which differs between replicas.
     Variable(&'static str),
@@ -18,7 +18,7 @@ enum Part {
 
 /// A text whose references to the service are replaced.
 #[derive(Debug, Default)]
-pub(super) struct Template(Vec<Part>);
+pub(super) struct Template(Vec<Segment>);
 
 impl Template {
     /// Expands a text for the service with this spec and id. The error does not quote the text, which
@@ -40,14 +40,14 @@ impl Template {
                 action.strip_prefix("- ").map_or((before, action), |it| (before.trim_end(), it));
             let (action, after) =
                 action.strip_suffix(" -").map_or((action, after), |it| (it, after.trim_start()));
-            template.push(Part::Text(before.to_owned()));
+            template.push(Segment::Text(before.to_owned()));
             let parts = evaluate(action, spec, id).ok_or(
                 "templates can have .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, \
                  .Node.Platform.OS, .Node.Platform.Architecture, .Task.ID, .Task.Name, .Task.Slot, quoted \
                  text, `index` and `join`",
             )?;
             for part in parts {
-                *bytes += if let Part::Text(text) = &part { text.len() } else { 16 };
+                *bytes += if let Segment::Text(text) = &part { text.len() } else { 16 };
                 template.push(part);
             }
             if *bytes > MAX_EXPANDED_BYTES {
@@ -55,13 +55,13 @@ impl Template {
             }
             rest = after;
         }
-        template.push(Part::Text(rest.to_owned()));
+        template.push(Segment::Text(rest.to_owned()));
         Ok(template)
     }
 
-    fn push(&mut self, part: Part) {
+    fn push(&mut self, part: Segment) {
         match (self.0.last_mut(), part) {
-            (Some(Part::Text(last)), Part::Text(text)) => last.push_str(&text),
+            (Some(Segment::Text(last)), Segment::Text(text)) => last.push_str(&text),
             (_, part) => self.0.push(part),
         }
     }
@@ -71,11 +71,11 @@ impl Template {
         let mut field = String::new();
         for (index, part) in self.0.iter().enumerate() {
             match part {
-                Part::Variable(name) => field.push_str(&format!("(( .{name} ))")),
-                Part::Text(text) if index + 1 == self.0.len() => {
+                Segment::Variable(name) => field.push_str(&format!("(( .{name} ))")),
+                Segment::Text(text) if index + 1 == self.0.len() => {
                     field.push_str(&escape_template(text))
                 }
-                Part::Text(text) => {
+                Segment::Text(text) => {
                     // These characters would change the meaning of the `((` that follows.
                     let (plain, end) = text.split_at(text.trim_end_matches(['(', '$']).len());
                     field.push_str(&escape_template(plain));
@@ -90,15 +90,15 @@ impl Template {
 
     /// Returns the plain text, unless it depends on more than the given slot.
     pub(super) fn to_text(&self, slot: Option<u64>) -> Option<String> {
-        let plain = |part: &Part| match part {
-            Part::Text(text) => Some(text.clone()),
-            Part::Variable(name) => slot.filter(|_| *name == "index").map(|it| it.to_string()),
+        let plain = |part: &Segment| match part {
+            Segment::Text(text) => Some(text.clone()),
+            Segment::Variable(name) => slot.filter(|_| *name == "index").map(|it| it.to_string()),
         };
         self.0.iter().map(plain).collect()
     }
 }
 
-fn evaluate(action: &str, spec: &Value, id: &str) -> Option<Vec<Part>> {
+fn evaluate(action: &str, spec: &Value, id: &str) -> Option<Vec<Segment>> {
     /// Bounds the result of a `join`.
     const MAX_WORDS: usize = 32;
     let (mut words, mut rest) = (Vec::new(), action.trim());
@@ -115,34 +115,40 @@ fn evaluate(action: &str, spec: &Value, id: &str) -> Option<Vec<Part>> {
         _ if !rest.is_empty() => None,
         [word] => operand(word),
         ["index", ".Service.Labels", key] => {
-            Some(vec![Part::Text(text(&spec["Labels"][unquote(key)?]).to_owned())])
+            Some(vec![Segment::Text(text(&spec["Labels"][unquote(key)?]).to_owned())])
         }
         ["join", separator, operands @ ..] => {
             let operands: Option<Vec<_>> = operands.iter().map(operand).collect();
-            Some(operands?.join(&Part::Text(unquote(separator)?)))
+            Some(operands?.join(&Segment::Text(unquote(separator)?)))
         }
         _ => None,
     }
 }
 
-fn operand(word: &str, spec: &Value, id: &str) -> Option<Vec<Part>> {
-    let (plain, name) = (|text: &str| Part::Text(text.to_owned()), text(&spec["Name"]));
-    let slot = Part::Variable(if mode(spec).starts_with("global") { "nodeId" } else { "index" });
+fn operand(word: &str, spec: &Value, id: &str) -> Option<Vec<Segment>> {
+    let (plain, name) = (|text: &str| Segment::Text(text.to_owned()), text(&spec["Name"]));
+    let slot = Segment::Variable(if mode(spec).starts_with("global") { "nodeId" } else { "index" });
     Some(vec![match word {
         ".Service.ID" => plain(id),
         ".Service.Name" => plain(name),
-        ".Node.ID" => Part::Variable("nodeId"),
-        ".Node.Hostname" => Part::Variable("node"),
+        ".Node.ID" => Segment::Variable("nodeId"),
+        ".Node.Hostname" => Segment::Variable("node"),
         ".Node.Platform.OS" => plain("linux"),
-        ".Node.Platform.Architecture" => Part::Variable("nodeArch"),
-        ".Task.ID" => Part::Variable("taskId"),
+        ".Node.Platform.Architecture" => Segment::Variable("nodeArch"),
+        ".Task.ID" => Segment::Variable("taskId"),
         ".Task.Slot" => slot,
         ".Task.Name" => {
-            return Some(vec![plain(name), plain("."), slot, plain("."), Part::Variable("taskId")]);
+            return Some(vec![
+                plain(name),
+                plain("."),
+                slot,
+                plain("."),
+                Segment::Variable("taskId"),
+            ]);
         }
         _ => match word.strip_prefix(".Service.Labels.") {
             Some(key) => plain(spec["Labels"][key].as_str()?),
-            None => Part::Text(unquote(word)?),
+            None => Segment::Text(unquote(word)?),
         },
     }])
 }
