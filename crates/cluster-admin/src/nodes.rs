@@ -282,6 +282,7 @@ fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error>
         new.labels.remove(label);
     }
     new.labels.extend(patch.labels.clone());
+    new.machine = patch.machine.clone().or(new.machine);
     if new.labels.len() > MAX_LABELS {
         let value = format!("{} labels", new.labels.len());
         return Err(Error::Parameter {

@@ -87,6 +87,7 @@ impl Control {
             view.health = health.remove(&id);
             view.availability = settings.availability;
             view.effective_labels.extend(settings.labels);
+            view.machine = settings.machine;
             view.set_load(requested.get(&id).copied().unwrap_or_default());
             view.set_raft_state(&consensus);
             view.inventory = inventories.remove(&id);

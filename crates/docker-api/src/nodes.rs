@@ -89,7 +89,7 @@ async fn update(call: Call, body: RelayBody) -> Reply {
         labels,
         availability: Some(availability),
         role: Some(role),
-        stop: false,
+        ..NodePatch::default()
     };
     let admin = call.control().admin();
     match admin.patch_node_at(&node.member.name, &patch, Some(version), &call.actor).await {

@@ -211,6 +211,25 @@ pub struct NodeSettings {
     /// Labels that extend or override those in the node's configuration.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// How administrators reach the node's machine, if `smrctl machine` added it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine: Option<MachineAccess>,
+}
+
+/// How to reach the machine of a node over SSH. Contains no secrets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MachineAccess {
+    /// The driver that manages the machine: `ssh` or `qemu`.
+    pub driver: String,
+    /// The SSH destination as the administrator typed it, such as `root@192.0.2.7`.
+    pub destination: String,
+    /// The SSH port, if one was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The public host key, as `TYPE BASE64`; empty if unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host_key: String,
 }
 
 /// State of a rollout.

@@ -114,6 +114,9 @@ pub struct ImageOffer {
     pub layers: Vec<String>,
     /// Size in bytes.
     pub size: u64,
+    /// Architecture in Docker's notation, such as `amd64`. Empty if unknown, as on older nodes.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub arch: String,
     /// Build time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<Timestamp>,

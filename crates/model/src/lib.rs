@@ -43,7 +43,7 @@ mod variables;
 mod yaml;
 
 pub use cluster::{
-    Assignment, Availability, DownCause, Health, Member, NodeHealth, NodeRole, NodeSettings,
+    Assignment, Availability, DownCause, Health, MachineAccess, Member, NodeHealth, NodeRole, NodeSettings,
     Rollout, RolloutState,
 };
 pub use container_facts::{ContainerFacts, MountedPath, PublishedPort};

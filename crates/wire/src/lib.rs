@@ -16,6 +16,7 @@ mod network;
 mod node;
 mod objects;
 mod placement;
+mod reach;
 mod replicas;
 mod rollout;
 pub mod routes;
@@ -70,6 +71,7 @@ pub use placement::{
     FilterRefusal, NodeVerdict, PlacedReplica, PlacementExplanation, PlacementPlan, PlanAction,
     PlannedReplica,
 };
+pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 pub use replicas::{
     FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,
     RestartQuery, RestartResponse, StopResponse,

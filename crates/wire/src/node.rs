@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use smr_model::{Availability, Inventory, Member, NodeHealth, NodeRole, NodeStatus};
+use smr_model::{Availability, Inventory, MachineAccess, Member, NodeHealth, NodeRole, NodeStatus};
 
 use crate::CertificateInfo;
 
@@ -82,6 +82,9 @@ pub struct NodeView {
     /// Status of its networks and volumes; `None` if the node does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inventory: Option<Inventory>,
+    /// How to reach its machine over SSH; `None` unless `smrctl machine` added it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<MachineAccess>,
 }
 
 impl NodeView {
@@ -102,6 +105,7 @@ impl NodeView {
             requested_cpu_millis: 0,
             requested_memory: 0,
             inventory: None,
+            machine: None,
         }
     }
 }
@@ -126,6 +130,9 @@ pub struct NodePatch {
     /// Whether the node is eligible to vote.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<NodeRole>,
+    /// How to reach its machine over SSH.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine: Option<MachineAccess>,
 }
 
 fn is_zero(number: &u64) -> bool {

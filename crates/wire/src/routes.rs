@@ -54,6 +54,11 @@ pub const NODE: &str = "/api/v1/nodes/{node}";
 pub const NODE_PROGRAM: &str = "/api/v1/nodes/{node}/program";
 /// `POST`: `confirm` or `undo` a node's new binary ([`crate::TrialEnd`] → [`crate::ProgramInfo`]).
 pub const NODE_PROGRAM_TRIAL: &str = "/api/v1/nodes/{node}/program/{end}";
+/// `GET`: download the binary that the receiving node runs.
+pub const PROGRAM_FILE: &str = "/api/v1/program";
+/// `POST`: probe the cluster ports of a host that is about to join ([`crate::ReachRequest`] →
+/// [`crate::ReachResponse`]).
+pub const REACH: &str = "/api/v1/reach";
 /// `GET`: members and leader ([`crate::ClusterStatus`]).
 pub const CLUSTER: &str = "/api/v1/cluster";
 /// `POST`: become a member, as an administrator or with a join token ([`crate::JoinRequest`] →

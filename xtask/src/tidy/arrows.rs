@@ -66,7 +66,9 @@ const CRATES: &[Crate] = &[
     on(3, "smr-dashboard", &["smr-client"]),
     on(3, "smr-cli-runtime", &["smr-client"]),
     on(3, "smr-ctl", &["smr-client", "smr-cli-runtime", "smr-dashboard"]),
-    on(3, "smr-cli", &["smr-client", "smr-cli-runtime", "smr-ctl"]),
+    on(3, "smr-prepare", &["smr-client", "smr-cli-runtime"]),
+    on(3, "smr-machines", &["smr-client", "smr-cli-runtime", "smr-ctl", "smr-prepare"]),
+    on(3, "smr-cli", &["smr-client", "smr-cli-runtime", "smr-ctl", "smr-machines", "smr-prepare"]),
     on(3, "smr-data-dir", &[]),
     on(3, "smr-upgrade", &[]),
     on(

@@ -60,6 +60,7 @@ fn matching(query: &ImageQuery, images: &[Image], containers: &[Container]) -> V
             references: image.references.clone(),
             layers: Vec::new(),
             size: image.size,
+            arch: String::new(),
             created: image.created_at,
             replicas: u32::try_from(replicas).unwrap_or(u32::MAX),
         })

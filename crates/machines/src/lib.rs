@@ -1,0 +1,1 @@
+//! The `smrctl machine` commands: hosts over SSH, and virtual machines.

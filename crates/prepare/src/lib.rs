@@ -1,0 +1,1 @@
+//! Makes a bare host ready to run a node: `smrmgr prepare`.
