@@ -140,7 +140,9 @@ pub(crate) async fn images_are_saved_and_loaded(f: &Fixture) {
     f.engine.tag_image(&image.id, &name).await.unwrap();
     assert_eq!(f.engine.image_content(&name).await.unwrap().unwrap().id, image.id);
     assert!(f.engine.image_present(&name).await.unwrap());
-    let nothing = f.engine.save_image("sha256:00", 0).await.err().expect("an error");
+    // Docker resolves id prefixes, so a short id would sometimes match a test image.
+    let missing = format!("sha256:{}", "0".repeat(64));
+    let nothing = f.engine.save_image(&missing, 0).await.err().expect("an error");
     assert_eq!(nothing.class(), ErrorClass::NotFound);
     assert_eq!(
         class(f.engine.tag_image("nobody.invalid/nothing:1", &name).await),
