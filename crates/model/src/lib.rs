@@ -43,8 +43,8 @@ mod variables;
 mod yaml;
 
 pub use cluster::{
-    Assignment, Availability, DownCause, Health, MachineAccess, Member, NodeHealth, NodeRole, NodeSettings,
-    Rollout, RolloutState,
+    Assignment, Availability, DownCause, Health, MachineAccess, Member, NodeHealth, NodeRole,
+    NodeSettings, Rollout, RolloutState,
 };
 pub use container_facts::{ContainerFacts, MountedPath, PublishedPort};
 pub use definition::{Definition, InitContainer, Meta, Owner, Spec};
