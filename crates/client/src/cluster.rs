@@ -12,10 +12,10 @@ use smr_wire::{
     GitopsView, JoinRequest, JoinResponse, KeyRotation, KeyRotationRequest, NetworkChange,
     NetworkChanged, NetworkFit, NetworkRange, NetworkStatus, NetworkTrace, NodeList, NodePatch,
     NodeRemoveQuery, NodeRemoved, NodeView, PlacementExplanation, PlacementPlan, ProgramInfo,
-    ProgramQuery, RevokeRequest, RevokeResponse, RolloutAction, RolloutQuery, RolloutResponse,
-    RolloutView, RotateRequest, TokenCreate, TokenCreated, TokenInfo, TokenList, TransferRequest,
-    TrialEnd, UsageList, UsageQuery, UserCreate, UserCreated, VolumeForget, VolumeForgotten,
-    VolumeList, VolumePlace, VolumePlaced, routes,
+    ProgramQuery, ReachRequest, ReachResponse, RevokeRequest, RevokeResponse, RolloutAction,
+    RolloutQuery, RolloutResponse, RolloutView, RotateRequest, TokenCreate, TokenCreated,
+    TokenInfo, TokenList, TransferRequest, TrialEnd, UsageList, UsageQuery, UserCreate,
+    UserCreated, VolumeForget, VolumeForgotten, VolumeList, VolumePlace, VolumePlaced, routes,
 };
 
 use crate::{
@@ -64,6 +64,11 @@ impl Client {
     /// Transfers leadership to another voter.
     pub async fn transfer(&self, request: &TransferRequest) -> Result<ClusterStatus, Error> {
         self.json(self.request(Method::POST, routes::CLUSTER_TRANSFER).json(request)).await
+    }
+
+    /// Has a member probe the cluster ports of a host that is about to join.
+    pub async fn reach(&self, request: &ReachRequest) -> Result<ReachResponse, Error> {
+        self.json(self.request(Method::POST, routes::REACH).json(request)).await
     }
 
     /// Returns the cluster settings.
