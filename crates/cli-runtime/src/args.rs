@@ -14,6 +14,7 @@ mod gitops;
 mod image;
 mod import;
 mod lifecycle;
+mod machine;
 mod manager;
 mod net;
 mod node;
@@ -43,6 +44,7 @@ pub use gitops::*;
 pub use image::*;
 pub use import::*;
 pub use lifecycle::*;
+pub use machine::*;
 pub use manager::*;
 pub use net::*;
 pub use node::*;
@@ -81,6 +83,9 @@ pub enum SmrctlCommand {
     Start(ReplicaStartArgs),
     /// Upgrade all nodes to a new binary, one at a time
     Upgrade(ClusterUpgradeArgs),
+    /// Set up and manage the hosts of nodes, over SSH or as virtual machines
+    #[command(subcommand)]
+    Machine(MachineCommand),
 }
 
 /// Run and manage a node of a container cluster
@@ -116,6 +121,9 @@ pub enum SmrCommand {
     Node(NodeCommand),
     #[command(flatten)]
     Client(ClientCommand),
+    /// Set up and manage the hosts of nodes, over SSH or as virtual machines
+    #[command(subcommand)]
+    Machine(MachineCommand),
 }
 
 /// Flags accepted by every command.

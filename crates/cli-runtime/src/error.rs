@@ -460,6 +460,16 @@ pub enum Error {
         /// The cause.
         source: Box<dyn StdError + Send + Sync>,
     },
+    /// An operation on a machine failed.
+    #[error("{message}")]
+    Machine {
+        /// What failed, and on which machine.
+        message: String,
+        /// Details, such as the last output of a command.
+        lines: Vec<String>,
+        /// A suggested next step.
+        hint: Option<String>,
+    },
     /// The output could not be serialised.
     #[error("cannot print the result as {format}")]
     Serialise {
@@ -495,6 +505,12 @@ impl Error {
         Self::Usage { message: message.into(), hint: hint.into() }
     }
 
+    /// Creates the error of an operation on a machine. An empty hint is omitted.
+    pub fn machine(message: impl Into<String>, hint: impl Into<String>) -> Self {
+        let hint = Some(hint.into()).filter(|hint| !hint.is_empty());
+        Self::Machine { message: message.into(), lines: Vec::new(), hint }
+    }
+
     /// Returns a suggested next step, if there is one.
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
@@ -507,7 +523,9 @@ impl Error {
             Self::Pki(err) => return err.hint(),
             Self::Purge { .. } => "fix the cause and run `smr stop --purge` again",
             Self::Start { source } => return start_hint(&**source),
-            Self::ResourceNotFound { hint, .. } => return hint.clone(),
+            Self::ResourceNotFound { hint, .. } | Self::Machine { hint, .. } => {
+                return hint.clone();
+            }
             Self::EditRejected { source, path } => {
                 return Some(source.hint().unwrap_or_else(|| {
                     format!("fix it and run `smrctl apply {}`", path.display())

@@ -121,6 +121,7 @@ fn parse_and_run(
             match command {
                 SmrCommand::Node(command) => node_command(&settings, command, hooks),
                 SmrCommand::Client(command) => smr_ctl::client(&settings, command),
+                SmrCommand::Machine(command) => smr_machines::run(&settings, command),
             }
         }
         Persona::Smrctl => {
@@ -131,6 +132,7 @@ fn parse_and_run(
                 SmrctlCommand::Stop(args) => block_on(smr_ctl::lifecycle::stop(&settings, &args)),
                 SmrctlCommand::Start(args) => block_on(smr_ctl::lifecycle::start(&settings, &args)),
                 SmrctlCommand::Upgrade(args) => block_on(smr_ctl::upgrade::run(&settings, &args)),
+                SmrctlCommand::Machine(command) => smr_machines::run(&settings, command),
             }
         }
         Persona::Smrmgr => {

@@ -53,6 +53,7 @@ impl Error {
             | Self::CertificatesFailed { failed } => failed.clone(),
             Self::ContainerExited { log, .. } => log.lines().map(str::to_owned).collect(),
             Self::UpgradeRefused { lines }
+            | Self::Machine { lines, .. }
             | Self::ExitedBeforeReady { lines, .. }
             | Self::NotStopped { replicas: lines } => lines.clone(),
             Self::UpgradeStopped { missing, .. } => missing.clone(),
