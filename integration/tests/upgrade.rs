@@ -219,15 +219,11 @@ fn a_version_that_does_not_start_is_rolled_back_and_the_upgrade_stops() {
 
     // A binary for another architecture is also rejected without any change.
     let mut other = fs::read(smr_binary().unwrap()).unwrap();
-    other[18] ^= 0xff;
+    other[18] = if cfg!(target_arch = "aarch64") { 62 } else { 183 };
     let path = cluster[1].dir().join("other");
     fs::write(&path, other).unwrap();
     let message = cluster[1].smrctl(&["upgrade", &text(&path)]).unwrap();
-    assert!(
-        message.code == 1 && message.stderr.contains("not built for this machine"),
-        "{}",
-        message.stderr
-    );
+    assert!(message.code == 1 && message.stderr.contains("no binary for "), "{}", message.stderr);
     let message = cluster[1].smrctl(&["upgrade", "/etc/hostname"]).unwrap();
     assert!(
         message.code == 1 && message.stderr.contains("not a Linux binary"),

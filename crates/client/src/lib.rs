@@ -16,6 +16,7 @@ mod http_routes;
 mod images;
 mod in_process;
 mod names;
+mod program_file;
 mod stream;
 mod upload;
 
@@ -25,4 +26,5 @@ pub use exec::{Exec, ExecInput, ExecOutput};
 pub use fetch::{Download, fetch_text, fetch_text_or_archive};
 pub use forward::Forwarded;
 pub use in_process::Connect;
+pub use program_file::MAX_PROGRAM_BYTES;
 pub use stream::{FrameDecoder, LineDecoder, LogChunk, LogFrame, LogSource};

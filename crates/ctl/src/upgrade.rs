@@ -1,12 +1,11 @@
 //! `smrctl upgrade`: a rolling upgrade of all nodes to a new binary.
 
-mod gate;
+pub mod gate;
+mod programs;
 
-use std::{fs, path::Path, time::Duration};
+use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use ring::digest::{SHA256, digest};
 use serde::Serialize;
 use smr_cli_runtime::{
     args::{ClusterUpgradeArgs, Output},
@@ -23,6 +22,7 @@ use smr_wire::{
 use tokio::time::{Instant, sleep};
 
 use self::gate::{Baseline, CurrentState, Verdict};
+pub use self::programs::{Program, elf_machine, find_programs};
 use crate::{DONE, Outcome, with_progress_note};
 
 /// Upload chunk size in bytes.
@@ -33,26 +33,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ROLLBACK_GRACE_SECS: u64 = 30;
 /// Timeout for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The binary to roll out.
-struct Binary {
-    bytes: Bytes,
-    sha256: String,
-}
-
-impl Binary {
-    fn read(path: &Path) -> Result<Self, Error> {
-        let bytes = fs::read(path).map_err(|source| Error::Read { path: path.into(), source })?;
-        let not_a_program =
-            |why: &str| Err(Error::NotAProgram { path: path.into(), why: why.to_owned() });
-        if !bytes.starts_with(b"\x7fELF") {
-            return not_a_program("not a Linux binary");
-        }
-        let sha256 = digest(&SHA256, &bytes);
-        let sha256 = hex::encode(sha256);
-        Ok(Self { bytes: bytes.into(), sha256 })
-    }
-}
 
 /// The planned or completed action for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -75,6 +55,12 @@ struct Step {
     node: String,
     leader: bool,
     before: String,
+    /// The architecture of the node's binary; empty if the node did not answer.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    machine: String,
+    /// The digest of the binary for this node; empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    sha256: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
     action: Action,
@@ -86,23 +72,24 @@ struct Step {
 
 #[derive(Serialize)]
 struct Report<'a> {
+    /// The digest of the first binary.
     sha256: &'a str,
     nodes: &'a [Step],
 }
 
 /// Runs `smrctl upgrade`.
 pub async fn run(settings: &Settings, args: &ClusterUpgradeArgs) -> Outcome {
-    let Some(path) = args.file.as_deref().filter(|_| args.image.is_none()) else {
-        return Err(image_error(args.image.as_deref().unwrap_or_default()));
-    };
-    let file = Binary::read(path)?;
+    if let Some(image) = &args.image {
+        return Err(image_error(image));
+    }
+    let files = find_programs(&args.files)?;
     let client = settings.client()?;
-    let mut steps = plan(&client, &file, &args.nodes).await?;
+    let mut steps = plan(&client, &files, &args.nodes).await?;
     if !args.dry_run {
         check(&client, &steps, args.nodes.is_empty()).await?;
-        upgrade_all(settings, &client, &file, &mut steps, args.timeout.0).await?;
+        upgrade_all(settings, &client, &files, &mut steps, args.timeout.0).await?;
     }
-    print(settings, &file, &steps, args.output.output)?;
+    print(settings, &files, &steps, args.output.output)?;
     Ok(DONE)
 }
 
@@ -117,7 +104,7 @@ fn image_error(image: &str) -> Error {
 }
 
 /// Plans the upgrade in order, with the leader last.
-async fn plan(client: &Client, file: &Binary, selected: &[String]) -> Result<Vec<Step>, Error> {
+async fn plan(client: &Client, files: &[Program], selected: &[String]) -> Result<Vec<Step>, Error> {
     let mut nodes = client.nodes().await?.items;
     for wanted in selected {
         // For an unknown node, this error lists the existing ones.
@@ -132,10 +119,14 @@ async fn plan(client: &Client, file: &Binary, selected: &[String]) -> Result<Vec
     let mut steps = Vec::new();
     for node in nodes {
         let is_down = node.health.as_ref().is_some_and(|health| health.state == Health::Down);
+        let mut machine = String::new();
         let (action, message) = match is_down {
             true => (Action::Refused, "the node is down".to_owned()),
             false => match client.program(&node.status.name).await {
-                Ok(program) => decide(&program, file),
+                Ok(program) => {
+                    machine.clone_from(&program.machine);
+                    decide(&program, files)
+                }
                 // The node is too old to have this route.
                 Err(err) if err.code() == Some(Code::NotFound) => (Action::Refused, too_old(&node)),
                 Err(err) => (Action::Refused, err.to_string()),
@@ -145,6 +136,8 @@ async fn plan(client: &Client, file: &Binary, selected: &[String]) -> Result<Vec
             node: node.status.name,
             leader: node.leader,
             before: node.status.version,
+            sha256: file_for(files, &machine).map(|it| it.sha256.clone()).unwrap_or_default(),
+            machine,
             version: None,
             action,
             message,
@@ -159,13 +152,26 @@ fn too_old(node: &NodeView) -> String {
     format!("v{version} does not support remote upgrades: run `smr upgrade FILE` on the machine")
 }
 
-fn decide(program: &ProgramInfo, file: &Binary) -> (Action, String) {
+fn file_for<'a>(files: &'a [Program], machine: &str) -> Option<&'a Program> {
+    files.iter().find(|file| file.machine == machine)
+}
+
+fn decide(program: &ProgramInfo, files: &[Program]) -> (Action, String) {
     if let Some(previous) = &program.previous_version {
         return (
             Action::Refused,
             format!("an earlier upgrade from v{previous} is not confirmed yet"),
         );
     }
+    let Some(file) = file_for(files, &program.machine) else {
+        let missing = || {
+            format!(
+                "no binary for {}: add one to the command, or specify a release directory",
+                program.machine
+            )
+        };
+        return (Action::Refused, program.refused.clone().unwrap_or_else(missing));
+    };
     if program.sha256 == file.sha256 {
         return (Action::Unchanged, "already running this binary".to_owned());
     }
@@ -197,7 +203,7 @@ async fn check(client: &Client, steps: &[Step], all: bool) -> Result<(), Error> 
 async fn upgrade_all(
     settings: &Settings,
     client: &Client,
-    file: &Binary,
+    files: &[Program],
     steps: &mut [Step],
     timeout: Duration,
 ) -> Result<(), Error> {
@@ -212,6 +218,7 @@ async fn upgrade_all(
         if !step.message.is_empty() {
             settings.printer.note(format_args!("{label}: note: {}", step.message));
         }
+        let file = file_for(files, &step.machine).expect("`check` refuses a node without a binary");
         let started = Instant::now();
         match upgrade(settings, client, file, &step.node, &label, timeout).await {
             Ok((version, kept)) => {
@@ -265,7 +272,7 @@ impl<E: Into<Error>> From<E> for UpgradeFailure {
 async fn upgrade(
     settings: &Settings,
     client: &Client,
-    file: &Binary,
+    file: &Program,
     node: &str,
     label: &str,
     timeout: Duration,
@@ -318,8 +325,8 @@ fn state_after_error(err: &smr_client::Error) -> &'static str {
     }
 }
 
-/// Records the state of a node and its cluster before the upgrade.
-async fn capture_baseline(client: &Client, node: &str) -> Result<Baseline, Error> {
+/// Records the state of a node and its cluster before the node is restarted.
+pub async fn capture_baseline(client: &Client, node: &str) -> Result<Baseline, Error> {
     let query = ReplicaQuery::default();
     let replicas = client.replicas(&query).await?.items;
     let (node, program) = (client.node(node).await?, client.program(node).await?);
@@ -329,7 +336,10 @@ async fn capture_baseline(client: &Client, node: &str) -> Result<Baseline, Error
 }
 
 /// Transfers leadership and waits until another node is the leader.
-async fn transfer_leadership(client: &Client, before: &Baseline) -> Result<ClusterStatus, Error> {
+pub async fn transfer_leadership(
+    client: &Client,
+    before: &Baseline,
+) -> Result<ClusterStatus, Error> {
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
     client.transfer(&TransferRequest::default()).await?;
     loop {
@@ -381,7 +391,8 @@ async fn wait(
     }
 }
 
-async fn current_state(client: &Client, node: &str) -> Result<CurrentState, smr_client::Error> {
+/// Reads the state that [`Baseline::verdict`] evaluates.
+pub async fn current_state(client: &Client, node: &str) -> Result<CurrentState, smr_client::Error> {
     let program = client.program(node).await?;
     let (nodes, cluster) = (client.nodes().await?.items, client.cluster().await?);
     let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
@@ -415,9 +426,14 @@ async fn roll_back(
     }
 }
 
-fn print(settings: &Settings, file: &Binary, steps: &[Step], output: Output) -> Result<(), Error> {
+fn print(
+    settings: &Settings,
+    files: &[Program],
+    steps: &[Step],
+    output: Output,
+) -> Result<(), Error> {
     let printer = settings.printer;
-    let report = Report { sha256: &file.sha256, nodes: steps };
+    let report = Report { sha256: files.first().map_or("", |file| &file.sha256), nodes: steps };
     match output {
         Output::Json => printer.json(&report),
         Output::Yaml => printer.yaml(&report),
@@ -450,4 +466,31 @@ fn table(steps: &[Step]) -> Table {
         ]);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_is_compared_with_the_binary_of_its_architecture() {
+        let file = |machine, sha256: &str| Program {
+            source: "smr".into(),
+            machine,
+            bytes: bytes::Bytes::new(),
+            sha256: sha256.to_owned(),
+        };
+        let node = |machine: &str, sha256: &str| ProgramInfo {
+            machine: machine.to_owned(),
+            sha256: sha256.to_owned(),
+            ..ProgramInfo::default()
+        };
+        let files = [file("x86_64", "x2"), file("aarch64", "a2")];
+        assert_eq!(decide(&node("x86_64", "x1"), &files).0, Action::Upgrade);
+        assert_eq!(decide(&node("aarch64", "a1"), &files).0, Action::Upgrade);
+        assert_eq!(decide(&node("aarch64", "a2"), &files).0, Action::Unchanged);
+        let (action, message) = decide(&node("aarch64", "a1"), &files[..1]);
+        assert_eq!(action, Action::Refused);
+        assert!(message.starts_with("no binary for aarch64"), "{message}");
+    }
 }

@@ -261,6 +261,9 @@ fn cluster() -> Vec<Route> {
             .body("application/octet-stream")
             .json::<ProgramInfo>()
             .no_timeout(),
+        Route::new(Admin, M::GET, routes::PROGRAM_FILE, "download_program", || get(programs::file))
+            .summary("Download the binary that this node runs")
+            .media("application/octet-stream"),
         Route::new(AdminOrNode, M::POST, routes::NODE_PROGRAM_TRIAL, "end_trial", || {
             post(programs::end)
         })

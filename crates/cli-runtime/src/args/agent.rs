@@ -112,7 +112,8 @@ pub struct AgentUpgradeArgs {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  smrctl upgrade ./smr-0.2.0 --dry-run\n  smrctl upgrade ./smr-0.2.0\n  smrctl \
-    upgrade ./smr-0.2.0 --node node-2     # try one node first\n\nNodes are upgraded one at a time, the leader last. \
+    upgrade ./smr-0.2.0 --node node-2     # try one node first\n  smrctl upgrade ./smr-amd64 ./smr-arm64       \
+    # nodes of two architectures\n\nNodes are upgraded one at a time, the leader last. \
     Each node tests the new binary, installs it and\nrestarts in the same process; containers keep running. The \
     upgrade continues once the node is ready\nwith the new version, its replicas are as ready as before, and all \
     voters respond. Otherwise the node\nrolls back and the upgrade stops. A node also rolls back if its upgrade is \
@@ -120,9 +121,9 @@ pub struct AgentUpgradeArgs {
     as NAME.before.\n`smr upgrade FILE` upgrades only the node on this machine."
 )]
 pub struct ClusterUpgradeArgs {
-    /// New binary
+    /// New binary or release archive, one per architecture; or a release directory
     #[arg(value_name = "FILE", required_unless_present = "image")]
-    pub file: Option<PathBuf>,
+    pub files: Vec<PathBuf>,
     /// Upgrade only this node, by name or id; may be repeated
     #[arg(long = "node", value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     pub nodes: Vec<String>,

@@ -30,7 +30,8 @@ fn answer(request: &Request, down: &str, change: impl Fn(&str) -> Value) -> crat
         [""] => ok(&json!({ "items": nodes })),
         ["", name] => ok(nodes.iter().find(|node| node["name"] == name).unwrap()),
         ["", name, "program"] => {
-            let mut program = json!({ "node": name, "version": "0.1.0", "sha256": "00" });
+            let mut program =
+                json!({ "node": name, "version": "0.1.0", "machine": "x86_64", "sha256": "00" });
             let more = change(name);
             program.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
             ok(&program)
@@ -39,10 +40,10 @@ fn answer(request: &Request, down: &str, change: impl Fn(&str) -> Value) -> crat
     }
 }
 
-/// Writes a file that looks like an ELF binary.
+/// Writes a file that looks like an ELF binary for x86-64.
 fn program(place: &Sandbox) -> String {
     let path = place.home().join("smr-next");
-    std::fs::write(&path, b"\x7fELF and more").unwrap();
+    std::fs::write(&path, [b"\x7fELF\x02\x01".as_slice(), &[0; 12], &[62, 0]].concat()).unwrap();
     path.to_string_lossy().into_owned()
 }
 
@@ -82,6 +83,21 @@ fn an_upgrade_that_cannot_finish_is_not_started() {
          node-2: its program is in the Nix store\n  node-3: the node is down\n\
          hint: upgrade the other nodes with `smrctl upgrade FILE --node NODE`\n"
     );
+    assert!(fake.lines().iter().all(|line| line.starts_with("GET ")));
+}
+
+#[test]
+fn an_upgrade_without_a_binary_for_every_architecture_is_not_started() {
+    let place = Sandbox::new();
+    let file = program(&place);
+    let fake = Fake::start(&place, |request| {
+        answer(request, "", |name| match name {
+            "node-3" => json!({ "machine": "aarch64" }),
+            _ => json!({}),
+        })
+    });
+    let ran = place.run(&["smrctl", "upgrade", &file]);
+    assert!(ran.code == 1 && ran.stderr.contains("node-3: no binary for aarch64"), "{ran:?}");
     assert!(fake.lines().iter().all(|line| line.starts_with("GET ")));
 }
 

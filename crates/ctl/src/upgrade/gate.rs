@@ -4,25 +4,34 @@ use smr_model::{Health, ReplicaStatus};
 use smr_wire::{ClusterStatus, NodeView, ProgramInfo};
 
 /// The state of a node and its cluster before the upgrade.
-pub(super) struct Baseline {
-    pub(super) node: NodeView,
-    pub(super) program: ProgramInfo,
-    pub(super) cluster: ClusterStatus,
+#[derive(Debug)]
+pub struct Baseline {
+    /// The node.
+    pub node: NodeView,
+    /// Its binary.
+    pub program: ProgramInfo,
+    /// The members and the leader.
+    pub cluster: ClusterStatus,
     /// The replicas on this node.
-    pub(super) replicas: Vec<ReplicaStatus>,
+    pub replicas: Vec<ReplicaStatus>,
 }
 
 /// The current state of the node and its cluster.
-pub(super) struct CurrentState {
-    pub(super) program: ProgramInfo,
-    pub(super) nodes: Vec<NodeView>,
-    pub(super) cluster: ClusterStatus,
-    pub(super) replicas: Vec<ReplicaStatus>,
+#[derive(Debug)]
+pub struct CurrentState {
+    /// The node's binary.
+    pub program: ProgramInfo,
+    /// All nodes.
+    pub nodes: Vec<NodeView>,
+    /// The members and the leader.
+    pub cluster: ClusterStatus,
+    /// The replicas on all nodes.
+    pub replicas: Vec<ReplicaStatus>,
 }
 
 /// The result of the health gate.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub enum Verdict {
     /// The node is as healthy as before.
     Healthy {
         /// The number of untouched containers.
@@ -40,7 +49,7 @@ fn is_ready(node: &NodeView) -> bool {
 
 impl Baseline {
     /// Returns the reasons why the node must not be restarted now.
-    pub(super) fn restart_blockers(&self) -> Vec<String> {
+    pub fn restart_blockers(&self) -> Vec<String> {
         let voters = &self.cluster.voters;
         let is_up = |id: &&u64| {
             let members = &self.cluster.members;
@@ -62,7 +71,7 @@ impl Baseline {
     }
 
     /// Returns whether the node has restarted with its previous binary and is ready.
-    pub(super) fn is_rolled_back(&self, now: &CurrentState) -> bool {
+    pub fn is_rolled_back(&self, now: &CurrentState) -> bool {
         now.program.sha256 == self.program.sha256
             && now.nodes.iter().any(|node| {
                 node.status.id == self.node.status.id
@@ -72,8 +81,9 @@ impl Baseline {
             })
     }
 
-    /// Evaluates the node after it was sent the binary with digest `sha256`.
-    pub(super) fn verdict(&self, now: &CurrentState, sha256: &str) -> Verdict {
+    /// Evaluates the node after it was sent the binary with digest `sha256`. For a restart
+    /// without an upgrade, pass the digest of the binary that it ran before.
+    pub fn verdict(&self, now: &CurrentState, sha256: &str) -> Verdict {
         let id = self.node.status.id;
         let found = now.nodes.iter().find(|node| node.status.id == id);
         let restarted =

@@ -6,16 +6,17 @@ use axum::{
     response::Response,
 };
 use futures_util::StreamExt as _;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode, header};
 use serde::Deserialize;
 use smr_wire::{ApiError, Code, ProgramQuery, TrialEnd};
+use tokio_util::io::ReaderStream;
 
 use super::cluster::NodePath;
 use crate::{
     api::Api,
     caller::Caller,
     extract::{Path, Query},
-    respond::{Failure, json},
+    respond::{Failure, json, typed},
 };
 
 /// Path parameters with a node and the outcome of its upgrade trial.
@@ -43,6 +44,21 @@ pub(super) async fn get(
 ) -> Result<Response, Failure> {
     let id = target(&api, &caller, &path.node)?;
     Ok(json(StatusCode::OK, &api.runtime.programs.program(id).await?))
+}
+
+pub(super) async fn file(caller: Caller) -> Result<Response, Failure> {
+    let failed =
+        |error| Failure::new(Code::Internal, format!("cannot read the running binary: {error}"));
+    // The file at the binary's path may already be another version.
+    let file = tokio::fs::File::open("/proc/self/exe").await.map_err(failed)?;
+    let size = file.metadata().await.map_err(failed)?.len();
+    // Truncate the download if the caller loses access; the client detects this from
+    // `Content-Length`.
+    let access_lost = Box::pin(async move { caller.invalidated().await });
+    let chunks = ReaderStream::with_capacity(file, 256 * 1024).take_until(access_lost);
+    let mut response = typed(StatusCode::OK, "application/octet-stream", Body::from_stream(chunks));
+    response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(size));
+    Ok(response)
 }
 
 pub(super) async fn put(

@@ -13,7 +13,7 @@ const READ: &str = "viewer operator admin node";
 const CHANGE: &str = "operator admin";
 
 /// Method, path and allowed roles of every API route.
-const ROUTES: [(&str, &str, &str); 77] = [
+const ROUTES: [(&str, &str, &str); 78] = [
     ("POST", routes::APPLY, CHANGE),
     ("POST", routes::APPLY_PACKS, CHANGE),
     ("POST", routes::REMOVE, CHANGE),
@@ -47,6 +47,7 @@ const ROUTES: [(&str, &str, &str); 77] = [
     ("GET", "/api/v1/nodes/node-1/program", "admin node"),
     ("PUT", "/api/v1/nodes/node-1/program", "admin node"),
     ("POST", "/api/v1/nodes/node-1/program/confirm", "admin node"),
+    ("GET", routes::PROGRAM_FILE, "admin"),
     ("PATCH", "/api/v1/nodes/node-1", "admin"),
     ("DELETE", "/api/v1/nodes/node-1", "admin"),
     ("GET", routes::TOKENS, "admin"),

@@ -322,3 +322,15 @@ fn the_committed_api_description_is_up_to_date() {
     let committed = std::fs::read_to_string(path).unwrap_or_default();
     assert!(committed == made, "docs/openapi.json is stale; run the tests with SMR_REGENERATE=1");
 }
+
+#[tokio::test]
+async fn the_running_binary_is_downloaded_whole_and_overwrites_nothing() {
+    let (lab, directory) = (lab().await, tempfile::tempdir().unwrap());
+    let file = directory.path().join("smr");
+    let refused = lab.api(Role::Operator).download_program(&file).await.unwrap_err();
+    assert_eq!(refused.code(), Some(Code::Forbidden));
+    lab.api(Role::Admin).download_program(&file).await.unwrap();
+    lab.api(Role::Admin).download_program(&file).await.unwrap_err();
+    let is_equal = std::fs::read(&file).unwrap() == std::fs::read("/proc/self/exe").unwrap();
+    assert!(is_equal);
+}
