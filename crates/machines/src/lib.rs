@@ -1,8 +1,28 @@
 //! The `smrctl machine` commands: hosts over SSH, and virtual machines.
+//!
+//! Start reading at [`run`], which dispatches every command. [`record`] stores what is known about
+//! a machine, [`ssh`] runs commands on it, and [`add`] makes it a node. The rules for the host
+//! itself are in the crate `prepare`, which runs there.
 
-use smr_cli_runtime::{args::MachineCommand, error::Error, outcome::Outcome, settings::Settings};
+pub mod add;
+mod inventory_file;
+pub mod record;
+pub mod ssh;
+
+use smr_cli_runtime::{
+    args::{MachineCommand, MachineDriver},
+    error::Error,
+    outcome::Outcome,
+    settings::Settings,
+};
 
 /// Runs a `machine` command.
-pub fn run(_settings: &Settings, _command: MachineCommand) -> Outcome {
-    Err(Error::usage("this build has no `machine` commands", "see docs/install.md"))
+pub fn run(settings: &Settings, command: MachineCommand) -> Outcome {
+    match command {
+        MachineCommand::Add(args) => add::run(settings, &args),
+        MachineCommand::Create(args) if args.driver == MachineDriver::Ssh => {
+            add::create(settings, &args)
+        }
+        _ => Err(Error::usage("this build does not have that command", "see docs/install.md")),
+    }
 }

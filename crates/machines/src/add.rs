@@ -1,0 +1,165 @@
+//! `machine add` and `machine create --driver ssh`: from a bare host to a ready node.
+//!
+//! `setup.rs` has the steps for one host. This file decides what the hosts become part of, and
+//! runs several at once.
+
+mod address;
+mod cluster;
+mod look;
+mod program;
+mod remote;
+pub(crate) mod request;
+mod setup;
+
+use std::{
+    sync::{Mutex, PoisonError},
+    thread,
+};
+
+use smr_cli_runtime::{
+    args::{MachineAddArgs, MachineCreateArgs, MachineSetupArgs},
+    error::{Error, count},
+    outcome::{DONE, Outcome},
+    settings::Settings,
+};
+use smr_model::NodeRole;
+
+pub use self::remote::{issue_context, run_plan};
+use self::{
+    cluster::Cluster,
+    program::Programs,
+    request::Request,
+    setup::{Setup, Target},
+};
+use crate::{inventory_file, record::Machine};
+
+/// How many hosts are set up at the same time.
+const PARALLEL_HOSTS: usize = 8;
+
+/// Makes a machine a standalone node, and saves its record.
+pub fn provision(
+    settings: &Settings,
+    machine: Machine,
+    setup: &MachineSetupArgs,
+) -> Result<Machine, Error> {
+    let request = Request::new(machine, NodeRole::Voter, setup.clone())?;
+    Setup::begin(settings, &request, Target::Standalone, &Programs::default())?.run()
+}
+
+/// Runs `machine create --driver ssh`.
+pub(crate) fn create(settings: &Settings, args: &MachineCreateArgs) -> Outcome {
+    if args.qemu.image.is_some() {
+        return Err(Error::usage("`--image` is for virtual machines", "add `--driver qemu`"));
+    }
+    provision(settings, request::machine(&args.name, &args.ssh)?, &args.setup).map(|_| DONE)
+}
+
+/// Runs `machine add`.
+pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
+    let requests = match &args.file {
+        Some(file) => inventory_file::read(file, args)?,
+        None => {
+            let machine = request::machine(args.name.as_deref().unwrap_or_default(), &args.ssh)?;
+            vec![Request::new(machine, args.role.into(), args.setup.clone())?]
+        }
+    };
+    let programs = Programs::default();
+    let add = |request, target| {
+        let setup = Setup::begin(settings, request, target, &programs)?;
+        if args.plan { settings.printer.lines(setup.describe()?) } else { setup.run().map(|_| ()) }
+    };
+    let mut rest = &requests[..];
+    let mut cluster = Cluster::current(settings)?;
+    if cluster.is_none() {
+        // If the first host fails, the others wait: it may already have begun the cluster.
+        check_first(settings, &requests[0])?;
+        add(&requests[0], Target::NewCluster)?;
+        rest = &rest[1..];
+        cluster = Cluster::current(settings)?;
+    }
+    let mut target = Target::PlannedCluster(&requests[0].machine.name);
+    if let Some(cluster) = &cluster {
+        cluster.check_role()?;
+        target = Target::Cluster(cluster);
+    }
+    if let ([request], None) = (rest, &args.file) {
+        return add(request, target).map(|()| DONE);
+    }
+    let failed = add_many(settings, rest, target, &programs, args.plan);
+    if failed.is_empty() {
+        return Ok(DONE);
+    }
+    Err(Error::machine(
+        format!(
+            "{} of {} failed: {}",
+            failed.len(),
+            count(requests.len(), "machine"),
+            failed.join(", ")
+        ),
+        "fix the errors above and run the same command again; it does not change machines that are ready",
+    ))
+}
+
+/// Checks that a machine can begin a cluster.
+fn check_first(settings: &Settings, request: &Request) -> Result<(), Error> {
+    let name = &request.machine.name;
+    if request.role == NodeRole::Worker {
+        return Err(Error::usage(
+            format!(
+                "there is no context, so `{name}` would begin a cluster, which a worker cannot"
+            ),
+            "add a voter first, or select a cluster with `smrctl context switch`",
+        ));
+    }
+    if settings.contexts.contains(name) {
+        return Err(Error::machine(
+            format!("the context `{name}` exists, but no context is active"),
+            format!(
+                "run `smrctl context switch {name}` to use its cluster, or choose another name"
+            ),
+        ));
+    }
+    Ok(())
+}
+
+/// Adds machines, reports each failure when it happens, and returns the names of those that failed.
+fn add_many(
+    settings: &Settings,
+    requests: &[Request],
+    target: Target<'_>,
+    programs: &Programs,
+    is_plan: bool,
+) -> Vec<String> {
+    let failed = Mutex::new(Vec::new());
+    let report = |name: &str, err: Error| {
+        settings.printer.error_bytes(format!("{name}: {}", err.report()).as_bytes());
+        failed.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
+    };
+    // `ssh` and `sudo` may ask questions, so the logins come first, one at a time.
+    let mut setups = Vec::new();
+    for request in requests {
+        let begun = Setup::begin(settings, request, target, programs).and_then(|setup| {
+            if is_plan {
+                return settings.printer.lines(setup.describe()?);
+            }
+            setup.connection.become_root()?;
+            setups.push(setup);
+            Ok(())
+        });
+        begun.unwrap_or_else(|err| report(&request.machine.name, err));
+    }
+    let queue = Mutex::new(setups.into_iter());
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    thread::scope(|scope| {
+        for _ in 0..PARALLEL_HOSTS.min(requests.len()) {
+            scope.spawn(|| {
+                while let Some(setup) = next() {
+                    if let Err(err) = setup.run() {
+                        report(&setup.connection.machine().name, err);
+                    }
+                }
+            });
+        }
+    });
+    failed.into_inner().unwrap_or_else(PoisonError::into_inner)
+}

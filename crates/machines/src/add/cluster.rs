@@ -1,0 +1,221 @@
+//! The requests to the cluster that adding a machine needs, as blocking calls.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    thread,
+    time::{Duration, Instant},
+};
+
+use smr_cli_runtime::{
+    error::Error, failover::remember_nodes, outcome::block_on, settings::Settings,
+};
+use smr_client::{Client, Options};
+use smr_ctl::upgrade::{Program, find_programs};
+use smr_model::{Health, NodeRole};
+use smr_pki::Context;
+use smr_wire::{
+    Code, NodePatch, NodeView, ReachRequest, ReachResponse, TokenCreate, TokenCreated, TokenState,
+};
+
+use crate::ssh::Connection;
+
+const TOKEN_LIFETIME: Duration = Duration::from_mins(15);
+const READY_TIMEOUT: Duration = Duration::from_mins(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The cluster that machines are added to.
+pub(super) struct Cluster {
+    pub(super) context: Context,
+    download_dir: PathBuf,
+}
+
+pub(super) fn is_ready(node: &NodeView) -> bool {
+    node.status.engine_ready && node.health.as_ref().is_some_and(|it| it.state == Health::Ready)
+}
+
+/// Returns the IP addresses under which the members know each other.
+pub(super) fn member_addresses(nodes: &[NodeView]) -> Vec<IpAddr> {
+    let peers = nodes.iter().filter_map(|node| node.member.as_ref()?.peer.parse().ok());
+    peers.map(|peer: SocketAddr| peer.ip()).collect()
+}
+
+/// Checks that a node accepts the context.
+pub(super) fn connect(context: &Context) -> Result<(), Error> {
+    let client = Client::new(context, Options::default())?;
+    block_on(async { Ok(client.connect().await?) })
+}
+
+impl Cluster {
+    /// Returns the cluster of the current context; `None` if there is no context.
+    pub(super) fn current(settings: &Settings) -> Result<Option<Self>, Error> {
+        if settings.context.is_none() && settings.contexts.current_name()?.is_none() {
+            return Ok(None);
+        }
+        let context = settings.context()?.with_api(settings.client()?.url())?;
+        Ok(Some(Self::new(settings, context)))
+    }
+
+    pub(super) fn new(settings: &Settings, context: Context) -> Self {
+        Self { context, download_dir: settings.home.join(".smrctl") }
+    }
+
+    /// A client's connections belong to the runtime of one call, so each call gets its own.
+    fn client(&self) -> Result<Client, Error> {
+        Ok(Client::new(&self.context, Options::default())?)
+    }
+
+    pub(super) fn id(&self) -> Result<String, Error> {
+        block_on(async { Ok(self.client()?.cluster().await?.id) })
+    }
+
+    pub(super) fn nodes(&self) -> Result<Vec<NodeView>, Error> {
+        block_on(async { Ok(self.client()?.nodes().await?.items) })
+    }
+
+    /// Fails unless the context may create tokens, which is better known before a host is changed.
+    pub(super) fn check_role(&self) -> Result<(), Error> {
+        let role = self.context.credentials()?.identity().role;
+        if matches!(role, smr_pki::Role::Viewer | smr_pki::Role::Operator) {
+            let message = format!("the context `{}` has the role {role}", self.context.name());
+            return Err(Error::machine(message, "adding a machine requires the role admin"));
+        }
+        Ok(())
+    }
+
+    /// Returns the name of a ready node with the architecture that `uname -m` calls `arch`.
+    pub(super) fn node_with_arch(&self, arch: &str) -> Result<Option<String>, Error> {
+        let names = [arch, if arch == "aarch64" { "arm64" } else { "amd64" }];
+        let mut nodes = self.nodes()?.into_iter().filter(is_ready);
+        Ok(nodes.find(|node| names.contains(&node.status.arch.as_str())).map(|it| it.status.name))
+    }
+
+    /// Downloads a node's binary. The result is empty if the node is too old to offer it.
+    pub(super) fn download_program(&self, name: &str) -> Result<Vec<Program>, Error> {
+        let node = self.nodes()?.into_iter().find(|node| node.status.name == name);
+        let api = node.and_then(|node| node.member).map(|it| it.api).filter(|api| !api.is_empty());
+        let context =
+            self.context.clone().with_api(api.as_deref().unwrap_or(self.context.api_url()))?;
+        let client = Client::new(&context, Options::default())?;
+        let file = self.download_dir.join(format!(".program-{}", smr_pki::random_code()));
+        let programs = match block_on(async { Ok(client.download_program(&file).await?) }) {
+            Err(err) if err.is_not_found() => Ok(Vec::new()),
+            result => result.and_then(|()| find_programs(std::slice::from_ref(&file))),
+        };
+        let _ = std::fs::remove_file(&file);
+        programs
+    }
+
+    /// Has the leader and one more member probe the host. Members that cannot are left out.
+    pub(super) fn probe(
+        &self,
+        connection: &Connection,
+        addresses: &[IpAddr],
+        nonce: &str,
+    ) -> Result<Vec<ReachResponse>, Error> {
+        let mut nodes = self.nodes()?;
+        nodes.retain(|node| is_ready(node) && node.status.name != connection.machine().name);
+        let leader = nodes.iter().filter(|node| node.leader);
+        let mut responses = Vec::new();
+        for node in leader.chain(nodes.iter().filter(|node| !node.leader)).take(2) {
+            let name = &node.status.name;
+            let request = ReachRequest {
+                addresses: addresses.to_vec(),
+                nonce: nonce.to_owned(),
+                node: Some(name.clone()),
+            };
+            match block_on(async { Ok(self.client()?.reach(&request).await?) }) {
+                Ok(response) => responses.push(response),
+                Err(Error::Client(err))
+                    if matches!(err.code(), Some(Code::NotFound | Code::MethodNotAllowed)) =>
+                {
+                    connection.note(&format!(
+                        "note: the ports were not checked from `{name}`: a member runs an older smr"
+                    ));
+                }
+                Err(err) => return Err(err),
+            }
+        }
+        Ok(responses)
+    }
+
+    /// Creates a single-use token, and revokes those that interrupted runs left for this machine.
+    pub(super) fn create_token(&self, name: &str, role: NodeRole) -> Result<TokenCreated, Error> {
+        let description = format!("machine add {name}");
+        let tokens = block_on(async { Ok(self.client()?.tokens().await?.items) })?;
+        for token in tokens
+            .iter()
+            .filter(|it| it.description == description && it.state == TokenState::Valid)
+        {
+            self.revoke_token(&token.id)?;
+        }
+        let ttl_seconds = TOKEN_LIFETIME.as_secs();
+        let request =
+            TokenCreate { role, uses: 1, ttl_seconds, description, endpoints: Vec::new() };
+        block_on(async { Ok(self.client()?.create_token(&request).await?) })
+    }
+
+    pub(super) fn revoke_token(&self, id: &str) -> Result<(), Error> {
+        block_on(async { Ok(self.client()?.delete_token(id).await.map(|_| ())?) })
+    }
+
+    /// Waits until the machine's node is ready, then stores how to reach the machine. Returns
+    /// whether that was new.
+    pub(super) fn finish(
+        &self,
+        settings: &Settings,
+        connection: &Connection,
+    ) -> Result<bool, Error> {
+        let machine = connection.machine();
+        let nodes = self.wait_until_ready(&machine.name)?;
+        if let Ok(context) = settings.contexts.get(self.context.name()) {
+            remember_nodes(&settings.contexts, &context, &nodes);
+        }
+        let patch = NodePatch { machine: Some(machine.access()), ..NodePatch::default() };
+        if nodes
+            .iter()
+            .any(|node| node.status.name == machine.name && node.machine == patch.machine)
+        {
+            return Ok(false);
+        }
+        match block_on(async { Ok(self.client()?.patch_node(&machine.name, &patch).await?) }) {
+            Ok(_) => Ok(true),
+            // An older member refuses fields that it does not know.
+            Err(Error::Client(err))
+                if matches!(err.code(), Some(Code::BadRequest | Code::Invalid)) =>
+            {
+                connection.note(&format!(
+                    "note: only this client knows the SSH destination; after `smrctl upgrade`, run the same command \
+                     again to store it in the cluster ({err})"
+                ));
+                Ok(false)
+            }
+            Err(err) => Err(err),
+        }
+    }
+
+    fn wait_until_ready(&self, name: &str) -> Result<Vec<NodeView>, Error> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        loop {
+            let lines = match self.nodes() {
+                Ok(nodes) if nodes.iter().any(|it| it.status.name == name && is_ready(it)) => {
+                    return Ok(nodes);
+                }
+                Ok(_) => Vec::new(),
+                Err(Error::Client(err)) if err.is_transient() => vec![err.to_string()],
+                Err(err) => return Err(err),
+            };
+            if Instant::now() >= deadline {
+                let seconds = READY_TIMEOUT.as_secs();
+                return Err(Error::Machine {
+                    message: format!("the cluster did not see `{name}` ready within {seconds} s"),
+                    lines,
+                    hint: Some(format!(
+                        "see `smrctl machine ssh {name} sudo journalctl -u smr`, then run the same command again"
+                    )),
+                });
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+}

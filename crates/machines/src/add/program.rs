@@ -1,0 +1,207 @@
+//! Chooses the binary for a host and sends it. A transfer that was cut continues where it ended.
+
+use std::{
+    io::Cursor,
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use smr_cli_runtime::error::Error;
+use smr_ctl::upgrade::{Program, find_programs};
+
+use super::{cluster::Cluster, look::Host};
+use crate::ssh::{Connection, SHORT_TIMEOUT, quote, with_output};
+
+const INSTALLED: &str = "/usr/local/bin/smrmgr";
+/// Where the binary runs from if the home directory is mounted `noexec`.
+const EXECUTABLE_DIR: &str = "/usr/local/lib/smr-setup";
+/// Enough for 40 MB at 100 kbit/s. A dead connection is noticed after a minute.
+const SEND_TIMEOUT: Duration = Duration::from_hours(1);
+
+/// Where the binary for a host comes from.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Source {
+    /// `--program`, or the running binary.
+    Path(PathBuf),
+    /// A node of the same architecture, by name.
+    Node(String),
+}
+
+/// The binaries read so far, shared by the hosts of one command.
+#[derive(Default)]
+pub(super) struct Programs(Mutex<Vec<(Source, Vec<Program>)>>);
+
+impl Programs {
+    /// Prefers `--program`, then the running binary, then a node.
+    pub(super) fn source(
+        &self,
+        arch: &str,
+        given: Option<&Path>,
+        cluster: Option<&Cluster>,
+    ) -> Result<Source, Error> {
+        if let Some(source) = given.map(|path| Source::Path(path.to_owned()))
+            && self.read(&source, arch, None)?.is_some()
+        {
+            return Ok(source);
+        }
+        if arch == std::env::consts::ARCH {
+            return Ok(Source::Path("/proc/self/exe".into()));
+        }
+        let node = cluster.map(|cluster| cluster.node_with_arch(arch)).transpose()?;
+        node.flatten().map(Source::Node).ok_or_else(|| no_program(arch))
+    }
+
+    pub(super) fn read(
+        &self,
+        source: &Source,
+        arch: &str,
+        cluster: Option<&Cluster>,
+    ) -> Result<Option<Program>, Error> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !known.iter().any(|(it, _)| it == source) {
+            let programs = match (source, cluster) {
+                (Source::Path(path), _) => find_programs(std::slice::from_ref(path))?,
+                (Source::Node(node), Some(cluster)) => cluster.download_program(node)?,
+                (Source::Node(_), None) => Vec::new(),
+            };
+            known.push((source.clone(), programs));
+        }
+        let mut programs = known.iter().filter(|(it, _)| it == source).flat_map(|it| &it.1);
+        Ok(programs.find(|program| program.machine == arch).cloned())
+    }
+}
+
+pub(super) fn no_program(arch: &str) -> Error {
+    Error::machine(
+        format!("no smr binary for the host's architecture, {arch}"),
+        "specify a binary for it, or the release directory, with `--program FILE|DIR`",
+    )
+}
+
+/// Makes the binary available on the host, and returns its path there.
+pub(super) fn send(
+    connection: &Connection,
+    host: &Host,
+    program: &Program,
+) -> Result<String, Error> {
+    if host.installed == program.sha256 {
+        return Ok(INSTALLED.to_owned());
+    }
+    let dir = format!("{}/.cache/smr/{}", host.home, program.sha256);
+    // What an earlier transfer left may be damaged, so a mismatch gets one fresh attempt.
+    if !upload(connection, &dir, program)? && !upload(connection, &dir, program)? {
+        let destination = &connection.machine().destination;
+        let message = format!("the binary arrived damaged on `{destination}`");
+        return Err(Error::machine(message, "check the host's disk and memory"));
+    }
+    let mut path = format!("{dir}/smrmgr");
+    let try_out = |path: &str| format!("{} --version", quote(path));
+    let mut output = connection.run(&try_out(&path), None, SHORT_TIMEOUT)?;
+    if output.code == 126 {
+        let copy = format!("{EXECUTABLE_DIR}/smrmgr");
+        let script = format!("install -D -m 755 {} {copy} && {}", quote(&path), try_out(&copy));
+        (output, path) = (connection.run_as_root(&script, SHORT_TIMEOUT)?, copy);
+    }
+    if output.code != 0 {
+        let message = format!("the binary does not run on `{}`", connection.machine().destination);
+        let hint = "specify the static binary of a release with `--program FILE|DIR`";
+        return Err(with_output(message, &output.stderr, hint));
+    }
+    Ok(path)
+}
+
+/// Sends what is missing. Returns whether the checksum is right; if not, the file is removed.
+fn upload(connection: &Connection, dir: &str, program: &Program) -> Result<bool, Error> {
+    let enter = format!("umask 077; mkdir -p {0} && cd {0}", quote(dir));
+    let script = format!("{enter} && touch smrmgr && wc -c < smrmgr && df -Pk . | tail -n 1");
+    let state =
+        connection.check("store the binary", connection.run(&script, None, SHORT_TIMEOUT)?)?;
+    let (size, (present, free)) = (program.bytes.len(), parse_state(&state));
+    let present = present.min(size);
+    if present < size {
+        check_room(&connection.machine().destination, dir, size, present, free)?;
+        let rest = if present == 0 { "" } else { "the rest of " };
+        connection.note(&format!("sending {rest}smr ({} MB)", megabytes(size - present)));
+        let input = Box::new(Cursor::new(program.bytes.slice(present..)));
+        let script = format!("{enter} && cat >> smrmgr");
+        connection.check(
+            "store the binary",
+            connection.stream(&script, Some(input), SEND_TIMEOUT, &mut |_| {})?,
+        )?;
+    }
+    let script = format!("{enter} && chmod 700 smrmgr && sha256sum smrmgr");
+    let sum =
+        connection.check("check the binary", connection.run(&script, None, SHORT_TIMEOUT)?)?;
+    let is_intact = sum.starts_with(&program.sha256);
+    if !is_intact {
+        connection.run(&format!("{enter} && rm -f smrmgr"), None, SHORT_TIMEOUT)?;
+    }
+    Ok(is_intact)
+}
+
+/// Returns the size of the partial file and, if `df` told it, the free space, in bytes.
+fn parse_state(text: &str) -> (usize, Option<usize>) {
+    let mut lines = text.lines();
+    let present = lines.next().and_then(|line| line.trim().parse().ok()).unwrap_or(0);
+    let free = lines.next().and_then(|line| line.split_whitespace().nth(3)?.parse::<usize>().ok());
+    (present, free.map(|kibibytes| kibibytes.saturating_mul(1024)))
+}
+
+/// Requires room for the binary twice, because installing it makes a copy.
+fn check_room(
+    destination: &str,
+    dir: &str,
+    size: usize,
+    present: usize,
+    free: Option<usize>,
+) -> Result<(), Error> {
+    let missing = (2 * size - present).saturating_sub(free.unwrap_or(usize::MAX));
+    if missing == 0 {
+        return Ok(());
+    }
+    let parent = dir.rsplit_once('/').map_or(dir, |(parent, _)| parent);
+    Err(Error::machine(
+        format!("no room for the binary in `{parent}` on `{destination}`"),
+        format!("free {} MB there, then run the same command again", megabytes(missing)),
+    ))
+}
+
+fn megabytes(bytes: usize) -> usize {
+    bytes.div_ceil(1_000_000)
+}
+
+/// Removes the copies that [`send`] made. A failure leaves only a cache behind.
+pub(super) fn remove_copy(connection: &Connection, host: &Host, program: &Program, path: &str) {
+    if path.starts_with(EXECUTABLE_DIR) {
+        let _ =
+            connection.run_as_root(&format!("rm -f {path}; rmdir {EXECUTABLE_DIR}"), SHORT_TIMEOUT);
+    }
+    let (cache, sum) = (quote(&format!("{}/.cache/smr", host.home)), &program.sha256);
+    let script = format!("rm -f {cache}/{sum}/smrmgr; rmdir {cache}/{sum} {cache}");
+    let _ = connection.run(&script, None, SHORT_TIMEOUT);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_little_room_for_the_binary_says_how_much_is_missing() {
+        let (present, free) = parse_state("10000000\n/dev/sda1 900000 1 48828 99% /home\n");
+        let check = |free| check_room("h", "/root/.cache/smr/ab", 38_000_000, present, free);
+        assert_eq!(
+            check(free).unwrap_err().report(),
+            "error: no room for the binary in `/root/.cache/smr` on `h`\n\
+             hint: free 17 MB there, then run the same command again\n"
+        );
+        assert!(check(Some(66_000_000)).is_ok() && check(None).is_ok());
+    }
+
+    #[test]
+    fn another_architecture_needs_a_program() {
+        let source = |arch| Programs::default().source(arch, None, None);
+        assert!(source(std::env::consts::ARCH).is_ok());
+        assert!(source("other").err().unwrap().report().contains("--program FILE|DIR"));
+    }
+}

@@ -1,0 +1,371 @@
+//! The steps for one host. Each first looks whether it is done, so no journal is needed to resume.
+
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+
+use smr_cli_runtime::{error::Error, settings::Settings};
+use smr_model::NodeRole;
+use smr_prepare::protocol::{Facts, Plan, Task};
+use smr_wire::NodeView;
+
+use super::{
+    address,
+    cluster::{self, Cluster, is_ready, member_addresses},
+    look::{Host, look},
+    program::{self, Programs, Source},
+    remote::{Prepare, issue_context},
+    request::{self, Request},
+};
+use crate::{
+    record::{Machine, Machines, SSH_DRIVER},
+    ssh::Connection,
+};
+
+/// The port of the control API that `smrmgr prepare` configures.
+const API_PORT: u16 = 1443;
+
+/// What the node is to be part of.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    /// Nothing yet; `docker swarm` commands on the host decide.
+    Standalone,
+    /// A new cluster, which becomes this client's context.
+    NewCluster,
+    /// An existing cluster.
+    Cluster(&'a Cluster),
+    /// Only for `--plan`: the cluster that the machine with this name would begin.
+    PlannedCluster(&'a str),
+}
+
+impl<'a> Target<'a> {
+    fn cluster(self) -> Option<&'a Cluster> {
+        if let Self::Cluster(cluster) = self { Some(cluster) } else { None }
+    }
+}
+
+/// A host that is logged in to and has been looked at, but not changed.
+pub(super) struct Setup<'a> {
+    settings: &'a Settings,
+    request: &'a Request,
+    target: Target<'a>,
+    programs: &'a Programs,
+    pub(super) connection: Connection,
+    host: Host,
+    source: Source,
+    /// The cluster's node with the machine's name.
+    node: Option<NodeView>,
+}
+
+impl<'a> Setup<'a> {
+    /// Logs in, and refuses what can be refused before the host is touched.
+    pub(super) fn begin(
+        settings: &'a Settings,
+        request: &'a Request,
+        target: Target<'a>,
+        programs: &'a Programs,
+    ) -> Result<Self, Error> {
+        let name = &request.machine.name;
+        let nodes = target.cluster().map(Cluster::nodes).transpose()?.unwrap_or_default();
+        let node = nodes.into_iter().find(|node| node.status.name == *name);
+        let local = Machines::open(settings).load(name)?;
+        let in_cluster = node.as_ref().and_then(Machine::from_node);
+        let machine = request::merge(&request.machine, local.as_ref().or(in_cluster.as_ref()))?;
+        let connection = Connection::open(settings, &machine)?
+            .with_password_file(request.setup.sudo.sudo_password_file.as_deref());
+        if let Some(local) = &local {
+            request::check_same_host(connection.machine(), local)?;
+        }
+        let host = look(&connection)?;
+        if node.is_some() && !host.has_node_data {
+            return Err(request::name_taken(name));
+        }
+        let source =
+            programs.source(&host.arch, request.setup.program.as_deref(), target.cluster())?;
+        Ok(Self { settings, request, target, programs, connection, host, source, node })
+    }
+
+    /// Returns what [`Setup::run`] would do.
+    pub(super) fn describe(&self) -> Result<Vec<String>, Error> {
+        let Self { host, request, .. } = self;
+        let mut steps = Vec::new();
+        steps.extend(match &self.source {
+            Source::Node(node) => Some(format!("send the smr binary of the node `{node}`")),
+            Source::Path(_) => {
+                let program = self.programs.read(&self.source, &host.arch, None)?;
+                let is_installed = program.is_some_and(|it| it.sha256 == host.installed);
+                (!is_installed).then(|| "send the smr binary".to_owned())
+            }
+        });
+        steps.extend((!host.is_root).then(|| "become root with sudo".to_owned()));
+        steps.push("check the kernel, the clock and the disk".to_owned());
+        steps.extend((!host.has_docker).then(|| "install Docker from packages".to_owned()));
+        steps.extend(host.installed.is_empty().then(|| "install smr as a service".to_owned()));
+        let context = match self.target {
+            Target::Cluster(cluster) => Some(cluster.context.name()),
+            Target::PlannedCluster(name) => Some(name),
+            Target::Standalone | Target::NewCluster => None,
+        };
+        match (context, &self.node) {
+            (Some(_), Some(_)) => {
+                steps.push("check that its node is the cluster's and is ready".to_owned())
+            }
+            (Some(context), None) => steps.extend([
+                match request.setup.address {
+                    Some(address) => format!("check that the members reach it at {address}"),
+                    None => "find the address at which the members reach it".to_owned(),
+                },
+                format!(
+                    "join the cluster of the context `{context}` as a {}",
+                    request.role.as_str()
+                ),
+            ]),
+            (None, _) => {
+                let verb = if host.has_node_data { "keep its" } else { "start a new" };
+                steps.push(format!(
+                    "{verb} cluster, and save the context `{}`",
+                    request.machine.name
+                ));
+            }
+        }
+        let machine = self.connection.machine();
+        let mut lines = vec![format!(
+            "{}: {} on {}, at {}",
+            machine.name, host.system, host.arch, machine.destination
+        )];
+        lines.extend(steps.iter().map(|step| format!("  {step}")));
+        Ok(lines)
+    }
+
+    /// Sets the host up, and prints one line with the result.
+    pub(super) fn run(&self) -> Result<Machine, Error> {
+        let Self { connection, host, .. } = self;
+        connection.become_root()?;
+        let cluster = self.target.cluster();
+        let program = self.programs.read(&self.source, &host.arch, cluster)?;
+        let program = program.ok_or_else(|| program::no_program(&host.arch))?;
+        let path = program::send(connection, host, &program)?;
+        let mut prepare = Prepare::new(connection, &path);
+        let mut plan = self.plan()?;
+        let facts = prepare.run(&plan)?;
+
+        // `machine rm` uninstalls what a record points to, so there is none before the host has
+        // confirmed that it has no node of another name or cluster.
+        let machines = Machines::open(self.settings);
+        let mut machine = connection.machine().clone();
+        let has_started = self.node.as_ref().is_some_and(|node| !node.status.version.is_empty());
+        if has_started && facts.node.is_none() {
+            return Err(request::name_taken(&machine.name));
+        }
+        machine.context = cluster.map(|it| it.context.name().to_owned()).or(machine.context);
+        machines.save(&machine)?;
+
+        let ssh_addresses = self.ssh_addresses();
+        if facts.node.is_none() {
+            plan.other_addresses = ssh_addresses.clone();
+        }
+        let facts = match cluster {
+            Some(cluster) => self.join(cluster, &mut prepare, plan, &facts, &ssh_addresses)?,
+            None => {
+                // The address that the user typed is the best guess, if the host itself has it.
+                let typed = ssh_addresses.iter().find(|it| facts.addresses.contains(it)).copied();
+                let is_kept = configured_address(&facts)
+                    .is_some_and(|it| facts.addresses.contains(&it) || typed.is_none());
+                let address = plan.address.or(typed.filter(|_| !is_kept));
+                prepare.run(&Plan { task: Task::Start, address, ..plan })?
+            }
+        };
+        machine.address = configured_address(&facts).or(machine.address);
+        machines.save(&machine)?;
+
+        let mut has_changed = prepare.has_changed;
+        match self.target {
+            Target::Cluster(cluster) => has_changed |= cluster.finish(self.settings, connection)?,
+            Target::NewCluster => {
+                let context = self.reachable_context(&facts, &ssh_addresses)?;
+                self.settings.contexts.save(&context)?;
+                self.settings.contexts.switch(context.name())?;
+                connection.note(&format!("the active context is now `{}`", context.name()));
+                machine.context = Some(context.name().to_owned());
+                machines.save(&machine)?;
+                Cluster::new(self.settings, context).finish(self.settings, connection)?;
+                has_changed = true;
+            }
+            Target::Standalone | Target::PlannedCluster(_) => {
+                self.save_credentials(&machines, &machine, &ssh_addresses)?
+            }
+        }
+        program::remove_copy(connection, host, &program, &path);
+        self.report(&machine, &facts, has_changed)?;
+        Ok(machine)
+    }
+
+    fn plan(&self) -> Result<Plan, Error> {
+        let Request { machine, role, labels, setup } = self.request;
+        Ok(Plan {
+            name: machine.name.clone(),
+            cluster: self.target.cluster().map(Cluster::id).transpose()?.unwrap_or_default(),
+            worker: *role == NodeRole::Worker,
+            labels: labels.clone(),
+            user: self.host.user.clone(),
+            // The group amounts to root without a password, which this user may not have had.
+            docker_group: !self.host.is_root && (setup.fix || !self.connection.has_sudo_password()),
+            docker_context: matches!(self.target, Target::Standalone),
+            fix: setup.fix,
+            docker_repository: setup.docker_repository.clone(),
+            address: setup.address,
+            ..Plan::default()
+        })
+    }
+
+    /// Resolves the name that `ssh` connects to. Behind a jump host, it may not resolve here.
+    fn ssh_addresses(&self) -> Vec<IpAddr> {
+        let resolved = (self.connection.host_name(), 0).to_socket_addrs().into_iter().flatten();
+        let resolved: Vec<IpAddr> = resolved.map(|it| it.ip()).take(4).collect();
+        address::candidates(&resolved, &[], &[])
+    }
+
+    fn join(
+        &self,
+        cluster: &Cluster,
+        prepare: &mut Prepare<'_>,
+        mut plan: Plan,
+        facts: &Facts,
+        ssh_addresses: &[IpAddr],
+    ) -> Result<Facts, Error> {
+        let is_member = self.node.is_some() && facts.node.is_some();
+        if !(is_member && self.node.as_ref().is_some_and(is_ready)) {
+            plan.address = self.find_address(cluster, prepare, &plan, facts, ssh_addresses)?;
+        }
+        plan.task = Task::Start;
+        if is_member {
+            return prepare.run(&plan);
+        }
+        let token = cluster.create_token(&plan.name, self.request.role)?;
+        plan.token = Some(token.token.expose().to_owned());
+        prepare.run(&plan).inspect_err(|_| {
+            if cluster.revoke_token(&token.info.id).is_err() {
+                self.connection.note(
+                    "note: the join token could not be revoked; it expires within 15 minutes",
+                );
+            }
+        })
+    }
+
+    /// Returns the address at which members get an answer; `None` to keep the configured one.
+    fn find_address(
+        &self,
+        cluster: &Cluster,
+        prepare: &mut Prepare<'_>,
+        plan: &Plan,
+        facts: &Facts,
+        ssh_addresses: &[IpAddr],
+    ) -> Result<Option<IpAddr>, Error> {
+        let configured = configured_address(facts);
+        let mut candidates = address::candidates(
+            ssh_addresses,
+            &facts.addresses,
+            &member_addresses(&cluster.nodes()?),
+        );
+        let kept = configured.filter(|it| candidates.contains(it));
+        let guess = plan.address.or(kept).or(candidates.first().copied());
+        if let Some(address) = configured.filter(|it| address::is_usable(*it)) {
+            candidates.retain(|it| *it != address);
+            candidates.truncate(15);
+            candidates.insert(0, address);
+        }
+        let candidates = plan.address.map_or(candidates, |address| vec![address]);
+        let nonce = smr_pki::random_code();
+        let facts =
+            prepare.run(&Plan { task: Task::Listen, nonce: nonce.clone(), ..plan.clone() })?;
+        if !facts.is_listening || candidates.is_empty() {
+            return Ok(guess);
+        }
+        let probes = cluster.probe(&self.connection, &candidates, &nonce)?;
+        if probes.is_empty() {
+            return Ok(guess);
+        }
+        let address = address::choose(&candidates, &probes)
+            .ok_or_else(|| address::ports_closed(&plan.name, &probes, &facts.firewall_commands))?;
+        self.connection.note(&format!("the cluster reaches it at {address}"));
+        if let Some(warning) = address::udp_warning(address, &probes) {
+            self.connection.note(&warning);
+        }
+        Ok(Some(address))
+    }
+
+    /// Returns a new context with the first address at which the node accepts this client.
+    fn reachable_context(
+        &self,
+        facts: &Facts,
+        ssh_addresses: &[IpAddr],
+    ) -> Result<smr_pki::Context, Error> {
+        let configured =
+            facts.node.as_ref().map(|node| node.addresses.as_slice()).unwrap_or_default();
+        let addresses = address::candidates(ssh_addresses, configured, &[]);
+        let (mut context, mut lines) = (None, Vec::new());
+        for api in addresses.into_iter().map(|address| SocketAddr::new(address, API_PORT)) {
+            let issued = context.map_or_else(|| issue_context(&self.connection, api), Ok)?;
+            let issued = issued.with_api(&api.to_string())?;
+            match cluster::connect(&issued) {
+                Ok(()) => return Ok(issued),
+                Err(err) => lines.push(err.to_string()),
+            }
+            context = Some(issued);
+        }
+        let message = format!(
+            "the node `{}` is running, but this client cannot reach it",
+            self.request.machine.name
+        );
+        Err(Error::Machine {
+            message,
+            lines,
+            hint: Some(address::firewall_hint(&facts.firewall_commands)),
+        })
+    }
+
+    /// Stores a client certificate for `machine env`, unless the stored one is still good. The node
+    /// need not be reachable from here, because `machine ssh` works without.
+    fn save_credentials(
+        &self,
+        machines: &Machines,
+        machine: &Machine,
+        ssh_addresses: &[IpAddr],
+    ) -> Result<(), Error> {
+        // Other drivers know better how this client reaches their machines.
+        let address = ssh_addresses.first().copied().or(machine.address);
+        let Some(address) = address.filter(|_| machine.driver == SSH_DRIVER) else { return Ok(()) };
+        if machines.credentials(&machine.name)?.is_some_and(|it| cluster::connect(&it).is_ok()) {
+            return Ok(());
+        }
+        let context = issue_context(&self.connection, SocketAddr::new(address, API_PORT))?;
+        if let Err(err) = cluster::connect(&context) {
+            self.connection.note(&format!("warning: {err}; `smrctl machine env` needs that port"));
+        }
+        machines.save_credentials(&machine.name, &context)
+    }
+
+    fn report(&self, machine: &Machine, facts: &Facts, has_changed: bool) -> Result<(), Error> {
+        let name = &machine.name;
+        if facts.needs_reboot {
+            self.connection.note(&format!(
+                "note: a change needs a reboot: run `smrctl machine restart {name}`"
+            ));
+        }
+        if has_changed
+            && matches!(self.target, Target::Standalone)
+            && self.connection.has_sudo_password()
+            && !self.request.setup.fix
+        {
+            self.connection.note(&format!(
+                "note: `{}` needs sudo for `docker`, unless it is in the group `docker`; `--fix` adds it",
+                self.host.user
+            ));
+        }
+        let address = machine.address.map(|address| format!(" at {address}")).unwrap_or_default();
+        let unchanged = if has_changed { "" } else { "; nothing changed" };
+        self.settings.printer.line(format_args!("{name} is ready{address}{unchanged}"))
+    }
+}
+
+fn configured_address(facts: &Facts) -> Option<IpAddr> {
+    facts.node.as_ref()?.addresses.first().copied()
+}
