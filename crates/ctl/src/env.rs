@@ -46,13 +46,40 @@ pub(crate) fn run(settings: &Settings, args: &EnvArgs) -> Outcome {
         }
         variables::point_at(&host, certificates, &variable)
     };
-    let is_fish = variable("SHELL").is_some_and(|path| path.ends_with("/fish"));
-    let shell = args.shell.unwrap_or(if is_fish { EnvShell::Fish } else { EnvShell::Sh });
-    settings.printer.text(&variables::script(&changes, shell))?;
+    settings.printer.text(&variables::script(&changes, shell(args.shell)))?;
     if settings.printer.is_terminal() {
         settings.printer.note("note: these take effect with `eval $(smrctl env ...)`");
     }
     Ok(DONE)
+}
+
+fn shell(chosen: Option<EnvShell>) -> EnvShell {
+    let is_fish = variable("SHELL").is_some_and(|path| path.ends_with("/fish"));
+    chosen.unwrap_or(if is_fish { EnvShell::Fish } else { EnvShell::Sh })
+}
+
+/// Prints the output of `machine env` for a machine's name, its address in Docker's format and its
+/// directory of certificates. Without them, the output restores the previous variables.
+pub fn print_machine_variables(
+    settings: &Settings,
+    machine: Option<(&str, &str, Option<String>)>,
+    chosen: Option<EnvShell>,
+) -> Result<(), Error> {
+    let (name, mut changes) = match machine {
+        Some((name, host, dir)) => (Some(name), variables::point_at(host, dir, &variable)),
+        None => (None, variables::restore(&variable)),
+    };
+    changes.push(("DOCKER_MACHINE_NAME".to_owned(), name.map(str::to_owned)));
+    let shell = shell(chosen);
+    settings.printer.text(&variables::script(&changes, shell))?;
+    if settings.printer.is_terminal() {
+        let command = format!("smrctl machine env {}", name.unwrap_or("--unset"));
+        settings.printer.note(match shell {
+            EnvShell::Sh => format!("# To configure your shell, run: eval $({command})"),
+            EnvShell::Fish => format!("# To configure your shell, run: {command} | source"),
+        });
+    }
+    Ok(())
 }
 
 fn change_default(settings: &Settings, args: &EnvArgs) -> Outcome {
@@ -106,7 +133,7 @@ pub(crate) fn certificate_dir(settings: &Settings, context: &str) -> PathBuf {
 }
 
 /// Writes the credentials under the file names that `docker` expects.
-fn write_certificates(context: &Context, dir: &Path) -> Result<(), Error> {
+pub fn write_certificates(context: &Context, dir: &Path) -> Result<(), Error> {
     let credentials = context.credentials()?;
     write_private(&dir.join("ca.pem"), credentials.authorities().to_pem().as_bytes())?;
     write_private(&dir.join("cert.pem"), credentials.certificate_pem().as_bytes())?;

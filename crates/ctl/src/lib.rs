@@ -17,7 +17,7 @@ mod convert;
 mod cp;
 mod dashboard;
 mod edit;
-mod env;
+pub mod env;
 pub mod events;
 mod exec;
 mod explain;

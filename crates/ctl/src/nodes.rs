@@ -2,7 +2,7 @@
 
 mod drain;
 mod evacuation;
-mod own_certificate;
+pub mod own_certificate;
 
 use std::collections::BTreeMap;
 

@@ -3,15 +3,28 @@
 //! Start reading at [`run`], which dispatches every command. [`record`] stores what is known about
 //! a machine, [`ssh`] runs commands on it, and [`add`] makes it a node. The rules for the host
 //! itself are in the crate `prepare`, which runs there.
+//!
+//! The commands for existing machines reach a node through `host.rs`, and `quorum.rs` decides what
+//! stopping or removing it means for its cluster.
 
 pub mod add;
+mod drain;
+mod env;
+mod host;
 mod inventory_file;
+mod list;
+mod node_api;
+mod power;
+mod qemu;
+mod quorum;
 pub mod record;
+mod remove;
+mod shell;
 pub mod ssh;
+mod upgrade;
 
 use smr_cli_runtime::{
     args::{MachineCommand, MachineDriver},
-    error::Error,
     outcome::Outcome,
     settings::Settings,
 };
@@ -23,6 +36,16 @@ pub fn run(settings: &Settings, command: MachineCommand) -> Outcome {
         MachineCommand::Create(args) if args.driver == MachineDriver::Ssh => {
             add::create(settings, &args)
         }
-        _ => Err(Error::usage("this build does not have that command", "see docs/install.md")),
+        MachineCommand::Create(args) => qemu::create(settings, &args),
+        MachineCommand::Ls(args) => list::run(settings, &args),
+        MachineCommand::Ip { names } => shell::ip(settings, &names),
+        MachineCommand::Env(args) => env::run(settings, &args),
+        MachineCommand::Ssh(args) => shell::ssh(settings, &args),
+        MachineCommand::Scp(args) => shell::scp(settings, &args),
+        MachineCommand::Stop(args) => power::stop(settings, &args),
+        MachineCommand::Start(args) => power::start(settings, &args),
+        MachineCommand::Restart(args) => upgrade::restart(settings, &args),
+        MachineCommand::Upgrade(args) => upgrade::upgrade(settings, &args),
+        MachineCommand::Rm(args) => remove::run(settings, &args),
     }
 }

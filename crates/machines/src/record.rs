@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs, io,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
 };
 
@@ -52,13 +52,14 @@ impl Machine {
     /// Returns the machine of a node, if the cluster knows how to reach it.
     pub fn from_node(node: &NodeView) -> Option<Self> {
         let access = node.machine.clone()?;
+        let peer = node.member.as_ref().and_then(|it| it.peer.parse::<SocketAddr>().ok());
         Some(Self {
             name: node.status.name.clone(),
             driver: access.driver,
             destination: access.destination,
             port: access.port,
             host_key: access.host_key,
-            address: node.status.addresses.iter().find_map(|address| address.parse().ok()),
+            address: peer.map(|peer| peer.ip()),
             ..Self::default()
         })
     }

@@ -3,7 +3,7 @@
 
 mod host_key;
 mod messages;
-mod process;
+pub(crate) mod process;
 mod sudo;
 
 use std::{
@@ -280,7 +280,7 @@ fn pin(machine: &Machine) -> Result<Vec<String>, Error> {
 }
 
 /// Returns a private directory whose path is short enough for sockets.
-fn runtime_dir() -> Result<PathBuf, Error> {
+pub(crate) fn runtime_dir() -> Result<PathBuf, Error> {
     let uid = rustix::process::geteuid().as_raw();
     let base = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let is_own = |dir: &PathBuf| dir.metadata().is_ok_and(|it| it.uid() == uid);

@@ -11,7 +11,7 @@ use smr_wire::{CertificateInfo, RevokeRequest, UserCreate};
 
 /// Gives the current context a new certificate and revokes `old`. On failure, keeps `old` and
 /// prints the commands to do this manually.
-pub(super) async fn replace(settings: &Settings, client: &Client, old: &CertificateInfo) {
+pub async fn replace(settings: &Settings, client: &Client, old: &CertificateInfo) {
     let note = |text: String| settings.printer.note(text);
     match renew(settings, client, old).await {
         Ok(name) => {

@@ -1,0 +1,245 @@
+//! A machine that is logged in to, and the way to its node.
+//!
+//! A node may have joined or left clusters since it was set up, so its cluster is never taken from
+//! a record: the host hands out its local administrator's context, and the node is asked.
+
+use std::{
+    net::{Ipv4Addr, TcpListener},
+    sync::OnceLock,
+    thread,
+    time::{Duration, Instant},
+};
+
+use smr_cli_runtime::{args::MachineNames, error::Error, settings::Settings};
+use smr_pki::ExportedContext;
+use smr_wire::ClusterStatus;
+
+use crate::{
+    node_api::{API_PORT, Api, api_address, first_answer},
+    qemu,
+    quorum::Survey,
+    record::{Machine, Machines},
+    ssh::{Connection, SHORT_TIMEOUT, process, quote, with_output},
+};
+
+/// Neither a booting machine nor a starting node can send an event, so they are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A machine that is logged in to.
+pub(crate) struct Host {
+    pub(crate) connection: Connection,
+    /// The local port that is forwarded to the node's control API.
+    tunnel: OnceLock<u16>,
+}
+
+/// The named machines that are members of one cluster.
+pub(crate) struct Group<'a> {
+    /// The node of the first host.
+    pub(crate) api: Api,
+    pub(crate) survey: Survey,
+    pub(crate) hosts: Vec<&'a Host>,
+    /// The ids of their nodes, in the same order.
+    pub(crate) ids: Vec<u64>,
+}
+
+impl Host {
+    /// Logs in.
+    pub(crate) fn open(
+        settings: &Settings,
+        machine: &Machine,
+        args: &MachineNames,
+    ) -> Result<Self, Error> {
+        let file = args.sudo.sudo_password_file.as_deref();
+        Ok(Self::new(Connection::open(settings, machine)?.with_password_file(file)))
+    }
+
+    pub(crate) fn new(connection: Connection) -> Self {
+        Self { connection, tunnel: OnceLock::new() }
+    }
+
+    /// Logs in, and waits for that if the machine is a virtual one that may be booting.
+    pub(crate) fn open_when_booted(
+        settings: &Settings,
+        machine: &Machine,
+        args: &MachineNames,
+    ) -> Result<Self, Error> {
+        if qemu::is_virtual(machine) {
+            qemu::wait_for_ssh(settings, machine, args.timeout.0)?;
+        }
+        Self::open(settings, machine, args)
+    }
+
+    pub(crate) fn machine(&self) -> &Machine {
+        self.connection.machine()
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.machine().name
+    }
+
+    /// Runs a short script as root and returns its output. `action` is for the error message.
+    pub(crate) fn as_root(&self, action: &str, script: &str) -> Result<String, Error> {
+        self.connection.check(action, self.connection.run_as_root(script, SHORT_TIMEOUT)?)
+    }
+
+    /// Returns whether systemd runs the node or is about to.
+    pub(crate) fn runs_node(&self) -> Result<bool, Error> {
+        let script = "systemctl show --value -p ActiveState smr";
+        let state = self.connection.run(script, None, SHORT_TIMEOUT)?;
+        let state = self.connection.check("read the state of the node", state)?;
+        Ok(!matches!(state.trim(), "inactive" | "failed"))
+    }
+
+    /// Starts the node without waiting for it.
+    pub(crate) fn start_node(&self) -> Result<(), Error> {
+        self.as_root("start the node", "systemctl start --no-block smr").map(drop)
+    }
+
+    /// Returns the credentials of the host's local administrator, with the address that they have
+    /// on the host. The cluster revokes them when the node is removed.
+    pub(crate) fn credentials(&self) -> Result<Api, Error> {
+        let script = format!("smrctl context export {}", quote(self.name()));
+        let text = self.as_root("read the node's context", &script)?;
+        Ok(Api(ExportedContext::from_parts([text.trim()])?.decrypt()?))
+    }
+
+    /// Connects to the node: through SSH, because a firewall may admit only other nodes to its
+    /// port, or directly if the host forbids forwarding.
+    pub(crate) fn connect(&self, credentials: &Api) -> Result<(Api, ClusterStatus), Error> {
+        if self.tunnel.get().is_none() {
+            let _ = self.tunnel.set(self.forward(credentials.0.api_url())?);
+        }
+        let tunnel = self.tunnel.get().map(|port| format!("localhost:{port}"));
+        let addresses = tunnel.into_iter().chain(api_address(self.machine()));
+        first_answer(addresses.filter_map(|it| credentials.at(&it).ok()).collect(), self.name())
+    }
+
+    /// Returns the credentials with each address at which this computer may reach the node itself.
+    pub(crate) fn direct(&self, credentials: &Api) -> Vec<Api> {
+        let by_name = match self.connection.host_name() {
+            _ if qemu::is_virtual(self.machine()) => None,
+            name if name.contains(':') => Some(format!("[{name}]:{API_PORT}")),
+            name => Some(format!("{name}:{API_PORT}")),
+        };
+        let mut addresses: Vec<_> =
+            by_name.into_iter().chain(api_address(self.machine())).collect();
+        addresses.dedup();
+        addresses.iter().filter_map(|address| credentials.at(address).ok()).collect()
+    }
+
+    /// Forwards a local port to `url` as the host sees it, for as long as the login lasts.
+    pub(crate) fn forward(&self, url: &str) -> Result<u16, Error> {
+        let (port, target) = (free_port(0)?, url.trim_start_matches("https://"));
+        // A path in place of the address would forward to a socket.
+        if !target.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c)) {
+            return Err(Error::machine(
+                format!("`{}` reports an invalid address", self.name()),
+                "",
+            ));
+        }
+        let rule = format!("localhost:{port}:{target}");
+        let mut command = self.connection.ssh(&["-O", "forward", "-L", &rule]);
+        // If this fails, nothing answers at the port, and the caller tries the direct way.
+        let _ = process::run(&mut command, None, SHORT_TIMEOUT, &mut |_| {});
+        Ok(port)
+    }
+
+    /// Waits until the node answers, with or without a quorum. Gives up early if it keeps exiting.
+    pub(crate) fn wait_for_node(&self, timeout: Duration) -> Result<(Api, ClusterStatus), Error> {
+        self.connection.become_root()?;
+        let script =
+            "systemctl is-failed -q smr || [ $(systemctl show --value -p NRestarts smr) -ge 3 ]";
+        poll(timeout, &mut || {
+            let answer = self.credentials().and_then(|it| self.connect(&it));
+            if answer.is_err() && self.connection.run(script, None, SHORT_TIMEOUT)?.code == 0 {
+                let log = self.as_root("read the log", "journalctl -u smr -n 8 -o cat");
+                let message = format!("the node of `{}` exits after starting", self.name());
+                return Err(with_output(message, &log.unwrap_or_default(), ""));
+            }
+            Ok(answer)
+        })
+    }
+}
+
+/// Repeats `attempt` until it succeeds, and returns its last error after `timeout`. An outer error
+/// ends the wait at once.
+pub(crate) fn poll<T>(
+    timeout: Duration,
+    attempt: &mut dyn FnMut() -> Result<Result<T, Error>, Error>,
+) -> Result<T, Error> {
+    let began = Instant::now();
+    loop {
+        let result = attempt()?;
+        if result.is_ok() || began.elapsed() >= timeout {
+            return result;
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns `preferred` if nothing listens on it on loopback, or else another free port.
+pub(crate) fn free_port(preferred: u16) -> Result<u16, Error> {
+    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port))?.local_addr();
+    let address = bind(preferred).or_else(|_| bind(0));
+    Ok(address.map_err(|source| Error::Terminal { what: "a local port", source })?.port())
+}
+
+/// Resolves all names before anything is changed. A repeated name counts once.
+pub(crate) fn resolve_all(settings: &Settings, names: &[String]) -> Result<Vec<Machine>, Error> {
+    let mut machines: Vec<Machine> = Vec::new();
+    for name in names {
+        if machines.iter().all(|machine| machine.name != *name) {
+            machines.push(resolve(settings, name)?);
+        }
+    }
+    Ok(machines)
+}
+
+/// Resolves a name, and refuses a virtual machine that only the cluster knows: its destination is a
+/// port on another computer's loopback.
+pub(crate) fn resolve(settings: &Settings, name: &str) -> Result<Machine, Error> {
+    let machine = Machines::open(settings).resolve(settings, name)?;
+    if qemu::is_virtual(&machine) && machine.driver_data.is_empty() {
+        let message = format!("`{name}` is a virtual machine of another computer or user");
+        return Err(Error::machine(message, "run the command where it was created"));
+    }
+    Ok(machine)
+}
+
+/// Groups running nodes by cluster, and surveys each cluster.
+pub(crate) fn group(nodes: Vec<(&Host, (Api, ClusterStatus))>) -> Result<Vec<Group<'_>>, Error> {
+    let mut groups: Vec<Group<'_>> = Vec::new();
+    for (host, (api, status)) in nodes {
+        let is_same =
+            |it: &&mut Group<'_>| !status.id.is_empty() && it.survey.status.id == status.id;
+        match groups.iter_mut().find(is_same) {
+            Some(group) => {
+                group.hosts.push(host);
+                group.ids.push(status.node);
+            }
+            None => {
+                let survey = api.survey()?;
+                groups.push(Group { api, survey, hosts: vec![host], ids: vec![status.node] });
+            }
+        }
+    }
+    Ok(groups)
+}
+
+/// Stops nodes at the same time. One after the other, the leader would move the replicas of the
+/// first ones to those that are about to stop.
+pub(crate) fn stop_nodes(hosts: &[&Host]) -> Result<(), Error> {
+    thread::scope(|scope| {
+        let stop = |host: &Host| host.as_root("stop the node", "systemctl stop smr").map(drop);
+        let threads: Vec<_> = hosts.iter().map(|host| scope.spawn(move || stop(host))).collect();
+        threads.into_iter().try_for_each(|it| it.join().expect("stopping does not panic"))
+    })
+}
+
+/// Adds to an error what the user can do about it.
+pub(crate) fn explain(err: &Error, message: String, hint: &str) -> Error {
+    let report = err.report();
+    let lines = report.lines().filter(|line| !line.starts_with("hint: "));
+    let cause: Vec<_> = lines.map(|line| line.trim_start_matches("error: ")).collect();
+    with_output(message, &cause.join("\n"), hint)
+}

@@ -1,0 +1,216 @@
+//! `machine rm`. Every refusal comes before the first change, apart from starting stopped machines:
+//! only a running node knows its cluster and its data.
+
+mod leave;
+
+use serde_json::Value;
+use smr_cli_runtime::{
+    args::MachineRmArgs,
+    error::Error,
+    outcome::{DONE, Outcome},
+    prompt,
+    settings::Settings,
+};
+
+use self::leave::Departure;
+use crate::{
+    env::close_engine,
+    host::{Host, explain, group, resolve_all},
+    qemu,
+    record::{Machine, Machines},
+    ssh::{SHORT_TIMEOUT, printable, with_output},
+};
+
+/// Prints what a host has of smr, and then the identity of its node.
+const LOOK: &str = "if ! command -v smrmgr >/dev/null; then echo nothing; \
+    elif [ -e /var/lib/smr/removed ] || ! systemctl cat smr >/dev/null 2>&1; then echo files; \
+    else echo service; fi; cat /var/lib/smr/node.json 2>/dev/null; true";
+/// Lists the engine's own volumes, whatever Docker context is current.
+const VOLUMES: &str =
+    "if command -v dockerd >/dev/null; then docker -H unix:///run/docker.sock volume ls -q; fi";
+
+/// What a host has of a machine's node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Installation {
+    /// No smr, or a node with another name, which is not this command's to remove.
+    Nothing,
+    /// A setup or a removal that did not finish.
+    Files,
+    Service,
+}
+
+fn installation(output: &str, name: &str) -> Installation {
+    let (kind, identity) = output.split_once('\n').unwrap_or_default();
+    let identity: Value = serde_json::from_str(identity).unwrap_or_default();
+    match kind {
+        _ if identity["name"].as_str().is_some_and(|own| own != name) => Installation::Nothing,
+        "service" => Installation::Service,
+        "files" => Installation::Files,
+        _ => Installation::Nothing,
+    }
+}
+
+/// Runs `machine rm`.
+pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
+    let (printer, timeout) = (settings.printer, args.machines.timeout.0);
+    let mut machines = resolve_all(settings, &args.machines.names)?;
+    if !args.yes && !args.force {
+        prompt::confirm(printer, &question(&machines, args.volumes))?;
+    }
+    let hosts = log_in(settings, &mut machines, args)?;
+    let mut found = Vec::new();
+    for host in &hosts {
+        let installation = installation(&host.as_root("look for smr", LOOK)?, host.name());
+        if installation == Installation::Service && !host.runs_node()? {
+            printer.note(format_args!("{}: starting its node to check it", host.name()));
+            host.start_node()?;
+        }
+        found.push((host, installation));
+    }
+    let mut nodes = Vec::new();
+    for (host, _) in found.iter().filter(|it| it.1 == Installation::Service) {
+        match host.wait_for_node(timeout.min(SHORT_TIMEOUT * 3)) {
+            Ok(node) => nodes.push((*host, node)),
+            Err(_) if args.force => {}
+            Err(err) => return Err(unchecked(&err, host.machine())),
+        }
+    }
+    let running: Vec<&str> = nodes.iter().map(|it| it.0.name()).collect();
+    let mut departures: Vec<_> = group(nodes)?.into_iter().map(Departure::new).collect();
+    for machine in machines.iter().filter(|it| !running.contains(&it.name.as_str())) {
+        let is_reachable = hosts.iter().any(|host| host.name() == machine.name);
+        if !leave::add_absent(settings, &mut departures, machine) && !is_reachable {
+            printer.note(format_args!(
+                "note: no cluster that answers has `{0}`; if one still lists it, run `smrctl node rm {0}` there",
+                machine.name
+            ));
+        }
+    }
+    for host in hosts.iter().filter(|host| qemu::is_virtual(host.machine()) && !args.volumes) {
+        let mut volumes = host.as_root("list the volumes", VOLUMES)?;
+        for departure in &departures {
+            volumes += &departure.host_directories(host)?;
+        }
+        if !volumes.trim().is_empty() {
+            let message = format!("the disk of `{}` has volumes; nothing was removed", host.name());
+            let hint = "copy the data with `smrctl machine scp`, then use `--volumes` to delete it";
+            return Err(with_output(message, &volumes, hint));
+        }
+    }
+    for departure in &departures {
+        departure.check(args)?;
+    }
+    for departure in &departures {
+        departure.run(settings, args)?;
+    }
+    // The records go last: if this is interrupted, the same names must resolve again.
+    for (host, installation) in found {
+        if !qemu::is_virtual(host.machine()) && installation != Installation::Nothing {
+            uninstall(settings, host, args.volumes, args.force || running.contains(&host.name()))?;
+        }
+    }
+    for departure in &departures {
+        departure.remove_contexts(settings)?;
+    }
+    for machine in &machines {
+        let name = &machine.name;
+        if qemu::is_virtual(machine) {
+            qemu::cut_power(settings, machine)?;
+        } else if hosts.iter().all(|host| host.name() != name) {
+            printer.note(format_args!(
+                "note: smr stays installed on `{name}`; `smrmgr uninstall` removes it there"
+            ));
+        }
+        close_engine(settings, machine);
+        Machines::open(settings).remove(name)?;
+        printer.line(format_args!("{name} is removed"))?;
+    }
+    Ok(DONE)
+}
+
+fn question(machines: &[Machine], deletes_volumes: bool) -> String {
+    let names: Vec<&str> = machines.iter().map(|machine| machine.name.as_str()).collect();
+    format!(
+        "A cluster that loses all its nodes is deleted, with its definitions and secrets. {}\nRemove {}?",
+        if deletes_volumes {
+            "Volumes are deleted, with their data."
+        } else {
+            "No volume is deleted."
+        },
+        names.join(", ")
+    )
+}
+
+/// Boots the virtual machines, and logs in to all machines that answer.
+fn log_in(
+    settings: &Settings,
+    machines: &mut [Machine],
+    args: &MachineRmArgs,
+) -> Result<Vec<Host>, Error> {
+    let mut booted = Vec::new();
+    for machine in machines.iter_mut() {
+        let is_off = qemu::check_running(settings, machine).is_err();
+        booted.push(if !is_off {
+            Ok(())
+        } else if args.force && args.volumes {
+            Err(qemu::stopped(&machine.name))
+        } else {
+            qemu::power_on(settings, machine)
+        });
+    }
+    let mut hosts = Vec::new();
+    for (machine, booted) in machines.iter().zip(booted) {
+        let may_skip = args.force && (args.volumes || !qemu::is_virtual(machine));
+        let open = if may_skip { Host::open } else { Host::open_when_booted };
+        match booted.and_then(|()| open(settings, machine, &args.machines)) {
+            Ok(host) => hosts.push(host),
+            Err(_) if may_skip => {}
+            Err(err) => return Err(unchecked(&err, machine)),
+        }
+    }
+    Ok(hosts)
+}
+
+fn unchecked(err: &Error, machine: &Machine) -> Error {
+    let hint = if qemu::is_virtual(machine) {
+        "`--force --volumes` deletes it with whatever its disk holds"
+    } else {
+        "if the machine is gone for good or its node is broken, use `--force`"
+    };
+    explain(err, format!("cannot check `{}`; nothing was removed", machine.name), hint)
+}
+
+/// Uninstalls smr. Without `force`, `smrmgr` refuses a node that is a member of a larger cluster.
+fn uninstall(settings: &Settings, host: &Host, volumes: bool, force: bool) -> Result<(), Error> {
+    // Otherwise `docker` would be left with a socket that no longer exists.
+    let unset = "PATH=$PATH:/usr/local/bin; smrctl env --default --unset >/dev/null 2>&1";
+    host.connection.run(unset, None, SHORT_TIMEOUT)?;
+    let (volumes, force) =
+        (if volumes { " --volumes" } else { "" }, if force { " --force" } else { "" });
+    let script =
+        format!("{unset}; systemctl stop smr 2>/dev/null; smrmgr uninstall{volumes}{force}");
+    let output = host.connection.run_as_root(&script, SHORT_TIMEOUT * 10)?;
+    for line in host.connection.check("uninstall smr", output)?.lines().take(20) {
+        settings.printer.note(format_args!("{}: {}", host.name(), printable(line)));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_with_another_name_is_left_alone() {
+        for (output, expected) in [
+            ("service\n{\n\"name\": \"a\"}", Installation::Service),
+            ("service\n{\"name\":\"b\"}", Installation::Nothing),
+            ("files\n{\"name\":\"b\"}", Installation::Nothing),
+            ("files\n", Installation::Files),
+            ("nothing\n", Installation::Nothing),
+            ("", Installation::Nothing),
+        ] {
+            assert_eq!(installation(output, "a"), expected, "{output}");
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Takes the nodes of removed machines out of their cluster.
+
+use std::time::Duration;
+
+use smr_cli_runtime::{args::MachineRmArgs, error::Error, settings::Settings};
+use smr_model::{Member, NodeRole};
+use smr_wire::{CertificateInfo, NodePatch, RevokeRequest, VolumeView};
+
+use crate::{
+    drain::{drain, patch},
+    host::{Group, Host, explain, poll, stop_nodes},
+    node_api::{Api, is_node_of, saved_credentials},
+    quorum::Removal,
+    record::{Machine, Machines},
+    ssh::{SHORT_TIMEOUT, printable, with_output},
+};
+
+/// The members that leave one cluster. The ids of those without a running host come last.
+pub(super) struct Departure<'a>(Group<'a>);
+
+/// Finds the cluster of a machine whose node does not answer, among those that this computer has
+/// credentials for. Returns whether there is one.
+pub(super) fn add_absent(
+    settings: &Settings,
+    departures: &mut Vec<Departure<'_>>,
+    machine: &Machine,
+) -> bool {
+    let id_in = |api: &Api| {
+        let nodes = api.nodes().ok()?;
+        nodes.iter().find(|node| is_node_of(machine, node)).map(|node| node.status.id)
+    };
+    for Departure(group) in departures.iter_mut() {
+        if let Some(id) = id_in(&group.api) {
+            group.ids.push(id);
+            return true;
+        }
+    }
+    let current = || Api(settings.context().ok()?).at(settings.client().ok()?.url()).ok();
+    let others = Machines::open(settings).list().unwrap_or_default();
+    let saved = others.iter().filter(|it| it.name != machine.name);
+    let saved = saved.flat_map(|other| saved_credentials(settings, other));
+    let found = current().into_iter().chain(saved).find_map(|api| {
+        let ids = vec![id_in(&api)?];
+        Some(Departure(Group { survey: api.survey().ok()?, api, hosts: Vec::new(), ids }))
+    });
+    let is_found = found.is_some();
+    departures.extend(found);
+    is_found
+}
+
+impl<'a> Departure<'a> {
+    pub(super) fn new(group: Group<'a>) -> Self {
+        Self(group)
+    }
+
+    fn volumes(&self, ids: &[u64]) -> Result<Vec<VolumeView>, Error> {
+        let is_stale = !self.0.survey.has_quorum;
+        let list =
+            self.0.api.call(async |client| client.with_stale_reads(is_stale).volumes().await)?;
+        Ok(list.items.into_iter().filter(|volume| ids.contains(&volume.node_id)).collect())
+    }
+
+    /// Returns a line for each directory of a host that a replica writes to.
+    pub(super) fn host_directories(&self, host: &Host) -> Result<String, Error> {
+        let Some(at) = self.0.hosts.iter().position(|it| it.name() == host.name()) else {
+            return Ok(String::new());
+        };
+        let volumes = self.volumes(&self.0.ids[at..=at])?.into_iter();
+        Ok(volumes.filter(|it| it.origin == "bind").map(|it| it.source + "\n").collect())
+    }
+
+    /// Refuses a removal that would harm the nodes that remain.
+    pub(super) fn check(&self, args: &MachineRmArgs) -> Result<(), Error> {
+        let Group { survey, ids, .. } = &self.0;
+        let rest = survey.members().filter(|member| !ids.contains(&member.id));
+        let rest = rest.map(|member| printable(&member.name)).collect::<Vec<_>>().join(", ");
+        let is_vote_lost =
+            ids.iter().any(|id| survey.status.voters.contains(id) && survey.up.contains(id));
+        match survey.removal(ids) {
+            Removal::Everything => Ok(()),
+            // Running nodes would never get their quorum back, so `--force` is not enough for that.
+            Removal::NoQuorum
+                if args.force && (!is_vote_lost || survey.up.iter().all(|id| ids.contains(id))) =>
+            {
+                Ok(())
+            }
+            Removal::NoQuorum => Err(Error::machine(
+                format!("the cluster has no quorum, and also has {rest}; nothing was removed"),
+                "start those machines, or remove them in the same command; `--force` skips the cluster if none of \
+                 them runs",
+            )),
+            Removal::NoVoterLeft => Err(Error::machine(
+                format!("none of {rest} runs and may vote; nothing was removed"),
+                "start or promote one of them (`smrctl node promote NODE`), or remove them in the same command",
+            )),
+            Removal::Leave(_) if args.force || args.volumes => Ok(()),
+            Removal::Leave(_) => {
+                let line = |it: &VolumeView| {
+                    format!(
+                        "containers/{}/{}: `{}` on {}\n",
+                        it.group, it.replica, it.source, it.node
+                    )
+                };
+                let lines: String = self.volumes(ids)?.iter().map(line).collect();
+                if lines.is_empty() {
+                    return Ok(());
+                }
+                Err(with_output(
+                    "replicas would lose their data; nothing was removed".to_owned(),
+                    &lines,
+                    "copy it to another node and run `smrctl volume place`; `--force` leaves it on the host, and \
+                     `--volumes` deletes it",
+                ))
+            }
+        }
+    }
+
+    /// Ends the memberships and stops the nodes.
+    pub(super) fn run(&self, settings: &Settings, args: &MachineRmArgs) -> Result<(), Error> {
+        let Group { api, survey, hosts, ids } = &self.0;
+        let timeout = args.machines.timeout.0;
+        let Removal::Leave(remaining) = survey.removal(ids) else { return stop_nodes(hosts) };
+        let other = self.connect_to(settings, remaining)?;
+        match drain(settings, api, survey, ids, timeout) {
+            Err(err) if !args.force => {
+                let hint =
+                    "`--force` removes anyway, and `smrctl machine start NAME` ends the drain";
+                return Err(explain(
+                    &err,
+                    "the drain failed; nothing was removed".to_owned(),
+                    hint,
+                ));
+            }
+            _ => {}
+        }
+        // The first host's certificate may be the one in use, which ends with its node.
+        for (at, id) in ids.iter().enumerate().rev() {
+            take_vote(&other, *id, timeout.min(SHORT_TIMEOUT))?;
+            stop_nodes(hosts.get(at..=at).unwrap_or_default())?;
+            let removed =
+                other.call(async |client| client.remove_node(&id.to_string(), true).await)?;
+            let name = printable(&removed.node.status.name);
+            settings.printer.note(format_args!("{name}: left the cluster"));
+            let url = removed.node.member.map(|member| member.api).unwrap_or_default();
+            self.repoint_contexts(settings, &url, hosts.get(at).copied(), remaining)?;
+            if let Some(kept) = &removed.kept {
+                revoke(settings, &other, kept);
+            }
+        }
+        Ok(())
+    }
+
+    /// Connects to a member that remains. The user's context is preferred: if its certificate was
+    /// issued on a machine that leaves, the cluster spares it only as the caller's.
+    fn connect_to(&self, settings: &Settings, member: &Member) -> Result<Api, Error> {
+        let Group { api, hosts, .. } = &self.0;
+        let tunnel = hosts.first().and_then(|host| host.forward(&member.api).ok());
+        let tunnel = tunnel.map(|port| format!("localhost:{port}"));
+        let current = settings.context().ok().filter(|context| api.has_authorities_of(context));
+        for credentials in current.map(Api).iter().chain([api]) {
+            let own = credentials.0.api_url().to_owned();
+            for address in tunnel.iter().chain([&member.api, &own]) {
+                let Ok(api) = credentials.at(address) else { continue };
+                // Only administrators may list tokens.
+                if api.status().is_ok_and(|status| !self.0.ids.contains(&status.node))
+                    && api.call(async |client| client.tokens().await).is_ok()
+                {
+                    return Ok(api);
+                }
+            }
+        }
+        let message = format!(
+            "cannot reach `{}` as an administrator; nothing was removed",
+            printable(&member.name)
+        );
+        Err(Error::machine(
+            message,
+            "allow forwarding in sshd, or open its port 1443 to this computer",
+        ))
+    }
+
+    /// Points the contexts that use a removed node at one that remains.
+    fn repoint_contexts(
+        &self,
+        settings: &Settings,
+        url: &str,
+        host: Option<&Host>,
+        to: &Member,
+    ) -> Result<(), Error> {
+        for name in settings.contexts.list()? {
+            let Ok(context) = settings.contexts.get(&name) else { continue };
+            let is_there = context.api_url() == url
+                || host.is_some_and(|host| host.connection.host_name() == context.host());
+            if is_there && self.0.api.has_authorities_of(&context) {
+                let context = context.with_api(&to.api)?;
+                settings.contexts.save(&context)?;
+                settings.printer.note(format_args!(
+                    "note: the context `{name}` now uses {}",
+                    context.api_url()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the contexts of a cluster that no longer exists. `machine add` would try to join it.
+    pub(super) fn remove_contexts(&self, settings: &Settings) -> Result<(), Error> {
+        let Group { api, survey, hosts, .. } = &self.0;
+        if hosts.len() < survey.status.members.len() {
+            return Ok(());
+        }
+        // A cluster that was restored from a backup of this one has the same CA, at other addresses.
+        let is_here = |url: &str, name: &str| {
+            survey.members().any(|member| member.api == url)
+                || hosts.iter().any(|host| host.connection.host_name() == name)
+        };
+        for name in settings.contexts.list()? {
+            let context = settings.contexts.get(&name);
+            if context
+                .is_ok_and(|it| api.has_authorities_of(&it) && is_here(it.api_url(), it.host()))
+            {
+                settings.contexts.remove(&name)?;
+                settings.printer.note(format_args!(
+                    "note: removed the context `{name}`, whose cluster is gone"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Has the leader pass a member's vote on while the member still runs.
+fn take_vote(api: &Api, id: u64, timeout: Duration) -> Result<(), Error> {
+    patch(api, id, &NodePatch { role: Some(NodeRole::Worker), ..NodePatch::default() }, timeout)?;
+    poll(timeout, &mut || {
+        Ok(api.confirmed_status().and_then(|status| {
+            if status.voters.contains(&id) {
+                let hint = "see `smrctl cluster status`, then run the command again";
+                return Err(Error::machine(
+                    format!("no other node took over the vote of node {id}"),
+                    hint,
+                ));
+            }
+            Ok(())
+        }))
+    })
+}
+
+/// Revokes the removed machine's certificate that made the request. A context that has it gets a
+/// new one first.
+fn revoke(settings: &Settings, api: &Api, kept: &CertificateInfo) {
+    let certificate =
+        |context: &smr_pki::Context| context.credentials().ok().map(|it| it.certificate_pem());
+    let is_users = settings.context().is_ok_and(|it| certificate(&it) == certificate(&api.0));
+    let revoked = api.call(async |client| {
+        if is_users {
+            smr_ctl::nodes::own_certificate::replace(settings, &client, kept).await;
+            return Ok(());
+        }
+        let request = RevokeRequest { reason: "its machine was removed".to_owned() };
+        client.revoke(&kept.serial, &request).await.map(drop)
+    });
+    if let Err(err) = revoked {
+        let serial = printable(&kept.serial);
+        settings.printer.note(format_args!(
+            "warning: the machine's certificate may still be valid ({err}); run `smrctl cert revoke {serial}`"
+        ));
+    }
+}
