@@ -6,7 +6,7 @@ use smr_client::{Client, Error as ClientError};
 use smr_control::Control;
 use smr_model::Member;
 use smr_pki::Credentials;
-use smr_wire::{ApiError, Code};
+use smr_wire::{ApiError, Code, ReachRequest, ReachResponse};
 
 /// A factory for clients of other nodes.
 #[derive(Clone)]
@@ -41,6 +41,16 @@ impl OtherNodes {
         let client = Client::with_credentials(&member.api, &credentials, options)
             .map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
         Ok((client, member))
+    }
+
+    /// Has another node probe a host.
+    ///
+    /// # Errors
+    /// Fails if that node is unreachable or refuses the request.
+    pub async fn reach(self, node: u64, request: ReachRequest) -> Result<ReachResponse, ApiError> {
+        let (client, member) = self.client(node)?;
+        let request = ReachRequest { node: Some(member.name), ..request };
+        client.reach(&request).await.map_err(forwarded_error)
     }
 }
 

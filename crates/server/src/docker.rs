@@ -12,6 +12,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use smr_control::{Actor, EngineRelay, RelayBody};
+use smr_wire::{ApiError, ReachRequest, ReachResponse};
 
 use crate::{
     api::Api,
@@ -19,14 +20,19 @@ use crate::{
     router::admit,
 };
 
-/// The parts of the server that need the engines of the nodes.
+/// The parts of the server that need other nodes or their engines.
 #[derive(Clone, Default)]
 pub struct Relays {
     /// The engines, for files, ports and fast logs.
     pub engines: Option<Arc<dyn EngineRelay>>,
     /// Docker's API, unless it is disabled.
     pub docker: Option<Arc<dyn DockerHandler>>,
+    /// Has the member with the given id probe a host.
+    pub reach: Option<Arc<ForwardReach>>,
 }
+
+type ForwardReach =
+    dyn Fn(u64, ReachRequest) -> BoxFuture<'static, Result<ReachResponse, ApiError>> + Send + Sync;
 
 /// Docker's API. It authorizes and counts its requests itself.
 pub trait DockerHandler: Send + Sync {

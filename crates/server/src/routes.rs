@@ -13,6 +13,7 @@ mod node;
 mod objects;
 mod placement;
 mod programs;
+mod reach;
 mod reachability;
 mod relayed;
 mod replicas;
@@ -30,12 +31,12 @@ use smr_wire::{
     JoinRequest, JoinResponse, KeyRotation, KeyRotationRequest, LogQuery, NetworkChange,
     NetworkChanged, NetworkFit, NetworkRange, NetworkStatus, NetworkTrace, NodeList, NodePatch,
     NodeRemoveQuery, NodeRemoved, NodeView, Object, ObjectList, ObjectQuery, PackApply,
-    PlacementExplanation, PlacementPlan, ProgramInfo, ProgramQuery, ReplicaDetail, ReplicaList,
-    ReplicaQuery, RestartQuery, RestartResponse, RevokeRequest, RevokeResponse, RolloutQuery,
-    RolloutResponse, RolloutView, RotateRequest, StopResponse, StoredImageList, StreamItem,
-    TokenCreate, TokenCreated, TokenInfo, TokenList, TransferRequest, UsageList, UsageQuery,
-    UserCreate, UserCreated, Version, VolumeForget, VolumeForgotten, VolumeList, VolumePlace,
-    VolumePlaced, WatchQuery, routes,
+    PlacementExplanation, PlacementPlan, ProgramInfo, ProgramQuery, ReachRequest, ReachResponse,
+    ReplicaDetail, ReplicaList, ReplicaQuery, RestartQuery, RestartResponse, RevokeRequest,
+    RevokeResponse, RolloutQuery, RolloutResponse, RolloutView, RotateRequest, StopResponse,
+    StoredImageList, StreamItem, TokenCreate, TokenCreated, TokenInfo, TokenList, TransferRequest,
+    UsageList, UsageQuery, UserCreate, UserCreated, Version, VolumeForget, VolumeForgotten,
+    VolumeList, VolumePlace, VolumePlaced, WatchQuery, routes,
 };
 
 use crate::route::{
@@ -224,6 +225,10 @@ fn cluster() -> Vec<Route> {
         .summary("Transfer leadership to another voter")
         .json_body::<TransferRequest>()
         .json::<ClusterStatus>(),
+        Route::new(AdminOrNode, M::POST, routes::REACH, "reach_host", || post(reach::reach))
+            .summary("Probe the cluster's ports of a host that is about to join")
+            .json_body::<ReachRequest>()
+            .json::<ReachResponse>(),
         Route::new(Read, M::GET, routes::CLUSTER_SETTINGS, "get_settings", || {
             get(cluster::settings)
         })

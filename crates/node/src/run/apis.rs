@@ -44,7 +44,15 @@ impl Apis {
             || DockerApi::new(control.clone(), runtime.clone(), Arc::clone(&engines), host);
         let docker = config.docker_api.enabled.then(docker);
         let on_port = |api| Arc::new(OnControlPort(api)) as Arc<dyn DockerHandler>;
-        let relays = Relays { engines: Some(engines), docker: docker.clone().map(on_port) };
+        let own = Arc::clone(identity);
+        let others = smr_runtime::OtherNodes::new(control.clone(), move || own.credentials());
+        let relays = Relays {
+            engines: Some(engines),
+            docker: docker.clone().map(on_port),
+            reach: Some(Arc::new(move |node, request| {
+                Box::pin(others.clone().reach(node, request))
+            })),
+        };
         let server_config = ServerConfig {
             idle_timeout: docker.is_some().then_some(smr_docker_api::IDLE_TIMEOUT),
             body_limit: usize::try_from(config.api.body_limit).unwrap_or(usize::MAX),

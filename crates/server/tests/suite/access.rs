@@ -13,7 +13,7 @@ const READ: &str = "viewer operator admin node";
 const CHANGE: &str = "operator admin";
 
 /// Method, path and allowed roles of every API route.
-const ROUTES: [(&str, &str, &str); 78] = [
+const ROUTES: [(&str, &str, &str); 79] = [
     ("POST", routes::APPLY, CHANGE),
     ("POST", routes::APPLY_PACKS, CHANGE),
     ("POST", routes::REMOVE, CHANGE),
@@ -38,6 +38,7 @@ const ROUTES: [(&str, &str, &str); 78] = [
     ("GET", routes::CLUSTER, READ),
     ("POST", routes::CLUSTER_JOIN, "admin join"),
     ("POST", routes::CLUSTER_TRANSFER, "admin node"),
+    ("POST", routes::REACH, "admin node"),
     ("GET", routes::CLUSTER_SETTINGS, READ),
     ("PATCH", routes::CLUSTER_SETTINGS, "admin"),
     ("GET", routes::CLUSTER_AUTHORITIES, "admin"),
