@@ -5,6 +5,7 @@ mod config_file;
 pub(crate) mod container;
 mod flags;
 mod install;
+mod prepare;
 mod service;
 
 use std::{
@@ -53,6 +54,7 @@ pub(crate) fn run(settings: &Settings, command: ManagerCommand, hooks: Hooks) ->
             context::run(settings, ContextArgs { command: Some(export) })
         }
         ManagerCommand::Import(args) => agent::run(settings, AgentCommand::Import(args)),
+        ManagerCommand::Prepare(args) => prepare::run(settings, &args),
         ManagerCommand::Install(args) => install::install(settings, &args),
         ManagerCommand::Uninstall(args) => install::uninstall(settings, &args, hooks),
         ManagerCommand::Upgrade(args) => upgrade_to(settings, &args),

@@ -1,10 +1,10 @@
 //! Commands of `smrmgr`, including their legacy spellings.
 
-use std::path::PathBuf;
+use std::{net::IpAddr, path::PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
-use super::{AgentImportArgs, StopArgs};
+use super::{AgentImportArgs, RoleArg, StopArgs};
 use crate::settings::Seconds;
 
 /// Commands of `smrmgr`.
@@ -22,6 +22,8 @@ pub enum ManagerCommand {
     Export(ManagerExportArgs),
     /// Import an exported context and activate it
     Import(AgentImportArgs),
+    /// Make this host ready for a node: check it, and install Docker and this binary
+    Prepare(PrepareArgs),
     /// Install this binary for all users; downloads nothing
     Install(InstallArgs),
     /// Remove the node, its containers and the binary from this machine; volumes are kept
@@ -37,6 +39,71 @@ pub enum ManagerCommand {
     /// Stop the systemd service; containers keep running
     #[command(name = "service-stop")]
     ServiceStop(ServiceArgs),
+}
+
+/// Arguments of `smrmgr prepare`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  sudo ./smrmgr prepare                        # installs Docker and smr; starts no node
+  sudo ./smrmgr prepare --start                # also begins a cluster
+  sudo ./smrmgr prepare --token-file token     # also joins one
+
+Docker comes from the distribution's packages. Repeating the command continues an interrupted run, and otherwise \
+changes nothing.")]
+#[command(group = clap::ArgGroup::new("starts").args(["start", "token_file"]).multiple(true))]
+pub struct PrepareArgs {
+    /// Also start the node as a systemd service; without a token, a new node begins a cluster
+    #[arg(long)]
+    pub start: bool,
+    /// Start the node and join with the token in this file; `-` reads standard input
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
+    /// Control API to join at, instead of those in the token
+    #[arg(long, value_name = "URL", requires = "token_file")]
+    pub join: Vec<String>,
+    /// Role to join with
+    #[arg(long, value_name = "ROLE", requires = "token_file")]
+    pub role: Option<RoleArg>,
+    /// Name of the node; the host name by default
+    #[arg(long, value_name = "NAME", requires = "starts")]
+    pub name: Option<String>,
+    /// Address at which other nodes reach this one; that of the default route by default
+    #[arg(long, value_name = "IP", requires = "starts")]
+    pub address: Option<IpAddr>,
+    /// Label of the node
+    #[arg(long, value_name = "KEY=VALUE", requires = "starts")]
+    pub label: Vec<String>,
+    /// Add this user to the group `docker`, which amounts to root access
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// Point `docker` at the cluster for root and `--user`, as `smrctl env --default` does
+    #[arg(long, requires = "starts")]
+    pub docker_context: bool,
+    /// `.repo` file with `docker-ce`, for distributions that have no Docker package
+    #[arg(long, value_name = "URL")]
+    pub docker_repository: Option<String>,
+    /// Enable memory limits in the boot options of a Raspberry Pi
+    #[arg(long)]
+    pub fix: bool,
+    /// Only upgrade packages; drain the node first
+    #[arg(long, value_name = "WHAT", conflicts_with_all = ["starts", "user", "docker_repository", "fix"])]
+    pub upgrade: Option<UpgradeScope>,
+    /// Read and delete a plan of `smrctl machine`, and print JSON lines
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["starts", "user", "docker_repository", "fix", "upgrade"])]
+    pub plan: Option<PathBuf>,
+    /// Run as the background listener of a plan
+    #[arg(long, hide = true)]
+    pub answer_probes: bool,
+}
+
+/// The packages that `smrmgr prepare --upgrade` covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum UpgradeScope {
+    /// The Docker engine
+    Docker,
+    /// All packages
+    System,
 }
 
 /// Arguments of `smrmgr install`.

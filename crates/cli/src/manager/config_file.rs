@@ -59,7 +59,7 @@ pub(super) fn write(
 }
 
 /// Replaces a file atomically.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     // Replace the target of a symlink, not the link itself.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let dir = path.parent().unwrap_or(Path::new("/"));

@@ -28,15 +28,27 @@ use crate::{
 const BINARY_NAME: &str = "smr";
 const SYMLINK_NAMES: [&str; 2] = ["smrctl", "smrmgr"];
 /// The directory of administrator-managed systemd units.
-const UNIT_DIR: &str = "/etc/systemd/system";
+pub(super) const UNIT_DIR: &str = "/etc/systemd/system";
 /// The configuration directory, and the files in it that smr owns.
 const CONFIG_DIR: &str = "/etc/smr";
 const CONFIG_FILES: [&str; 2] = ["smr.toml", "join-token"];
 
 /// Runs `install`.
 pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
+    let target = install_files(&args.dir)?;
+    settings.printer.line(format_args!(
+        "{} {} is installed, as smr, smrctl and smrmgr",
+        target.display(),
+        smr_wire::program_version()
+    ))?;
+    settings.printer.note("`smrmgr start` starts a node on this machine");
+    Ok(DONE)
+}
+
+/// Puts the binary and its links into `dir`, and returns the binary's path.
+pub(super) fn install_files(dir: &Path) -> Result<PathBuf, Error> {
     let binary = background::current_binary();
-    let target = args.dir.join(BINARY_NAME);
+    let target = dir.join(BINARY_NAME);
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::PermissionDenied if !container::is_root() => {
             Error::NeedsRoot { what: "installing for all users" }
@@ -45,15 +57,9 @@ pub(super) fn install(settings: &Settings, args: &InstallArgs) -> Outcome {
     };
     install_binary(&binary, &target).map_err(failed)?;
     for name in SYMLINK_NAMES {
-        link(&args.dir.join(name)).map_err(failed)?;
+        link(&dir.join(name)).map_err(failed)?;
     }
-    settings.printer.line(format_args!(
-        "{} {} is installed, as smr, smrctl and smrmgr",
-        target.display(),
-        smr_wire::program_version()
-    ))?;
-    settings.printer.note("`smrmgr start` starts a node on this machine");
-    Ok(DONE)
+    Ok(target)
 }
 
 /// Installs the binary atomically. A process running the old file is not affected.

@@ -14,8 +14,17 @@ const UNIT_NAME: &str = "smr.service";
 /// The binary path that the unit uses.
 const BINARY_PATH: &str = "/usr/local/bin/smr";
 
-/// Writes the unit file and enables it at boot.
+/// Runs `service-install`.
 pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
+    install_unit(dir)?;
+    let path = dir.join(UNIT_NAME);
+    settings.printer.line(format_args!("{} is enabled to start at boot", path.display()))?;
+    settings.printer.note("`smrmgr service-start` starts it now");
+    Ok(DONE)
+}
+
+/// Writes the unit file and enables it at boot.
+pub(super) fn install_unit(dir: &Path) -> Result<(), Error> {
     if !Path::new(BINARY_PATH).exists() {
         return Err(Error::usage(
             format!("the service's binary `{BINARY_PATH}` does not exist"),
@@ -27,10 +36,7 @@ pub(super) fn install(settings: &Settings, dir: &Path) -> Outcome {
         .and_then(|()| fs::write(&path, UNIT_FILE))
         .map_err(|source| Error::Write { path: path.clone(), source })?;
     systemctl(&["daemon-reload"])?;
-    systemctl(&["enable", "--quiet", UNIT_NAME])?;
-    settings.printer.line(format_args!("{} is enabled to start at boot", path.display()))?;
-    settings.printer.note("`smrmgr service-start` starts it now");
-    Ok(DONE)
+    systemctl(&["enable", "--quiet", UNIT_NAME])
 }
 
 /// Runs `systemctl start` or `systemctl stop`.

@@ -1,0 +1,199 @@
+//! Installs, starts and upgrades the Docker engine.
+
+use std::{
+    fs::{self, File},
+    io::{Read as _, Write as _},
+    os::unix::net::UnixStream,
+    path::Path,
+    time::Duration,
+};
+
+use serde_json::Value;
+
+use crate::{
+    Result,
+    checks::{self, Docker, DockerStep, System},
+    command, job,
+    packages::{ENGINE_PACKAGES, Family},
+    protocol::{Code, Failure, Plan},
+    report::Report,
+    system,
+};
+
+const DAEMON_JSON: &str = "/etc/docker/daemon.json";
+const UNIT: &str = "docker.service";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What an engine says about itself.
+#[derive(Default)]
+pub(crate) struct Engine {
+    pub version: String,
+    is_podman: bool,
+}
+
+/// Asks the engine for its version.
+pub(crate) fn engine(socket: &Path) -> Option<Engine> {
+    let mut stream = UnixStream::connect(socket).ok()?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
+    stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").ok()?;
+    let mut response = String::new();
+    stream.take(64 << 10).read_to_string(&mut response).ok()?;
+    let json: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+    Some(Engine {
+        version: json["Version"].as_str()?.to_owned(),
+        is_podman: json["Components"][0]["Name"] == "Podman Engine",
+    })
+}
+
+fn observe(socket: &Path) -> Docker {
+    let engine = engine(socket);
+    let has_daemon = command::find("dockerd").is_some();
+    // The package `podman-docker` installs a short script.
+    let mut script = String::new();
+    if let Some(file) = command::find("docker").and_then(|path| File::open(path).ok()) {
+        let _ = file.take(1024).read_to_string(&mut script);
+    }
+    let is_wrapper = !has_daemon && script.contains("podman");
+    Docker {
+        has_daemon,
+        is_snap: Path::new("/snap/bin/docker").symlink_metadata().is_ok(),
+        is_podman: engine.as_ref().map_or(is_wrapper, |engine| engine.is_podman),
+        is_unfinished: engine.is_none() && is_dpkg_unfinished(),
+        version: engine.map(|engine| engine.version),
+    }
+}
+
+fn is_dpkg_unfinished() -> bool {
+    fs::read_dir("/var/lib/dpkg/updates").is_ok_and(|mut journal| journal.next().is_some())
+        || command::run(&["dpkg", "--audit"]).is_ok_and(|problems| !problems.is_empty())
+}
+
+/// Makes a supported engine answer at `socket`.
+pub(crate) fn ensure(plan: &Plan, system: &System, socket: &Path, report: &mut Report) -> Result {
+    job::finish_earlier(report)?;
+    let mut step = checks::docker(&observe(socket))?;
+    if step == DockerStep::Install {
+        // The program that holds the lock may be installing Docker.
+        job::wait_for_apt(report)?;
+        step = checks::docker(&observe(socket))?;
+    }
+    if step == DockerStep::Keep {
+        return Ok(());
+    }
+    if step == DockerStep::Install {
+        install(plan, Family::detect(system)?, report)?;
+    }
+    start(socket, "start", report)?;
+    checks::docker(&observe(socket)).map(drop)
+}
+
+fn install(plan: &Plan, family: Family, report: &mut Report) -> Result {
+    let repository = plan.docker_repository.as_deref();
+    // A distribution without the package is refused before anything is changed.
+    family.install(repository, &[])?;
+    if repository.is_some() && !matches!(family, Family::Fedora | Family::RedHat) {
+        report.note("`--docker-repository` is ignored, because this distribution has Docker");
+    }
+    report.change("installing Docker");
+    let has_daemon = || command::find("dockerd").is_some();
+    if family == Family::Debian {
+        repair_dpkg(report)?;
+        // Someone else's Docker may be what was unfinished; it must not be replaced by ours.
+        if has_daemon() && !is_dpkg_unfinished() {
+            return Ok(());
+        }
+        // One broken source fails the update, although the others may have Docker.
+        if let Err(failure) = update_apt(report) {
+            report.note(&failure.message);
+        }
+    }
+    let mut optional = family.optional_packages().to_vec();
+    optional.retain(|it| command::run(&["apt-cache", "show", it]).is_ok_and(|it| !it.is_empty()));
+    // The package starts the engine, so the file has to be there first.
+    let path = Path::new(DAEMON_JSON);
+    let is_ours = !has_daemon() && path.symlink_metadata().is_err();
+    if is_ours {
+        let routes: Vec<_> = system::routes().into_iter().map(|(_, net)| net).collect();
+        system::replace(path, &family.daemon_json(&routes))?;
+    }
+    let result = run(family, "installing Docker", &family.install(repository, &optional)?, report);
+    if result.is_err() && is_ours && !has_daemon() {
+        let _ = fs::remove_file(path);
+    }
+    result
+}
+
+fn run(family: Family, what: &str, script: &str, report: &mut Report) -> Result {
+    let run = if family == Family::Debian { job::run_apt } else { job::run };
+    run(what, script, report)
+}
+
+fn update_apt(report: &mut Report) -> Result {
+    job::run_apt("updating the package lists", "apt-get --quiet update", report)
+}
+
+/// Completes an installation that a reboot or a signal interrupted; apt refuses to work until then.
+fn repair_dpkg(report: &mut Report) -> Result {
+    job::wait_for_apt(report)?;
+    if is_dpkg_unfinished() {
+        report.change("completing an interrupted installation");
+        let script = "dpkg --force-confdef --force-confold --configure --pending || \
+                      apt-get --yes --quiet --no-remove --no-install-recommends --fix-broken install";
+        job::run_apt("completing an interrupted installation", script, report)?;
+    }
+    Ok(())
+}
+
+/// Runs `systemctl start` or `restart`, unless the engine answers and is only to be started.
+fn start(socket: &Path, verb: &str, report: &mut Report) -> Result {
+    if verb == "start" && engine(socket).is_some() {
+        return Ok(());
+    }
+    report.change(&format!("{verb}ing Docker"));
+    // After a few failed starts, systemd refuses the next one.
+    let _ = command::run(&["systemctl", "reset-failed", UNIT, "docker.socket"]);
+    let _ = command::run(&["systemctl", "enable", UNIT]);
+    let problem = match command::run(&["systemctl", verb, UNIT]) {
+        Ok(_)
+            if report
+                .wait("waiting for Docker", START_TIMEOUT, &mut || engine(socket).is_some()) =>
+        {
+            return Ok(());
+        }
+        Ok(_) => format!("Docker does not answer at `{}`", socket.display()),
+        Err(failure) => failure.message,
+    };
+    Err(Failure::new(
+        Code::DockerDown,
+        problem + &command::unit_log(UNIT),
+        "`journalctl -u docker` on the host has its log",
+    ))
+}
+
+/// Upgrades Docker's packages or, with `is_system`, all packages.
+pub(crate) fn upgrade(
+    is_system: bool,
+    system: &System,
+    socket: &Path,
+    report: &mut Report,
+) -> Result {
+    let family = Family::detect(system)?;
+    job::finish_earlier(report)?;
+    let [program, flag] = family.query();
+    let mut installed = ENGINE_PACKAGES.to_vec();
+    installed.retain(|name| command::run(&[program, flag, name]).is_ok());
+    let script = family.upgrade((!is_system).then_some(&installed))?;
+    if family == Family::Debian {
+        repair_dpkg(report)?;
+        update_apt(report)?;
+    }
+    let what = if is_system { "upgrading all packages" } else { "upgrading Docker" };
+    report.change(what);
+    run(family, what, &script, report)?;
+    // Debian's package leaves the old engine running.
+    let pid = command::unit_property(UNIT, "MainPID");
+    let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
+    let is_replaced = program.to_string_lossy().ends_with(" (deleted)");
+    start(socket, if is_replaced { "restart" } else { "start" }, report)
+}

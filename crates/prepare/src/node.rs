@@ -1,0 +1,295 @@
+//! Observes, installs and starts the host's node.
+
+use std::{
+    fs, io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use jiff::Timestamp;
+use smr_cli_runtime::{error::Error, outcome::block_on};
+use smr_client::{Client, Options};
+use smr_config::{Config, DEFAULT_PATH, Host};
+use smr_model::Health;
+use smr_pki::{Context, ContextStore, JoinToken};
+
+use crate::{
+    Installer, Result, cannot_write, command, describe, listen,
+    node_config::{self, TOKEN_FILE},
+    protocol::{Code, Failure, Line, NodeFacts, Plan},
+    report::Report,
+    run_file, system, write,
+};
+
+pub(crate) const UNIT: &str = "smr.service";
+const PROGRAM: &str = "/usr/local/bin/smr";
+/// The program of the Debian package, which brings its own unit.
+const PACKAGED_PROGRAM: &str = "/usr/bin/smr";
+/// Exists while the running node has an older configuration than the file.
+const RESTART_FILE: &str = "restart";
+const READY_TIMEOUT: Duration = Duration::from_mins(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The identity in a node's data directory.
+pub(crate) struct Record {
+    pub name: String,
+    pub cluster: String,
+    pub is_removed: bool,
+}
+
+/// The host's configuration, and its node if it has one.
+pub(crate) struct Node {
+    pub host: Host,
+    pub config: Config,
+    /// The contents of `smr.toml`, if it exists.
+    pub text: Option<String>,
+    pub record: Option<Record>,
+}
+
+/// Returns whether this host has a node.
+pub fn has_node() -> bool {
+    Node::observe().is_ok_and(|node| node.record.is_some())
+}
+
+/// Returns the program that the service runs.
+pub(crate) fn program() -> PathBuf {
+    let is_packaged = !Path::new(PROGRAM).exists() && Path::new(PACKAGED_PROGRAM).exists();
+    if is_packaged { PACKAGED_PROGRAM } else { PROGRAM }.into()
+}
+
+/// Returns whether the service runs or is about to.
+pub(crate) fn is_started() -> bool {
+    matches!(command::unit_property(UNIT, "ActiveState").as_str(), "active" | "activating")
+}
+
+fn failed(err: Error) -> Failure {
+    Failure::new(Code::Other, describe(&err), err.hint().unwrap_or_default())
+}
+
+/// Reads a file that may be missing.
+fn read_optional(path: &Path) -> Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => {
+            result.map(Some).map_err(|source| failed(Error::Read { path: path.into(), source }))
+        }
+    }
+}
+
+impl Node {
+    pub(crate) fn observe() -> Result<Self> {
+        // The service's home, whatever `sudo` made of ours.
+        let hostname = system::read("/proc/sys/kernel/hostname").trim().to_owned();
+        let host = Host { hostname, home: "/root".into() };
+        let text = read_optional(DEFAULT_PATH.as_ref())?;
+        let config = Config::parse(text.as_deref().unwrap_or_default(), DEFAULT_PATH, &host);
+        let config = config.map_err(|errors| {
+            Failure::new(
+                Code::Other,
+                errors.to_string(),
+                "`smr config check` on the host lists the errors",
+            )
+        })?;
+        let path = config.data.dir.join("node.json");
+        let mut record = None;
+        if let Some(json) = read_optional(&path)? {
+            let json: serde_json::Value = serde_json::from_str(&json).unwrap_or_default();
+            let damaged =
+                || Failure::new(Code::Other, format!("`{}` is damaged", path.display()), "");
+            record = Some(Record {
+                name: json["name"].as_str().ok_or_else(damaged)?.to_owned(),
+                cluster: json["cluster"].as_str().unwrap_or_default().to_owned(),
+                is_removed: config.data.dir.join("removed").exists(),
+            });
+        }
+        Ok(Self { host, config, text, record })
+    }
+
+    pub(crate) fn facts(self) -> Option<NodeFacts> {
+        let Record { name, cluster, .. } = self.record?;
+        Some(NodeFacts { name, cluster, addresses: self.config.node.ips })
+    }
+
+    /// Installs the running program. That of an existing node or of a package is kept: replacing it
+    /// is an upgrade, which has checks of its own.
+    pub(crate) fn install_program(&self, installer: &dyn Installer, report: &mut Report) -> Result {
+        let installed = program();
+        let is_complete =
+            ["smr", "smrctl", "smrmgr"].iter().all(|it| installed.with_file_name(it).exists());
+        let is_kept =
+            installed.exists() && (self.record.is_some() || installed != Path::new(PROGRAM));
+        if is_kept || is_complete && fs::read(installed).ok() == fs::read("/proc/self/exe").ok() {
+            return Ok(());
+        }
+        report.change(&format!("installing {PROGRAM}"));
+        installer.install_program().map_err(failed)
+    }
+
+    /// Returns the context that the node wrote for root.
+    fn context(&self) -> Option<Context> {
+        ContextStore::open(&self.config.contexts.dir).get(&self.record.as_ref()?.name).ok()
+    }
+
+    /// Asks the node whether the cluster can place replicas on it. The error says why not.
+    fn readiness(&self) -> std::result::Result<(), String> {
+        let (Some(record), Some(context)) = (&self.record, self.context()) else {
+            return Err("it has not started".to_owned());
+        };
+        let view = block_on(async {
+            let client = Client::new(&context, Options::default())?;
+            let response = tokio::time::timeout(REQUEST_TIMEOUT, client.node(&record.name)).await;
+            Ok(response.map_err(|_| Error::NoLeader)??)
+        });
+        match view.map_err(|err| describe(&err))?.health {
+            Some(health) if health.state == Health::Ready => Ok(()),
+            Some(health) => Err(health.message),
+            None => Err("the leader has not heard from it".to_owned()),
+        }
+    }
+
+    pub(crate) fn is_ready_in_cluster(&self) -> bool {
+        self.readiness().is_ok()
+    }
+
+    /// Refuses an invalid token, and that of another cluster than the node's.
+    pub(crate) fn check_token(&self, plan: &Plan) -> Result {
+        let Some(token) = &plan.token else { return Ok(()) };
+        let token = JoinToken::parse(token, Timestamp::now());
+        let Some(record) = &self.record else {
+            return token.map(drop).map_err(|err| {
+                Failure::new(
+                    Code::InvalidPlan,
+                    describe(&err),
+                    "`smrctl token create` prints a new one",
+                )
+            });
+        };
+        // A member needs no token, so the same command keeps working after it has expired.
+        let own = self.context().and_then(|context| context.credentials().ok());
+        if let (Ok(token), Some(own), true) = (token, own, plan.cluster.is_empty()) {
+            let trusted = token.credentials().authorities().hashes();
+            if !own.authorities().hashes().iter().any(|hash| trusted.contains(hash)) {
+                return Err(node_config::other_cluster(record));
+            }
+        }
+        Ok(())
+    }
+
+    /// Configures and starts the service, and waits until the node is ready.
+    pub(crate) fn start(
+        &self,
+        plan: &Plan,
+        installer: &dyn Installer,
+        report: &mut Report,
+    ) -> Result {
+        // An interrupted join has a record, but no context yet.
+        let token = plan.token.as_ref().filter(|_| self.context().is_none());
+        let result = self.configure_and_start(plan, token, installer, report);
+        if result.is_err() && token.is_some() && !has_node() {
+            // The service would retry a useless token forever, also after a reboot. It goes first,
+            // because without the token's key it would begin a cluster.
+            if command::run(&["systemctl", "disable", "--now", UNIT]).is_ok() && !has_node() {
+                let _ = match &self.text {
+                    Some(text) => installer.replace_config(DEFAULT_PATH.as_ref(), text),
+                    None => fs::remove_file(DEFAULT_PATH),
+                };
+            }
+        }
+        if result.is_ok() || token.is_some() {
+            let _ = fs::remove_file(TOKEN_FILE);
+        }
+        result
+    }
+
+    fn configure_and_start(
+        &self,
+        plan: &Plan,
+        token: Option<&String>,
+        installer: &dyn Installer,
+        report: &mut Report,
+    ) -> Result {
+        let (config, text) = node_config::amend(plan, self, &system::addresses(), token.is_some())?;
+        listen::stop()?;
+        listen::cancel_resume();
+        let is_started = is_started();
+        if !is_started {
+            for address in config.api.listen.iter().chain(&config.cluster.listen) {
+                listen::bind_tcp(*address)?;
+                if address.ip().is_unspecified() {
+                    listen::bind_tcp(SocketAddr::from(([0; 4], address.port())))?;
+                }
+            }
+        }
+        let restart = run_file(RESTART_FILE);
+        if text.is_some() || token.is_some() {
+            write(&restart, "")?;
+        }
+        if let Some(text) = text {
+            report.change(&format!("writing {DEFAULT_PATH}"));
+            let path = Path::new(DEFAULT_PATH);
+            installer.replace_config(path, &text).map_err(|err| cannot_write(path, err))?;
+        }
+        if let Some(token) = token {
+            smr_pki::write_private(TOKEN_FILE.as_ref(), token.as_bytes())
+                .map_err(|err| failed(err.into()))?;
+        }
+        // Only now, because a service that starts without the configuration begins a cluster.
+        match command::unit_property(UNIT, "UnitFileState").as_str() {
+            "enabled" => {}
+            "" => {
+                report.change(&format!("installing {UNIT}"));
+                installer.install_service().map_err(failed)?;
+            }
+            _ => {
+                report.change(&format!("enabling {UNIT}"));
+                command::run(&["systemctl", "enable", UNIT])?;
+            }
+        }
+        if restart.exists() || !is_started {
+            report.change(match (token, is_started) {
+                (Some(_), _) => "joining the cluster",
+                (None, true) => "restarting the node; containers keep running",
+                (None, false) => "starting the node",
+            });
+            // Two commands, so that the previous process is gone when its successor is asked.
+            command::run(&["systemctl", "stop", UNIT])?;
+            let _ = command::run(&["systemctl", "reset-failed", UNIT]);
+            command::run(&["systemctl", "start", "--no-block", UNIT])?;
+            let _ = fs::remove_file(restart);
+        } else if self.is_ready_in_cluster() {
+            return Ok(());
+        }
+        wait_until_ready(report)
+    }
+}
+
+fn wait_until_ready(report: &mut Report) -> Result {
+    report.send(Line::Step("waiting until the node is ready".to_owned()));
+    let start = Instant::now();
+    let restarts = command::unit_property(UNIT, "NRestarts");
+    let problem = loop {
+        let state = command::unit_property(UNIT, "SubState");
+        let why = match state.as_str() {
+            "running" => match Node::observe()?.readiness() {
+                Ok(()) => return Ok(()),
+                Err(why) => why,
+            },
+            _ => "it is still starting".to_owned(),
+        };
+        if matches!(state.as_str(), "auto-restart" | "failed")
+            || command::unit_property(UNIT, "NRestarts") != restarts
+        {
+            break "the node exited".to_owned();
+        }
+        if start.elapsed() >= READY_TIMEOUT {
+            break format!("the node is not ready after 3 minutes: {why}");
+        }
+        report.pause();
+    };
+    Err(Failure::new(
+        Code::NotReady,
+        problem + &command::unit_log(UNIT),
+        "`journalctl -u smr` on the host has its log; fix the cause and run this command again",
+    ))
+}
