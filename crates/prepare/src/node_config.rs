@@ -80,7 +80,8 @@ pub(crate) fn amend(
                 if plan.name.is_empty() { &old.node.name } else { &plan.name }.clone(),
             );
         }
-        if plan.worker {
+        // The configuration accepts this role only together with a token.
+        if plan.worker && uses_token {
             set("cluster.role", "worker".to_owned());
         }
     }
@@ -222,6 +223,7 @@ mod tests {
     fn the_same_plan_changes_the_file_only_once() {
         let labels = [("zone".to_owned(), "a,\"b\"=c".to_owned())].into();
         let plan = Plan { worker: true, labels, token: Some("SECRET".into()), ..Plan::default() };
+        assert!(amend(&plan, &node(None, None), &[], false).is_ok(), "before there is a token");
         let first = text(&plan, &node(None, None)).unwrap();
         let config = node(Some(&first), None).config;
         assert!(config.node.is_named && config.cluster.joins() && !first.contains("SECRET"));
