@@ -20,7 +20,9 @@ use crate::{
 
 /// The output of all jobs.
 pub(crate) const LOG: &str = "/var/log/smr-prepare.log";
-const UNIT: &str = "smr-prepare.service";
+/// The units of all jobs. Each has its own name, because systemd frees a name only some time after
+/// the unit has ended.
+const UNITS: &str = "smr-prepare-*.service";
 /// Prevents questions. `needrestart` only lists services, because it might restart this unit.
 const ENVIRONMENT: &str = "DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none \
                            NEEDRESTART_MODE=l ZYPP_LOCK_TIMEOUT=600 LC_ALL=C";
@@ -37,9 +39,11 @@ const UNIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How much output of a job is passed on; the log has the rest.
 const MAX_OUTPUT_LINES: usize = 2000;
 
+/// Returns whether a job may be running. systemd does not answer while a package restarts it.
 fn is_running() -> bool {
-    let state = command::unit_property(UNIT, "ActiveState");
-    matches!(state.as_str(), "active" | "activating" | "deactivating")
+    let states = "--state=active,activating,deactivating";
+    let units = command::run(&["systemctl", "list-units", "--no-legend", states, UNITS]);
+    !units.is_ok_and(|units| units.is_empty())
 }
 
 /// Waits for the job of an earlier run, if there is one.
@@ -63,7 +67,8 @@ pub(crate) fn run(what: &str, script: &str, report: &mut Report) -> Result {
     write(&file, &text)?;
     let log = open_log()?;
     let file = file.to_string_lossy();
-    command::run(&["systemd-run", "--quiet", "--collect", "--unit", UNIT, "/bin/sh", &file])?;
+    let unit = UNITS.replace('*', &jiff::Timestamp::now().as_millisecond().to_string());
+    command::run(&["systemd-run", "--quiet", "--collect", "--unit", &unit, "/bin/sh", &file])?;
     let output = follow(log, report)?;
     if success.exists() {
         return Ok(());

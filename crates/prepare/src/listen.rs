@@ -78,7 +78,7 @@ fn lock() -> Result<File> {
 }
 
 /// Starts the node again if [`start`] stopped it.
-fn resume_node() {
+pub(crate) fn resume_node() {
     if fs::remove_file(run_file(RESUME_FILE)).is_ok() {
         let _ = command::run(&["systemctl", "start", "--no-block", UNIT]);
     }

@@ -196,6 +196,9 @@ impl Node {
                 };
             }
         }
+        if result.is_err() && token.is_none() && self.record.is_some() {
+            listen::resume_node();
+        }
         if result.is_ok() || token.is_some() {
             let _ = fs::remove_file(TOKEN_FILE);
         }
@@ -211,7 +214,6 @@ impl Node {
     ) -> Result {
         let (config, text) = node_config::amend(plan, self, &system::addresses(), token.is_some())?;
         listen::stop()?;
-        listen::cancel_resume();
         let is_started = is_started();
         if !is_started {
             for address in config.api.listen.iter().chain(&config.cluster.listen) {
@@ -257,6 +259,7 @@ impl Node {
             let _ = command::run(&["systemctl", "reset-failed", UNIT]);
             command::run(&["systemctl", "start", "--no-block", UNIT])?;
             let _ = fs::remove_file(restart);
+            listen::cancel_resume();
         } else if self.is_ready_in_cluster() {
             return Ok(());
         }

@@ -92,7 +92,7 @@ pub enum Line {
     Failure(Failure),
     /// The task succeeded.
     Done {
-        /// Whether anything on the host was changed.
+        /// Whether anything on the host was changed; always true after an upgrade.
         changed: bool,
     },
 }
